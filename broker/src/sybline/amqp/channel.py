@@ -1,4 +1,4 @@
-"""One channel: it handles its frames in order, and has the confirm mode or the transaction.
+"""An AMQP channel, which handles its frames in order and owns the state of confirm mode or of a transaction.
 
 Publishes and acks are handled inline. Any other method first waits for the earlier ones to be committed, and the frames
 behind it wait in a backlog. So a client reads its own writes, and channels do not hold each other up.

@@ -47,7 +47,7 @@ class AmqpConnection:
     details: ClientDetails  # So does this.
 
     def __init__(self, context: AmqpContext, admit: Callable[["AmqpConnection"], None]) -> None:
-        """`admit` is called after a correct password, and raises an AmqpError if there is no room."""
+        """`admit` is called after a successful login, and raises AmqpError if the connection limit is reached."""
         self._context = context
         self._admit = admit
         self.wire = AmqpWire(self)
@@ -314,7 +314,7 @@ class AmqpConnection:
         await self._close_socket()
 
     async def _finish_work(self, within_s: float) -> bool:
-        """Handle the frames that were read, and return whether that was complete in time."""
+        """Handle the frames that were already read, and return whether they were finished within `within_s`."""
         try:
             async with asyncio.timeout(within_s):
                 await self.publisher.wait_until_stored()
@@ -327,7 +327,10 @@ class AmqpConnection:
         return True
 
     async def _wait_until_settled(self) -> None:
-        """Wait for the acks. One that is being retried would be lost if its consumer closed first."""
+        """Wait until the acks are committed.
+
+        An ack that is being retried would be lost if its consumer closed first.
+        """
         for channel in list(self.channels.values()):
             await channel.consumers.wait_until_settled()
 

@@ -63,7 +63,7 @@ class AmqpConsumer:
             consumer.add_credit(added)
 
     def take_slice(self) -> list[Delivery]:
-        """Remove and return as many unsent messages as fit a slice, and at least one if there is any."""
+        """Remove and return the next bounded batch of unsent messages, which is empty only if none are unsent."""
         unsent, room = self._unsent, _SLICE_BYTES
         if not unsent:
             unsent += self.consumer.take_lease()
@@ -83,7 +83,7 @@ class AmqpConsumer:
         return taken
 
     def put_back(self, taken: Sequence[Delivery], *, after: int | None) -> Sequence[Delivery]:
-        """Undo `take_slice` for the messages after this id, or for all. Return those that stay taken."""
+        """Undo `take_slice` for the messages after a given id, or for all, and return the messages not put back."""
         kept, rest = [], list(taken)
         while after is not None:
             first = rest.pop(0)

@@ -58,7 +58,7 @@ class ChannelConsumers:
 
     # --- start ---
     def add(self, owner: AmqpConsumer, options: ConsumeOptions | None = None) -> None:
-        """Take over a consumer that was just opened. It gets no message before `refill`."""
+        """Register a newly opened consumer. It gets no message before `refill`."""
         consumer, owner.settling = owner.consumer, self._settling
         self._shortest_timeout_s = min(self._shortest_timeout_s, owner.ack_timeout_s)
         self._open[owner] = watcher = partial(self._check_consumer, owner)
@@ -183,7 +183,7 @@ class ChannelConsumers:
         return True
 
     def flush(self) -> None:
-        """Pass on the acks and nacks, and grant the credit that they free."""
+        """Propose the buffered acks and nacks, and grant the credit that they free."""
         if not self._unsettled:
             return
         for owner in self._unsettled:
@@ -280,7 +280,7 @@ class ChannelConsumers:
         self._check_consumer(owner)
 
     def close_idle_pollers(self) -> None:
-        """Close the pollers that hold nothing, so that a channel keeps no session for each queue that it has tried."""
+        """Close the basic.get pollers without unacked messages, to avoid keeping a session per polled queue."""
         for owner in [each for each in self.pollers.values() if not each.consumer.unacked]:
             self._cancel(owner, notifies=False)
 

@@ -149,7 +149,10 @@ class ContentReader:
             )
 
     def _read_moved(self, values: dict[str, bytes], headers: FieldTable) -> None:
-        """Read the properties of a moved message. Its delay has passed, and only its dead letters follow CC."""
+        """Read the properties of a migrated message.
+
+        Its delay has already passed, and its CC header is used only if it is dead-lettered.
+        """
         machine = self._client.machine()
         if machine.decide(self._client.login, MOVE_MESSAGES):
             raise AmqpError(ReplyCode.ACCESS_REFUSED, "moving messages needs the tag impersonator or the role ROOT")

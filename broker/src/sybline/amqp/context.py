@@ -119,7 +119,7 @@ class Client(Actor):
 
     # --- the cluster ---
     def new_call(self) -> Call:
-        """Return a call with the default deadline, for the parts that all protocols share."""
+        """Return a `Call` with the default deadline, as the protocol-independent services expect."""
         clock = self.context.api_context.clock
         call = Call(cast("Context", _PeerContext(self.wire.address)), clock, clock.monotonic_s())
         call.caller, call.login = self.login, self.machine().login_of(self.login.consumer)

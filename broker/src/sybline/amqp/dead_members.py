@@ -25,7 +25,7 @@ _PROBE_S: Final = 1.0
 
 
 def is_overdue(api_context: ApiContext, process: bytes) -> bool:
-    """Return whether a process has missed a renewal."""
+    """Return whether a member process has failed to renew its connections on time."""
     renewed_ms = api_context.machine().renewed_ms(process)
     return renewed_ms is not None and api_context.log.now_ms() - renewed_ms > _OVERDUE_MS
 

@@ -130,8 +130,7 @@ def _build_connect(
 ) -> OpenSession | OpenIdentitySession:
     """Build the command that opens the session.
 
-    Build the command that opens the session. The id acts as the token, which no client receives. It cannot collide with
-    a token hash, which is longer.
+    The session id acts as the token, which no client receives. It cannot collide with a token hash, which is longer.
     """
     if isinstance(credential, Proof):
         return client.context.gate.identities.build_connect(credential, info, vhost, consumer)
@@ -139,7 +138,10 @@ def _build_connect(
 
 
 async def open_session(client: Client, credential: Credential | Proof, method: methods.ConnectionOpen) -> Caller:
-    """Open the session of the connection (S-13). A URL that ends with a slash gives some clients an empty host."""
+    """Open the connection's session (S-13).
+
+    Some clients send an empty virtual host name if their URL ends with a slash.
+    """
     context = client.context
     client.vhost_name = method.virtual_host or context.api_context.default_vhost
     if (

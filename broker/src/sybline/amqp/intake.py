@@ -43,7 +43,7 @@ class AmqpIntake:
         self._is_paused = False
 
     def add_incomplete(self, size: int) -> None:
-        """Count bytes of a body or a transaction.
+        """Count the bytes of a partly received body or of an uncommitted transaction.
 
         Raises:
             AmqpError: there are too many. Pausing would not help, because only further input frees them.

@@ -83,7 +83,7 @@ async def _wait_for_release(
 
 
 async def _reaches_any(client: Client, holders: Collection[_Holder]) -> bool:
-    """Return whether the leader hears from the member of a holder after this call.
+    """Return whether the leader, from now on, hears from any member that serves one of the lock holders.
 
     A restart may have replaced the process, so that proves nothing for this member, or if a renewal is overdue.
     """

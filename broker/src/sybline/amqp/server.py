@@ -34,7 +34,7 @@ class AmqpServer:
     def __init__(
         self, context: AmqpContext, host: str, port: int, *, capacity: int, tls: Callable[[], ssl.SSLContext] | None
     ) -> None:
-        """`capacity` limits all connections together. `tls` returns the context for the next one."""
+        """`capacity` is the connection limit. `tls` returns the TLS context for each new connection."""
         self._context = context
         self._host = host
         self.port = port  # The actual port after `bind`.

@@ -11,7 +11,7 @@ Unsettled: TypeAlias = tuple[AmqpConsumer, int]  # The consumer of a message, an
 
 
 class DeliveryTags:
-    """The tags of one channel. The sender adds to `unacked` and raises `last`."""
+    """The delivery tags of one channel. The sender adds to `unacked` and increments `last`."""
 
     def __init__(self) -> None:
         self.last = 0
@@ -20,7 +20,7 @@ class DeliveryTags:
         self._ticks: list[tuple[int, float]] = []  # The last tag at each check, with the time of that check.
 
     def take(self, tag: int, *, multiple: bool) -> list[tuple[int, Unsettled]]:
-        """Remove and return one message, or with `multiple` all up to it. The tag 0 then means all."""
+        """Remove and return the message with this tag, or with `multiple` all up to it (tag 0 then means all)."""
         unacked = self.unacked
         if tag not in unacked and (tag or not multiple):
             raise precondition_failed(f"unknown delivery tag {tag}")
@@ -38,7 +38,7 @@ class DeliveryTags:
         self._floor = 0
 
     def older_than(self, least_s: float, now_s: float) -> Iterator[tuple[AmqpConsumer, float]]:
-        """Yield the consumer and the age of each message that is unacked for longer. Call this periodically.
+        """Yield the consumer and age of each message unacked for longer than `least_s`. Call this periodically.
 
         Ages are exact to the interval of the calls.
         """

@@ -13,7 +13,7 @@ from sybline.amqp.tags import Unsettled
 
 
 class Transaction:
-    """The open transaction of a channel. The intake bounds its messages, and the prefetch its acks."""
+    """The open transaction of a channel. `AmqpIntake` limits its publishes, and the prefetch limits its acks."""
 
     def __init__(self, intake: AmqpIntake, publisher: AmqpPublisher, consumers: ChannelConsumers) -> None:
         self._intake = intake
@@ -47,7 +47,7 @@ class Transaction:
         await self._consumers.wait_until_settled()
 
     def roll_back(self) -> None:
-        """Drop the messages. Those that were acked or nacked count as unacked again, and are not redelivered."""
+        """Discard the uncommitted publishes. Acked or nacked deliveries become unacked again, without redelivery."""
         self._take_messages()
         verdicts, self._verdicts = self._verdicts, []
         self._consumers.tags.restore([each for _, taken in verdicts for each in taken])

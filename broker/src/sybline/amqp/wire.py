@@ -205,7 +205,7 @@ class AmqpWire(asyncio.Protocol):
 
     # --- writing ---
     def write(self, data: bytes) -> None:
-        """Write without a bound. The caller waits for `writable`."""
+        """Write data without limiting the send buffer. For backpressure, the caller waits for `writable`."""
         if self.is_open and not self._transport.is_closing():
             self.has_written = True
             self._transport.write(data)

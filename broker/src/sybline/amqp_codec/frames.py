@@ -1,4 +1,4 @@
-"""Frames: a type, a channel, a payload and an end mark. Messages have builders of their own, for speed."""
+"""Encodes AMQP frames: type, channel, payload and end marker. Message frames have dedicated, faster encoders."""
 
 import struct
 from typing import Final

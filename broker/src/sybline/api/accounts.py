@@ -76,7 +76,7 @@ class AccountMethods:
         raise user_exists()
 
     async def _new_user(self, call: Call, request: mq_pb2.UserCreds) -> tuple[PasswordHash, int]:
-        """Return the hash, and the epoch of the user if it already exists with the same password, or else 0."""
+        """Return the password hash, and the user's credential epoch if it exists with this password (else 0)."""
         username, password = request.username, request.password
         credential = self._credentials.of(username)
         if credential is None:
@@ -154,7 +154,7 @@ class AccountMethods:
         raise self._failed_change(call, request, credential)
 
     def _failed_change(self, call: Call, request: mq_pb2.ChangeCredentials, credential: Credential) -> CallError:
-        """Return the error, and count both passwords as guesses, because both were compared."""
+        """Return the error for a failed password change, and count both the old and new password as guesses."""
         old, new = request.oldPassword, request.newPassword
         return self._credentials.record_failure(call, request.username, credential, old, new)
 

@@ -21,12 +21,15 @@ def try_read(context: Context) -> bytes | None:
 
 
 def find_try_write(context: Context) -> Callable[[bytes], bool] | None:
-    """Return the function that sends a response, or returns False if that needs `write`. No write may be pending."""
+    """Return a non-blocking send function, which returns False if the caller must await `write` instead.
+
+    It must not be called while a write is pending.
+    """
     return getattr(context, "try_write", None)
 
 
 def read_each(context: Context, take: Take) -> Awaitable[bool]:
-    """Pass requests to `take` until it returns False. Return False instead of True if there are no more."""
+    """Pass each request to `take`, and return True once `take` returns False, or False when the requests end."""
     return getattr(context, "read_each", partial(_await_each, context))(take)
 
 

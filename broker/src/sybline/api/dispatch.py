@@ -178,7 +178,10 @@ class Dispatcher:
                 memory.release()
 
     async def _read(self, call: Call, raw: bytes | None, *, is_publish: bool) -> tuple[bytes, Reservation | None]:
-        """Return the request, and the memory of a large publish. One of unknown size counts as the largest."""
+        """Return the request and, for a large publish, its memory reservation.
+
+        A request of unknown size is assumed to have the maximum size.
+        """
         context, session, stage = call.context, self._holder(call.caller), self._in_flight.receiving
         size = (isinstance(context, HttpContext) and context.content_bytes) or self._request_bytes_max
         receiving: Reservation | None = None

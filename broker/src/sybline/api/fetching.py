@@ -34,7 +34,7 @@ _WITHHELD_S = 0.25  # The retry interval while the ready messages are withheld f
 
 
 class Fetcher:
-    """Serves the consumers that poll with one method."""
+    """Leases and delivers messages for one unary fetch RPC."""
 
     def __init__(self, services: MemberServices, encode: Callable[[Rows], bytes], *, lease_bytes: int) -> None:
         """A response joins the results of `encode`. It has at most `lease_bytes` of bodies, or a single message."""
@@ -160,10 +160,9 @@ class Fetcher:
         return response
 
     async def _reserve_and_read(self, call: Call, queue: str, deliveries: Sequence[Delivery]) -> bytes:
-        """Reserve memory and read the bodies.
+        """Reserve memory and read the message bodies.
 
-        Reserve memory and read the bodies. A session may leave only a few large responses unread (Z-7). Its next fetch
-        waits.
+        A session may leave only a few large responses unread (Z-7). Its next fetch then waits.
         """
         if body_bytes_of(deliveries) > LARGE_BYTES:
             try:
@@ -185,7 +184,10 @@ class Fetcher:
     async def _shorten(
         self, call: Call, queue: str, deliveries: Sequence[Delivery], response: bytes
     ) -> tuple[bytes, list[Delivery]]:
-        """Return a response that fits, and the messages left out. A lease bounds only bodies, and not AMQP headers."""
+        """Return a response within the size limit, and the messages left out.
+
+        A lease limits only the size of the bodies, so AMQP headers can make the response too large.
+        """
         singles = [
             structs.replace(each, position=each.position + number, count=1)
             for each in deliveries

@@ -295,7 +295,7 @@ class MemberProcess:
         )
 
     def _watch_parts(self) -> None:
-        """Register the parts whose state the metrics report."""
+        """Register the components whose state the metrics report."""
         self._metrics.watch(self._member)
         self._metrics.watch_resumes(lambda: self._api.services.gate.consumers.resumes)
         self._metrics.watch_consumers(self._api.services.directory.count_local)
@@ -310,7 +310,7 @@ class MemberProcess:
             self._metrics.watch_amqp(self._amqp.count)
 
     def _build_definitions_followers(self) -> tuple[ConfigurationApplier, PasswordDriftCheck]:
-        """Read the definitions file, and return the parts that apply it and that compare its passwords."""
+        """Read the definitions file, and return the components that apply it and that check for password drift."""
         definitions = load_definitions(self._settings.definitions_file)
         applier = ConfigurationApplier(
             self._member,

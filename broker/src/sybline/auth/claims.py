@@ -57,7 +57,7 @@ class ClaimRules:
     uses_scopes: bool
 
     def read(self, claims: Mapping[str, Any], subject: str) -> ClaimedPermissions:
-        """Return a token's permissions, or raise LoginRejectedError if that exceeds a limit."""
+        """Return a token's permissions, or raise LoginRejectedError if they exceed a limit."""
         texts = (*_find_texts(claims, "scope"), *_find_texts(claims, self.scopes_claim))
         parsed = {each: self._parse(each, claims) for text in texts for each in text.split()}
         scopes = tuple(each for each in parsed.values() if isinstance(each, Scope))
@@ -129,7 +129,10 @@ def check_name(name: str, claim: str) -> None:
 
 
 def _find_texts(claims: Mapping[str, Any], path: str) -> Iterator[str]:
-    """Yield the strings of a claim. Dots lead into objects and lists, unless a claim has the whole name."""
+    """Yield a claim's string values.
+
+    `path` is a top-level claim name if one matches, otherwise a dotted path through objects and lists.
+    """
     found: list[Any] = [claims]
     for key in [path] if path in claims else path.split("."):
         values = [each.get(key) for each in found if isinstance(each, Mapping)]
@@ -138,7 +141,10 @@ def _find_texts(claims: Mapping[str, Any], path: str) -> Iterator[str]:
 
 
 def _translate(pattern: str, claims: Mapping[str, Any]) -> str:
-    """Return the regular expression for a part of a scope. A claim that a variable names is matched literally."""
+    """Convert one pattern of a scope to a regular expression.
+
+    Claim values substituted for variables match literally.
+    """
     parts = []
     for number, part in enumerate(_SPECIAL.split(pattern)):
         if part.startswith("*"):
@@ -153,7 +159,7 @@ def _translate(pattern: str, claims: Mapping[str, Any]) -> str:
 
 
 def _check_cost(scopes: Sequence[Scope]) -> None:
-    """Check that the scopes stay within the limits of expressions when they are joined for any virtual host."""
+    """Raise LoginRejectedError if the scopes' combined regular expressions could exceed a limit in any virtual host."""
     longest = fill_in_vhost(scopes, vhost := "v" * limits.VHOST_NAME_BYTES_MAX)
     if sum(len(each.vhost + each.name + each.key) for each in longest) > _SCOPE_CHARACTERS_MAX:
         raise LoginRejectedError(f"the scopes exceed {_SCOPE_CHARACTERS_MAX} characters with their variables replaced")

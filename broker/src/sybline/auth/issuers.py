@@ -90,8 +90,8 @@ class TokenVerifier:
     def _select(self, claims: Mapping[str, Any]) -> TrustedIssuer:
         """Select the token's issuer.
 
-        Select the token's issuer. Kubernetes is recognised by its subjects, because its URL is unknown until the API
-        server has responded.
+        Kubernetes tokens are recognised by their subject, because the issuer URL is unknown until the API server has
+        responded.
         """
         named = claims.get("iss")
         own = next((each for each in self.issuers if each.keys.name == named != KUBERNETES), None)

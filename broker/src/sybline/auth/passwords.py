@@ -81,7 +81,7 @@ class PasswordHasher:
         return stored.is_imported or stored.pepper_check in self._peppers
 
     async def hash(self, password: str, *, deadline_s: float, beside: PasswordHash | None = None) -> PasswordHash:
-        """Hash a password with a new salt, and with the pepper of the stored hash `beside`.
+        """Hash a password with a new salt. If `beside`, a stored hash, is given, use the same pepper.
 
         Raises:
             HashingOverloaded: too many passwords wait already.
@@ -95,7 +95,7 @@ class PasswordHasher:
         return replace(wanted, digest=digest)
 
     async def verify(self, password: str, stored: PasswordHash | None, *, deadline_s: float) -> bool:
-        """Return whether a password matches the stored hash. With None, return False after the same time.
+        """Return whether a password matches the stored hash. If `stored` is None, take as long and return False.
 
         Raises:
             HashingOverloaded: too many passwords wait already.
@@ -203,7 +203,7 @@ def _pepper_check(pepper: bytes) -> bytes:
 
 
 def _cost(like: PasswordHash) -> int:
-    """Return a number that is proportional to the time of a hash."""
+    """Return a hash's cost, which is proportional to the time needed to compute it."""
     return like.cost_n * like.cost_r * like.cost_p
 
 

@@ -46,7 +46,7 @@ class NameSet:
 
 
 def compile_expression(expression: str) -> re.Pattern[bytes] | None:
-    """Return the pattern to search names for, as bytes like RabbitMQ. Return None if Python would read it otherwise."""
+    """Compile an expression to match bytes, as RabbitMQ does. Return None if Python would interpret it differently."""
     if "{," in expression or "[:" in expression:  # a repetition only in Python; a POSIX class only in PCRE
         return None
     with warnings.catch_warnings(action="error"):

@@ -113,7 +113,7 @@ def _may_match(expression: str, name: str) -> bool:
 
 
 class RoleConverter:
-    """Builds the role of one user. `rights` is the role, and `notes` say where it allows less."""
+    """Converts one user's permissions to a role (`rights`). `notes` list where it is stricter than RabbitMQ."""
 
     def __init__(
         self,
@@ -194,7 +194,7 @@ class RoleConverter:
         self._allow(KEY_ACTIONS, allowed, denied)
 
     def _allow_binding(self, write: NameSet, read: NameSet, restricted: Mapping[str, NameSet]) -> None:
-        """Allow binding.
+        """Grant the role its binding permissions.
 
         One permission covers destinations, sources and routing keys, so a name must be safe in all three uses.
         """
@@ -211,7 +211,7 @@ class RoleConverter:
             self._allow((Action.ADD_ROUTING_KEY, Action.DELETE_ROUTING_KEY), allowed, denied)
 
     def _name_keys(self, verb: str, exchanges: NameSet, safe: NameSet, restricted: Mapping[str, NameSet]) -> NameSet:
-        """Return the routing keys of these exchanges as a role names them. Only `safe` prefixes can stay prefixes."""
+        """Return the role entries for the routing keys of these exchanges. Only `safe` prefixes remain wildcards."""
         kept = frozenset(filter(safe.covers, self._exclude_exchanges(exchanges, restricted).prefixes))
         if kept != exchanges.prefixes:
             self._note(f"it may {verb} the imported exchanges that it matches, but not later ones")

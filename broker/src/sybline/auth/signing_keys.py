@@ -66,7 +66,7 @@ async def read_key_file(issuer: str, path: Path) -> tuple[str, Mapping[str, Any]
 
 
 async def fetch_keys(issuer: str, url: str, client: HttpsClient) -> tuple[str, Mapping[str, Any]]:
-    """Fetch the keys at a URL, or else those that the discovery document of an issuer names."""
+    """Fetch the JWKS at `url` or, without one, at the URL in the issuer's discovery document."""
     return issuer, await client.request(url or (await client.discover(issuer)).get("jwks_uri"))
 
 
@@ -108,7 +108,7 @@ class KeyCache:
             await asyncio.sleep(RETRY_S if self.problem else self._refresh_s)
 
     async def refresh_on_demand(self) -> None:
-        """Refresh the keys for a token that none of them verifies, unless another such token has just done so."""
+        """Refresh the keys because none verified a token. Such refreshes are rate-limited."""
         if (now_s := self._clock.monotonic_s()) - self._demanded_s >= RETRY_S:
             self._demanded_s = now_s
             self._begin_loading()

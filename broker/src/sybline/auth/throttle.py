@@ -85,7 +85,7 @@ class LoginThrottle:
             self._table.popitem(last=False)
 
     def succeeded(self, user: str, source: str) -> None:
-        """Forget the failures of a pair."""
+        """Clear the recorded failures of a user and source address."""
         self._table.pop((user, source), None)
 
     def _digest(self, password: str) -> bytes:

@@ -25,7 +25,7 @@ _WITHOUT_MEANING: Final = {"x-queue-type", "x-queue-mode"}  # every queue is rep
 
 
 def read_queue_arguments(queue: str, arguments: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the options for the arguments of a declaration, and warn about those that have none.
+    """Convert a declaration's arguments to queue options, and warn about arguments without an equivalent.
 
     Raises:
         ChannelError: a value is not a number, or is negative.

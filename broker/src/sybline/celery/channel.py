@@ -301,7 +301,10 @@ def _has_messages(info: QueueInfo) -> bool:
 
 
 def _reject_stream(queue: str, info: QueueInfo, method: tuple[int, int], method_name: str) -> None:
-    """Every worker would run every task of a stream, but none that was sent before it connected, or requeued."""
+    """Reject the use of a stream as a task queue.
+
+    Every worker would run every task, except those that were sent before it connected or were requeued.
+    """
     if info.offsets is not None:
         text = f"queue {queue!r} is a stream, which this transport cannot read; use the Python client or amqp://"
         raise ChannelError(text, method, method_name, "540")

@@ -21,7 +21,7 @@ clock: Clock = SystemClock()
 
 
 def seconds_until_due(headers: Mapping[str, Any]) -> float:
-    """Return how long a task has to wait for its eta; 0: it is due, or has none with a time zone."""
+    """Return the seconds until a task's eta, or 0 if it is due or has no timezone-aware eta."""
     with suppress(*MALFORMED):
         eta = datetime.fromisoformat(headers["eta"])
         return 0.0 if eta.tzinfo is None else max(0.0, eta.timestamp() - clock.wall_ms() / 1000)
@@ -34,7 +34,7 @@ def can_requeue(queue: QueueInfo) -> bool:
 
 
 def can_hold(queue: QueueInfo) -> bool:
-    """Return whether a task may wait in a worker. There it would count as unacked, and start regardless of a rate."""
+    """Return whether a task may wait for its eta in a worker, where it counts as unacked and bypasses rate limits."""
     return can_requeue(queue) and not any(getattr(queue.effective_options, name) for name in FLOW_OPTIONS)
 
 

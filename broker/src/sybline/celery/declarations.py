@@ -38,7 +38,7 @@ class KombuDeclaration:
 
     @property
     def holds_results(self) -> bool:
-        """Whether it is a queue of `rpc://`."""
+        """Whether this is a result queue of Celery's `rpc://` backend."""
         return self.is_auto_delete and self.is_durable and results.is_result_queue(self.queue)
 
 
@@ -68,7 +68,7 @@ class Declarations:
         self._bound.setdefault(exchange, set()).add(queue)
 
     def declare(self, broker: BlockingBroker, declared: KombuDeclaration) -> None:
-        """Create a queue unless it exists. If it cannot have its options, it is used without them, as in 0.2.0."""
+        """Create a queue unless it exists. If its options cannot be applied, use it without them, as 0.2.0 did."""
         self._queues[declared.queue] = declared
         options, size = declared.options, self._size_of(broker, declared)
         if declared.is_auto_delete and not declared.holds_results:

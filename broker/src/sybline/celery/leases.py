@@ -35,7 +35,7 @@ class Lease:
         return self.message.is_lost or self.subscription.is_closed
 
     def settle(self, how: Callable[..., None]) -> None:
-        """Call `how`, which is ack, nack or reject of `BlockingMessage`, unless the message is settled."""
+        """Call `how` (`BlockingMessage.ack`, `nack` or `reject`), unless one of them was already called."""
         if self.subscription.begin_settling(self):
             with suppress(AckError, ClosedError):  # the client logs that, and the message is delivered again
                 self._send(how, wait=False)
@@ -75,7 +75,7 @@ class Lease:
 
 
 class Subscription:
-    """A consumer of one queue. Once cancelled, it stays open until its leases are settled."""
+    """A consumer of one queue. Once cancelled, it stays open until its messages are acked or nacked."""
 
     def __init__(self, queue: str, consumer: BlockingConsumer, *, has_attempt_limit: bool = False) -> None:
         self.queue = queue
@@ -89,7 +89,7 @@ class Subscription:
 
     @property
     def unacked(self) -> int:
-        """The number of messages that are not settled."""
+        """The number of messages that are not yet acked or nacked."""
         return len(self._leases)
 
     def add(self, message: BlockingMessage) -> Lease | None:
@@ -116,7 +116,7 @@ class Subscription:
             return True
 
     def cancel(self, undelivered: list[Lease]) -> None:
-        """Request no further messages, and requeue those that the program has not got."""
+        """Request no further messages, and requeue those not yet delivered to the application."""
         with self._lock:
             self.is_cancelled = True
             is_idle = len(self._leases) + self._sending <= len(undelivered)

@@ -1,4 +1,4 @@
-"""Publishes the messages of one kombu connection, also to a cluster that does not have the publish options yet."""
+"""Publishes the messages of one kombu connection, with a fallback for clusters too old for publish options."""
 
 import itertools
 import logging

@@ -105,7 +105,7 @@ class SharedBroker:
 
     @contextmanager
     def _awaiting_renewal(self) -> Iterator[None]:
-        """Report a late renewal as an outage. A worker reconnects after that, but exits after a rejected login."""
+        """Report a late credential renewal as an outage, because a worker exits after a rejected login."""
         try:
             yield
         except AuthenticationError as error:

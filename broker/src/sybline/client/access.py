@@ -74,7 +74,7 @@ class Access:
 
     @property
     def renewed_file(self) -> Path | None:
-        """The file of the token or certificate that logs in. Another program renews it."""
+        """The path of the token or certificate used to log in, which an external program renews."""
         pair = self.tls.pair if self.tls and self.is_certificate_login else None
         return self.token_file or (pair[0] if pair else None)
 

@@ -321,7 +321,7 @@ class BlockingBroker(compat.BrokerAliases):
     def close(self) -> None:
         """Flush buffered messages, stop all consumers, log out, and close the connection.
 
-        Flush buffered messages and close the connection. In a forked child, the parent's connection stays open.
+        In a forked child, the parent's connection stays open.
         """
         self._is_closed = True
         runtime = self._runtimes.get(forks.check())

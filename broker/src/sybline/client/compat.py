@@ -29,7 +29,7 @@ def _alias(name: str) -> Any:
 
 
 class BrokerAliases:
-    """Old names of both brokers."""
+    """Deprecated method names shared by the sync and async broker classes."""
 
     def look_up(self: Any, queue: str) -> Any:
         """Alias of `queue_info`."""
@@ -37,7 +37,7 @@ class BrokerAliases:
 
 
 class MessageAliases:
-    """Old names of both kinds of messages."""
+    """Deprecated method names shared by the sync and async message classes."""
 
     __slots__ = ()
     facts = _alias("_info")
@@ -52,20 +52,20 @@ class MessageAliases:
 
 
 class ErrorAliases:
-    """Old names of exceptions' attributes."""
+    """Deprecated attribute names of the client's exceptions."""
 
     may_retry = _alias("retryable")
 
 
 class QueueInfoAliases:
-    """Old names of `QueueInfo`."""
+    """Deprecated attribute names of `QueueInfo`."""
 
     __slots__ = ()
     retry_limit = _alias("max_attempts")
 
 
 def find_old_class(name: str, module: Mapping[str, Any]) -> Any:
-    """Return the class of a module that had this name. For the module's `__getattr__`."""
+    """Look up a class by its deprecated name, for a module-level `__getattr__`."""
     if CLASSES.get(name) not in module:
         raise AttributeError(f"module {module['__name__']!r} has no attribute {name!r}")
     return module[CLASSES[name]]

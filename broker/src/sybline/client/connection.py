@@ -308,7 +308,7 @@ class Connection(LoopBound):
             raise self._unavailable(error) from error
 
     async def ask_any(self, ask: Callable[[], Awaitable[T]], is_retried: IsRetried, *, ends_s: float) -> T:
-        """Retry `ask` or `open_session` with failover, for a caller that has the sessions of other users.
+        """Retry `ask` or `open_session` with failover, for a caller that acts on behalf of other users.
 
         Raises:
             AioRpcError: That of the last attempt.

@@ -297,7 +297,7 @@ class ConsumeStream:
             raise _not_stored("the streaming RPC ended first", "STREAM_ENDED", is_certain=request > stream.requests)
 
     async def wait_for_confirm(self, request: int) -> None:
-        """Ask for the confirm of a request, and return after any confirm, a resume, or the end."""
+        """Request confirmation of sent acks, and wait until any confirm arrives or the stream resumes or ends."""
         if request > self._awaited:
             self._awaited, self._is_answer_awaited = request, True
             self.has_pending.set()

@@ -100,7 +100,10 @@ async def update_queue(call: _Call, name: str, options: QueueOptions) -> queues_
 
 
 async def update_limits(call: _Call, queue: queues_pb2.Queue, options: QueueOptions) -> queues_pb2.Queue:
-    """Change the specified limits of a queue and return it. UpdateQueue replaces all, so it gets the others too."""
+    """Change the specified limits of a queue, and return the queue.
+
+    UpdateQueue replaces all limits, so the unchanged ones are sent too.
+    """
     merged = options.with_defaults(QueueOptions.from_queue(queue))
     changed: queues_pb2.Queue
     if merged.keeps_nothing:

@@ -73,7 +73,7 @@ class Frame:
 
     @property
     def has_unawaited(self) -> bool:
-        """Return whether it has messages for which no caller waits."""
+        """Return whether the frame has messages whose confirm no caller awaits."""
         return len(self.waiting) < len(self.bodies)
 
     def add(self, key: str, body: bytes, headers: EncodedHeaders | None, options: PublishOptions) -> None:

@@ -101,7 +101,7 @@ _deferred_records: deque[logging.LogRecord] = deque(maxlen=_RECORDS_MAX)
 
 
 def _defer_record(record: logging.LogRecord) -> bool:
-    """Leave records of the native thread to a waiting greenlet: eventlet's locks work in one thread only."""
+    """Defer the native thread's log records to a greenlet, because eventlet's locks work in only one thread."""
     if library() == "eventlet" and isinstance(asyncio._get_running_loop(), NativeLoop):
         _deferred_records.append(record)
         return False

@@ -35,7 +35,7 @@ class Failures:
             failed[offset] = failures + 1, monotonic() + acks.delays_ms.get(offset, 0) / 1000
 
     def keep(self, offsets: set[int]) -> None:
-        """Keep only these messages. Retention has deleted the others."""
+        """Forget the failures of all messages except those at `offsets`. Retention has deleted the others."""
         self._failed = {offset: each for offset, each in self._failed.items() if offset in offsets}
 
     def write(self) -> list[pb.FailedEvent]:

@@ -144,7 +144,7 @@ class Login:
         return tuple((key, str(value)) for key, value in headers if key in _SESSION_KEYS)
 
     def awaits_renewal(self, error: AuthenticationError) -> bool:
-        """Return whether a login that has worked before may have been rejected only because its renewal is late."""
+        """Return whether a previously valid login may have failed only because its credential renewal is late."""
         return bool(self._accepted) and (self.access.is_certificate_login or isinstance(error, TokenExpiredError))
 
     async def wait_for_renewal(self) -> None:

@@ -1,4 +1,4 @@
-"""Binds an object to the event loop and the process that use it first. In any other, gRPC would never respond."""
+"""Binds an object to the event loop and process that first use it, because gRPC calls would hang in any other."""
 
 import asyncio
 from abc import ABC, abstractmethod

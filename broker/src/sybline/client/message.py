@@ -84,7 +84,7 @@ class Message(Delivered):
     def ack(self, *, timeout: float | None = None) -> Confirmation:
         """Acknowledge the message, which removes it from its queue.
 
-        Acknowledge the message. The ack is sent in the background; await the result to wait until it is stored.
+        The ack is sent in the background; await the result to wait until it is stored.
 
         Args:
             timeout: Seconds to wait if the result is awaited. Default: the broker's timeout.

@@ -1,4 +1,4 @@
-"""The publish stream: it sends frames in order, and settles them when they are confirmed, rejected or overdue.
+"""The publish stream: sends frames in order, and resolves their futures on confirm, rejection or timeout.
 
 After a stream breaks, unconfirmed frames are resent on the next one. Members deduplicate them by producer id and
 sequence number.
@@ -132,7 +132,7 @@ class PublishStream:
         self._may_send.set()
 
     def _choose_frame_messages(self) -> int:
-        """Return half the messages in flight, so that members store one half while the program produces the other."""
+        """Return the target frame size: half the messages in flight, so that storing and producing overlap."""
         in_flight = sum(len(frame.bodies) for frame in self._sent)
         return FRAME_MESSAGES_MAX if in_flight < HALVES_FROM else min(in_flight // 2, FRAME_MESSAGES_MAX)
 
@@ -315,7 +315,7 @@ class PublishStream:
 
 
 def _is_oversized(frame: Frame) -> bool:
-    """Return whether a frame needs a raised body limit. It is sent alone: a member may end the stream for it."""
+    """Return whether a frame exceeds the default body limit. It is sent alone, as a member may close the stream."""
     return frame.size > limits.BODY_BYTES_DEFAULT + MESSAGE_COST
 
 

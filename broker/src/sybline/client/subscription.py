@@ -104,7 +104,7 @@ class Subscription:
         await self._wakeup.wait()
 
     async def open_reader(self) -> None:
-        """Return once a reader of a stream has its first offset, so that `next` covers every later publish.
+        """Wait until a stream reader's start offset is resolved, so that `start="next"` sees every later publish.
 
         Raises:
             BrokerError: It cannot start, or no member has responded in time.
@@ -182,7 +182,7 @@ class Subscription:
         return min(_CLOSE_S, wait_limit_s(None, self.timeout))
 
     def abandon(self) -> None:
-        """Close soon. Any thread may call this."""
+        """Schedule the subscription to close. Any thread may call this."""
         if self._connection.is_inherited:  # the parent's loop must not be woken from here
             return
         self._closing.set()  # at once, so that no request asks for a further message
@@ -355,7 +355,10 @@ class Subscription:
             self._wakeup.set()
 
     def _fail_over_from_silent_member(self, stream: ConsumeStream, session: SessionChannel) -> None:
-        """Resume elsewhere. The RPC stays open, because a member that is only slow would requeue its messages."""
+        """Resume the stream on another member.
+
+        The old RPC stays open, because closing it would make a member that is merely slow requeue its messages.
+        """
         self._connection.members.fail_over(session.channel)
         self._connection.members.retire(session.channel)  # Its address may be that of a load balancer.
         stream.is_ending.set()

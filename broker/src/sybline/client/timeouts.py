@@ -32,7 +32,7 @@ class Alarm:
     """One timer for the earliest of many deadlines."""
 
     def __init__(self, ring: Callable[[float], None]) -> None:
-        """`ring` is called with the time of the loop. It sets the alarm again, if there is another deadline."""
+        """`ring` is called with the event loop's time, and must set the alarm again for any further deadline."""
         self.at_s = math.inf
         self._ring = ring
         self._timer: asyncio.TimerHandle | None = None

@@ -75,7 +75,7 @@ class FirstAdministrator:
             log.info("administrator_created", username=username)
 
     def _choose_password(self) -> str:
-        """Return the first password: generated once, from the settings, or that of development mode."""
+        """Return the initial password: a generated one, the configured one, or the development default."""
         settings = self._settings
         if settings.generate_password and settings.password_file is not None:
             return load_or_create_password_file(settings.password_file)

@@ -101,7 +101,7 @@ def compare(current: Definitions, wanted: Definitions, *, delete: bool, caller: 
 
 
 def _compare_vhost(cluster: Definitions, file: Definitions, name: str, *, delete: bool) -> ChangePlan:
-    """Return the plan for an entry of `vhosts` other than that of the default one."""
+    """Return the change plan for a non-default virtual host."""
     current = cluster.vhosts.get(name, Definitions({}, {}, {}, {})).shared_with(file.vhosts[name])
     managed_users = {key: manager for key, manager in cluster.managers.items() if key[0] == "users"}
     settings = {**cluster.settings, **file.settings}
@@ -131,7 +131,7 @@ def _compare_vhost(cluster: Definitions, file: Definitions, name: str, *, delete
 
 
 def change_contents(current: Definitions, wanted: Definitions, *, delete: bool) -> Iterator[Change]:
-    """Yield the changes inside one virtual host. Policies come first, so that no new queue is ever without its own."""
+    """Yield the changes inside one virtual host. Policies come first, so that they apply to new queues at once."""
     yield from change_policies(current, wanted, delete=delete)
     yield from change_exchanges(current, wanted)
     yield from change_queues(current, wanted)

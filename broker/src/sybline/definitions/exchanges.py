@@ -53,7 +53,7 @@ def _read_bindings(name: str, exchange: Definition) -> dict[_Binding, None]:
 
 
 def change_exchanges(current: Definitions, wanted: Definitions) -> Iterator[Change]:
-    """Yield the changes after which the cluster has the wanted exchanges, but not yet their bindings.
+    """Yield the changes that create or update the wanted exchanges, without their bindings.
 
     Raises:
         InvalidDefinitions: no calls can do that.
@@ -100,7 +100,7 @@ def compare_records(has: Definition, exchange: Definition) -> list[str]:
 
 
 def check_records(current: Definitions, wanted: Definitions) -> None:
-    """Raise InvalidDefinitions for an EXCHANGE_RECORD that a member of an earlier release would ignore."""
+    """Raise InvalidDefinitions if an exchange sets EXCHANGE_RECORD keys that older members would ignore."""
     for level in (wanted, *wanted.vhosts.values()) if current.state_version < DEFINITIONS_SINCE else ():
         for name, exchange in level.exchanges.items():
             if keys := compare_records({}, exchange):
@@ -133,7 +133,7 @@ def change_bindings(current: Definitions, wanted: Definitions, *, delete: bool) 
 
 
 def delete_exchanges(current: Definitions, wanted: Definitions) -> Iterator[Change]:
-    """Yield the deletions of the exchanges that the file does not name, if it has their section."""
+    """Yield the deletions of the exchanges that the file omits, if it has an `exchanges` section."""
     if "exchanges" in wanted.sections:
         for name in sorted(current.exchanges.keys() - wanted.exchanges.keys()):
             yield Change(f"delete exchange {name}", "Exchanges.DeleteExchange", pb.DeleteExchangeRequest(name=name))

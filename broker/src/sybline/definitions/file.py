@@ -69,7 +69,7 @@ class RabbitExportError(InvalidDefinitions):
 
 
 def read_bytes(path: Path) -> bytes:
-    """Return the content of a file, but no more than `parse_text` needs to see that it is too large.
+    """Return a file's content, truncated just above the size limit so that `parse_text` can reject it.
 
     Raises:
         InvalidDefinitions: it cannot be read.
@@ -230,7 +230,7 @@ class _Entry:
         return str(choice)
 
     def as_table(self) -> dict[str, Any]:
-        """Return a mapping without a schema. In it, only what JSON reads as a number or a boolean is not text."""
+        """Return a free-form mapping. Scalars are strings, unless they are valid JSON numbers or booleans."""
         return {key: entry._as_json() for key, entry in self.as_entries()}
 
     def as_arguments(self) -> dict[str, Any]:

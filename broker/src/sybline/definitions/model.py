@@ -108,7 +108,7 @@ class Change:
     parts: int = 1  # the planned changes that it makes
 
     def in_vhost(self, name: str) -> "Change":
-        """Return the same change in another virtual host than the default one."""
+        """Return a copy of this change for a non-default virtual host."""
         return replace(self, action=f"vhost {name}: {self.action}", vhost=name)
 
     @property
@@ -167,7 +167,10 @@ class Definitions:
         return replace(self, managers=dict(each for each in self.managers.items() if each not in known))
 
     def find_temporary_exchanges(self) -> set[str]:
-        """Return the auto-delete exchanges without a permanent binding. In a copy, nothing would ever delete them."""
+        """Return the auto-delete exchanges without a permanent binding.
+
+        If they were imported into another cluster, nothing would ever delete them.
+        """
         bound = {
             end
             for name, exchange in self.exchanges.items()
@@ -269,7 +272,7 @@ class Definitions:
 
 
 def define_exchange(exchange: exchanges_pb2.Exchange, *, has_record: bool) -> Definition:
-    """Return an exchange without bindings, and without the fields that are not set."""
+    """Return an exchange's definitions entry, without bindings and unset fields."""
     fields: Definition = {key: getattr(exchange, key) for key in ("alternate", "internal", "auto_delete", *HASH_KEYS)}
     if exchange.alternate == exchange.name:  # AMQP allows that. It has no effect, and CreateExchange rejects it.
         del fields["alternate"]

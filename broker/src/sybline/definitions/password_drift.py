@@ -78,7 +78,10 @@ class PasswordDriftCheck:
         self.differences = tuple(found)
 
     def _is_current_hash(self, user: str, text: str | None) -> bool:
-        """Return False if a user certainly has another password. A login replaces the hash of an earlier release."""
+        """Return False only if the user's password certainly differs from this hash.
+
+        A login upgrades hashes of earlier releases, so a different hash is not always proof.
+        """
         credential = self._machine().credential(user)
         if credential is None or not text:
             return True

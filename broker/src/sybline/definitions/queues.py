@@ -1,4 +1,4 @@
-"""Plans the calls after which a virtual host has the queues of a file or a resource. Pure."""
+"""Plans the calls that make a virtual host's queues match a file or a Kubernetes resource. Pure."""
 
 import json
 from collections.abc import Iterator
@@ -28,7 +28,7 @@ from sybline.v1 import queues_pb2
 
 
 def change_queues(current: Definitions, wanted: Definitions) -> Iterator[Change]:
-    """Yield the changes after which the cluster has the wanted queues, whoever manages them.
+    """Yield the changes that create or update the wanted queues, regardless of who manages them.
 
     Raises:
         InvalidDefinitions: no calls can do that.
@@ -180,7 +180,7 @@ def _change_queue(
 
 
 def _redefine(name: str, has: Definition, wanted: QueueDefinition, changes: list[Change]) -> Iterator[Change]:
-    """Yield one call in place of the changes of single values, so that the queue never has a mix of old and new."""
+    """Yield one call that replaces the queue's whole definition, so that old and new options are never mixed."""
     current = read_queue_request(has).define(QueueOptions())
     if current == wanted:
         return

@@ -21,7 +21,7 @@ _RECORDED: Final = re.compile(rf"({'|'.join(each.name for each in LIMITS)})=([0-
 
 
 def spell_limits(entry: Mapping[str, Any], spelling: Spelling, prefix: str = "") -> dict[str, Any]:
-    """Return a queue or the settings, which have the old names, as an export writes them."""
+    """Rename the limits of a queue or of the settings from their old names to those that an export uses."""
     if spelling == "old":
         return dict(entry)
     names = {prefix + each.key: each.name for each in LIMITS if prefix + each.key in entry}
@@ -35,7 +35,7 @@ def spell_limits(entry: Mapping[str, Any], spelling: Spelling, prefix: str = "")
 
 
 def merge_limits(entry: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
-    """Return a queue or the settings of a file with each limit once, under its old name.
+    """Return a file's queue or settings with both names of each limit merged under the old name.
 
     Raises:
         InvalidOption: the two names of a limit contradict each other, or the record is malformed.

@@ -62,7 +62,10 @@ def announced_bytes(request: Request) -> int | None:
 
 
 async def send_in_chunks(send: Send, message: Message) -> None:
-    """Send a large body as fast as the client reads it. In one part, it would be buffered whole and count as sent."""
+    """Send a large body in chunks, at the client's pace.
+
+    Sent at once, it would be buffered whole and wrongly count as delivered.
+    """
     body = message.get("body", b"")
     last = max(0, len(body) - _CHUNK_BYTES)
     for start in range(0, last, _CHUNK_BYTES):

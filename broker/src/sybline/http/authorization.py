@@ -50,11 +50,14 @@ def read_authorization(request: Request) -> Authorization:
 
 
 def challenge(request: Request, realm: str = "Sybline") -> dict[str, str]:
-    """Return the header for a 401. A browser is not asked for a password, so that it has none to remember."""
+    """Return the challenge header for a 401. Browsers get no password prompt, so they cache no password."""
     is_browser = _is_from_browser(request) or "text/html" in request.headers.get("accept", "")
     return {"www-authenticate": f'{"Bearer" if is_browser else "Basic"} realm="{realm}"'}
 
 
 def _is_from_browser(request: Request) -> bool:
-    """Return whether a browser sent the request. A GET from a link or an image has no `Origin`, but can fetch."""
+    """Return whether a browser sent the request.
+
+    A GET from a link or an image has no `Origin` header, but could still fetch messages.
+    """
     return "origin" in request.headers or "sec-fetch-site" in request.headers

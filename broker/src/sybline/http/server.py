@@ -137,7 +137,7 @@ class _Slots:
         self._next_log_s = 0.0
 
     def has_room(self) -> bool:
-        """Return whether to accept a connection now. In a burst, the overflow first gets time to be served."""
+        """Return whether to accept a connection now. In a burst, waiting overflow connections are served first."""
         if len(self._taken) < self._capacity or len(self._overflow) < limits.HTTP_CONNECTIONS_MAX:
             return True
         return self._now_s() - next(iter(self._overflow.values())) >= limits.HTTP_OVERFLOW_S_MIN
@@ -167,7 +167,7 @@ class _Slots:
         return connection in self._taken
 
     def offer(self, connection: _Connection) -> None:
-        """Let a request take the slot of an idle connection. Otherwise a client that leaks them would hold all."""
+        """Give a connection the slot of an idle one, so that a client that leaks connections cannot hold all slots."""
         if connection in self._taken:
             self._idle[connection] = None
 

@@ -144,7 +144,7 @@ def _list_reads(rates: MessageRates) -> Mapping[str, Handler]:
 
 
 def _list_changes(import_definitions: Handler) -> Mapping[str, Mapping[str, Handler]]:
-    """Return the handlers of the other methods. With the parameter `name`, a handler finds the virtual host itself."""
+    """Return the handlers of non-GET methods. Those with a `name` parameter look up the virtual host themselves."""
     return {
         "PUT": {
             "/vhosts/{name}": vhosts.put_vhost,
@@ -210,7 +210,7 @@ def route_by_raw_path(app: ASGIApp) -> ASGIApp:
 
 
 class _Endpoint:
-    """Serves one method of one path. Without a handler, it says why none of `others` serves a request."""
+    """Serves one HTTP method of one path. Without a handler, it reports why no route in `others` matches."""
 
     def __init__(
         self,

@@ -100,7 +100,7 @@ def _find_from(request: ManagementRequest, source: str) -> Iterable[Binding]:
 
 
 def _find_key_bindings(request: ManagementRequest, queue: str) -> list[Binding]:
-    """Return the routing keys of a queue. Its own name is left out, because the default exchange has that."""
+    """Return a queue's routing key bindings, except its own name, which is listed under the default exchange."""
     keys = request.names.routing_keys_of(queue)
     return [Binding(ROUTING_KEYS_ALIAS, key, queue, to_exchange=False) for key in keys if key != queue]
 

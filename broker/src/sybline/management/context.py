@@ -55,7 +55,7 @@ class ManagementContext:
     _turn: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
 
     async def batches(self, items: Iterable[T], size: int = _BATCH_ITEMS) -> AsyncIterator[list[T]]:
-        """Yield items in batches. However many requests do so, the loop runs one batch in each of its turns.
+        """Yield items in batches, at most one per event loop iteration across all requests.
 
         The state may change between two batches.
         """
@@ -93,7 +93,7 @@ class ManagementRequest:
         self.vhost = self.api_context.default_vhost
 
     def new_call(self) -> Call:
-        """Return the call with a new deadline, for one of many steps."""
+        """Return a copy of the call with a fresh deadline, for one step of a long request."""
         call = Call(self.call.context, self.api_context.clock, self.api_context.clock.monotonic_s())
         call.login, call.session_token = self.call.login, self.call.session_token
         call.caller = self.call.caller
@@ -123,7 +123,9 @@ class ManagementRequest:
             raise no_permissions(self.account, vhost) from error
 
     async def list_scopes(self, *, are_monitored: bool = False) -> list["ManagementRequest"]:
-        """Catch up, and return this request in the virtual host of its path, or else in each that the user may see.
+        """Return copies of this request for the virtual host in its path, or else for each visible one.
+
+        This first catches up with the leader.
 
         Set `are_monitored` for totals and clients, which a monitoring user sees even without permissions.
         """

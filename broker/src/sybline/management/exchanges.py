@@ -35,7 +35,7 @@ class ExchangeDeclaration(DeclarationBody, kw_only=True):
 
 
 def read_name(request: ManagementRequest, parameter: str = "exchange") -> str:
-    """Return an exchange in the path, where the default exchange has a name or is left out."""
+    """Return the exchange name in the URL path. The default exchange may be named explicitly or omitted."""
     name = request.path.get(parameter, "")
     return "" if name == BY_QUEUE_NAME else name
 

@@ -80,8 +80,7 @@ async def _show_named(request: ManagementRequest) -> Json:
 def _show(request: ManagementRequest, name: str, member: MemberView) -> Json:
     """Return a node's fields.
 
-    Return a node's fields. Another member counts as running while this one is connected to it. Raft has no split brain
-    to report.
+    Another member counts as running while this one is connected to it. Raft has no split brain to report.
     """
     shown: Json = {"name": name, "type": "disc", "running": member.connected, "partitions": [], "being_drained": False}
     if member.info.id != request.log.status().member:

@@ -94,7 +94,7 @@ async def list_feature_flags(request: ManagementRequest) -> Response:
 
 
 async def enable_feature_flag(request: ManagementRequest) -> Response:
-    """Succeed for a flag that is listed, and so is enabled."""
+    """Succeed for any listed feature flag, because all of them are always enabled."""
     if request.path["flag"] not in _FEATURE_FLAGS:
         raise ManagementError(400, "there is no feature flag {}", request.path["flag"])
     return respond_to_change()

@@ -1,4 +1,4 @@
-"""The three expressions of a user in a virtual host, and its topic permissions there."""
+"""The routes for a user's configure, write and read patterns and topic permissions in a virtual host."""
 
 from collections.abc import Callable, Iterator, Sequence
 from typing import TypeAlias
@@ -41,7 +41,7 @@ class _TopicBody(msgspec.Struct):
 def _iterate_users(
     request: ManagementRequest, scopes: Sequence[ManagementRequest], users: Sequence[str]
 ) -> Iterator[tuple[ListedUser, str]]:
-    """Yield some users in each of some virtual hosts, with its name. The state may change in between."""
+    """Yield each given user in each given virtual host, with the host's name. The state may change between items."""
     names = {each.call.caller.vhost: each.vhost for each in scopes}
     for user in filter(None, (request.names.user(each) for each in users)):
         for number in filter(names.__contains__, user.vhosts):
@@ -52,7 +52,7 @@ def _iterate_users(
 def iterate_permissions(
     request: ManagementRequest, scopes: Sequence[ManagementRequest], users: Sequence[str]
 ) -> Iterator[Json]:
-    """Yield the expressions of some users in some virtual hosts, or those that their roles were translated from."""
+    """Yield the users' permission patterns in these virtual hosts, or the patterns behind their translated roles."""
     translated = {each.name: Expressions(*each.expressions) for each in request.machine.roles() if each.expressions}
     for user, vhost in _iterate_users(request, scopes, users):
         if expressions := user.permissions.expressions or next(filter(None, map(translated.get, user.roles)), None):
@@ -107,7 +107,7 @@ async def get_topic_permissions(request: ManagementRequest) -> Response:
 
 # --- changes ---
 async def _enter_for_put(request: ManagementRequest) -> ManagementRequest:
-    """Return the request in its virtual host. As in RabbitMQ, it is 400 if that or the user does not exist."""
+    """Return the request scoped to its virtual host. As in RabbitMQ, an unknown virtual host or user is a 400."""
     await request.admit(Action.ASSIGN_ROLE)
     await request.catch_up()
     if request.api_context.find_vhost(vhost := request.path["name"]) is None:
@@ -141,7 +141,10 @@ async def put_permissions(request: ManagementRequest) -> Response:
 
 
 async def put_topic_permissions(request: ManagementRequest) -> Response:
-    """Set the topic permissions of a user on one exchange. As in RabbitMQ, only its first ones there get 201."""
+    """Set a user's topic permissions on an exchange.
+
+    As in RabbitMQ, the status is 201 only for the user's first topic permission in the virtual host.
+    """
     request, user = await _enter_for_put(request), request.path["user"]
     body = await read_body(request, _TopicBody)
     is_created = not any(iterate_topic_permissions(request, [request], [user]))

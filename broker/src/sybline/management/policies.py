@@ -47,13 +47,13 @@ def show_policy(request: ManagementRequest, policy: Policy) -> Json:
 
 
 async def find_policies(request: ManagementRequest, *, is_operator: bool) -> list[Policy]:
-    """Return the policies of one kind, if the user may see them."""
+    """Return either the policies or the operator policies, if the user may see them."""
     found = await request.select(request.names.policies(), lambda each: each.is_operator == is_operator)
     return found if request.may(SEE_POLICIES) else []
 
 
 async def list_policies(request: ManagementRequest) -> Response:
-    """List the policies of one kind."""
+    """List the policies or the operator policies, depending on the path."""
     is_operator = _is_operator(request)
     found = await collect(await request.list_scopes(), lambda scope: find_policies(scope, is_operator=is_operator))
     return await respond_with_list(request, found, lambda each: show_policy(*each))

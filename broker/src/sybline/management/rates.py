@@ -35,7 +35,7 @@ class MessageRates:
             await asyncio.sleep(SAMPLE_INTERVAL_S)
 
     async def sample(self) -> None:
-        """Take a sample, after catching up. Otherwise a member that replays its log would report that speed."""
+        """Sample the counters after catching up with the leader, so that log replay is not reported as traffic."""
         try:
             await self._api_context.log.barrier(deadline_s=SAMPLE_INTERVAL_S)
         except SyblineError:  # There is no leader, so the rates are unknown until two more samples.

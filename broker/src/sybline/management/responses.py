@@ -98,7 +98,7 @@ async def _encode(
 
 # --- columns ---
 def _read_columns(request: ManagementRequest) -> set[str]:
-    """Return the requested fields. A part of one, as in `arguments.x-expires`, selects all of it."""
+    """Return the fields that `columns` requests. A subfield, such as `arguments.x-expires`, selects its whole field."""
     return {path.partition(".")[0] for path in request.query.get("columns", "").split(",") if path}
 
 

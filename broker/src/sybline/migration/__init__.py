@@ -1,1 +1,1 @@
-"""Moves messages between the queues of two brokers, each RabbitMQ or Sybline, in a process beside them (ADR-0027)."""
+"""Moves messages between the queues of two brokers, each RabbitMQ or Sybline, from a separate process (ADR-0027)."""

@@ -160,7 +160,10 @@ class BrokerConnection:
             return Depth(*self._probes.queue_declare(queue, passive=True)[1:])
 
     def is_same_as(self, other: "BrokerConnection") -> bool:
-        """Return whether both lead to one virtual host of one cluster. Two clusters may have the same name."""
+        """Return whether both connections reach the same virtual host of the same cluster.
+
+        Comparing cluster names is not enough, because two clusters may share one.
+        """
         if self.server.get("cluster_name") != other.server.get("cluster_name"):
             return False
         with self.using() as client, client.channel() as channel:

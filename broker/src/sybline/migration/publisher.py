@@ -76,7 +76,7 @@ class QueuePublisher:
                 return
 
     def list_replaced_exchanges(self, queue: str, messages: Sequence[Message]) -> set[tuple[str, str]]:
-        """Return the old and the new exchange of the Celery tasks that cannot keep theirs, as permissions name them."""
+        """Return the (old, new) exchanges of Celery tasks whose exchange the move replaces, as named in permissions."""
         found = set()
         with self._connection.using() as client:
             for each in () if client.server_capabilities.get(ORIGIN_HEADER) else messages:
@@ -165,6 +165,9 @@ def _prepare(client: Any, queue: str, message: Message) -> tuple[_Content, str, 
 
 
 def _name_exchange(queue: str) -> str:
-    """Name the fanout exchange that leads only to a queue. It stays, because Celery retries a task through it."""
+    """Return the name of the fanout exchange that routes only to this queue.
+
+    The exchange is kept after the move, because Celery retries tasks through it.
+    """
     is_usable = "/" not in queue and len((_EXCHANGE_PREFIX + queue).encode()) <= limits.QUEUE_NAME_BYTES_MAX
     return _EXCHANGE_PREFIX + (queue if is_usable else hashlib.sha256(queue.encode()).hexdigest())

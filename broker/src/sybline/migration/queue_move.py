@@ -39,7 +39,7 @@ class QueueReport:
 
 
 class QueueMove:
-    """The state of one queue's move. All of it can be lost, because the source keeps what is not moved."""
+    """The state of one queue's move. Losing it is safe, because unmoved messages stay at the source."""
 
     def __init__(
         self,

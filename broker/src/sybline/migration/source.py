@@ -26,7 +26,7 @@ _RENEWALS: Final = 4  # within a queue's `x-expires`
 
 
 def _is_quorum(connection: BrokerConnection, listed: RunningQueue) -> bool:
-    """Return whether it is a quorum queue of RabbitMQ. Sybline's have none of their peculiarities."""
+    """Return whether the queue is a RabbitMQ quorum queue. Sybline's quorum queues need no special handling."""
     return listed.type == "quorum" and connection.is_rabbitmq
 
 
@@ -58,7 +58,7 @@ class SourceQueue:
 
     @property
     def delivery_limit(self) -> int | None:
-        """The delivery limit, if closing the channel counts toward one."""
+        """The queue's delivery limit, if requeueing by closing the channel counts toward it."""
         return self.listed.delivery_limit() if self._is_quorum else None
 
     def _measure(self) -> None:
@@ -75,7 +75,7 @@ class SourceQueue:
             self.release()
 
     def keep_alive(self) -> bool:
-        """Update `depth`, and keep the queue from expiring, and an ack timeout from ending a last attempt.
+        """Update `depth`, and prevent queue expiry and an ack timeout on a message's last delivery attempt.
 
         Return whether that took a consumer. The caller must then move or release the message that it may have got.
         """
@@ -178,7 +178,7 @@ class SourceQueue:
         return isinstance(count, int) and count >= limit
 
     def _renew(self, message: Message) -> bool:
-        """Replace a message by a copy at the tail of its queue, and return whether the source has taken that."""
+        """Republish a message at the tail of its source queue, and return whether the source accepted the copy."""
         if len(message.body) < message.size:  # The limit was lowered after `hold` had freed the body.
             return False
         outcomes = QueuePublisher(self._connection).publish(self.listed.name, [message])

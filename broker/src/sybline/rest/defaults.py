@@ -1,4 +1,4 @@
-"""Warns about values that JSON can express, and that mean "not given" in protobuf.
+"""Warns about explicit JSON values that protobuf treats as unset.
 
 They are not errors, because generated clients send them for every field that they do not use.
 """
@@ -8,7 +8,7 @@ from typing import Any
 
 
 def find_warnings(message: str, given: Mapping[str, Any]) -> Iterator[str]:
-    """Yield the warnings about a valid request for a message, which is given by its full name."""
+    """Yield warnings about a valid request. `message` is the full name of its protobuf type."""
     if message == "sybline.v1.PublishMessageRequest":
         if str(given.get("ttl_ms", given.get("ttlMs"))) in ("0", "0.0", "0s", "0ms"):
             yield "ttl_ms is 0, which means that the message has no TTL; the shortest TTL is 50 ms"

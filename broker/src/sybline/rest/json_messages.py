@@ -111,7 +111,7 @@ def message_to_json(message: Message) -> dict[str, Any]:
 
 # --- names of fields ---
 def name_fields(given: Mapping[str, Any], names: tuple[str, ...], prefix: str = "") -> dict[str, Any]:
-    """Return an object with each key replaced by the one of `names` that it spells, in camelCase or in snake_case.
+    """Return an object with its camelCase or snake_case keys normalised to the matching entries of `names`.
 
     `prefix` is the position of the object in the request, for errors.
 

@@ -15,7 +15,7 @@ _REDRIVE_SELECTORS: Final = ("ids", "count", "reason")
 
 
 def check_selection(message: str, given: dict[str, Any]) -> None:
-    """Check the fields for a message, given by its full name.
+    """Reject an explicitly empty selection. `message` is the full name of the request's protobuf type.
 
     Raises:
         CallError: The request has a selection that is empty, and the method would act on everything.

@@ -1,4 +1,4 @@
-"""The changes of users and roles that several adapters make. Each validates, checks the permission and proposes."""
+"""User and role changes shared by the adapters. Each validates, checks the permission, and proposes a command."""
 
 from collections.abc import Sequence
 

@@ -110,7 +110,7 @@ class ActivityDirectory:
                     await self.report()
 
     def sample(self) -> None:
-        """Compute the rates since the last sample, which must be some time ago."""
+        """Compute the rates since the last sample. Some time must have passed since then."""
         now_s = self._clock.monotonic_s()
         seconds, self._sampled_s = now_s - self._sampled_s, now_s
         self._rates = {key: b"" for key, value in self._rates.items() if value}
@@ -174,7 +174,7 @@ class ActivityDirectory:
         return found
 
     async def _query(self, call: Call, keys: list[bytes]) -> list[list[bytes]]:
-        """Return the reported values of the keys, or of fewer if members are too old."""
+        """Return the values that members have reported for these keys. Some are missing if members are too old."""
         found: list[list[bytes]] = []
         while len(found) < len(keys) and self._machine().version >= versions.ACTIVITY_REPORTS:
             note = query_note(islice(keys, len(found), len(found) + _KEYS_PER_QUERY))
@@ -186,7 +186,7 @@ class ActivityDirectory:
     # --- the last backup ---
     @property
     def last_backup(self) -> Backup | None:
-        """The newest backup that this member has heard of. Members pass it on, so it lasts while one of them runs."""
+        """The newest backup known to this member. Members share it in memory, so it is lost only if all stop."""
         return self._reported.backup if self._reported.backup.completed_ms else None
 
     async def record_backup(self, call: Call, backup_id: str) -> None:

@@ -81,7 +81,7 @@ class Call:
         return self._ends_s - self._clock.monotonic_s()
 
     def wait_s(self) -> float:
-        """Return how long the call may wait for a resource, so that the client still learns that nothing was done."""
+        """Return how long the call may wait for a resource, leaving time to report a failure before the deadline."""
         return self.remaining_s() * limits.SHARE_OF_DEADLINE
 
     def on_done(self, callback: Callable[[], None]) -> None:

@@ -218,7 +218,9 @@ class ConsumerDirectory:
         return self._count(queue, elsewhere)
 
     async def count_all_streams(self, call: Call) -> Callable[[QueueKey], int]:
-        """Return a function that is like `count_streams` for any queue. It costs a barrier per hundred queues or so.
+        """Return a function that counts any queue's consumers like `count_streams`.
+
+        This costs about one read barrier per hundred queues.
 
         Raises:
             NoLeader: No leader responded in time.
@@ -238,7 +240,7 @@ class ConsumerDirectory:
         return elsewhere + self._stream_counts[queue]
 
     async def find_streams(self, call: Call, queue: QueueKey) -> list[ConsumerInfo]:
-        """Return some of the streams that `count_streams` knows only from the reports of other members.
+        """Return some of a queue's streaming consumers that are known only from other members' reports.
 
         Raises:
             NoLeader: No leader responded in time.

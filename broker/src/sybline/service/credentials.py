@@ -158,7 +158,7 @@ class Credentials:
         )
 
     def list_spellings(self, password: str) -> tuple[str, ...]:
-        """Return the spellings to try: as sent, trimmed, and as release 0.1.0 may have hashed it.
+        """Return the password variants to try: as sent, trimmed, and as release 0.1.0 may have hashed it.
 
         The last one exists only for the password in the settings, so a wrong guess costs no extra hash.
         """

@@ -164,7 +164,7 @@ class QueueDeclarations:
             raise rejection_error(reply)
 
     def _merge(self, queue: QueueStats, options: QueueOptions) -> ConfigureQueue:
-        """Return a command with all options of the queue, which is rejected if another one changes them first."""
+        """Return a command that sets all of the queue's options. It is rejected if they change concurrently."""
         if _is_dead_letter_queue(queue):
             check_dead_letter_queue(options)
         check_stream(options, is_stream=queue.stream is not None)
@@ -204,7 +204,7 @@ def _is_dead_letter_queue(queue: QueueStats) -> bool:
 
 
 def _change(own: StoredOptions, changes: Options) -> StoredOptions:
-    """Return options with some of them changed. An attempt limit that stays keeps its encoding."""
+    """Return `own` with `changes` applied. An unchanged attempt limit keeps its stored encoding."""
     has = own.by_name()
     config, features = StoredOptions.of({**has, **changes}, dead_letters=own.config.dead_letter)
     if changes.get("max_attempts") in (None, has["max_attempts"]):
@@ -230,7 +230,7 @@ def _queue_exists_reply(queue: QueueStats, difference: Difference) -> Rejected:
 
 
 def compare_arguments(queue: QueueStats, request: QueueRequest) -> Difference | None:
-    """Return where a request with a type differs from a queue, unless it matches what the queue was created with.
+    """Return how a typed declaration differs from a queue, unless it matches the queue's original declaration.
 
     Raises:
         InvalidOption: an argument is invalid.

@@ -51,7 +51,7 @@ def forbidden(action: str, entity: str) -> CallError:
 
 
 def invalid_login() -> CallError:
-    """Return the error that an unknown user and a wrong password share (U-5)."""
+    """Return the login error, which is the same for an unknown user and a wrong password (U-5)."""
     return call_error("UNAUTHENTICATED", "invalid login details", reason="INVALID_LOGIN")
 
 
@@ -82,7 +82,7 @@ def queue_not_found(queue: str) -> CallError:
 
 
 def vhost_not_found(name: str) -> CallError:
-    """Return the error that an unknown virtual host shares with one in which the user has no role (V-3)."""
+    """Return the error for a virtual host that does not exist or in which the user has no role (V-3)."""
     text = "vhost {} not found, or the user has no role in it"
     return call_error("NOT_FOUND", text, name, reason=Reason.VHOST_NOT_FOUND.name)
 

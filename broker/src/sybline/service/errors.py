@@ -118,7 +118,7 @@ def escape(name: str) -> str:
 
 
 def has_reserved(text: str) -> bool:
-    """Return whether a text contains one that legacy clients act on, ignoring case."""
+    """Return whether a text contains a reserved phrase that legacy clients react to, ignoring case."""
     folded = " ".join(text.casefold().split())
     return any(reserved.casefold() in folded for reserved in RESERVED_TEXTS)
 

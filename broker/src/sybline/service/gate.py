@@ -153,7 +153,7 @@ class Gate:
         return self._machine().vhost(call.caller.vhost)
 
     def check(self, call: Call, operation: GuardedOperation, names: Sequence[str] = ()) -> None:
-        """Check in the local state. A denial without a name gets the first of the request's `names` (A-2)."""
+        """Check a permission in the local state. If a denial names no resource, report the first of `names` (A-2)."""
         if (rejected := self._machine().decide(call.caller, operation)) is not None:
             is_unnamed = names and rejected.reason is Reason.FORBIDDEN and not rejected.subject
             raise rejection_error(Rejected(rejected.reason, names[0], rejected.values) if is_unnamed else rejected)

@@ -1,4 +1,4 @@
-"""The stored headers of a message, in the form of either protocol.
+"""Header sets: the stored headers of a message, in either gRPC or AMQP form.
 
 Consumers of the publisher's protocol get the bytes that were published. For the others, a set is translated.
 """
@@ -28,12 +28,12 @@ _TEXT_PROPERTIES: Final = (
 
 
 def amqp_header_set(properties: bytes, *, has_copies: bool = False) -> bytes:
-    """Return the set that stores valid AMQP properties. With `has_copies`, CC and BCC take part in routing."""
+    """Encode valid AMQP properties as a stored header set. With `has_copies`, CC and BCC take part in routing."""
     return b"" if properties == NO_PROPERTIES else (COPIES_MARK if has_copies else AMQP_MARK) + properties
 
 
 def read_header_set(stored: bytes) -> pb.Headers:
-    """Return a set as headers. AMQP values that are neither text nor bytes become JSON."""
+    """Decode a stored header set to gRPC headers. AMQP values that are neither text nor bytes become JSON."""
     if not is_amqp_set(stored):
         return pb.Headers.FromString(stored)
     properties = split_properties(read_properties(stored))
@@ -58,7 +58,7 @@ def _as_text(raw: bytes) -> str | bytes:
 
 
 def read_properties(stored: bytes) -> bytes:
-    """Return a set as AMQP properties, without the header BCC."""
+    """Convert a stored header set to AMQP properties, without the header BCC."""
     if has_copies(stored):
         values = split_properties(stored[1:])
         entries = (entry for name, entry in split_table(values["headers"]).items() if name != "BCC")

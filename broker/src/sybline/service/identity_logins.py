@@ -57,7 +57,7 @@ class IdentityLogins:
         self._mapping_warnings = RateLimitedWarnings()
 
     def is_token(self, secret: str) -> bool:
-        """Return whether to take a secret as a JWT. Without an issuer, a password may look like one."""
+        """Return whether to treat a secret as a JWT. With no issuer configured, it is always a password."""
         return self._api_context.tokens is not None and is_jwt(secret)
 
     # --- verification ---
@@ -101,7 +101,7 @@ class IdentityLogins:
                 yield f"{each.value} (there is no virtual host {each.vhost})"
 
     def describe(self, token: "VerifiedToken") -> VerifiedLogin:
-        """Return the part of a token that enters the log. This raises nothing."""
+        """Return the fields of a token that are stored in the replicated log. This never raises."""
         context, permissions = self._api_context, None
         if (claimed := token.claimed) is not None:
             found = ((context.find_vhost(each.vhost), each.role) for each in claimed.roles)

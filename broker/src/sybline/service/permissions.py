@@ -1,4 +1,4 @@
-"""Sets and clears RabbitMQ's permissions for all adapters, and retires the roles that were their translation (A-11)."""
+"""Sets and clears RabbitMQ-style permissions for all adapters, and removes the roles that emulated them (A-11)."""
 
 import asyncio
 from collections.abc import Iterable, Iterator
@@ -154,7 +154,7 @@ class PermissionOperations:
                 await self._accounts.unassign_role(call, user, role.name)
 
     async def delete_unused_roles(self, call: Call) -> None:
-        """Delete the shared roles that nobody has, if the caller may. Otherwise they would reach the limit."""
+        """Delete unassigned shared roles, if the caller may, so that they do not accumulate up to the role limit."""
         caller, clock = call.caller.in_vhost(DEFAULT_VHOST), self._api_context.clock
         if self._machine().decide(caller, Perform(Action.DELETE_ROLE)) is not None:
             return

@@ -1,4 +1,4 @@
-"""Keeps a virtual host to its share of this member's calls, and of its gRPC and HTTP connections (V-8)."""
+"""Limits each virtual host to its share of this member's calls and of its gRPC and HTTP connections (V-8)."""
 
 from collections.abc import Callable
 
@@ -59,7 +59,7 @@ class PortShares:
         return next(own, DEFAULT_VHOST)
 
     def _is_exempt(self, call: Call) -> bool:
-        """Return whether the caller is exempt.
+        """Return whether the caller is exempt from its virtual host's share limit.
 
         Users who may change the share need access to find a leak or raise the limit.
         """

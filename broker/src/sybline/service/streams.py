@@ -130,7 +130,7 @@ class StreamOperations:
         return reader
 
     def _reconnect(self, command: OpenReader, stream: StreamView, resumption: Resumption) -> OpenReader:
-        """Return the command for a client that can resume and stand by. Raise CallError if it must wait."""
+        """Return the command that reconnects a resumable named reader, or raise CallError if it must stand by."""
         if (known := stream.reader(command.name)) is None or not command.is_reconnect:
             return command
         command = structs.replace(command, is_reconnect=False, replaces=lineage.of(known.holder), offset=0)
@@ -160,7 +160,7 @@ class StreamOperations:
                 await self._hold(is_held=is_held)
 
     async def end_grace_periods(self, *, is_disk_low: bool) -> None:
-        """If this member leads, end the grace periods that are over, or all if disk space is low."""
+        """On the leader, end the expired retention grace periods, or all of them if disk space is low."""
         began_by_ms = self._log.now_ms() - (0 if is_disk_low else self._settings.retention_grace_ms())
         found = self._machine().find_grace_periods(None if is_disk_low else began_by_ms)
         if not (numbers := tuple(islice(found, _ENDED_PER_COMMAND_MAX))) or self._log.status().role != "leader":

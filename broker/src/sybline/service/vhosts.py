@@ -99,7 +99,7 @@ class VhostOperations:
         return reply
 
     async def wait_for_queues(self, call: Call) -> None:
-        """Wait while ticks apply the change. It is committed, so the call succeeds even if they take too long."""
+        """Wait until a policy change has reached all queues. It is already committed, so a timeout is not an error."""
         until_s = self._api_context.clock.monotonic_s() + call.wait_s()
         while self._machine().vhost(call.caller.vhost).has_stale_queues:
             if self._api_context.clock.monotonic_s() >= until_s:

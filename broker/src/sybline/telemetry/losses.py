@@ -23,7 +23,9 @@ log = structlog.get_logger(__name__)
 
 
 async def log_losses(take: Callable[[], Mapping[Loss, int]], vhosts: Callable[[], Mapping[int, str]]) -> None:
-    """Log new losses periodically, forever. `take` returns the losses since its last call, and `vhosts` the names.
+    """Log new losses periodically, forever.
+
+    `take` returns the losses since its last call, and `vhosts` returns the virtual host names.
 
     The first result is dropped: a member that starts applies a part of the log again, and had written these lines
     before.

@@ -25,10 +25,10 @@ class MachineReads(Protocol):
         """The stored name of each virtual host, by number."""
 
     def vhost(self, number: int) -> VhostReads:
-        """The queries of a virtual host."""
+        """Return the read-only view of a virtual host."""
 
     def stream(self, number: int) -> StreamView | None:
-        """The queries of a queue, if it is a stream."""
+        """Return the read-only view of a stream, or None if the queue is not a stream."""
 
     @property
     def is_expiry_suspended(self) -> bool:
@@ -48,7 +48,7 @@ class MachineReads(Protocol):
 
     @property
     def deleted_messages(self) -> int:
-        """Messages that left with their queues."""
+        """The number of messages that were deleted together with their queues."""
 
 
 class MetricsSource(Protocol):

@@ -194,7 +194,7 @@ class QueueTable:
         return self.count_consumers(queue_key(queue.vhost, queue.name))
 
     def _keep_deleted(self, rows: _Rows, deleted: Mapping[int, QueueCounters], now_ms: int) -> dict[int, QueueCounters]:
-        """Keep the removals of deleted queues under their names if possible, and return the counters of the others."""
+        """Keep deleted queues' removal counts under their own labels if possible, and return the other counters."""
         names, self._labels = self._labels, {queue.number: labels for labels, queue in rows}
         taken, others = set(self._labels.values()), {}
         self._deleted = {name: each for name, each in self._deleted.items() if each[0] > now_ms and name not in taken}
@@ -236,7 +236,7 @@ def _reason_samples(rows: _Rows, reasons_of: _ByReason) -> Iterator[tuple[str, i
 
 
 def _expected_dead_letters(queue: QueueStats) -> dict[str, int]:
-    """Return 0 for each reason that the queue's options imply."""
+    """Return a zero count for each dead-letter reason that the queue's options make possible."""
     features = queue.options
     implied = {EXPIRED: features.message_ttl_ms > 0, OVERFLOW: features.overflow == "drop_oldest"}
     has_target = queue.dead_letters or features.routes_dead_letters
@@ -244,7 +244,7 @@ def _expected_dead_letters(queue: QueueStats) -> dict[str, int]:
 
 
 def _expected_removals(queue: QueueStats) -> dict[str, int]:
-    """Return 0 for each reason that is possible with the queue's options, and that an alert watches."""
+    """Return a zero count for each removal reason that the queue's options allow and that an alert watches."""
     features = queue.options
     if features.routes_dead_letters:
         possible = {CYCLE: True, UNROUTABLE: features.drop_unroutable_dead_letters}
@@ -258,7 +258,7 @@ def _age_s(at_ms: int | None, now_ms: int) -> float:
 
 
 def _fill_samples(labels: str, queues: Iterable[QueueStats]) -> Iterator[tuple[str, float]]:
-    """Yield the highest ratios of the queues. A limit that none of them has gets no sample."""
+    """Yield the queues' highest usage-to-limit ratios. A limit that no queue sets gets no sample."""
     highest: dict[tuple[str, str], float] = {}
     for queue in queues:
         leased = 0 if queue.options.limits_exclude_unacked else queue.leased

@@ -50,7 +50,7 @@ _READER_FAMILIES: Final = (
 
 
 class ReadCounts(NamedTuple):
-    """The messages of this member's readers, by the number of their stream."""
+    """Message counts of this member's stream readers, by stream number."""
 
     delivered: Mapping[int, int]
     missed: Mapping[int, int]

@@ -28,7 +28,7 @@ class TlsMaterial(Protocol):
 
     @property
     def trusted(self) -> Sequence[Certificate]:
-        """The CAs of the other side."""
+        """The CAs that are trusted to verify the remote side."""
 
 
 class TlsSource(Protocol):

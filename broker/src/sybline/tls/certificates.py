@@ -160,7 +160,7 @@ def check_key(pem: bytes, certificate: x509.Certificate, path: Path) -> bytes:
     """
     key = parse_key(pem, path)
     if certificate.public_key_algorithm_oid == PublicKeyAlgorithmOID.RSASSA_PSS:  # it is parsed as a usual RSA key
-        raise TlsFileError(f"{path}: an RSA-PSS key cannot be used; a usual RSA key can")
+        raise TlsFileError(f"{path}: RSA-PSS keys are not supported; use a standard RSA (rsaEncryption) key")
     try:
         belongs = key.public_key() == certificate.public_key()
     except _PARSE_ERRORS:

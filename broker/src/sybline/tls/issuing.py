@@ -43,7 +43,7 @@ _TEMPORARY_BYTES: Final = 8
 
 @dataclass(frozen=True, slots=True)
 class IssuePlan:
-    """The CA, the members and the client that get files below a directory."""
+    """The certificates to issue into a directory: for the CA, the members and a client."""
 
     directory: Path
     members: int
@@ -67,7 +67,7 @@ class Issuer:
         self.kept: list[Path] = []
 
     def issue(self, plan: IssuePlan) -> None:
-        """Make the files of a plan that are missing or no longer fit.
+        """Write the plan's files that are missing or outdated.
 
         Raises:
             TlsFileError: a file holds something else than its name says, or the CA exists without its key.

@@ -105,7 +105,7 @@ def _check_identity(info: CertificateInfo, files: TlsFiles, usage: Usage) -> Non
 
 # --- contexts ---
 def build_listening_context(pem: Pem, usage: Usage) -> ssl.SSLContext:
-    """Return a further context for the `pem` of validated material, for a listener with options of its own."""
+    """Build a separate server context from already validated PEM, for a listener that needs its own options."""
     return _server_context(pem, x509.load_pem_x509_certificates(pem.trusted), usage)
 
 
@@ -163,7 +163,7 @@ def _as_file(content: bytes) -> Iterator[str]:
 
 # --- test handshake ---
 def _test_handshake(pem: Pem, own: Sequence[x509.Certificate], usage: Usage) -> None:
-    """Run a handshake of the material with itself, in the roles that it will have.
+    """Run an in-memory handshake that uses the material on both sides, as it will be used in production.
 
     Raises:
         ssl.SSLError: the handshake fails.
@@ -189,7 +189,7 @@ def _run_handshake(listening: ssl.SSLContext, dialling: ssl.SSLContext) -> None:
 
 
 def _advance(side: ssl.SSLObject) -> bool:
-    """Return whether this side is done."""
+    """Advance one side of the handshake, and return whether it has completed."""
     try:
         side.do_handshake()
     except ssl.SSLWantReadError:

@@ -23,7 +23,7 @@ def peer_identity(cluster_id: str) -> str:
 
 
 def peer_identities(cluster_id: str) -> tuple[str, ...]:
-    """Return the URIs that make a certificate a member's; the first is the one for new certificates.
+    """Return the URIs that identify a member certificate. New certificates get the first one.
 
     Not every cluster id can be the host of a URI: `orders.` and `a..b` cannot. Such an id stands in a URI without a
     host, which every TLS library reads. Certificates that were made before that have the id as the host all the same.

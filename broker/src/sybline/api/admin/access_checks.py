@@ -18,7 +18,7 @@ _NAME_BYTES_MAX: Final = 2 * limits.QUEUE_NAME_BYTES_MAX + 1  # EXCHANGE/KEY
 
 
 def read_access_check(request: pb.CheckAccessRequest) -> Question:
-    """Validate a request. An action that takes no name has the same verdict for all."""
+    """Validate a CheckAccess request. For an action without a named resource, the name does not affect the result."""
     if request.action not in GENERAL_QUESTIONS:
         raise invalid("action", "there is no action {}; `sybline roles --help` lists them", request.action)
     if request.target and not (request.entity and request.action in (*BINDING_ACTIONS, Action.REDRIVE_QUEUE)):

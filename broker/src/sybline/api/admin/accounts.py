@@ -293,7 +293,7 @@ class AccountAdministration:
     def _show_session(
         self, session: ListedSession, members: Mapping[int, str], vhosts: Mapping[int, str]
     ) -> pb.Session:
-        """Return a session with what it leases in these virtual hosts."""
+        """Convert a session to protobuf, with its leases in these virtual hosts."""
         now_ms, connection = self._log.now_ms(), session.connection
         return pb.Session(
             id=session.consumer.hex(),

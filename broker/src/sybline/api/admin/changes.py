@@ -1,4 +1,4 @@
-"""Vhosts.ApplyChanges. The handler of each single change validates it, while the gate collects the commands."""
+"""Vhosts.ApplyChanges: each change is validated by its usual handler, and `Gate` collects the commands into a batch."""
 
 import asyncio
 from collections import Counter, defaultdict
@@ -58,7 +58,7 @@ class ChangeAdministration:
         }
 
     async def apply_changes(self, call: Call, request: pb.ApplyChangesRequest) -> bytes:
-        """Make the changes in one log entry, or report their effect."""
+        """Apply the changes as one log entry or, in a dry run, report their effect."""
         check_known_fields(request, "request")
         if not 0 < len(request.changes) <= limits.CHANGES_PER_BATCH_MAX:
             text = "changes must have 1 to {} entries, not {}"

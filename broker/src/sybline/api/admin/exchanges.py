@@ -120,7 +120,7 @@ class ExchangeAdministration:
         return pb.ListBindingsResponse(bindings=shown, next_page_token=following).SerializeToString()
 
     async def trace_route(self, call: Call, request: pb.TraceRouteRequest) -> bytes:
-        """Return where a message would go. A caller does not learn whether something exists that it may not see."""
+        """Return where a message would be routed, without revealing queues or exchanges that the caller may not see."""
         exchange, key = request.exchange, request.routing_key
         if exchange:
             check_exchange_name(exchange, field="exchange")

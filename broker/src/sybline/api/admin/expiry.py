@@ -1,4 +1,4 @@
-"""The methods of sybline.v1.Admin about the expiry that a restore has suspended."""
+"""The methods of sybline.v1.Admin that inspect and resume message expiry, which a restore from backup suspends."""
 
 import asyncio
 from typing import Final

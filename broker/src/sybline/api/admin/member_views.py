@@ -33,7 +33,7 @@ def show_member(member: MemberInfo) -> admin.Member:
 
 
 def show_configuration(configuration: Configuration) -> admin.Configuration:
-    """Convert a configuration."""
+    """Convert a Raft membership configuration to protobuf."""
     return admin.Configuration(
         version=configuration.version,
         cluster_uid=configuration.cluster_uid,
@@ -43,7 +43,7 @@ def show_configuration(configuration: Configuration) -> admin.Configuration:
 
 
 def show_membership(view: Membership, heard_s: float, *, is_confirmed: bool) -> admin.Membership:
-    """Convert a view. Fields that only the leader knows stay unset in another member's view."""
+    """Convert a membership view to protobuf. Fields that only the leader knows stay unset on other members."""
     return admin.Membership(
         configuration=show_configuration(view.configuration),
         committed=view.committed,

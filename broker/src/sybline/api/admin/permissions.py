@@ -1,4 +1,4 @@
-"""The methods of sybline.v1.Accounts for RabbitMQ's expressions and topic permissions."""
+"""The methods of sybline.v1.Accounts for RabbitMQ-style permission patterns and topic permissions."""
 
 from typing import Any
 
@@ -13,13 +13,13 @@ from sybline.v1 import accounts_pb2 as pb
 
 
 class PermissionMethods:
-    """The handlers for expressions and topic permissions."""
+    """The handlers for permission patterns and topic permissions."""
 
     def __init__(self, changes: PermissionOperations) -> None:
         self._changes = changes
 
     async def set_permissions(self, call: Call, request: pb.SetPermissionsRequest) -> bytes:
-        """Replace the three expressions of a user."""
+        """Replace a user's configure, write and read patterns."""
         _check_present(request)
         given = request.permissions
         expressions = Expressions(given.configure, given.write, given.read)
@@ -27,7 +27,7 @@ class PermissionMethods:
         return b""
 
     async def clear_permissions(self, call: Call, request: pb.ClearPermissionsRequest) -> bytes:
-        """Remove the three expressions of a user."""
+        """Remove a user's configure, write and read patterns."""
         had_some = await self._changes.set_permissions(call, request.username, None, keeps_roles=request.keep_roles)
         return pb.ClearPermissionsResponse(unchanged=not had_some).SerializeToString()
 

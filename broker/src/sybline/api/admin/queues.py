@@ -136,7 +136,7 @@ class QueueAdministration:
         ).SerializeToString()
 
     async def create_queue(self, call: Call, request: pb.CreateQueueRequest) -> bytes:
-        """Create a queue with limits only."""
+        """Create a queue whose only options are its limits."""
         await self._declare(call, request, _read_request(request, read_creation(request)))
         return pb.CreateQueueResponse(queue=self._describe_queue(call, request.name)).SerializeToString()
 
@@ -358,7 +358,7 @@ def _check_binding(request: pb.BindQueueRequest | pb.UnbindQueueRequest) -> None
 
 
 def _check_entries(entries: Iterable[str], *, field: str) -> tuple[str, ...]:
-    """Return the entries of one side of an access list, each once."""
+    """Validate the producer or consumer entries of an access list, and return them without duplicates."""
     for entry in entries:
         if not entry.startswith(ROLE_PREFIX):
             check_user_name(entry, field=field)

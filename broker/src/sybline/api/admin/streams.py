@@ -40,7 +40,7 @@ class StreamAdministration:
         return self._streams.find(call.caller, name, action)
 
     async def _read(self, call: Call, name: str, found: Sequence[Retained]) -> AsyncIterator[tuple[int, Row, Retained]]:
-        """Yield the offset of each message, with its row and its run."""
+        """Yield each message's offset, with the row that has its body and the range that it belongs to."""
         async for read in self._streams.bodies.read(call.caller.key(name), found, within_s=call.remaining_s()):
             for row in read.rows:
                 assert isinstance(row.delivery, Retained)
@@ -49,7 +49,7 @@ class StreamAdministration:
 
     # --- messages ---
     async def peek(self, call: Call, request: pb.PeekMessagesRequest, page_size: int) -> bytes:
-        """Serve PeekMessages, which has caught up with the leader."""
+        """Serve PeekMessages for a stream. The caller has already caught up with the leader."""
         stream = self._streams.find(call.caller, request.name, Action.PEEK_QUEUE)
         if request.session:
             raise invalid("session", "no session leases the messages of a stream")
@@ -85,7 +85,7 @@ class StreamAdministration:
         )
 
     async def replay_stream(self, call: Call, request: pb.ReplayStreamRequest) -> bytes:
-        """Add one batch of a range to a queue. The bodies stay where they are in the log."""
+        """Copy one batch of a stream's offset range to a queue. The bodies stay in place in the log."""
         check_queue_name(request.target, field="target")
         places = read_start(request.start, "start"), read_start(request.end or "next", "end")
         stream = await self._find(call, request.name, Action.REDRIVE_QUEUE)
@@ -108,7 +108,7 @@ class StreamAdministration:
         return response.SerializeToString()
 
     async def trim_stream(self, call: Call, request: pb.TrimStreamRequest) -> bytes:
-        """End the grace period of a lowered retention."""
+        """Apply a stream's lowered retention now, instead of after the grace period."""
         stream = await self._find(call, request.name, Action.PURGE_QUEUE)
         reply = await self._gate.execute(call, TrimStream(call.caller, request.name, stream.number))
         assert isinstance(reply, Moved)

@@ -86,7 +86,7 @@ class VhostAdministration:
         return encode_removal(pb.DeletePolicyResponse, reply)
 
     async def list_claims(self, call: Call, request: pb.ListClaimsRequest) -> bytes:
-        """Return a page of the claims."""
+        """Return a page of the claims, which record the controller that owns a name."""
         claims = (await self._gate.admit_current(call, ManageAllQueues())).owners()
         page, following = paginate_names(sorted(claims), request.page_size, request.page_token)
         shown = (pb.Claim(name=name, owner={"name": claims[name].name, "data": claims[name].data}) for name in page)

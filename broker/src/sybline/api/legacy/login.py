@@ -55,7 +55,7 @@ class SessionMethods:
         raise invalid_login()
 
     async def _open_for(self, call: Call, proof: Proof) -> bytes:
-        """Open or renew the session of a JWT or a certificate. It is always in the log."""
+        """Open or renew the session of a JWT or a certificate. Such sessions are stored in the log, never in Redis."""
         token, older = new_token(), call.headers.get(TOKEN_KEY)
         older_hash = _NO_TOKEN if older is None else hash_token(older)
         caller = await self._gate.identities.open_session(call, proof, hash_token(token), older_hash)
@@ -76,7 +76,7 @@ class SessionMethods:
         return OK_STATUS
 
     async def _check_password(self, call: Call, request: mq_pb2.Credentials) -> tuple[Credential, str]:
-        """Return the user's credential, and the password in the spelling that is stored."""
+        """Return the user's credential, and the variant of the password (such as trimmed) that matched its hash."""
         username = trim(request.username)  # User names have no whitespace, but a Secret may end with a newline.
         credential = self._credentials.of(username)
         password = await self._credentials.match_password(call, username, request.password, credential)

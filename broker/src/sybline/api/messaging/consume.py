@@ -141,7 +141,7 @@ class ConsumeStream:
         await asyncio.wait((closed,), timeout=_CLOSE_S)
 
     async def _read_resumption(self, first: pb.ConsumeRequest) -> Resumption | None:
-        """Return None unless both the client and the cluster can resume a consumer."""
+        """Return the client's resume request, or None unless both the client and the cluster support resuming."""
         is_supported = self._api_context.machine().version >= versions.RESUMED_CONSUMERS
         if first.HasField("resume") and not is_supported:
             await self._gate.catch_up(self._call)
@@ -256,7 +256,7 @@ class ConsumeStream:
 
     # --- responses ---
     def _on_change(self) -> None:
-        """Deliver a lease from here if that needs no waiting, and wake the writer only if it has something to do."""
+        """Deliver leased messages inline if that cannot block, and wake the writer task only if work remains."""
         if not self._writer.is_waiting:
             return
         consumer = self._consumer

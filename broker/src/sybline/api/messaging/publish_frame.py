@@ -125,7 +125,7 @@ def read_frame(
 def _read_single_message(
     request: pb.PublishRequest, bodies: memoryview, first: int, caller: Caller, body_bytes_max: int
 ) -> EnqueueFrame | None:
-    """Fast path: return the command if the frame has a single valid message with no option but a group.
+    """Fast path: return the command for a frame with one valid message and no option other than a group.
 
     It needs none of the column checks. Listing the fields that are set is faster than testing each of the others.
     """

@@ -80,7 +80,10 @@ def _read_delivery_options(request: pb.PublishRequest, rows: int) -> list[Delive
 
 
 def destination_error(routing_key: str, exchange: str) -> CallError | None:
-    """Return the error of a malformed key, which a fanout or topic exchange would route anyway."""
+    """Return the error for a malformed routing key to a named exchange, or None.
+
+    A fanout or topic exchange would otherwise route the message despite the key.
+    """
     try:
         if exchange:
             check_binding_key(routing_key, field="routing_key")

@@ -1,4 +1,4 @@
-"""Converts the reply to a frame, which is by routing key, to the ranges of messages that were rejected or skipped."""
+"""Converts the state machine's per-routing-key reply to a frame into ranges of rejected or skipped messages."""
 
 from bisect import bisect_right
 from collections import defaultdict

@@ -25,7 +25,7 @@ _ROW_FIELDS: Final = tuple(
 
 
 def split_by_headers(machine: StateMachine, request: pb.PublishRequest, content: FrameContent) -> bool:
-    """Give each header set a destination of its own where the route depends on it (R-11). Return whether any does.
+    """Split destinations by header set where routing depends on headers (R-11), and return whether any were split.
 
     Raises:
         CallError: the split yields too many destinations.

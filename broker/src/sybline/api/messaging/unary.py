@@ -56,7 +56,7 @@ class _Messaging:
         self._fetcher = Fetcher(services, self._encode, lease_bytes=LEASE_BYTES)
 
     async def publish_message(self, call: Call, request: pb.PublishMessageRequest) -> bytes:
-        """Publish one message as a frame, so that it has the checks and rules of a stream."""
+        """Publish one message as a single-message frame, so that it is validated exactly as in Streams.Publish."""
         check_known_fields(request, "request")
         if not request.exchange:
             check_routing_key(request.routing_key, field="routing_key")

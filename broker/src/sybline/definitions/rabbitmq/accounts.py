@@ -167,7 +167,7 @@ class RabbitAccounts:
         self.omissions += (Omission(f"user {user}", each, is_partial=True).in_vhost(key) for each in reasons)
 
     def _find_earlier(self, name: str) -> dict[str, str]:
-        """Return the virtual hosts in which a user has RabbitMQ's permissions, each with how to remove them."""
+        """Return the virtual hosts where a user already has RabbitMQ-style permissions, each with a removal hint."""
         found = {}
         for key, vhost in self._vhosts.items():
             has = _find_access(vhost.current, name)
@@ -259,7 +259,7 @@ class RabbitAccounts:
         check_rules("it needs another name or fewer tags", Definitions({}, {}, {name: {"tags": tags}}, {}))
 
     def _add_password(self, user: RabbitUser, password: str) -> list[str]:
-        """Give a new user its password or hash, and return why it cannot log in."""
+        """Give a new user its password or hash. If the user will be unable to log in, return the reason."""
         defined = self.users[user.name]
         if password:
             defined["password"] = password

@@ -86,7 +86,7 @@ def convert(export: RabbitExport, current: Definitions, logins: Logins) -> Conve
 
 
 def convert_repairs(export: RabbitExport, current: Definitions) -> Conversion:
-    """Like `convert`, for only the queues that an earlier release imported. What the cluster lacks stays deleted."""
+    """Like `convert`, but only for queues that an earlier release imported. Deleted objects are not recreated."""
     if current.state_version < DEFINITIONS_SINCE:
         raise InvalidDefinitions("--repair needs all members to be upgraded; `sybline members list` names the others")
     contents: dict[str, Definitions] = {}
@@ -169,7 +169,7 @@ class _VhostOptions:
 async def plan_import(
     call: VhostCalling, export: RabbitExport, logins: Logins, *, is_dry_run: bool, is_repair: bool = False
 ) -> tuple[ChangePlan, Conversion]:
-    """Return the changes of an import, after all of them have succeeded on a copy of the cluster, and their source.
+    """Return an import's change plan and its conversion, after a successful dry run on a copy of the cluster.
 
     Raises:
         InvalidDefinitions: the cluster would reject a change, or the caller may not make it.

@@ -223,7 +223,7 @@ def read_export(where: str, raw: bytes, vhost: str | None) -> RabbitExport:
 
 
 def read_export_as_released(where: str, raw: bytes) -> RabbitExport:
-    """Like `read_export`, but select the only used virtual host unless it is `/`, as scripts of 0.3.0 expect."""
+    """Like `read_export`, but as in release 0.3.0: if only one virtual host is used and it is not `/`, select it."""
     export = read_export(where, raw, None)
     used = [each.name for each in export.find_used()]
     return read_export(where, raw, used[0]) if len(used) == 1 and used[0] not in ("", _DEFAULT_VHOST) else export

@@ -143,7 +143,7 @@ class ManagementApi:
         certificate: Path | None = None,
         side: str = "rabbitmq",
     ) -> None:
-        """`password` replaces the one in the URL, unless it is empty. `side` begins the names of the flags in errors.
+        """A non-empty `password` overrides the URL's. `side` is the prefix of the CLI flags named in errors.
 
         Raises:
             InvalidDefinitions: the URL is malformed, lacks the user or the password, or the CA cannot be read.

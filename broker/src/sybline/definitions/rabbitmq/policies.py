@@ -175,7 +175,7 @@ class RabbitPolicies:
 
 
 def _convert_keys(policy: RabbitPolicy) -> Definition:
-    """Return the part of a definition that a policy can have here."""
+    """Return the keys of a RabbitMQ policy definition that Sybline supports."""
     definition = {key: value for key, value in policy.definition.items() if key in _KNOWN_KEYS}
     if type(limit := definition.get("delivery-limit")) is int:
         definition["delivery-limit"] = max(limit, -1)  # Every negative number means no limit.

@@ -74,7 +74,7 @@ class ConvertedQueue:
         return entry
 
     def _add_own_options(self, own: Definition) -> None:
-        """Add what Sybline's own export has beside RabbitMQ's fields."""
+        """Add the Sybline-specific queue options, which only Sybline's own exports contain."""
         stand_ins = own.pop("exported_arguments", None)  # Those that stand in for options.
         if stand_ins not in (None, self._queue.arguments):
             self.notes.append("its arguments were edited after the export, so its key `sybline` is not used")

@@ -118,7 +118,7 @@ class _Import:
         await self._set_users(each for each in accounts if each.name == request.user)  # This may end the session.
 
     async def _check(self, export: RabbitExport, accounts: list[RabbitUser]) -> None:
-        """Reject what Sybline lacks, before anything is changed."""
+        """Reject an export that uses unsupported features, before anything is changed."""
         self._report((*export.omissions, *(each for vhost in export.vhosts for each in vhost.omissions)))
         for user in await self._request.select(accounts, lambda each: each.limits):
             raise InvalidDefinitions(f"Sybline has no limits per user, such as those of {user.name}; {_ADVICE}")

@@ -34,7 +34,7 @@ _DURABLE: Final = "it is transient in RabbitMQ and durable here; delete it when 
 
 
 class _SkippedError(ValueError):
-    """An entry is left out on purpose, or because the cluster has something of its name."""
+    """An entry is skipped, either on purpose or because the cluster already has an object with its name."""
 
 
 class _MissingError(ValueError):

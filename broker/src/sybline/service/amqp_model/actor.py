@@ -37,11 +37,11 @@ class Actor(ABC):
 
     @abstractmethod
     def new_call(self) -> Call:
-        """Return a call with the default deadline, for the parts that all protocols share."""
+        """Return a `Call` with the default deadline, as the protocol-independent services expect."""
 
     @abstractmethod
     async def wait_for_dead_owner(self, queue: QueueKey) -> None:
-        """Wait while a queue is exclusive to a connection that may be this client's dead earlier one."""
+        """Wait while a queue is exclusive to a possibly dead connection, such as this client's previous one."""
 
     async def catch_up(self) -> None:
         """Wait until this member has applied everything that is committed (G-6)."""

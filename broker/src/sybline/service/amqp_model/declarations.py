@@ -7,7 +7,7 @@ from sybline.service.amqp_model.errors import AmqpError, precondition_failed
 
 
 def check_equivalent(subject: str, received: Mapping[str, Any], current: Mapping[str, Any]) -> None:
-    """Compare the values that were received with those of the same names, and raise the first difference."""
+    """Compare a redeclaration's values with the current ones, and raise an error for the first difference."""
     for name, value in received.items():
         if value != current.get(name):
             raise inequivalent(subject, name, value, current.get(name))

@@ -1,4 +1,4 @@
-"""The methods of the class exchange: declare, delete, bind and unbind."""
+"""Handlers for AMQP's exchange.declare, exchange.delete, exchange.bind and exchange.unbind."""
 
 from typing import Final
 
@@ -106,7 +106,7 @@ def _compare(client: Actor, found: DeclaredExchange, method: methods.ExchangeDec
 
 
 def _check_named(*names: str) -> None:
-    """Reject the default exchange, and Sybline's routing keys, to which only queues can be bound."""
+    """Reject the default exchange and the one for Sybline's routing keys, because only queues can be bound to them."""
     check_text(*names)
     check_not_default(*names)
     if ROUTING_KEYS_ALIAS in names:

@@ -62,7 +62,7 @@ def check_copies(state_version: int, headers: FieldTable) -> bool:
 
 
 def check_user_id(values: dict[str, bytes], client: Actor) -> bool:
-    """Return whether the property `user-id` names another user. That is rejected unless the publisher has the tag."""
+    """Return whether the property `user-id` names another user, which requires the tag `impersonator`."""
     user = client.login.account
     if "user-id" not in values or (claimed := values["user-id"].decode(errors="replace")) == user:
         return False
@@ -74,7 +74,7 @@ def check_user_id(values: dict[str, bytes], client: Actor) -> bool:
 
 
 def split_origin(values: dict[str, bytes], origin: object) -> tuple[tuple[str, str], bytes]:
-    """Return the routing key and exchange that a moved message had (P-10), and its properties without that header."""
+    """Return a migrated message's original routing key and exchange (P-10), and its properties without that header."""
     match origin:
         case [str(exchange), str(key), bool(had_table)] if (
             max(len(exchange.encode()), len(key.encode())) <= limits.QUEUE_NAME_BYTES_MAX

@@ -1,4 +1,4 @@
-"""The methods of the class queue: declare, bind, unbind, purge and delete.
+"""Handlers for AMQP's queue.declare, queue.bind, queue.unbind, queue.purge and queue.delete.
 
 A declaration or a binding that changes nothing writes nothing to the log, and needs only some permission on the queue.
 """

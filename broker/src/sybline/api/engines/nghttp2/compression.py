@@ -1,4 +1,4 @@
-"""Decompresses requests. A small one can expand a thousandfold, also before login, so this works in steps."""
+"""Decompresses requests incrementally, because even an unauthenticated one can expand a thousandfold."""
 
 import asyncio
 import zlib

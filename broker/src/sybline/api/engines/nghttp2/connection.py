@@ -110,7 +110,7 @@ class Connection:
         self._on_lost(self)
 
     def request_flush(self) -> None:
-        """Send what is queued, in one write for this turn of the loop."""
+        """Schedule the queued frames to be sent, in one socket write per event loop iteration."""
         if not self._is_flush_due:
             self._is_flush_due = True
             self.shared.flush_soon(self._flush)

@@ -182,10 +182,7 @@ class RequestReader(ABC):
         self._owner.request_flush()
 
     async def _read_slow_path(self) -> Any:
-        """Handle the slow path.
-
-        Return a decompressed request or EOF, or fail the call if the buffered data is invalid.
-        """
+        """Return a decompressed request or EOF, or fail the call if the buffered data is invalid."""
         buffer, shared = self._buffer, self._owner.shared
         if not buffer or self._is_ended:
             return grpc.aio.EOF

@@ -163,7 +163,7 @@ class Http2Session:
 
     # --- streams ---
     def submit_headers(self, stream_id: int, block: HeaderBlock, *, is_last: bool) -> None:
-        """Queue headers or trailers. They overtake data that `fill` has not handed over."""
+        """Queue headers or trailers. They are sent ahead of any data that `fill` has not yet supplied."""
         self.sent += 1
         _check(_submit_headers(self._handle, is_last, stream_id, None, block.address, block.count, None))
 

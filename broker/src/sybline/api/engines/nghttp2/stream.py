@@ -134,14 +134,14 @@ class Stream(RequestReader):
         self._owner.request_flush()
 
     def try_write(self, message: bytes) -> bool:
-        """Queue a response, unless the call has ended or the client is behind. Return whether it was queued."""
+        """Queue a response unless the call has ended or the send buffer is full, and return whether it was queued."""
         if self._is_ended or self._unsent_bytes > _UNSENT_BYTES_MAX or self._owner.wire.is_blocked:
             return False
         self._queue(message)
         return True
 
     async def write(self, message: bytes) -> None:
-        """Queue a response, and wait while the client is behind.
+        """Queue a response, and wait while the client is slow to read earlier ones.
 
         Raises:
             InternalError: the call has ended. grpcio raises the same.

@@ -1,4 +1,4 @@
-"""Coarse timers. Most deadlines never expire, and a timer of the loop for each would cost as much as the call."""
+"""Coarse timers for deadlines. Most never expire, and one asyncio timer each would cost as much as the call."""
 
 import asyncio
 from collections.abc import Callable
@@ -15,7 +15,7 @@ class CoarseTimers:
         self._slots: dict[int, tuple[set[Callable[[], None]], asyncio.TimerHandle]] = {}
 
     def add(self, at_s: float, callback: Callable[[], None]) -> int:
-        """Schedule a callback at a time of the loop, and return its slot."""
+        """Schedule a callback at `at_s` on the event loop's clock, and return its slot number."""
         number = int(at_s / _SLOT_S) + 1
         slot = self._slots.get(number)
         if slot is None:

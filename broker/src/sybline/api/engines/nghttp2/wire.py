@@ -38,7 +38,7 @@ class WireEvents(Protocol):
 
 
 class GrpcWire(asyncio.Protocol):
-    """The asyncio protocol of one AMQP socket."""
+    """The asyncio protocol of one gRPC socket."""
 
     _transport: asyncio.Transport
 
@@ -91,7 +91,10 @@ class GrpcWire(asyncio.Protocol):
             self._transport.pause_reading()
 
     def _read_slices(self, data: bytes, start: int) -> bool:
-        """Return whether all was processed. Otherwise the rest follows in the next turn of the loop."""
+        """Process `data` in slices, and return whether all of it was handled.
+
+        The remainder is processed in the next event loop iteration.
+        """
         for at in range(start, len(data), _SLICE_BYTES):
             if self._busy_s > _TURN_S:
                 self._busy_s = 0.0
@@ -128,7 +131,7 @@ class GrpcWire(asyncio.Protocol):
 
     # --- writing ---
     def write(self, data: bytearray) -> None:
-        """Write without a bound. The caller checks `is_blocked`."""
+        """Write data without limiting the send buffer. For backpressure, the caller checks `is_blocked`."""
         if not self._is_open or self._transport.is_closing():
             return
         (self._tls or self._transport).write(data)
