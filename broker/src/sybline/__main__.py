@@ -1,4 +1,4 @@
-"""`sybline` and `python -m sybline`."""
+"""The entry point of the `sybline` command and of `python -m sybline`."""
 
 import sys
 

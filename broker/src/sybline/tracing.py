@@ -79,7 +79,7 @@ class _Spans:
 
     @contextmanager
     def publish(self, key: str, exchange: str, headers: Headers, count: int | None = None) -> Iterator[Headers]:
-        """Trace a publish, and yield its headers with the trace context. A context that they have already stays."""
+        """Trace a publish, and yield its headers with the trace context added. An existing context is kept."""
         attributes: _Attributes = {"messaging.operation.type": "send", _ROUTING_KEY: key}
         if count is not None:
             attributes["messaging.batch.message_count"] = count
@@ -141,7 +141,7 @@ def _extract(headers: Headers) -> Context:
 
 
 def _inject(headers: Headers) -> Headers:
-    """Return the headers with the current trace context, if a message may have that many."""
+    """Return the headers with the current trace context added, unless that exceeds the header limit."""
     traced = dict(headers)
     propagate.inject(traced)
     return traced if len(traced) <= limits.HEADERS_MAX else headers
@@ -153,7 +153,7 @@ def _link_to(context: Context) -> list[trace.Link]:
 
 
 class _PublishWrappers:
-    """The wrappers of the ways to publish. Requests, replies and the blocking API pass through these too."""
+    """Tracing wrappers for the publish methods, which requests, replies and the blocking API also use."""
 
     def __init__(self, spans: _Spans) -> None:
         self._span = spans.publish

@@ -23,7 +23,7 @@ class ChunkedFiles(ReadableFiles):
     """Files whose chunks are fetched on demand. At most `ahead` + 3 chunks are cached. One thread reads at a time."""
 
     def __init__(self, fetch: Fetch, *, ahead: int = 0, kept_bytes: int = 0) -> None:
-        """Also cache up to `kept_bytes` of the checkpoint and the sidecars, which are read in any order."""
+        """Read chunks through `fetch`, also caching up to `kept_bytes` of randomly accessed metadata files."""
         self._kept: OrderedDict[str, bytes] = OrderedDict()
         self._room = kept_bytes
         self._fetch = fetch

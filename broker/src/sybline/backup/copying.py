@@ -24,7 +24,7 @@ _CHECKSUM_SPEEDUP: Final = 8  # Comparing a chunk costs the member no network an
 
 
 class Pacer:
-    """Limits the rate. Time spent waiting for something else is not made up for by a burst."""
+    """Limits the transfer rate. Idle time does not build up a burst allowance."""
 
     def __init__(self, bytes_per_s: float) -> None:
         self._bytes_per_s = bytes_per_s

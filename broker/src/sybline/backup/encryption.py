@@ -31,10 +31,10 @@ class Cipher(Protocol):
         """Return the name under which the chunk with this digest is stored."""
 
     def seal(self, name: str, data: bytes) -> bytes:
-        """Return the object that stores a chunk."""
+        """Encode a chunk for storage, encrypting it if the backup has a key."""
 
     def unseal(self, name: str, stored: bytes) -> bytes | None:
-        """Return the chunk in an object, or None if it is damaged or is another chunk."""
+        """Decode a stored chunk, or return None if it is damaged or does not match `name`."""
 
 
 class _Plain(Cipher):

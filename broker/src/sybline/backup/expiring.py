@@ -31,7 +31,7 @@ def load_state(journal: Journal) -> StateMachine:
 
 
 def describe_expiring(found: Sequence[Expiring], *, is_suspended: bool) -> Iterator[str]:
-    """Yield a line for each of the largest losses, and what to do about them."""
+    """Yield a line for each of the queues that will lose the most messages, followed by advice."""
     for each in sorted(found, key=lambda each: -each.messages)[:_QUEUES_SHOWN]:
         where = f"vhost {each.vhost}: " * bool(each.vhost)
         yield f"{where}queue {each.queue}: {format_count(each.messages, 'message')} due for deletion by {each.cause}"

@@ -1,4 +1,4 @@
-"""Chooses a backup. `latest` follows the history of the data, and never guesses between two histories. Pure.
+"""Selects the backup to restore. `latest` follows the cluster's lineage, and fails if that is ambiguous.
 
 Each restore and each forced recovery begins a new cluster UID. That continues an older UID only if it began with all of
 the data in the older one's last backup. Otherwise both have data that the other lacks.

@@ -100,7 +100,7 @@ class Listed(Struct, frozen=True):
 
 
 def name_pepper_checks(checks: Iterable[bytes], cipher: Cipher) -> tuple[str, ...]:
-    """Format pepper checks for a manifest. An empty one means no pepper."""
+    """Format the fingerprints of the password peppers for a manifest. An empty one means no pepper."""
     return tuple(cipher.name(each.hex()) if each else "" for each in checks)
 
 

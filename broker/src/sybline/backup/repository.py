@@ -63,7 +63,7 @@ class Repository:
         self._known: dict[tuple[str, ObjectInfo], Listed] = {}  # One command lists the backups many times.
 
     def backups(self, cluster_uid: str = "") -> list[Listed]:
-        """Return the backups of one cluster or of all, oldest first. An unreadable one says why."""
+        """Return the backups of one cluster or of all, oldest first. Unreadable ones include their error."""
         keys = self.store.list_objects(f"backups/{cluster_uid}".rstrip("/"))
         names = filter(None, map(_MANIFEST_KEY.fullmatch, keys))
         read = map_ahead(lambda name: self._known.get((name[0], keys[name[0]])) or self._read_manifest(name), names)
@@ -99,7 +99,7 @@ class Repository:
         return BackupMarks(self.store, cluster_uid)
 
     def cipher_of(self, manifest: Manifest) -> Cipher:
-        """Return how a backup is stored, or raise BackupError if it needs another key."""
+        """Return the cipher of a backup, or raise BackupError if it needs a different encryption key."""
         if not manifest.key_id:
             return PLAIN
         if self._key is None:

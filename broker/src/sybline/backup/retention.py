@@ -1,4 +1,4 @@
-"""Deletes expired backups and unused chunks. It deletes a backup only while one that is known to restore stays.
+"""Deletes expired backups and unused chunks. A backup is deleted only if a verified one remains.
 
 Pruning writes its lock and then reads the pins. Pinning writes its pin, waits for such locks, and then looks for its
 backup. So either the deletion sees the pin, or the pin reports the deletion.
@@ -66,7 +66,7 @@ class Pruning:
         return self.delete(self.expired(policy), policy, spare=spare)
 
     def expired(self, policy: RetentionPolicy, *, may_verify: bool = True) -> list[Listed]:
-        """Return the backups that may be deleted.
+        """Return the backups that may be deleted, after ensuring that one of the remaining ones is verified.
 
         If no remaining one is verified, this verifies them, the newest first.
         """
@@ -127,7 +127,7 @@ class Pruning:
     def delete(
         self, backups: Sequence[Listed], policy: RetentionPolicy | None = None, *, spare: Container[str] = ()
     ) -> Pruned:
-        """Delete these backups, unless by now a pin or the policy keeps them, and then the chunks that none needs."""
+        """Delete these backups unless a pin or the policy now protects them, then delete unreferenced chunks."""
         if backups or self._find_unused(spare):  # Otherwise the lock would be all that is written.
             lock = StoreLock(self._repository.store, self._cluster_uid, "prune")
             try:

@@ -14,7 +14,7 @@ T = TypeVar("T")
 
 
 class RetryingStore(ObjectStore):
-    """A store that raises StoreUnavailable only after the period. Every request is idempotent."""
+    """A store that retries transient errors for a period before raising StoreUnavailable. Requests are idempotent."""
 
     def __init__(self, connect: Callable[[], ObjectStore], period_s: float, notify: Callable[[str], None]) -> None:
         self._period_s = period_s

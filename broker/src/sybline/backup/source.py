@@ -27,7 +27,7 @@ class SourceLost(BackupError):
 
 
 class Candidate(NamedTuple):
-    """A member that is ready."""
+    """A ready member that can serve as the source of a backup."""
 
     address: str
     member: int

@@ -91,7 +91,7 @@ class BackupRun:
             manifest = await self._take()
             remaining, is_damaged = await asyncio.to_thread(self._prune, manifest)
             if is_damaged:
-                raise BackupError(f"the store returns other data than was uploaded: {self._warnings[-1]}")
+                raise BackupError(f"the store returned data that differs from the upload: {self._warnings[-1]}")
         await self._record(manifest)
         warning = "; ".join(dict.fromkeys([*self._damaged.values(), *self._warnings]))
         return TakenBackup(manifest, self._uploaded_bytes, self._expired, remaining, warning)

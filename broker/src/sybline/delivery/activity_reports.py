@@ -48,7 +48,7 @@ def query_note(keys: Iterable[bytes]) -> bytes:
 
 
 def read_values(note: bytes) -> list[list[bytes]]:
-    """Return the values that members have reported for the first keys of a query; none if the leader is too old."""
+    """Decode the leader's response to a query, which may cover only its first keys. An old leader sends none."""
     return _values.decode(note) if note else []
 
 

@@ -103,7 +103,7 @@ class EntryBodies:
         self.cost_bytes += len(self._sizes) * _RUN_OVERHEAD_BYTES + len(numbers or ()) * self._sizes.itemsize
 
     def rows(self, part: _Part) -> Iterator[Row]:
-        """Yield the messages of a part that are still in the entry."""
+        """Yield the rows of a delivery part whose bodies are still in this log entry."""
         delivery, first_id, messages, position = part
         number, bodies = position % _PER_ENTRY, memoryview(self.bodies)
         for first, count, offset, size in self.find(number, messages, delivery.size_bytes):
@@ -285,7 +285,7 @@ class BodyReader:
             raise DeadlinePassed("the message bodies were not read from disk in time") from error
 
     def _find(self, queue: QueueKey, part: _Part) -> _CacheKey | None:
-        """Return under which key the cache has the messages of a part, if it does."""
+        """Return the cache key that holds the messages of a delivery part, or None on a miss."""
         index, number = divmod(part[3], _PER_ENTRY)
         if index in self._cache:
             return index

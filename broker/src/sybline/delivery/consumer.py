@@ -159,7 +159,7 @@ class Consumer:
 
     @property
     def used_credit(self) -> int:
-        """Return how many messages it holds or has asked for."""
+        """Return how many messages this consumer has leased or requested."""
         return self.unacked + self._reserved
 
     def _free_shared_credit(self) -> None:
@@ -188,7 +188,7 @@ class Consumer:
         return deliveries
 
     def adopt(self, leases: Sequence[Delivery]) -> None:
-        """Take over leases of an earlier RPC, whose messages the client has."""
+        """Take over an earlier consume RPC's leases on messages that the client has already received."""
         self.kept = [PositionRange(each.position, each.count) for each in leases]
         self.unacked = sum([each.count for each in leases])
         self._has_session = bool(leases)
@@ -328,7 +328,7 @@ class Consumer:
                 self._submit(settlement, command, weight)
 
     def _split_commands(self, command: Ack | Nack | Discard) -> list[tuple[Ack | Nack | Discard, int]]:
-        """Split into commands of bounded cost, each with the number of ranges that it may affect implicitly."""
+        """Split an ack or nack into commands of bounded cost, each with the number of extra ranges it may touch."""
         if sum([each.count for each in command.ranges]) <= BATCH_WEIGHT_MAX:
             return [(command, 0)]
         held = len(self._machine().leased_keys(self.key, self.holder.consumer))
@@ -359,9 +359,9 @@ class Consumer:
         self._on_change()
 
     def _may_retry(self, settlement: _Settlement) -> bool:
-        """Return whether to retry, which lasts one lease period.
+        """Return whether to retry a failed ack or nack.
 
-        Otherwise every cluster stall would close all streams.
+        Retries continue for LEASE_MS, so that a brief cluster stall does not close every stream.
         """
         now_s = self._clock.monotonic_s()
         settlement.retry_until_s = settlement.retry_until_s or now_s + LEASE_MS / 1000

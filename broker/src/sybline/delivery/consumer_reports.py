@@ -78,12 +78,12 @@ def query_note(queue: str, after: bytes) -> bytes:
 
 
 def count_note(queue: str, member: int) -> bytes:
-    """Return the note that asks how many streams the other members have on a queue. The response is that number."""
+    """Return the note that asks the leader how many consumers the other members have on a queue."""
     return _COUNT + msgpack.encode((queue, member))
 
 
 def count_all_note(after: str, member: int) -> bytes:
-    """Like `count_note`, for the next queues that have such streams, in the order of their names, after `after`."""
+    """Like `count_note`, for the next page of queues with consumers, in name order after `after`."""
     return _COUNT_ALL + msgpack.encode((after, member))
 
 

@@ -100,7 +100,7 @@ class Consumers:
         return consumer
 
     async def resume(self, consumer: Consumer, resumption: Resumption) -> Rejected | None:
-        """Give a consumer that was just opened the leases of its earlier RPC, or close it again.
+        """Transfer an earlier RPC's leases to a newly opened consumer, and close the consumer on failure.
 
         Raises:
             SyblineError: there is no leader, or the outcome is unknown. The client may try again.
@@ -128,13 +128,13 @@ class Consumers:
         self.close(consumer, on_closed, is_broken=False)
 
     def open_poller(self, login: Caller, queue: str, on_change: Callable[[], None]) -> Consumer:
-        """Return a consumer that only fetches, and whose leases are renewed like a stream's. Close it like one."""
+        """Open a fetch-only consumer whose leases are renewed automatically. The caller must `close` it."""
         return self._add(
             ConsumerIdentity(queue, login, self._new_caller(login.principal), False, is_poller=True), on_change
         )
 
     def open_reader(self, login: Caller, queue: str, on_change: Callable[[], None], build: Callable[..., _C]) -> _C:
-        """Return a reader of a stream, which `build` makes from the arguments of a consumer. Close it like one."""
+        """Open a stream reader, which `build` creates from a consumer's arguments. The caller must `close` it."""
         identity = ConsumerIdentity(queue, login, self._new_caller(login.principal), False)
         reader = build(self._multiplexer, self._machine, self._clock, identity, on_change)
         self._open[identity.holder.consumer] = reader
@@ -160,7 +160,7 @@ class Consumers:
             self._timer = asyncio.get_running_loop().call_later(RENEW_S, self._renew)
 
     async def _subscribe(self, consumer: Consumer, *, is_sole: bool) -> Rejected | None:
-        """Subscribe a consumer that was just opened, or close it again."""
+        """Subscribe a newly opened consumer, and close it on failure."""
         command = Subscribe(consumer.login, consumer.queue, consumer.holder.consumer, consumer.subscription, is_sole)
         outcome: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         self._subscribing.add(command.consumer)

@@ -10,9 +10,9 @@ from sybline.state_machine.commands import Ack, Discard, Nack, PositionRange
 
 
 def split_by_consumers(held: Sequence[tuple[bytes, int]]) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the first and last id of each interval of sorted consumers, which are given with their numbers of ranges.
+    """Split sorted (consumer, leased range count) pairs into batches, and yield each one's first and last id.
 
-    No interval includes a consumer with 0 ranges, which is renewed separately.
+    No batch includes a consumer with 0 ranges, which is renewed separately.
     """
     part: list[bytes] = []
     total = 0
@@ -28,7 +28,7 @@ def split_by_consumers(held: Sequence[tuple[bytes, int]]) -> Iterator[tuple[byte
 
 
 def split_by_keys(keys: Collection[int]) -> Iterator[tuple[int, int]]:
-    """Yield the first key and the end of each interval of one consumer's ranges.
+    """Split one consumer's leased ranges into batches, and yield each batch's first key and end key.
 
     They are equally large: a message that is renewed alone would count as delivered alone if its lease expired (N-5).
     """
@@ -38,7 +38,7 @@ def split_by_keys(keys: Collection[int]) -> Iterator[tuple[int, int]]:
 
 
 def split_by_messages(command: Ack | Nack | Discard) -> Iterator[Ack | Nack | Discard]:
-    """Yield commands that together have the effect of this one. One range that it names may be many in the state."""
+    """Split a command by message count, because one of its ranges may span many ranges in the state."""
     delays = command.delays_ms if isinstance(command, Nack) else ()
     parts: list[list[tuple[PositionRange, int]]] = []  # With the number of the range that each comes from.
     room = 0

@@ -18,7 +18,7 @@ ExchangeKey: TypeAlias = tuple[int, str]  # The number of a virtual host, and a 
 
 
 class ExchangeTraffic:
-    """The counts since the last `take`. Only exchanges that existed at the time have one."""
+    """Publish counts per exchange since the last `take`. Publishes to nonexistent exchanges are not counted."""
 
     def __init__(self) -> None:
         # By principal and exchange: parsing the virtual host out of the principal would cost every publish.

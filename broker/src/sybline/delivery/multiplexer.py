@@ -190,7 +190,7 @@ class Multiplexer:
             self.request_flush()
 
     def flush_if_stalled(self, queue: QueueKey) -> None:
-        """Commit without lingering if no further ack can come from a queue's consumers before their next leases.
+        """Flush without lingering if a queue's consumers cannot ack anything more until they get new leases.
 
         It does so only while no commands of consumers are in flight, so it adds at most one commit for each round trip.
         """

@@ -57,7 +57,7 @@ class MemberPublisher:
         self.turns.publish(command, on_outcome, deadline_s)
 
     async def store(self, command: Enqueue, deadline_s: float) -> AnyReply:
-        """Like `publish`, and wait for the reply. The duplicate of a stored publish gets it even if blocked (P-8).
+        """Like `publish`, but wait for the reply. A duplicate gets its stored reply even under backpressure (P-8).
 
         Raises:
             SyblineError: it was not admitted or not applied, or its outcome is unknown.

@@ -67,10 +67,10 @@ class LeaseRequester(Protocol):
     priority: int  # It gets messages only while no taker with a higher one waits (T-11).
 
     def ask(self, share: int, available: int) -> LeaseMessages | None:
-        """Return a lease command for about its share of the available messages, or None if it can take none now."""
+        """Return a lease command for about `share` messages, or None if this consumer cannot accept any now."""
 
     def wants_more(self) -> bool:
-        """Return whether it can take further messages while its lease commands are in flight."""
+        """Return whether this consumer can accept more messages while its lease commands are in flight."""
 
     def on_lease(self, amount: int, outcome: Outcome) -> None:
         """Handle the outcome of a lease command for `amount` messages. The amount is 0 if the queue was deleted."""

@@ -9,7 +9,7 @@ class CreditSharer(Protocol):
 
     @property
     def used_credit(self) -> int:
-        """Return how many messages it holds or has asked for."""
+        """Return how many messages this consumer has leased or requested."""
 
     def offer(self) -> None:
         """Register with the scheduler, if this consumer can accept messages."""

@@ -61,7 +61,7 @@ class _AdmissionQueue:
         self.advance()
 
     def advance(self, *, has_window: bool = True) -> None:
-        """Pass on the publishes that fit into the window, or all."""
+        """Submit the waiting publishes that fit into the in-flight window, or all of them if no window applies."""
         while self._waiting:
             command, on_outcome, deadline_s, size, cost = self._waiting[0]
             if has_window and self.in_flight and self.in_flight + cost > WINDOW_BYTES:
@@ -88,7 +88,7 @@ class _AdmissionQueue:
         self.advance(has_window=self._has_moved)
 
     def add_read(self, read: Callable[[], None]) -> None:
-        """Parse a slice of input later. All connections together get one in each turn of the event loop."""
+        """Defer parsing a slice of input. The virtual host's connections share one slice per event loop iteration."""
         self.reads.append(read)
         if len(self.reads) == 1:
             self._schedule_read()

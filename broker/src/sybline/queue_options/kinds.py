@@ -37,7 +37,7 @@ class QueueField(ABC):
 
     @property
     def text_name(self) -> str:
-        """The name where the value is written with its unit: in flags and in Kubernetes resources."""
+        """The option's name in flags and Kubernetes resources, where the unit is part of the value."""
         return self.name
 
     @property
@@ -170,7 +170,7 @@ class Duration(Number):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RateLimit(Number):
-    """A number of deliveries. As text, it may name its period too, which `split_rate` moves to its own option."""
+    """A rate limit option. Its text form may include the period, which `split_rate` moves to its own option."""
 
     @property
     def allowed(self) -> str:

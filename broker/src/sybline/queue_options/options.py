@@ -292,7 +292,7 @@ class QueueOptions:
         return replace(defaults, **self.specified())
 
     def completed(self) -> "QueueOptions":
-        """Return these options with the features that a new queue would get. Unspecified limits stay unspecified."""
+        """Return these options with unspecified features set to their defaults. Limits stay unspecified."""
         # A full exclusive or auto-delete queue skips messages instead of rejecting the publish (F-11).
         overflow: dict[str, Any] = {"overflow": "skip"} if self.ends_with_consumers else {}
         return self.with_defaults(QueueOptions(**_FEATURE_DEFAULTS | overflow)).fit_backoff(self)

@@ -15,7 +15,7 @@ _BURST_MIN: Final = 2  # With a default of 1, the time of each commit would be l
 
 
 class Rate(NamedTuple):
-    """In any interval T, at most `burst + T * limit / period_ms` deliveries."""
+    """A token bucket rate: at most `burst + T * limit / period_ms` deliveries in any interval T."""
 
     limit: int
     period_ms: int
@@ -47,7 +47,7 @@ def parse_rate(value: object) -> tuple[int, int] | None:
 
 
 def choose_stricter_rate(first: Mapping[str, Any], second: Mapping[str, Any]) -> dict[str, int]:
-    """Return the RATE_OPTIONS that keep the bounds of both sets of options: the lower rate, with the lower burst."""
+    """Return the stricter RATE_OPTIONS of two sets of options: the lower rate and the lower burst."""
     given = [{name: each.get(name, 0) for name in RATE_OPTIONS} for each in (first, second) if each.get("rate_limit")]
     if len(given) <= 1:
         return given[0] if given else {}

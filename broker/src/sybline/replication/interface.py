@@ -184,7 +184,7 @@ class ReplicatedLog(Protocol):
         """Register a source of commands."""
 
     def request_flush(self, *, is_urgent: bool = False) -> None:
-        """Announce one caller's command that a source will add. `CommandSource.flush` is called soon, never inline.
+        """Signal that a command source has a pending command. `CommandSource.flush` is called soon, never inline.
 
         With `is_urgent`, this member does not linger for further commands.
         """
@@ -329,7 +329,7 @@ class ReplicatedState(Protocol):
         """Make the next capture rewrite all in-memory pages except the given ones."""
 
     def missing_pages(self, stored: Container[int]) -> list[IndexPage]:
-        """Return the pages of stream indexes that are neither in memory nor among these."""
+        """Return the stream index pages that are neither in memory nor in `stored`."""
         return []
 
     def export_page(self, page: IndexPage) -> bytes:

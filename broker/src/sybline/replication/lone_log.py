@@ -31,7 +31,7 @@ _CONFIGURATION = Configuration(1, 1, (_MEMBER,))
 
 
 class LoneLog:
-    """A `ReplicatedLog`. Its only member cannot be administered."""
+    """A single-member, in-memory `ReplicatedLog`. It does not support membership changes."""
 
     def __init__(self, clock: Clock) -> None:
         self.machine = StateMachine()
@@ -88,7 +88,7 @@ class LoneLog:
             asyncio.get_running_loop().call_soon(source.flush, self.begin)
 
     def payload(self, index: int) -> bytes:
-        """Return a command."""
+        """Return the encoded command at a log index."""
         return self._payloads[index - 1]
 
     def is_in_memory(self, index: int) -> bool:

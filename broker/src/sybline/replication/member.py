@@ -251,7 +251,7 @@ class Member(ReplicatedLog):
         self._command_sources.append(source)
 
     def request_flush(self, *, is_urgent: bool = False) -> None:
-        """Announce a command that a source will add; see `ReplicatedLog`."""
+        """Signal that a command source has a pending command; see `ReplicatedLog`."""
         engine = self._engine
         if engine is not None and not (engine.excluded_because or engine.is_stopped):
             engine.request_flush(is_urgent=is_urgent)
@@ -276,7 +276,7 @@ class Member(ReplicatedLog):
         return entry.payload
 
     def report_missing(self, index: int) -> None:
-        """Have a needed body repaired; see `ReplicatedLog`."""
+        """Report an unreadable message body for repair; see `ReplicatedLog`."""
         self._running_engine().journal.report_hole(index)
 
     def lost_data(self) -> LostData:

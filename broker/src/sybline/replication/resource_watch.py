@@ -62,7 +62,7 @@ class ResourceUse:
 
 
 def measure(directory: Path, with_mapped_files: bool = True) -> Measured:
-    """Measure each resource separately, because a process that can open no more files can still ask for its disk."""
+    """Measure disk, memory and open files independently, so that one failure does not prevent the others."""
     errors: dict[str, str] = {}
     disk = _try_measure(Resource.DISK.value, lambda: shutil.disk_usage(directory), errors)
     return Measured(

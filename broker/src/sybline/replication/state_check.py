@@ -37,7 +37,7 @@ _MANUAL: Final = "docs/operations/state-checks.md"
 
 @dataclass(slots=True)
 class _Round:
-    """A round for which this member has its own digest."""
+    """One round of state comparison, for which this member has computed its digest."""
 
     request: DigestRequest
     state_slice: StateSlice
@@ -77,7 +77,7 @@ class StateCheck:
 
     # --- rounds ---
     def step(self, now_s: float) -> None:
-        """Begin a round if this member leads. Call it at `due_s`."""
+        """Begin a comparison round if this member is the leader. Call this at `due_s`."""
         node = self._node
         self.due_s = now_s + limits.STATE_CHECK_S
         if not node.others:

@@ -61,7 +61,7 @@ def decide_enqueue_batch(state: State, meta: Meta, batch: EnqueueBatch, *, execu
 
 
 def append_alone(state: State, meta: Meta, command: AnyCommand) -> Enqueued | None:
-    """Store a publish that is alone in its entry by the fast path, or return None and change nothing."""
+    """Store an unbatched publish by the fast path, or return None without changes if that does not apply."""
     if not isinstance(command, Enqueue) or state.version < EnqueueBatch.since:
         return None
     appender, position = Appender(state), meta.index * limits.BATCH_MESSAGES_MAX + meta.first_number
@@ -72,7 +72,7 @@ def append_alone(state: State, meta: Meta, command: AnyCommand) -> Enqueued | No
 
 
 def count_published(command: AnyCommand) -> int:
-    """Return how many positions the messages of a log entry have."""
+    """Return how many message positions a command occupies in its log entry."""
     commands = command.commands if isinstance(command, EnqueueBatch) else (command,)
     return sum(run.count for each in commands if isinstance(each, Enqueue) for run in each.runs)
 

@@ -249,12 +249,12 @@ class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads, sus
         return lost_messages.list_ids(queue, bodies), offsets
 
     def check_changes(self, part: commands.ChangeBatch, now_ms: int) -> Rejected | None:
-        """Return why a slice of a batch would be rejected at this log time. It changes nothing."""
+        """Return why a slice of a change batch would be rejected at this log time, without applying it."""
         decided = _decide(self._state, Meta(self._state.index + 1, 0, now_ms, 0, 0, 0), part)
         return decided if isinstance(decided, Rejected) else None
 
     def preview(self, batch: commands.ChangeBatch, now_ms: int) -> ChangePreview:
-        """Return what checked changes would do at this log time. It changes nothing."""
+        """Preview the effect of a validated change batch at this log time, without applying it."""
         return ChangePreview(self._state, batch, now_ms)
 
     def take_losses(self) -> dict[Loss, int]:

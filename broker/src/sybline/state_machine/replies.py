@@ -115,7 +115,7 @@ class Enqueued(Reply, frozen=True, tag=2):
 
 
 class KeyRejected(Stored, frozen=True):
-    """Why messages of one routing key of a frame were not stored. A key may also have one per queue that SKIPPED."""
+    """Why a frame's messages with one routing key were not stored. There may be one more per SKIPPED queue."""
 
     key_number: int  # index into `Enqueue.routing_keys`
     refused: Rejected
@@ -146,7 +146,7 @@ class PartEnqueued(Reply, frozen=True, tag=9):
 
 
 class Delivery(Stored, frozen=True):
-    """`count` consecutive positions of equal size and history, leased to the caller."""
+    """`count` consecutive messages with the same size and delivery history, leased to the caller."""
 
     position: int
     count: int

@@ -38,7 +38,7 @@ _PERMITTED_MAX: Final = 1024
 
 
 class LeaseDeadlines:
-    """Schedules lease expiry: a heap with the `due_ms` of each holding, plus stale entries.
+    """Schedules lease expiry: a heap with one due time per consumer and queue, plus stale entries.
 
     An entry counts only if its holding has the same `due_ms`, so the heap is not part of a checkpoint.
     """
@@ -49,11 +49,11 @@ class LeaseDeadlines:
         self._heap: list[tuple[int, int, bytes]] = []
 
     def add(self, due_ms: int, queue: Queue, consumer: bytes) -> None:
-        """Record when the consumer's holding is due."""
+        """Schedule an expiry check of a consumer's leases in a queue."""
         heappush(self._heap, (due_ms, queue.number, consumer))
 
     def first(self, numbers: dict[int, Queue]) -> tuple[int, Queue, bytes] | None:
-        """Return the holding that is due first, by (time, queue, consumer)."""
+        """Return the earliest lease expiry check, ordered by (time, queue, consumer)."""
         heap = self._heap
         while heap:
             due_ms, number, consumer = heap[0]
@@ -65,7 +65,7 @@ class LeaseDeadlines:
         return None
 
     def rebuild(self, queues: Iterable[Queue]) -> None:
-        """Rebuild the heap from the holdings of the queues."""
+        """Rebuild the heap from the lease records of the queues."""
         self._heap = [
             (holding.due_ms, queue.number, consumer) for queue in queues for consumer, holding in queue.holdings.items()
         ]
@@ -202,7 +202,7 @@ class State:
         return self.vhosts[split_principal(caller.principal)[1]].queues.get(name)
 
     def remember_permitted(self, key: object, value: object) -> None:
-        """Add to the cache `permitted`. No reply may depend on whether it has an entry."""
+        """Cache a successful permission check. No reply may depend on the content of this cache."""
         if len(self.permitted) >= _PERMITTED_MAX:
             self.permitted.clear()
         self.permitted[key] = value
@@ -257,7 +257,7 @@ class State:
         return self.subscribed.pop(consumer)
 
     def drop_holding(self, queue: Queue, consumer: bytes) -> None:
-        """Remove a holding that is empty, or whose queue is being deleted."""
+        """Remove a consumer's lease record that is empty, or whose queue is being deleted."""
         queue.changes()
         del queue.holdings[consumer]
         self.holdings -= 1
@@ -267,7 +267,7 @@ class State:
             del self.holders[consumer]
 
     def remove_queue(self, queue: Queue) -> None:
-        """Remove a queue that has no binding, no holding and no message any more."""
+        """Remove a queue that has no bindings, lease records or messages left."""
         self.deleted_queues.add(queue.number, queue.counted)
         self.waits.put(queue.number, ())
         for timers in self.timers:

@@ -121,16 +121,16 @@ class Stored(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, g
     fields_since: ClassVar[Mapping[str, int]] = {}  # The same for fields that were added later.
 
     def new_names(self) -> Iterable[str]:
-        """Return the names and keys that this adds to the state. Clients must be able to use them at every member."""
+        """Return the names and routing keys that this value introduces, to check whether they need FREE_NAMES."""
         return ()
 
     def values_since(self) -> int:
-        """Return the version from which members support the values of its fields."""
+        """Return the minimum state version that supports the values of the fields."""
         return FIRST
 
 
 def needed_by(value: Stored) -> int:
-    """Return the version that a cluster must have reached before this may be written."""
+    """Return the minimum state version that a cluster needs before `value` may be written."""
     used = (field.since for field in _later_fields(type(value)) if getattr(value, field.name) != field.default)
     needed = max(type(value).since, value.values_since(), *used)
     for name in value.new_names():

@@ -142,7 +142,7 @@ class CheckpointedLog(SegmentedLog):
             self._failed = self._failed or not saved
 
     def lift_vote_floor(self) -> None:
-        """Store durably that the log is recovered."""
+        """Durably lift the voting restriction of a damaged log, because the log has recovered."""
         with self.limit_sync():
             self.salvage.lift_floor(self._path)
 
@@ -237,7 +237,7 @@ class CheckpointedLog(SegmentedLog):
         return found
 
     def state_evidence(self) -> StateEvidence:
-        """Return the files about differences between this member's state and the others'."""
+        """Return the store for the evidence that this member's state differs from its peers'."""
         return StateEvidence(self._files, self._directory.group)
 
     def free_bytes(self) -> int:
@@ -304,7 +304,7 @@ class CheckpointedLog(SegmentedLog):
 
     @property
     def exceeds_margin(self) -> bool:
-        """Return whether the newest checkpoint has kept more log than the margin allows."""
+        """Return whether the newest checkpoint retains more log than is normally kept for lagging followers."""
         return self.bytes_before(self.checkpoint_index) > self._options.margin_bytes
 
     def run_checkpoint(self, job: CheckpointJob) -> None:

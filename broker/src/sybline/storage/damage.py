@@ -42,7 +42,7 @@ class Damage:
             log.error("file_damaged", file=str(error.path), reason=reason)
 
     def report_hole(self, index: int, around: range) -> None:
-        """Record that a needed body of an entry is missing. The repair examines all entries `around` it."""
+        """Record that a message body in entry `index` is missing. The repair must check the entries in `around`."""
         if not any(index in each for each in self.holes):
             self.holes.append(around)
             self.reports += 1

@@ -282,7 +282,7 @@ def remove_tree(files: Files, path: Path) -> None:
 
 
 def number_in(name: str, prefix: str, name_of: Callable[[int], str]) -> int | None:
-    """Return the number in a name that `name_of` has made with this prefix, or None if the name does not match."""
+    """Parse the number in a file name that `name_of` has formatted, or return None if it does not match."""
     digits = name.removeprefix(prefix)
     return int(digits) if digits.isdecimal() and name_of(int(digits)) == name else None
 

@@ -98,7 +98,7 @@ def list_generation(files: ReadableFiles, path: Path) -> GenerationNames:
 
 
 def sort_names(path: Path, names: Iterable[str]) -> GenerationNames:
-    """Return the names in the directory `path` by kind.
+    """Classify the file names of the generation directory `path` by kind.
 
     Raises:
         ForeignData: there is an unknown file.

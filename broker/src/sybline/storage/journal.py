@@ -188,7 +188,7 @@ class Journal(CheckpointedLog):
         """
         checkpoint = self.checkpoints.newest
         if not checkpoint.index:
-            raise LogRangeError("there is no checkpoint to make a snapshot of")
+            raise LogRangeError("cannot open a snapshot: there is no checkpoint")
         segments = self._segments_up_to(checkpoint.index)
         base = base if self._can_build_on(base) else NO_ENTRY
         header, partial = describe_snapshot(checkpoint, self.cold.tier, segments, base)
@@ -214,7 +214,7 @@ class Journal(CheckpointedLog):
             return None
 
     def _can_build_on(self, base: EntryId) -> bool:
-        """Return whether another member's entry is part of this history, and has cold files before it.
+        """Return whether an incremental snapshot can start at `base`: it is in this history, after some cold files.
 
         After disks were restored, even a committed entry may belong to another history (ADR-0014).
         """

@@ -101,7 +101,7 @@ def decode_header(data: bytes) -> SnapshotHeader:
         for name, size in _ROW.iter_unpack(data[_FIXED.size : base_at])
     )
     if len({name for name, _ in rows}) != len(rows):
-        raise BadSnapshot("the snapshot has a file twice")
+        raise BadSnapshot("the snapshot has a duplicate file name")
     base_term, base_index, seed = _BASE.unpack_from(data, base_at) if base_at < end else (0, 0, 0)
     return SnapshotHeader(index, term, rows, EntryId(base_term, base_index), seed)
 

@@ -27,7 +27,7 @@ QUICK_S: Final = 0.001  # how long the loop blocks for a fast disk
 
 
 class _Work:
-    """One job of a thread. The loop completes it, either where it waits for it or in a callback."""
+    """One job of a worker thread. The event loop completes it after a short blocking wait, or in a callback."""
 
     __slots__ = ("done", "error", "has_run", "is_awaited", "is_over", "run", "seconds")
 
@@ -136,7 +136,7 @@ class LoopWatchdog:
 
     @contextlib.contextmanager
     def limit(self) -> Iterator[None]:
-        """Limit the time of a block that syncs on the loop."""
+        """Apply the watchdog's timeout to a `with` block that syncs to disk on the event loop."""
         is_done = threading.Event()
         self._pool.submit(self._wait, is_done)
         try:

@@ -11,7 +11,7 @@ _SIZE: Final = re.compile(r"([0-9]{1,20}(?:\.[0-9]{1,15})?) *(?:([kKMGT])(iB|i|B
 
 
 def to_bytes(value: object) -> object:
-    """Return a text with a unit as bytes, rounded up. Any other value is left to the caller's checks."""
+    """Convert a size such as `10GiB` to bytes, rounded up. Other values are returned unchanged."""
     if not isinstance(value, str) or (found := _SIZE.fullmatch(value.strip())) is None:
         return value
     number, prefix, suffix = found.groups()

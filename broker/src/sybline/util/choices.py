@@ -7,12 +7,12 @@ _Value = TypeVar("_Value")
 
 
 def fold(word: str) -> str:
-    """Return a word without its case and its separators."""
+    """Normalize a word for comparison, ignoring case and separators."""
     return word.strip().lower().replace("-", "").replace("_", "")
 
 
 def to_choice(value: _Value, choices: Iterable[str]) -> _Value | str:
-    """Return the choice that a text spells. Any other value is left to the caller's checks."""
+    """Return the choice that matches a string, ignoring case and separators, or else the value unchanged."""
     if not isinstance(value, str):
         return value
     folded = fold(value)

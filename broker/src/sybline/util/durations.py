@@ -71,7 +71,7 @@ def parse_seconds(text: str) -> float | None:
 
 
 def to_seconds(value: object) -> object:
-    """Return a timedelta or a text with a unit as seconds. Any other value is left to the caller's checks."""
+    """Convert a timedelta or a duration string to seconds. Other values are returned unchanged."""
     if isinstance(value, timedelta):
         return value.total_seconds()
     milliseconds = parse_duration_ms(value) if isinstance(value, str) else None

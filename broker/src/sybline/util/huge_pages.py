@@ -1,4 +1,4 @@
-"""Moves the memory that a process has filled by the end of its start to transparent huge pages (ADR-0042).
+"""Moves the memory allocated during startup to transparent huge pages (ADR-0042).
 
 A small commit runs hundreds of functions once each, so it waits mostly for the TLB and the caches. Memory that is
 allocated later keeps small pages, which can be returned to the system one by one.

@@ -24,7 +24,7 @@ class Decoded(NamedTuple, Generic[_M]):
 
 
 class LargeField(Generic[_M]):
-    """A field of type bytes."""
+    """A protobuf `bytes` field that is encoded and decoded separately, to avoid copies."""
 
     def __init__(self, kind: type[_M], name: str) -> None:
         self._kind = kind

@@ -34,31 +34,28 @@ class MemoryBudget:
     # --- bytes in flight ---
     @property
     def receiving_bytes(self) -> int:
-        """Return the bytes of unary publishes that are being read, or wait for replication."""
+        """Return the byte budget for unary publishes that are being read or await replication."""
         return max(self.spare_bytes // 4, 4 * self.request_bytes_max)
 
     @property
     def waiting_bytes(self) -> int:
-        """Return the bytes of all large publishes that wait for replication.
-
-        A stream learns a frame's size only by reading it.
-        """
+        """Return the byte budget for large publishes that await replication. A frame's size is unknown until read."""
         return max(self.spare_bytes * 3 // 4, self.receiving_bytes)
 
     @property
     def replicating_bytes(self) -> int:
-        """Return the bytes of large publishes being replicated. The leader has copies of those of all members."""
+        """Return the byte budget for large publishes being replicated. The leader holds those of all members."""
         return max(self.spare_bytes // 16, self.request_bytes_max)
 
     @property
     def sending_bytes(self) -> int:
-        """Return the bytes of large responses that clients have not read yet."""
+        """Return the byte budget for large responses that clients have not read yet."""
         return max(self.spare_bytes // 8, 2 * self.request_bytes_max)
 
     # --- buffers ---
     @property
     def pending_proposal_bytes(self) -> int:
-        """Return the bytes of all pending proposals: the large ones, and room for small ones beside them."""
+        """Return the byte budget for all pending proposals: the large ones, plus room for small ones."""
         return self._scale(limits.PENDING_PROPOSAL_BYTES_MAX, self.replicating_bytes + limits.MESSAGE_BYTES_MAX)
 
     @property
@@ -73,7 +70,7 @@ class MemoryBudget:
 
     @property
     def window_bytes(self) -> int:
-        """Return the bytes in flight to one follower."""
+        """Return the maximum bytes in flight to one follower."""
         return self._scale(limits.WINDOW_BYTES_MAX, 2 * limits.APPEND_BYTES_MAX)
 
     @property

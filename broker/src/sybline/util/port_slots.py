@@ -1,4 +1,4 @@
-"""Counts the connections of a port by virtual host, for protocols in which each request names its own."""
+"""Counts a port's connections per virtual host, for protocols in which each request names a virtual host."""
 
 from collections import Counter
 from collections.abc import Callable

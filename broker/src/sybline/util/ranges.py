@@ -8,7 +8,7 @@ Range = tuple[int, int]
 
 
 def join_ranges(ranges: Iterable[Range]) -> tuple[Range, ...]:
-    """Return the union of any ranges."""
+    """Merge arbitrary ranges into sorted, disjoint ones."""
     joined: list[Range] = []
     for start, end in sorted(ranges):
         if joined and start <= joined[-1][1]:

@@ -54,7 +54,7 @@ def format_count(number: int, noun: str) -> str:
 
 
 def explain_encoding(content: bytes) -> str:
-    """Return why bytes are not UTF-8 text, for a line with the name of their file."""
+    """Explain why a file's content is not UTF-8 text, for use in an error message."""
     found = ", but UTF-16: save it as UTF-8" if content.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else ""
     return f"not UTF-8{found}"
 
@@ -69,6 +69,6 @@ def explain_space(text: str, *, language: str = "YAML") -> str:
 
 
 def explain_space_near(content: bytes, line: int) -> str:
-    """Return that hint for the line of a parse error and the one before it, ignoring comments."""
+    """Return a hint about an invisible character on a parse error's line or the one before, ignoring comments."""
     lines = content.decode("utf-8-sig").splitlines()[max(0, line - 1) : line + 1]
     return explain_space("\n".join(each.partition(" #")[0] for each in lines))

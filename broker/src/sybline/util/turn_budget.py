@@ -32,7 +32,7 @@ class Lane:
 
     @property
     def delay_s(self) -> float:
-        """Return the longest recent wait of a step. Timeouts add it, because it is not the fault of a client."""
+        """Return the longest recent queueing delay. Timeouts are extended by it, as the client is not at fault."""
         return self._delay_s if time.perf_counter() - self._delayed_at_s < _DELAY_MEMORY_S else 0.0
 
     def record_delay(self, since_s: float) -> None:
@@ -48,7 +48,7 @@ class Lane:
         budget.run(self, step)
 
     async def wait_for_turn(self) -> None:
-        """Wait for the budget, and count the calling task's next work as a step."""
+        """Wait until the event loop's budget allows another step, and charge the caller's next work to it."""
         turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.run(partial(_wake, turn))
         await turn

@@ -39,7 +39,7 @@ class StoringReader(StreamReader):
     is_named = True
 
     def begin(self, token: bytes, *, may_stand_by: bool) -> None:
-        """Take the fencing token of its `OpenReader`. Call this before anything else.
+        """Start reading with the fencing token of this reader's `OpenReader` command. Call this first.
 
         With `may_stand_by`, it outlasts an instance that replaces it, and then continues at the stored offset (T-13).
         """

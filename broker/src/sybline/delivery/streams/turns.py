@@ -63,7 +63,7 @@ class ReaderTurns:
         self._waiting.setdefault(reader.number, {})[reader] = offset
 
     def retry(self, reader: ScheduledReader) -> None:
-        """Schedule a later retry for a reader that waits for a repair or for its name."""
+        """Schedule a retry for a reader that is waiting for a repair, or is on standby."""
         if not self._retrying:
             asyncio.get_running_loop().call_later(REPAIR_POLL_S, self._end_retries)
         self._retrying[reader] = None

@@ -60,7 +60,7 @@ class LeaderCommands:
         self._has_warned = False
 
     def propose_due(self, now_s: float) -> None:
-        """Propose what is due. A ready leader calls this whenever a check of ticks or versions is due."""
+        """Propose the due leader commands. A ready leader calls this whenever a tick or version check is due."""
         self.correct_clock()
         if self.ticks.is_due(now_s, self._log_time.now_ms()):
             self._counters.ticks_proposed += 1

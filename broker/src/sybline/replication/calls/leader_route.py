@@ -243,7 +243,7 @@ class LeaderRoute:
         self._group_commit.on_proposal(in_flight=self._count_forwarded(callers), is_urgent=is_urgent)
 
     def _count_forwarded(self, callers: int) -> int:
-        """Return how many of the commands that await a reply have left for the leader."""
+        """Return how many of the commands that await a reply were already forwarded to the leader."""
         return max(0, callers - len(self._pending))
 
     @property
@@ -302,5 +302,5 @@ class LeaderRoute:
         return leader is not None and send_message(self._wire, leader, ReadIndexRequest(request, note))
 
     def serve_note(self, note: bytes, index: int | None) -> bytes:
-        """Return the response to a note. It is empty unless this member is the confirmed leader."""
+        """Handle a note (a payload piggybacked on a read). The response is empty unless leadership is confirmed."""
         return self._serve_note(note) if note and index is not None else b""

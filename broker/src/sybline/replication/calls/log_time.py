@@ -28,7 +28,7 @@ class LogTime:
         self._since_s = 0.0
 
     def follow(self, stamped_ms: Milliseconds) -> None:
-        """Continue from the stamp of an entry that was just applied, even if it is behind the estimate.
+        """Resynchronize log time to the timestamp of a just-applied entry, even if it is behind the estimate.
 
         A leader must not call this. Its own stamps come back later than it made them, so its clock would run slow.
         """

@@ -62,7 +62,7 @@ class PeerClocks:
 
 
 def agrees(skew_ms: int | None) -> bool:
-    """Return whether a clock is known, and close enough to this member's to confirm it."""
+    """Return whether a peer's clock skew is known and within the tolerance."""
     return skew_ms is not None and abs(skew_ms) <= limits.CLOCK_SKEW_MS_MAX
 
 

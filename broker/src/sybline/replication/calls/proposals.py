@@ -228,7 +228,7 @@ class Proposals:
         self._pending_bytes += waiter.size_bytes
 
     def _answered_below(self) -> int:
-        """Return the smallest sequence that has a waiter, the next sequence included."""
+        """Return the lowest sequence number that still awaits a reply, or the next one if none does."""
         lowest, waiters = self._lowest, self._waiters
         while lowest < self._next_sequence and lowest not in waiters:
             lowest += 1

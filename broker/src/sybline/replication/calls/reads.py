@@ -16,7 +16,7 @@ from sybline.replication.raft.node import RaftNode
 
 
 class ReadFuture(Protocol):
-    """Receives the leader's response to the note. An asyncio.Future satisfies this protocol."""
+    """Receives the result of a read barrier. An asyncio.Future satisfies this protocol."""
 
     def done(self) -> bool: ...
 

@@ -213,7 +213,7 @@ class Handshake:
         return [*own, (HandshakeKind.WELCOME, b"")]
 
     def _proof(self, speaker: bytes, listener: bytes) -> bytes:
-        """Return the proof that the sender of `speaker` shows to the sender of `listener`."""
+        """Return the authentication proof over two hellos: the prover's (`speaker`) and the verifier's (`listener`)."""
         if not self._side.secret:
             return b""
         is_first_release = self.other is not None and self.other.known_state_version == _FIRST_RELEASE_VERSION

@@ -223,7 +223,7 @@ class PeerConnection(asyncio.BufferedProtocol):
         self._start, self._end = 0, unread
 
     def _replace(self, capacity: int) -> None:
-        """Use a new buffer, because the loop may still use the old one, which then cannot change its size."""
+        """Allocate a new buffer, because the old one cannot be resized while the event loop may reference it."""
         buffer = bytearray(capacity)
         view = memoryview(buffer)
         view[: self._end - self._start] = self._view[self._start : self._end]

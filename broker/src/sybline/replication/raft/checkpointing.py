@@ -106,7 +106,7 @@ class Checkpointing:
             self.begin(index)
 
     def _first_retained(self, index: int) -> int | None:
-        """Return the oldest entry beyond the usual margin that a checkpoint at `index` keeps for a follower, if any."""
+        """Return the oldest entry that a checkpoint keeps for a lagging follower beyond normal retention, if any."""
         journal = self._core.journal
         floor = journal.margin_floor(index)
         lagging = (each for each in self._replicator.progress.values() if journal.first <= each.first_needed < floor)

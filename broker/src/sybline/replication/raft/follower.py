@@ -183,7 +183,7 @@ class Follower:
         return ReceivedSnapshot(peer, installation, message)
 
     def _meets_demand(self, index: int) -> bool:
-        """Return whether this member wants a snapshot, and one at this index covers all acknowledged entries."""
+        """Return whether this member has requested a snapshot, and one at `index` covers all acknowledged entries."""
         return self._core.wants_snapshot and index >= self._core.journal.last
 
     def end_snapshot(self, snapshot: ReceivedSnapshot) -> bool:

@@ -1,4 +1,4 @@
-"""Frees a follower whose disk is full of messages that the cluster has long removed (ADR-0037).
+"""Recovers a follower whose disk is full of messages that the cluster has already deleted (ADR-0037).
 
 It cannot store the entries that would tell it so, nor a snapshot beside its own files. So it deletes those files and
 exits. The next start recovers as from a lost log, which keeps elections safe (ADR-0035).

@@ -37,7 +37,7 @@ class DiskTimer:
 
     @property
     def wait_s(self) -> float:
-        """Return the longer one of the current and the last sync, so that a slow disk does not flap."""
+        """Return the duration of the current or the last sync, whichever is longer, so that health does not flap."""
         return max(self.current_wait_s, self._last_wait_s)
 
     def advance(self, now_s: float) -> None:
@@ -89,14 +89,14 @@ class MemberHealth:
 
     @property
     def unready_because(self) -> str:
-        """Return why clients should use another member, or "". A disk that is as slow as the others' is no reason."""
+        """Return why clients should use another member, or "". A slow disk counts only if peers are faster."""
         is_usable = not (self.is_withdrawn or self.disk.current_wait_s >= limits.DISK_HUNG_S)
         problems = self.report_of(self._core.member).problems
         return describe_problems(each for each in problems if not (is_usable and each == HealthProblem.DISK_STALLED))
 
     # --- peers ---
     def connected(self, peer: int) -> None:
-        """Report to a peer before any response can make this member look healthy."""
+        """Send a health report to a new peer, before any response can make this member look healthy."""
         self._connected.add(peer)
         self._send(peer, self.report_of(self._core.member))
 

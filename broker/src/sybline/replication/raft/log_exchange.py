@@ -126,7 +126,7 @@ class LogExchange:
 
     # --- fetching ---
     def wanted(self, now_s: float) -> EntryRun | None:
-        """Return the next entries of a log that is more up to date than this one, unless a leader sends its log."""
+        """Return the next entries to fetch for a more up-to-date log, unless a leader is replicating to this member."""
         journal = self._core.journal
         if self._elections.hears_leader(now_s) or not (journal.has_room and journal.cluster_uid):
             return None

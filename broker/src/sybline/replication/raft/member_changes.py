@@ -92,9 +92,9 @@ class MemberChanges:
             quorums.check_quorum(after, self._healthy_members())
 
     def _may_have_last_copy(self, member: int, after: Configuration) -> bool:
-        """Return whether a member may have the last good copy.
+        """Return whether a member may hold the last intact copy of damaged data.
 
-        One that is down does not, or a loss could never be declared.
+        A member that is down does not count, or a loss could never be declared.
         """
         reports = (self._health.report_of(each).integrity for each in after.voters)
         is_up = (

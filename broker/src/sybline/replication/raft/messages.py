@@ -150,7 +150,7 @@ class HealthReport(Struct, frozen=True):
 
 
 class LogReport(Struct, frozen=True):
-    """Which intact entries the sender has (ADR-0035). Releases up to 0.5.0 cannot read it, or the next two."""
+    """Lists the sender's intact entries (ADR-0035). Releases up to 0.5.0 cannot read any log exchange message."""
 
     term: int
     base: EntryId  # the last entry of its log that it knows to be committed

@@ -215,7 +215,7 @@ class RaftNode(RaftCore):
         return not is_routine or self.has_work()
 
     def _is_steady(self) -> bool:
-        """Return whether the listener knows the leader and the members, and no change of them is in progress."""
+        """Return whether the listener is up to date on leader and membership, and no change is in progress."""
         return self._steady == (self.term, self.leader, self.configurations.index)
 
     def has_work(self) -> bool:
@@ -242,7 +242,7 @@ class RaftNode(RaftCore):
             self.elections.leader_disconnected()
 
     def run_tick(self) -> None:
-        """Do everything that is due, in this order."""
+        """Run all due work of one Raft tick, in a fixed order."""
         now_s = self.now_s()
         if now_s >= self.recovery.due_s:
             self.recovery.step(now_s)

@@ -119,7 +119,7 @@ class Progress:
         self.large_until_s = now_s + size_bytes / limits.LARGE_ENTRY_BYTES_PER_S
 
     def probe(self, now_s: float, *, at: int | None = None) -> None:
-        """Go back to one message in flight, from `at` or from what is known to match."""
+        """Switch to probe mode (one message in flight), starting at `at` or after the match index."""
         self.close_snapshot()
         self.large_until_s = 0.0
         self.demanded_index = 0
@@ -136,7 +136,7 @@ class Progress:
         self.probe(now_s)
 
     def replicate(self, now_s: float) -> None:
-        """Open the window: several messages may be in flight."""
+        """Switch to replicate mode, in which several messages may be in flight."""
         self.mode = Mode.REPLICATE
         self.next = self.match + 1
         self.sent_s = now_s
@@ -144,7 +144,7 @@ class Progress:
         self.in_flight_bytes = 0
 
     def install(self, transfer: SnapshotTransfer | None, now_s: float) -> None:
-        """Send a snapshot from its beginning. With None, ask for its base first."""
+        """Start a snapshot transfer. With None, first ask the follower for the base of an incremental one."""
         if self.mode is Mode.INSTALL and self.transfer is transfer:
             return  # The next heartbeat asks again.
         self.close_snapshot()

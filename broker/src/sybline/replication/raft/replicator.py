@@ -122,7 +122,7 @@ class Replicator:
         return frozenset(self._removals)
 
     def follow_members(self) -> None:
-        """Send the log to the members of the effective configuration, and to removed members for a while."""
+        """Update the followers to match the effective configuration, keeping removed members for a grace period."""
         core = self._core
         now_s, others = core.now_s(), frozenset(core.others)
         for peer in others - self.progress.keys():

@@ -30,7 +30,7 @@ _PER_ENTRY: Final = limits.BATCH_MESSAGES_MAX
 
 
 class _Survey:
-    """The survey of one file: its live messages found so far."""
+    """The scan of one cold file, with the live messages found so far."""
 
     def __init__(self, file: ColdFile) -> None:
         self.file = file
@@ -81,7 +81,7 @@ class Upkeep:
         self.wants_checkpoint = dead_bytes >= limits.DEAD_BYTES_MAX and (is_round_over or self.wants_checkpoint)
 
     def step(self) -> None:
-        """Run the survey step and the file job that are due."""
+        """Run the next step of the live-message scan, and the next file job, if they are due."""
         now_s = self._core.now_s()
         if now_s >= self._survey_due_s:
             self._survey_some(now_s)
@@ -93,7 +93,7 @@ class Upkeep:
     # ------------------------------------------------------------------ the survey
 
     def _survey_some(self, now_s: float) -> None:
-        """Ask the state about the next few messages that are stored in cold files."""
+        """Scan the next slice of the cold files for live messages."""
         self._is_costly_turn = not self._is_costly_turn
         if (self._line or self._costly_survey) and (self._is_costly_turn or not self._next_survey(now_s)):
             self._survey_costly()

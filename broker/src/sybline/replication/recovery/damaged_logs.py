@@ -22,7 +22,7 @@ from sybline.storage.salvage.store import Salvage
 
 @dataclass(frozen=True, slots=True)
 class JoinedLog:
-    """The log after one survivor's checkpoint."""
+    """The log entries after one survivor's checkpoint, merged from all survivors."""
 
     runs: tuple[EntryRun, ...]
     gaps: tuple[EntryRun, ...]  # No survivor has these entries. An empty gap joins two terms without proof.

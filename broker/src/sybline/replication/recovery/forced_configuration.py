@@ -48,7 +48,7 @@ class SurvivorComparison:
 
     @property
     def joined(self) -> JoinedLog:
-        """Return the log that the best survivor gets if some are damaged."""
+        """Return the merged log that the best survivor receives if any survivor's log is damaged."""
         return join_logs(self.best, self.survivors)
 
     @property

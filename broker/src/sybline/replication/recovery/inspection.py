@@ -103,7 +103,7 @@ def read_survivor(files: Files, directory: Path) -> Survivor:
 
 
 def _damaged_survivor(place: DataDirectory, salvage: Salvage, damage: str) -> Survivor:
-    """Return a survivor whose log ends where its first gap is."""
+    """Describe a damaged data directory, treating its log as ending at the first gap."""
     vote, (_, remains) = load_vote(place.files, place.vote_path, place.identity), read_remains(place, load_stored_state)
     check_vote(place, vote, remains.highest.term)
     checkpoint, runs = remains.checkpoint, merged([*remains.runs, *salvage.runs])

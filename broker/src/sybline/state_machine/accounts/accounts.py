@@ -61,7 +61,7 @@ class RoleRow(Stored, frozen=True):
 
 
 class AccountsPages(Stored, frozen=True):
-    """The pages of all accounts."""
+    """The checkpoint page references of the account tables."""
 
     is_bootstrapped: bool
     users: bytes
@@ -137,11 +137,11 @@ class Accounts:
         return self._users.get(name)
 
     def acting_user(self, name: str) -> User | None:
-        """Like `user`, but also find a token user, which has permissions and cannot be administered."""
+        """Like `user`, but also find a `TokenUser`, the temporary user that holds a token's permissions."""
         return self._users.get(name) or self._token_users.get(name)
 
     def bound_user(self, identity: ClientIdentity) -> User | None:
-        """Return the user that has an identity, or None."""
+        """Return the user to which a JWT or certificate identity is bound, or None."""
         return self._bound.get(identity)
 
     def role(self, name: str) -> Role | None:
@@ -208,7 +208,7 @@ class Accounts:
 
     # --- mutations ---
     def add_user(self, name: str, password: PasswordHash, epoch: int, version: int) -> User:
-        """Create a user whose name is free, in the log entry `epoch` of a state of this version."""
+        """Create a user with an unused name. `epoch` is the current log index, and `version` the state version."""
         user = User(name, password, epoch)
         user.created = epoch if version >= versions.USER_GENERATIONS else 0
         self._users.put(name, user)
@@ -241,7 +241,7 @@ class Accounts:
         user.grants.clear()
 
     def set_permissions(self, user: User, vhost: int, permissions: VhostPermissions) -> None:
-        """Replace the expressions and topic permissions of a user in a virtual host."""
+        """Replace a user's permission patterns and topic permissions in a virtual host."""
         self._users.changes(user.name).is_provisioned = True
         self.expression_bytes += permissions.size_bytes - user.permissions.pop(vhost, NO_PERMISSIONS).size_bytes
         if permissions != NO_PERMISSIONS:
@@ -335,7 +335,7 @@ class Accounts:
 
     # --- checkpoints ---
     def dump(self, expand: Expand = expand_rows) -> tuple[object, ...]:
-        """Return everything, in order."""
+        """Return the contents in a canonical form, for comparing states."""
         return (self.is_bootstrapped, expand(self._users), expand(self._created), self.operations.dump(expand))
 
     def _load_user(self, stored: UserRow) -> User:
@@ -354,7 +354,7 @@ class Accounts:
         return user
 
     def capture(self, capture: Capture) -> AccountsPages:
-        """Include all accounts and return their page references."""
+        """Add all accounts to a checkpoint, and return their page references."""
         return AccountsPages(
             self.is_bootstrapped,
             self._users.capture(capture),
@@ -364,7 +364,7 @@ class Accounts:
 
     @classmethod
     def load_pages(cls, saved: AccountsPages, reader: PageReader) -> "Accounts":
-        """Return the accounts in pages."""
+        """Load the accounts from checkpoint pages."""
         accounts = cls()
         accounts.is_bootstrapped = saved.is_bootstrapped
         accounts._created.load(saved.roles, reader, _decode_roles)

@@ -1,4 +1,4 @@
-"""RabbitMQ's permissions: which expression each operation needs on which name, and whether it matches (A-8, A-9)."""
+"""RabbitMQ's regex permissions: which ones each operation requires, and how names are matched (A-8, A-9)."""
 
 from functools import lru_cache
 from typing import Final, Literal, TypeAlias
@@ -23,7 +23,7 @@ _WRITE_DEFAULT: Final[Need] = ("write", BY_QUEUE_NAME)
 
 
 class VhostPermissions(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """The permissions of one user in one virtual host, as they were set."""
+    """One user's permission patterns and topic permissions in one virtual host."""
 
     expressions: Expressions | None = None
     topics: dict[str, TopicExpressions] = {}  # By exchange.
@@ -92,14 +92,14 @@ def escape_name(name: str) -> str:
 
 
 def expand(topic: TopicExpressions, user: str) -> TopicExpressions:
-    """Replace the variables. As in RabbitMQ, a dot in a name matches only a dot."""
+    """Expand the variables in topic permissions. As in RabbitMQ, a dot in a name matches only a dot."""
     user, vhost = escape_name(user), escape_name(topic.vhost_name)
     write, read = (each.replace("{username}", user).replace("{vhost}", vhost) for each in (topic.write, topic.read))
     return TopicExpressions(write, read, topic.vhost_name)
 
 
 def check_expressions(expressions: Expressions) -> None:
-    """Raise a ValueError that names the expression and the cause, unless all three are usable."""
+    """Raise a ValueError with the cause unless the configure, write and read patterns are all valid."""
     for access in Expressions.__struct_fields__:
         _check(access, getattr(expressions, access), WEIGHT_MAX)
 

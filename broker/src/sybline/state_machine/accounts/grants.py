@@ -1,4 +1,4 @@
-"""The effective permissions in a virtual host, which roles, RabbitMQ's expressions and tags add up to (A-1, A-8).
+"""Combines roles, RabbitMQ's permission patterns and tags into the effective permissions (A-1, A-8).
 
 They are built from plain values and know no stored user, so any source of identities can supply them.
 """
@@ -71,7 +71,7 @@ _UNLIMITED: Final = Grant([_ALL], [])
 
 
 class Grants(dict[str, Grant]):
-    """The grants of roles and tags, by action, and the expressions that add to them."""
+    """A user's effective permissions: the grants of roles and tags by action, plus permission patterns."""
 
     __slots__ = ("_ceilings", "_costs", "consuming", "expressions", "tags", "topics")
 
@@ -82,7 +82,7 @@ class Grants(dict[str, Grant]):
         tags: Iterable[str] = (),
         user: str = "",
     ) -> None:
-        """The sets of the rules are shared, to save memory with many large roles. `user` fills in `{username}`."""
+        """Combine the rules, sharing their entity sets to save memory. `user` replaces `{username}`."""
         self.tags = frozenset(tags)
         self.expressions = permissions.expressions
         self.topics: dict[str, TopicExpressions] | ScopedTopics = {
@@ -110,7 +110,7 @@ class Grants(dict[str, Grant]):
         )
 
     def ceiling(self, action: str) -> Grant | None:
-        """Return the most that expressions may allow after the roles' deny rules, or None if everything is denied."""
+        """Return the upper bound that deny rules put on permission patterns, or None if the action is denied."""
         return self._ceilings.get(action, _UNLIMITED)
 
     def publish_steps(self, exchange: str, routing_key: str) -> int:

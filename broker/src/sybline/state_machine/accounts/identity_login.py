@@ -24,7 +24,7 @@ from sybline.state_machine.vhosts.names import DEFAULT_VHOST, token_user_name
 
 
 def find_user(state: State, verified: VerifiedLogin) -> User | Rejected:
-    """Return the user that a login acts as. A token user is not in the state yet, and is named as its account.
+    """Return the user that a login acts as. A new `TokenUser` is not stored yet, and has its account's name.
 
     The subject of the rejection says why, for the member's log.
     """
@@ -41,7 +41,7 @@ def find_user(state: State, verified: VerifiedLogin) -> User | Rejected:
 
 
 def decide_open_identity_session(state: State, meta: Meta, command: OpenIdentitySession) -> Decision:
-    """Decide a new session, or a new expiry and new permissions for the one that it resumes."""
+    """Decide a JWT or certificate login, which opens a session or renews one's expiry and permissions."""
     user, sessions = find_user(state, command.login), state.sessions
     if isinstance(user, Rejected):
         return user
@@ -141,6 +141,6 @@ def bind(state: State, user: User, identities: tuple[ClientIdentity, ...]) -> No
 
 
 def end_if_disabled(state: State, user: User) -> None:
-    """End the sessions that identities have opened, if their user has the role DENY (J-5)."""
+    """End a user's JWT and certificate sessions if the user has the DENY role (J-5)."""
     if DENY in user.roles:
         login.end(state, [each for each in state.sessions.of_user(user.name) if each.login is not None])

@@ -1,4 +1,4 @@
-"""The session rows that a first lease creates.
+"""Creates a session's row in the session table lazily, with its first lease.
 
 An external session (one stored in Redis) gets a row in the session table with its first lease, because leases end with
 their session. The row is kept for as long as the leases may last; the session itself continues without it.
@@ -30,7 +30,7 @@ def decide_lease(state: State, meta: Meta, command: LeaseMessages) -> Decision:
 
 
 def decide_resume(state: State, meta: Meta, command: ResumeConsumer) -> Decision:
-    """Decide the move of a consumer's leases to its next session. The end of its earlier ones fences their RPCs."""
+    """Decide ResumeConsumer: move the leases to a new session, and end the earlier ones to fence their RPCs."""
     caller, login = command.caller, Caller(command.caller.principal, command.login)
     if (rejected := decide(state, login, Consume(command.queue))) is not None:
         return rejected

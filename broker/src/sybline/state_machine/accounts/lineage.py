@@ -1,4 +1,4 @@
-"""The ids of a consumer that resumes: those of its sessions, or the fencing tokens of a named reader (ADR-0040).
+"""Session ids and fencing tokens that identify one consumer across reconnects (ADR-0040).
 
 An id has three parts: the lineage, which all RPCs of the consumer share, the generation, and the member process.
 """
@@ -13,17 +13,17 @@ ATTEMPTS_MAX: Final = _GENERATIONS // 2 - 1  # Generations wrap around, so only 
 
 
 def derive(account: str, queue: str, subscription: str) -> bytes:
-    """Return the lineage of a consumer. It depends on the user, so that no client can choose another user's."""
+    """Return the lineage (shared id prefix) of a consumer. It depends on the user, to prevent hijacking."""
     return sha256(ascii((account, queue, subscription)).encode()).digest()[:_LINEAGE_BYTES]
 
 
 def of(consumer: bytes) -> bytes:
-    """Return the lineage of an id."""
+    """Return the lineage of an id: the prefix that stays the same across reconnects."""
     return consumer[:_LINEAGE_BYTES]
 
 
 def successor(former: bytes, attempt: int) -> bytes:
-    """Return the lineage and the generation of an attempt to resume a session."""
+    """Return the id prefix (lineage and generation) for an attempt to resume the session `former`."""
     return of(former) + ((int.from_bytes(former[_GENERATION]) + attempt) % _GENERATIONS).to_bytes(2)
 
 

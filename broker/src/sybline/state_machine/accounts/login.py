@@ -68,7 +68,7 @@ def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decis
 
 
 def check_vhost(state: State, user: User, vhost: int) -> Rejected | None:
-    """Return a rejection unless the user may connect to the virtual host, and that has room (V-3, V-4)."""
+    """Return a rejection if the user may not connect to the virtual host, or its limit is reached (V-3, V-4)."""
     if rejected := decide(state, (user, state.vhosts[DEFAULT_VHOST]), Connect(vhost)):
         return rejected
     most = state.vhosts[vhost].settings.max_connections
@@ -151,7 +151,7 @@ def decide_close_session(state: State, meta: Meta, command: CloseSession) -> Dec
 
 
 def _can_record_revocation(state: State, user: str) -> bool:
-    """Return whether another revocation fits.
+    """Return whether another revocation fits within the limit or its reserve.
 
     Sessions have no virtual host, so the reserve is for users with few (V-8).
     """
@@ -248,7 +248,7 @@ def _revoke(state: State, session: Session) -> None:
 
 
 def end_expired_connections(state: State) -> None:
-    """End some connections of the member processes that have not renewed theirs (S-13).
+    """End a batch of the connections whose member process has stopped renewing them (S-13).
 
     Each consumer and exclusive queue counts against the budget.
     """

@@ -112,7 +112,7 @@ class Revocations:
             self._cuts.remove(user)
 
     def end(self, consumer: bytes, until_ms: int, user: str | None) -> None:
-        """Revoke one session, and keep the record until `until_ms`. It counts toward a user, if one is given."""
+        """Revoke one session, and keep the record until `until_ms`. It counts toward the limit of `user`, if given."""
         assert consumer not in self._ended
         self._ended.put(consumer, until_ms if user is None else (until_ms, user))
         if user is not None:
@@ -139,17 +139,17 @@ class Revocations:
 
     # --- checkpoints ---
     def dump(self, expand: Expand = expand_rows) -> bytes:
-        """Return everything, in order."""
+        """Return the contents in a canonical form, for comparing states."""
         return msgpack.encode((self._newest_cut_ms, expand(self._cuts), expand(self._ended)))
 
     def capture(self, capture: Capture) -> bytes:
-        """Add the tables to a capture and return their page references, or b"" if nothing was revoked."""
+        """Add the tables to a checkpoint and return their page references, or b"" if nothing was revoked."""
         if not self._newest_cut_ms and not len(self._ended):
             return b""
         return msgpack.encode((self._newest_cut_ms, self._cuts.capture(capture), self._ended.capture(capture)))
 
     def load(self, pages: bytes, reader: PageReader) -> None:
-        """Fill this empty table from pages."""
+        """Fill this empty table from checkpoint pages."""
         if pages:
             self._newest_cut_ms, cuts, ended = _pages_decoder.decode(pages)
             self._cuts.load(cuts, reader, _cuts_decoder.decode)

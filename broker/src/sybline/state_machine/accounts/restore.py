@@ -29,7 +29,7 @@ def decide_reset_access(state: State, meta: Meta, command: ResetAccess) -> Decis
 
 
 def _hold_owned_users(state: State) -> None:
-    """Disable the users of controllers, which may have revoked their logins since the backup (M-6)."""
+    """Disable controller-managed users, whose credentials may have been revoked since the backup (M-6)."""
     accounts, deny = state.accounts, state.accounts.role(roles.DENY)
     assert deny is not None
     for user in accounts:

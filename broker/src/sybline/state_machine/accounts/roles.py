@@ -79,7 +79,7 @@ def has_names(permissions: Iterable[Permission]) -> bool:
 
 
 def check_permissions(permissions: tuple[Permission, ...], version: int) -> None:
-    """Raise ValueError unless the API has checked the permissions: known actions, each once, with fitting entities."""
+    """Raise ValueError if an action is unknown, appears twice, or has entities that it does not accept."""
     actions = [Action(permission.action) for permission in permissions]
     if len(set(actions)) < len(actions):
         raise ValueError("an action appears in two permissions")

@@ -20,7 +20,7 @@ def _join(parts: Iterable[str]) -> str:
 
 
 def fill_in_vhost(scopes: Iterable[Scope], vhost: str) -> list[Scope]:
-    """Replace the variable for the virtual host."""
+    """Replace `{vhost}` in the scopes with the virtual host's name."""
     literal = escape_name(vhost)
     return [
         Scope(each.access, *(part.replace(VHOST_VARIABLE, literal) for part in (each.vhost, each.name, each.key)))
@@ -43,7 +43,7 @@ def join_names(scopes: Sequence[Scope]) -> Expressions:
 
 
 def list_widest_expressions(scopes: Sequence[Scope], vhost: str) -> tuple[list[str], list[str]]:
-    """Return the costliest expressions for names and for keys that scopes can lead to in a virtual host of this length.
+    """Return the worst-case name and routing key patterns that the scopes can yield for such a vhost name.
 
     Raises:
         ValueError: one key alone is too complex.

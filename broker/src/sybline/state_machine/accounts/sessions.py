@@ -130,7 +130,7 @@ class Sessions:
         return session is not None and not session.tokens
 
     def of_token(self, token_hash: bytes) -> Session | None:
-        """Return the session of a token, live or not."""
+        """Return the session that a token belongs to, even if the token has expired."""
         return self._by_token.get(token_hash)
 
     def of_user(self, user: str) -> tuple[Session, ...]:
@@ -138,7 +138,7 @@ class Sessions:
         return tuple(self._by_user.get(account_of(user), {}).values())
 
     def of_identity(self, identity: ClientIdentity) -> Collection[Session]:
-        """Return the sessions that an identity has opened, in that order."""
+        """Return the sessions that an identity has opened, oldest first."""
         return self._by_identity.get(identity, {}).values()
 
     def count_of(self, user: str) -> int:
@@ -272,12 +272,12 @@ class Sessions:
         return expand(self._rows)
 
     def capture(self, capture: Capture) -> bytes:
-        """Include all sessions and return the numbers of their pages."""
+        """Add all sessions to a checkpoint, and return their page numbers."""
         return self._rows.capture(capture)
 
     @classmethod
     def load_pages(cls, pages: bytes, reader: PageReader) -> "Sessions":
-        """Return the sessions in pages."""
+        """Load the session table from checkpoint pages."""
         sessions = cls()
         sessions._rows.load(pages, reader, _decode)
         sessions._rebuild_derived()

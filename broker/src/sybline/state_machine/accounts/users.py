@@ -62,7 +62,7 @@ class User:
         return [*self.roles_in(vhost).values(), *everywhere]
 
     def permissions_in(self, vhost: int) -> VhostPermissions:
-        """Return its expressions and topic permissions in a virtual host."""
+        """Return the user's permission patterns and topic permissions in a virtual host."""
         return self.permissions.get(vhost, NO_PERMISSIONS)
 
     @property
@@ -75,7 +75,7 @@ class User:
         return () if self.has_active_tags else tuple(each for each in self.tags if each in _LATER_TAGS)
 
     def build_grants(self, vhost: int) -> Grants:
-        """Return its effective permissions. Only the roles in the default virtual host decide about the cluster."""
+        """Return the user's effective permissions. Cluster-wide ones come only from the default virtual host."""
         effective = self.effective_roles(vhost)
         rules = [rule for role in effective for rule in role.rules if rule[0] not in CLUSTER_ACTIONS]
         rules += [rule for role in self.roles.values() for rule in role.rules if rule[0] in CLUSTER_ACTIONS]
@@ -84,7 +84,7 @@ class User:
 
     @property
     def assignments(self) -> tuple[dict[str, Role], ...]:
-        """Return its roles in each virtual host."""
+        """Return the user's roles in each virtual host."""
         return self.roles, *self.other_roles.values()
 
 

@@ -241,7 +241,7 @@ def dump(state: State) -> bytes:
 
 
 def dump_without_owners(state: State, expand: Expand) -> tuple[object, ...]:
-    """Return the state as values to compare, with only the numbers of its queues and virtual hosts."""
+    """Dump the state for comparison, with queues and virtual hosts represented only by their numbers."""
     return _dump(state, expand, len(state.queues), len(state.vhosts))
 
 

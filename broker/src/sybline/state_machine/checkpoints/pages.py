@@ -69,7 +69,7 @@ class Capture:
     def __init__(
         self, first_page: int, read_later: ReadPage | None = None, stored: Container[int] | None = None
     ) -> None:
-        """`stored` has the earlier pages that are intact, if some are not."""
+        """Start a capture. If some earlier pages are damaged, `stored` lists the intact ones."""
         self._read_later = read_later
         self._stored = stored
         self.next_page = first_page  # above the number of every page
@@ -108,7 +108,7 @@ class Capture:
         self._root = root
 
     def save(self, part: Paged) -> None:
-        """Encode a part as it is now."""
+        """Encode a part's current content as a page of this capture."""
         number = part.page
         part.capture = None
         self._left -= 1
@@ -143,7 +143,7 @@ class Capture:
         return self._needed
 
     def end(self, *, saved: bool) -> None:
-        """Finish. Unless `saved` confirms that the new pages are durable, their parts become dirty again."""
+        """End the capture. Unless `saved` confirms that the new pages are durable, their parts become dirty again."""
         for part in self._numbered:
             if part.capture is self:
                 part.capture = None
@@ -255,7 +255,7 @@ class Table(Generic[K, V]):
         chunk.is_full = chunk.is_full or alone or len(chunk.rows) >= self._rows_max
 
     def copy_before(self, key: K, new_key: K) -> None:
-        """Insert a row with the value of another one, right before that."""
+        """Insert a copy of the row `key` under `new_key`, directly before the original."""
         chunk = self._chunk_of[new_key] = self._chunk_of[key]
         chunk.changes()
         rows = list(chunk.rows.items())
@@ -311,7 +311,7 @@ class Table(Generic[K, V]):
         return self.encode_rows(dict(self.items()))
 
     def window(self, turn: int) -> list[Part]:
-        """Return some rows for a digest; see `LongList`."""
+        """Return one window of rows for the state digest; see `LongList`."""
         chunks = list(self._chunks.values())
         return cut_window(chunks, [len(each.rows) for each in chunks], self._encode_row, turn, are_large=True)
 
@@ -320,7 +320,7 @@ class Table(Generic[K, V]):
 
     # --- pages ---
     def capture(self, capture: Capture) -> bytes:
-        """Include all rows and return the numbers of their pages, in order."""
+        """Add all rows to a checkpoint, and return their page numbers in order."""
         return column_bytes(array(NUMBERS, map(capture.include, self._chunks.values())))
 
     def load(self, pages: bytes, reader: PageReader, decode: Callable[[bytes], Iterable[tuple[K, V]]]) -> None:

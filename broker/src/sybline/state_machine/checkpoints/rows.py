@@ -16,10 +16,10 @@ Part: TypeAlias = Callable[[], object]  # Returns a value of bounded size, as lo
 
 
 class LongList(Protocol):
-    """A list whose length has no small bound."""
+    """A potentially large list, which state digests read one window at a time."""
 
     def dump(self) -> Any:
-        """Return all rows as a value to compare."""
+        """Return all rows in a canonical form, for comparing states."""
 
     def window(self, turn: int) -> list[Part]:
         """Return one window of rows. Consecutive values of `turn` cover the whole list."""
@@ -29,7 +29,7 @@ Expand: TypeAlias = Callable[[LongList], Any]  # Returns what stands for a list 
 
 
 def expand_rows(rows: LongList) -> Any:
-    """Expand a list to all its rows."""
+    """Return all rows of a `LongList`, for a full dump."""
     return rows.dump()
 
 

@@ -24,7 +24,7 @@ _encoder = msgpack.Encoder(order="deterministic")
 
 
 class Cursor(NamedTuple):
-    """Where a slice begins. Any numbers are valid in any state."""
+    """The position in the state at which a slice begins. Any values are valid for any state."""
 
     turn: int  # The number of the pass.
     owner: int = 0
@@ -33,7 +33,7 @@ class Cursor(NamedTuple):
 
 
 class StateSlice(NamedTuple):
-    """Values in msgpack, and where the next slice begins."""
+    """A msgpack-encoded slice of the state, and the cursor of the next slice."""
 
     parts: list[bytes]
     following: Cursor

@@ -44,7 +44,7 @@ class ChangePassword(Command, frozen=True, tag=35):
 
 
 class RenewPasswordHash(Command, frozen=True, tag=40):
-    """Store another hash of the password that the user has at `epoch`. Sessions and epoch stay."""
+    """Rehash an unchanged password if the credential epoch is still `epoch`. Sessions and epoch are kept."""
 
     username: str
     epoch: int
@@ -98,7 +98,7 @@ class ReplaceRole(Command, frozen=True, tag=42):
 
 
 class Permission(Stored, frozen=True):
-    """The part of a role about one action. An action that takes no names has `*` as its only entity."""
+    """A role's allow and deny lists for one action. Actions without a named resource use `*`."""
 
     action: str
     allow: tuple[str, ...]  # "*" matches any entity. From version 2 on, "a*" matches a prefix.
@@ -152,7 +152,7 @@ class TopicExpressions(Stored, frozen=True):
 
 
 class SetPermissions(Command, frozen=True, tag=46):
-    """Replace or remove the expressions of a user in the caller's virtual host (A-8)."""
+    """Replace or remove a user's permission patterns in the caller's virtual host (A-8)."""
 
     caller: Caller
     username: str
@@ -171,7 +171,7 @@ class SetTopicPermissions(Command, frozen=True, tag=47):
 
 
 class ApplyUser(Command, frozen=True, tag=43):
-    """Create or change a user that a controller manages (M-3, M-4). `raw` and `permissions` are its own role's."""
+    """Create or update a controller-managed user (M-3, M-4). `raw` and `permissions` define its per-user role."""
 
     caller: Caller
     username: str

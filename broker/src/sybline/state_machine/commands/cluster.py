@@ -1,4 +1,4 @@
-"""Commands about the state itself. Their tags are 64 to 79."""
+"""Cluster-wide commands, such as version, clock and settings changes. Their tags are 64 to 79."""
 
 from typing import TypeAlias
 
@@ -44,7 +44,7 @@ class ChooseSettings(Command, frozen=True, tag=66):
 
 
 class DiscardLost(Command, frozen=True, tag=190):
-    """Discard messages of one queue of which no member has a good copy. Repeat it until the reply counts none."""
+    """Discard a queue's messages that have no intact copy on any member. Repeat until the reply's count is 0."""
 
     caller: Caller
     number: int  # Of the queue.

@@ -22,7 +22,7 @@ class EnqueueRun(Stored, frozen=True):
 
 
 class DeliveryOptions(Stored, frozen=True):
-    """The publish options of a run that steer its delivery. Unused ones are 0 or empty."""
+    """The delivery options of a run of published messages. Unused options are 0 or empty."""
 
     delay_ms: int = 0
     deliver_at_ms: int = 0  # Unix time. At most one of this and `delay_ms` is set.
@@ -94,7 +94,7 @@ UNBATCHED_PUBLISHES: Final = (EnqueuePart, EnqueueMoved)
 
 
 def plain_runs(command: Enqueue) -> Iterator[EnqueueRun]:
-    """Yield the runs of a batch so that all messages of each have the same size."""
+    """Yield the runs of a batch, split so that all messages within a run have the same size."""
     sizes = iter(column_from(NUMBERS, command.sizes) if isinstance(command, EnqueueFrame) else ())
     for run in command.runs:
         if has_own_sizes(run.size_bytes):

@@ -22,7 +22,7 @@ class StreamCall(Command, frozen=True):
 
 
 class OpenReader(StreamCall, frozen=True, tag=160):
-    """Make a consumer the only one that reads under a name."""
+    """Make a consumer the only active instance of a named stream reader."""
 
     name: str
     holder: bytes
@@ -76,7 +76,7 @@ class ReplayedMessage(Stored, frozen=True):
 
 
 class Replay(StreamCall, frozen=True, tag=164):
-    """Add consecutive messages of a stream, from `offset` on, to a queue. The reply counts those that it now has."""
+    """Copy a stream's messages from `offset` on into a queue. The reply counts those now in the queue."""
 
     target: str
     offset: int
@@ -92,7 +92,7 @@ class HoldStreams(Command, frozen=True, tag=165):
 
 
 class TrimStream(StreamCall, frozen=True, tag=166):
-    """End the grace period of a lowered retention early."""
+    """Apply a stream's lowered retention now, by ending its grace period early."""
 
     since = versions.RETENTION_GRACE
 

@@ -137,7 +137,7 @@ def queue_options(arguments: Mapping[str, object]) -> QueueOptions:
 
 
 def with_type(arguments: Mapping[str, object], queue_type: str) -> Mapping[str, object]:
-    """Return the arguments to translate for a queue of a type. They mean something else for a stream."""
+    """Return the arguments to translate for a queue type, because streams interpret them differently."""
     return {**arguments, QUEUE_TYPE: STREAM} if queue_type == STREAM else arguments
 
 
@@ -209,7 +209,7 @@ def _read_dead_letter_target(arguments: Mapping[str, object]) -> dict[str, Any]:
 
 
 def from_queue_options(options: QueueOptions) -> dict[str, object]:
-    """Return the arguments that come closest to the options of a queue without a type."""
+    """Return the `x-` arguments that best approximate the options of an untyped queue."""
     messages = None if options.max_messages == limits.QUEUE_NUMBER_MAX else options.max_messages
     is_limited = messages is not None or options.max_bytes
     has_target = options.dead_letter_exchange or options.dead_letter_routing_key

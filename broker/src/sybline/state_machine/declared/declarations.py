@@ -1,7 +1,4 @@
-"""The record of how a queue or an exchange was declared.
-
-It has what the options in the state do not: flags without effect here, and arguments before their translation.
-"""
+"""Encodes the original declaration of a queue or exchange, with ignored flags and untranslated arguments."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -10,7 +7,7 @@ from msgspec import msgpack
 
 
 def write_declaration(values: Mapping[str, Any]) -> bytes:
-    """Encode the values that are set. They are validated numbers, flags and strings."""
+    """Encode a declaration's values, omitting unset ones. They must be validated numbers, flags or strings."""
     present = ((name, value) for name, value in values.items() if value is not None)
     return msgpack.encode({name: int(value) if _is_number(value) else value for name, value in present})
 
@@ -20,6 +17,6 @@ def _is_number(value: object) -> bool:
 
 
 def read_declaration(declaration: bytes) -> dict[str, Any]:
-    """Decode a record. It is empty for what was not declared over AMQP."""
+    """Decode a stored declaration. It is empty for a queue or exchange that was not declared over AMQP."""
     values: dict[str, Any] = msgpack.decode(declaration) if declaration else {}
     return values

@@ -1,4 +1,4 @@
-"""The policy keys of flow control, which are also arguments after `x-`, and how two sets of them combine (F-18)."""
+"""Parses and combines the flow-control policy keys, which are also queue arguments with an `x-` prefix (F-18)."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -36,13 +36,13 @@ def read_flow_keys(table: Mapping[str, object], prefix: str = "", *, is_stream: 
 
 
 def write_flow_keys(options: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
-    """Reverse `read_flow_keys`, for the options that have an effect."""
+    """Convert the active flow-control options to policy keys or arguments; the inverse of `read_flow_keys`."""
     effective = choose_stricter(options, {})
     return {prefix + key: effective[each.name] for key, each in FLOW_KEYS.items() if effective.get(each.name)}
 
 
 def choose_stricter(first: Mapping[str, Any], second: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the options of flow control that keep every limit in both sets of options."""
+    """Merge two sets of flow-control options, taking the stricter value of each limit."""
     chosen: dict[str, Any] = choose_stricter_rate(first, second)
     for name in ("paused", "max_unacked", "group_max_unacked"):
         if values := [each[name] for each in (first, second) if each.get(name)]:

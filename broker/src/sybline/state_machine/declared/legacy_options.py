@@ -29,7 +29,7 @@ _SETTINGS: Final = {
 
 
 def apply_policy(own: StoredOptions, declaration: bytes, policy: Definition) -> Options:
-    """Return the effective options of a queue without a definition."""
+    """Return the effective options of a legacy queue (one with no stored QueueDefinition) under `policy`."""
     if not policy:
         return own.by_name()
     options, declared = QueueOptions(**own.by_name()), read_declaration(declaration)
@@ -37,7 +37,7 @@ def apply_policy(own: StoredOptions, declaration: bytes, policy: Definition) -> 
 
 
 def infer_definition(own: StoredOptions, declaration: bytes, settings: Mapping[str, str]) -> QueueDefinition:
-    """Return a definition with the same own options. A value that equals the default counts as the default."""
+    """Infer a QueueDefinition from a legacy queue's options. Values equal to the defaults count as not set."""
     defaults = tuple((name, settings.get(key) or unset) for name, (key, unset) in _SETTINGS.items())
     return _infer(own, declaration, defaults)
 

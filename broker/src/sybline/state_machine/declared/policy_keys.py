@@ -91,7 +91,7 @@ def parse_valid(text: str) -> Definition:
 
 
 def to_arguments(definition: Definition) -> dict[str, Any]:
-    """Return the keys of a policy that concern queues, named as arguments."""
+    """Convert a policy's queue-related keys to the equivalent `x-` arguments."""
     return {f"x-{key}": definition[key] for key in (*QUEUE_KEYS, CONSUMER_TIMEOUT) if key in definition}
 
 

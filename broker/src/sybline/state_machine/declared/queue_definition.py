@@ -58,10 +58,7 @@ _DEPENDENT: Final = ("overflow", "limits_exclude_unacked", "drop_unroutable_dead
 
 
 class QueueDefinition(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
-    """A queue's declaration, stored as a map without defaults so that it can grow.
-
-    Set `options` and `defaults` by method.
-    """
+    """A queue's declaration, stored as an extensible map. Change it with `with_options` and `with_defaults`."""
 
     type: str = ""  # A key of TYPES.
     durable: bool = True  # It is only compared and read back, because every queue is durable.
@@ -74,7 +71,7 @@ class QueueDefinition(Struct, frozen=True, kw_only=True, omit_defaults=True, for
 
     @property
     def table(self) -> dict[str, Any]:
-        """Return the arguments."""
+        """Return the queue's arguments, decoded."""
         return read_arguments(self.arguments)
 
     @property
@@ -114,7 +111,7 @@ class QueueDefinition(Struct, frozen=True, kw_only=True, omit_defaults=True, for
         return structs.replace(self, options=tuple(sorted(kept)), defaults=defaults)
 
     def matching(self, own: Options) -> "QueueDefinition":
-        """Return the definition with the fewest further explicit options that yield `own` when no policy applies."""
+        """Return a copy whose options without any policy equal `own`, adding as few explicit options as possible."""
         independent = {name: value for name, value in own.items() if name not in _DEPENDENT}
         dependent = {name: value for name, value in own.items() if name in _DEPENDENT}
         return self._with_differing(independent)._with_differing(dependent)
@@ -220,7 +217,7 @@ def _policy_target(definition: QueueDefinition, policy: PolicyKeys, above: Optio
 
 
 def _rejecting_policy(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
-    """Let a rejecting policy override a typed queue's overflow, as in 0.4.0, so that an upgrade drops no more."""
+    """Let a policy that rejects publishes override a typed queue's overflow, as it did in release 0.4.0."""
     is_conflict = policy.get("overflow") == "reject-publish" and ("overflow", "drop_oldest") in definition.options
     if is_conflict and _rabbitmq_overflow(definition, policy, above).get("overflow") == "skip":
         return {"overflow": "skip"}
@@ -265,7 +262,7 @@ def _arguments(definition: QueueDefinition, policy: PolicyKeys, above: Options) 
 
 
 def _unlimited_lengths(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
-    """Lift default length limits that would drop messages for which the stated limits have room."""
+    """Remove default length limits that would drop messages before the explicit limits are reached."""
     drops = _has_length_limit(above) and above.get("overflow", "reject") != "reject"
     return {name: NO_LIMITS[name] for name in _LENGTHS} if drops and not _LENGTH_KEYS.isdisjoint(policy) else {}
 

@@ -38,7 +38,7 @@ class QueueRequest:
 
     @property
     def queue_type(self) -> str:
-        """Return the type, which an argument may name instead."""
+        """Return the queue type, from the `type` field or the `x-queue-type` argument."""
         return self.type or self.arguments.get(QUEUE_TYPE) or ""
 
     def read_arguments(self) -> QueueOptions:

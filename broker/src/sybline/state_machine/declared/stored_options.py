@@ -78,7 +78,7 @@ class QueueFeatures(Struct, frozen=True, kw_only=True, omit_defaults=True, forbi
 
     @property
     def may_miss_dead_letters(self) -> bool:
-        """Return whether the queue, when full, skips a dead letter that another queue takes, instead of parking it."""
+        """Return whether a dead letter skips this queue when it is full, provided another target accepts it."""
         return self.overflow == "skip" and (self.exclusive or self.auto_delete)
 
     @property
@@ -92,14 +92,14 @@ FIXED_FIELDS: Final = ("max_priority", "exclusive", "auto_delete")  # They canno
 
 
 class StoredOptions(NamedTuple):
-    """A value for every option, in the form that the rules read."""
+    """The complete options of a queue, in the form that the state machine stores."""
 
     config: QueueConfig
     features: QueueFeatures = DEFAULT_FEATURES
 
     @classmethod
     def of(cls, options: Options, *, dead_letters: bool) -> "StoredOptions":
-        """Reverse `by_name`."""
+        """Build the stored form from a mapping of option names to values; the inverse of `by_name`."""
         others = dict(options)
         size, max_bytes, attempts = map(others.pop, NO_LIMITS)
         return cls(QueueConfig(size, attempts or NO_RETRY_LIMIT, dead_letters, max_bytes), QueueFeatures(**others))

@@ -50,9 +50,9 @@ class ExpiringTable(Generic[K, V]):
         return expand(self.rows)
 
     def capture(self, capture: Capture) -> bytes:
-        """Include all rows and return the numbers of their pages."""
+        """Add all rows to a checkpoint, and return their page numbers."""
         return self.rows.capture(capture)
 
     def load(self, pages: bytes, reader: PageReader) -> None:
-        """Fill this empty table from pages."""
+        """Fill this empty table from checkpoint pages."""
         self.rows.load(pages, reader, self._decode)

@@ -39,7 +39,7 @@ def _due_ms(record: KeyRecord) -> int:
 
 
 def _vhost_of(name: str) -> int:
-    """Return the virtual host in the name of a row, which begins with `user/vhost:generation`."""
+    """Return the virtual host from a row's key, which begins with `user/vhost:generation`."""
     return int(name.partition(_SEPARATOR)[0].partition("/")[2].partition(":")[0] or DEFAULT_VHOST)
 
 

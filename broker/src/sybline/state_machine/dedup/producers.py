@@ -118,7 +118,7 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
 
 
 def _extend(rejected: tuple[PartRejected, ...], part: PartRejected) -> tuple[PartRejected, ...]:
-    """Append the rejections of a part. Queues that stay full skip every part, which then needs no more memory."""
+    """Append a frame part's rejections, merging repeated skips so that a full queue costs no extra memory."""
     if not part.keys:
         return rejected
     last = rejected[-1] if rejected else None

@@ -33,7 +33,7 @@ class ProcessRow(Stored, frozen=True):
 
 
 class _ProcessReplies:
-    """The replies of one process from `floor` on."""
+    """The cached replies of one proposing process, from the sequence number `floor` on."""
 
     __slots__ = ("floor", "last_ms", "replies", "weight")
 

@@ -61,7 +61,7 @@ _decoder = msgpack.Decoder(list[RangesRow])
 
 
 class _Ranges:
-    """Disjoint ranges of marks, oldest first."""
+    """One session's recently acked, nacked or rejected messages, as disjoint ranges, oldest first."""
 
     __slots__ = ("by_start", "ids", "starts")
 

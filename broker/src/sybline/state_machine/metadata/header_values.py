@@ -20,24 +20,24 @@ _DELIMITED: Final = 2
 
 
 class HeaderValues(NamedTuple):
-    """The values as JSON has them, like those in the arguments of a binding."""
+    """Decoded header values in their JSON form, comparable with binding arguments."""
 
     headers: Mapping[str, Any]
     properties: Mapping[str, str]  # Those that a consistent-hash exchange can hash, by their names there.
 
 
 def is_amqp_set(stored: bytes) -> bool:
-    """Return whether a set holds AMQP properties, from its second byte on."""
+    """Return whether a stored header set holds AMQP properties, which follow a one-byte marker."""
     return stored[:1] in (AMQP_MARK, COPIES_MARK)
 
 
 def has_copies(stored: bytes) -> bool:
-    """Return whether a set has further routing keys."""
+    """Return whether a stored header set has CC or BCC routing keys."""
     return stored[:1] == COPIES_MARK
 
 
 def without_copies(stored: bytes) -> bytes:
-    """Return a set whose further routing keys are ordinary headers."""
+    """Return the header set with CC and BCC turned into ordinary headers that do not affect routing."""
     return AMQP_MARK + stored[1:] if has_copies(stored) else stored
 
 
@@ -59,7 +59,7 @@ def reading_steps(stored: bytes) -> int:
 
 @lru_cache(maxsize=16)  # A route may pass several exchanges.
 def read_values(stored: bytes) -> HeaderValues:
-    """Return the values in a valid set."""
+    """Decode the values of a valid stored header set."""
     if not is_amqp_set(stored):
         entries = (dict(_read_fields(entry)) for number, entry in _read_fields(stored) if number in (1, 2))
         headers = {to_json(entry.get(1, b"")): to_json(entry.get(2, b"")) for entry in entries}

@@ -28,7 +28,7 @@ _ONE_ROW: Final = column_bytes(array(NUMBERS, (0,)))
 
 
 def shared_headers(headers: bytes) -> HeaderColumns:
-    """Return the columns of messages that all have the same set."""
+    """Return the header columns for messages that all share one header set."""
     return HeaderColumns((headers,), _ONE_ROW, _ONE_ROW) if headers else NO_HEADERS
 
 

@@ -27,12 +27,12 @@ _decoder = msgpack.Decoder(list[tuple[int, bytes]])
 
 
 def has_own_sizes(size_bytes: int) -> bool:
-    """Return whether each message has its own size."""
+    """Return whether a run's size field indicates per-message sizes."""
     return size_bytes >= OWN_SIZES
 
 
 def average_size(size_bytes: int) -> int:
-    """Return the size of all messages, or the average."""
+    """Return a run's message size, or the average if the sizes vary."""
     return size_bytes & (OWN_SIZES - 1)
 
 
@@ -56,7 +56,7 @@ def join_sizes(runs: Iterable[tuple[int, int]]) -> "Iterator[tuple[int, int, arr
 
 
 class _Chunk(Paged):
-    """The columns of neighbouring runs."""
+    """The per-message size columns of neighbouring runs."""
 
     __slots__ = ("columns", "keys", "left")
 
@@ -80,7 +80,7 @@ class _Chunk(Paged):
 
 
 class OwnSizes:
-    """A column of sizes for each run, by the key of its first message, until all messages of the run have left."""
+    """The per-message sizes of mixed-size runs, keyed by each run's first message and kept until it is empty."""
 
     __slots__ = ("_chunks", "_firsts")
 
@@ -96,7 +96,7 @@ class OwnSizes:
         self._chunks[-1].append(key, sizes)
 
     def _find(self, key: int, messages: int) -> "tuple[_Chunk, int, array[int]]":
-        """Return the chunk and the place of the run that has a key, and the sizes of those messages that it has."""
+        """Return the chunk and index of the run that contains `key`, and the requested sizes within that run."""
         chunk = self._chunks[bisect_right(self._firsts, key) - 1]
         at = bisect_right(chunk.keys, key) - 1
         start = key - chunk.keys[at]
@@ -146,11 +146,11 @@ class OwnSizes:
                 self._drop(chunk, chunk.left.index(0))
 
     def capture(self, capture: Capture) -> bytes:
-        """Include all columns and return the numbers of their pages."""
+        """Add all columns to a checkpoint, and return their page numbers."""
         return column_bytes(array(PAGE_NUMBERS, map(capture.include, self._chunks)))
 
     def load(self, pages: bytes, reader: PageReader) -> None:
-        """Fill this empty object from pages. `keep_only` has to follow, with all messages that have sizes here."""
+        """Load the sizes from checkpoint pages. Then call `keep_only` with all messages that still use them."""
         for number in column_from(PAGE_NUMBERS, pages):
             chunk = _Chunk()
             for key, sizes in _decoder.decode(reader.read(number)):
@@ -160,9 +160,9 @@ class OwnSizes:
             self._firsts.append(chunk.keys[0])
 
     def window(self, turn: int) -> list[Part]:
-        """Return some rows for a digest; see `LongList`."""
+        """Return one window of rows for the state digest; see `LongList`."""
         return cut_window(self._chunks, (len(each.keys) for each in self._chunks), _Chunk.row, turn, are_large=True)
 
     def dump(self) -> list[tuple[int, bytes, int]]:
-        """Return everything as values to compare."""
+        """Return the contents in a canonical form, for comparing states."""
         return [chunk.row(at) for chunk in self._chunks for at in range(len(chunk.keys))]

@@ -95,7 +95,7 @@ def decide_delete_owned_queue(state: State, meta: Meta, command: DeleteOwnedQueu
 
 # --- users ---
 def decide_apply_user(state: State, meta: Meta, command: ApplyUser) -> Decision:
-    """Decide that a user exists with this owner, these roles and this password (M-3, M-4)."""
+    """Decide ApplyUser, which creates or updates a user with this owner, roles and password (M-3, M-4)."""
     rejected = _check_apply(state, command) or _check_roles(state, command)
     rejected = rejected or identity_login.check_unbound(state, command.username, command.identities)
     if rejected is not None:

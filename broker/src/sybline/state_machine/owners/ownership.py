@@ -67,17 +67,17 @@ class Ownership:
 
     # --- checkpoints ---
     def dump(self, expand: Expand = expand_rows) -> bytes:
-        """Return everything, in order."""
+        """Return the contents in a canonical form, for comparing states."""
         return msgpack.encode((expand(self.queues), expand(self.users)))
 
     def capture(self, capture: Capture) -> bytes:
-        """Add the tables to a capture and return their page references, or b"" if nothing has an owner."""
+        """Add the tables to a checkpoint and return their page references, or b"" if nothing has an owner."""
         if not len(self.queues) and not len(self.users):
             return b""
         return msgpack.encode((self.queues.capture(capture), self.users.capture(capture)))
 
     def load(self, pages: bytes, reader: PageReader) -> None:
-        """Fill these empty tables from pages."""
+        """Fill these empty tables from checkpoint pages."""
         if pages:
             queues, users = _pages_decoder.decode(pages)
             self.queues.load(queues, reader, _queues_decoder.decode)

@@ -36,7 +36,7 @@ class SearchCost(NamedTuple):
         return SearchCost(self.weight + pattern.weight, self.least_steps + pattern.least_steps)
 
     def steps(self, name: str) -> int:
-        """Return the worst-case cost of searching a name for all of them, in steps of about 1 us."""
+        """Return the worst-case cost of matching a name against all the patterns, in steps of about 1 us."""
         return self.least_steps + self.weight * len(name) // _WEIGHT_PER_STEP
 
 
@@ -63,7 +63,7 @@ def search(expression: str, name: str) -> bool:
 
 
 class _Subject:
-    """One search. Bit N stands for the position before byte N."""
+    """The name being searched. In a bit mask of positions, bit N is the position before byte N."""
 
     __slots__ = ("everywhere", "known", "text")
 
@@ -73,7 +73,7 @@ class _Subject:
         self.known: dict[object, int] = {}  # The positions that were found for a table, a lookaround or a loop.
 
     def before(self, table: bytes) -> int:
-        """Return the positions before the bytes of a set."""
+        """Return a bit mask of the positions whose next byte is in the character class `table`."""
         if (found := self.known.get(table)) is None:
             found = self.known[table] = int(self.text.translate(table)[::-1] or b"0", 2)
         return found
@@ -159,10 +159,7 @@ def _build_sequence(nodes: Sequence[Node], *, is_forward: bool) -> Iterator[_Ste
 
 
 def _build_repeat(node: Repeat, *, is_forward: bool) -> Iterator[_Step]:
-    """Build a repeat.
-
-    Build a repeat. Each repetition gets its own steps, because a loop remembers the positions that it has passed on.
-    """
+    """Compile a quantifier. Each repetition gets its own steps, because a loop remembers visited positions."""
     build = partial(_build, node.body, is_forward=is_forward)
     if isinstance(node.body, Byte):  # It remembers nothing, and thousands of repetitions would be slow to build.
         build = partial(next, repeat(build()))

@@ -14,7 +14,7 @@ _COUNT_MAX: Final = 65_535
 
 
 class Byte(Struct, frozen=True):
-    """One byte of a set. Bit N of `members` stands for the value N."""
+    """A character class that matches one byte. Bit N of `members` stands for the byte value N."""
 
     members: int
 
@@ -24,7 +24,7 @@ class Anchor(Struct, frozen=True):
 
 
 class Group(Struct, frozen=True):
-    """Alternatives, each of which is a sequence."""
+    """A regex group: a list of alternatives, each a sequence of nodes."""
 
     branches: tuple[tuple["Node", ...], ...]
 

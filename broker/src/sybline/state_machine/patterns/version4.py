@@ -29,7 +29,7 @@ _SEARCH_WEIGHT: Final = 8  # Starting a search takes as long as this many charac
 
 
 def compile_pattern(expression: str) -> NamePattern:
-    """Return the search for an expression. A lookahead is supported only directly after a leading `^`.
+    """Compile a pattern to a match function. A lookahead is supported only directly after a leading `^`.
 
     Raises:
         ValueError: the expression is malformed or not supported. The text says why, without quoting it.

@@ -75,7 +75,7 @@ def has_session(state: State, caller: Caller, user: str) -> bool:
 
 # --- access lists of queues ---
 def list_entries(entries: frozenset[str] | None) -> tuple[str, ...]:
-    """Return one side of an access list, sorted and in the form that SetQueueAccess accepts."""
+    """Return an access list's producers or consumers, sorted and in the form that SetQueueAccess accepts."""
     return () if entries is None else tuple(sorted(entries)) or (NOBODY,)
 
 

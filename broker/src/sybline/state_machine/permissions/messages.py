@@ -1,4 +1,4 @@
-"""Plain actions, publishing and consuming, with the exemption of reply queues (F-12)."""
+"""Permission checks for plain actions, publishing and consuming, including the reply queue exemption (F-12)."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -23,7 +23,7 @@ _REPLY_PREFIXES: Final = (*_OPEN_TO_EXPRESSIONS, limits.SERVER_NAMED_PREFIX)
 
 
 class Perform(Struct, gc=False):
-    """An action on all of these names. Most administrative actions have none."""
+    """The permission check for an action on all given names. Most administrative actions take no names."""
 
     action: Action
     names: Sequence[str] = ()
@@ -42,7 +42,7 @@ class Perform(Struct, gc=False):
 
 
 class Consume(Struct, gc=False):
-    """Take messages from a queue, which its access list must allow too."""
+    """The permission check for consuming from a queue, including its access list."""
 
     queue: str
     action: Action = Action.GET_MESSAGES
@@ -55,7 +55,7 @@ class Consume(Struct, gc=False):
 
 
 class EnterQueue(Struct, gc=False):
-    """Add messages to an existing queue, as part of an action that is already allowed."""
+    """The access list check for adding messages to a queue, as part of an action that is already allowed."""
 
     queue: str
     action: Action
@@ -65,7 +65,7 @@ class EnterQueue(Struct, gc=False):
 
 
 class Publish(Struct, gc=False):
-    """Publish with a routing key and the copies in the headers, to all queues of that route."""
+    """The permission check for a publish: its routing key, its CC and BCC keys, and all target queues."""
 
     action: Action
     exchange: str

@@ -1,4 +1,4 @@
-"""The operations that no role names: connecting, listing, and what tags allow (A-2, A-10, V-3)."""
+"""Permission checks that have no role action: connecting, listing, and tag privileges (A-2, A-10, V-3)."""
 
 from collections.abc import Callable
 from typing import Final, Literal
@@ -31,7 +31,7 @@ _UNGUESSABLE: Final = (limits.SERVER_NAMED_PREFIX, limits.DIRECT_REPLY_TO + ".")
 
 
 class Connect(Struct):
-    """Open a connection to a virtual host. A user that was never given anything may use the default one."""
+    """The permission check for connecting to a virtual host. A user without grants may use the default one."""
 
     vhost: int
     is_call: bool = False  # Only name it in a call, and so learn that it exists.
@@ -48,7 +48,7 @@ class Connect(Struct):
 
 
 class See(Struct):
-    """See a queue, an exchange, or all bindings of an exchange in a listing."""
+    """The permission check for seeing a queue, an exchange, or an exchange's bindings in a listing."""
 
     kind: Literal["queue", "exchange", "bindings"]
     name: str
@@ -65,7 +65,7 @@ class See(Struct):
 
 
 class DeclarePassively(Struct):
-    """Learn over AMQP whether something exists. Clients declare their exchanges at every start."""
+    """The permission check for a passive AMQP declare. Clients declare their exchanges at every start."""
 
     kind: Literal["queue", "exchange"]
     name: str
@@ -84,7 +84,7 @@ class DeclarePassively(Struct):
 
 
 class Privilege(Struct, frozen=True):
-    """A guarded operation without arguments."""
+    """A permission check that takes no arguments."""
 
     name: str  # What a denial reports as missing.
     rule: Callable[[Subject], object]
@@ -94,7 +94,7 @@ class Privilege(Struct, frozen=True):
 
 
 def may_connect(who: Subject) -> bool:
-    """Return whether the user may connect to the virtual host of the decision."""
+    """Return whether the subject's user may connect to its virtual host."""
     return Connect(who.vhost.number).check(who) is None
 
 

@@ -80,7 +80,7 @@ class Question(Struct):
         yield ChangeBinding(action, exchange, key, target or None) if exchange else Perform(action, (target, key))
 
     def _split(self, vhost: Vhost) -> tuple[str, str] | None:
-        """Return the exchange and the key in the name, unless the slash is part of a queue's name or key."""
+        """Split `exchange/key` into its parts, unless the slash is part of a queue's name or routing key."""
         splits = [(self.name[:at], self.name[at + 1 :]) for at, each in enumerate(self.name) if each == "/" and at]
         for exchange, key in reversed(splits):
             if exchange in (BY_QUEUE_NAME, ROUTING_KEYS_ALIAS) or vhost.exchanges.find(exchange) is not None:

@@ -70,7 +70,7 @@ class Subject(Struct, gc=False):
         return None if ceiling.is_unlimited or not ceiling.denies(name) else forbidden(action, name)
 
     def may(self, *actions: Action, on: str = "") -> bool:
-        """Return whether `check` allows one of the actions on a name, or could on some name if that is ""."""
+        """Return whether any of the actions is allowed on a name, or on at least one name if it is ""."""
         return any(self.check(each, on) is None if on else self._may_somewhere(each) for each in actions)
 
     def _may_somewhere(self, action: Action) -> bool:
@@ -83,7 +83,7 @@ class Subject(Struct, gc=False):
         return self.state.version >= versions.MONOTONIC_PERMISSIONS
 
     def role_allows(self, action: Action, name: str = "") -> bool:
-        """Like `may`, without the expressions."""
+        """Like `may`, but consider only roles and ignore permission patterns."""
         grant, with_patterns = self.grants.get(action), self.state.version >= versions.ROLE_PATTERNS
         return grant is not None and (not name or grant.permits(name, with_patterns=with_patterns))
 
@@ -98,7 +98,7 @@ class Subject(Struct, gc=False):
         return (rule for role in self.user.effective_roles(self.vhost.number) for rule in role.rules)
 
     def has_role_in(self, vhost: int) -> bool:
-        """Return whether the user has a role there that allows something (A-12)."""
+        """Return whether the user has a role with at least one allow rule in this virtual host (A-12)."""
         roles = self.user.roles_in(vhost).values()
         return ROOT in self.user.roles or any(each.has_allows or not self.is_monotonic for each in roles)
 

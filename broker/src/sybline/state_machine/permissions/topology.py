@@ -30,7 +30,7 @@ _BIND: Final = Action.ADD_ROUTING_KEY
 
 
 class DefineQueue(Struct):
-    """Create a queue with its first routing key, or change one. An unchanged dead-letter target may stay."""
+    """The permission check for creating or changing a queue. An unchanged dead-letter target is allowed."""
 
     command: DeclareQueue | ConfigureQueue
 
@@ -85,7 +85,7 @@ class DefineQueue(Struct):
 
 
 class DefineExchange(Struct):
-    """Create or change an exchange."""
+    """The permission check for creating or changing an exchange."""
 
     name: str
     alternate: str
@@ -116,7 +116,7 @@ def _check_target(who: Subject, exchange: str, key: str) -> Verdict:
 
 
 class ChangeBinding(Struct):
-    """Add or remove a binding to a named exchange."""
+    """The permission check for adding or removing a binding to a named exchange."""
 
     action: Action
     exchange: str
@@ -156,7 +156,7 @@ class ChangeBinding(Struct):
 
 
 class SendMethod(Struct):
-    """Declare or bind over AMQP, even if that changes nothing. A change needs the permission for its command too.
+    """The permission check for any AMQP declare or bind. An actual change also needs its command's permission.
 
     Roles let a client repeat a declaration that it could not make, and an administrator may declare for an import.
     RabbitMQ allows neither, so a user without a role needs the expressions.
@@ -176,7 +176,7 @@ class SendMethod(Struct):
 
 
 class ManageAllQueues(Struct):
-    """Create and delete every queue and exchange of a virtual host, or change its policies, which can do as much."""
+    """The permission check for managing all queues and exchanges of a virtual host, or its policies."""
 
     by_policy: bool = False
 

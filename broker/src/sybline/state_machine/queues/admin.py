@@ -137,7 +137,7 @@ def _create(state: State, command: DeclareQueue, declared: Declared) -> AnyReply
 
 
 def _attach_dead_letter_queue(state: State, queue: Queue) -> None:
-    """Create the dead-letter queue of a new queue, or adopt one. That may contain more than its new size (D-6)."""
+    """Create a new queue's dead-letter queue, or adopt an existing one even if it exceeds its new limit (D-6)."""
     config = QueueConfig(queue.config.size, NO_RETRY_LIMIT, dead_letter=False, max_bytes=queue.config.max_bytes)
     name = queue.name + limits.DEAD_LETTER_SUFFIX
     letters = state.vhosts[queue.vhost].queues.get(name)

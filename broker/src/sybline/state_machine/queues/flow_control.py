@@ -17,7 +17,7 @@ SWEPT_PER_TICK_MAX: Final = 1_000  # Rows of marks. Each takes up to 20 us.
 
 
 def follow_options(state: State, queue: Queue, before: QueueFeatures) -> None:
-    """Apply the options that a queue has just got. Ticks apply a changed group limit to the groups that wait."""
+    """Apply a queue's new flow-control options. Ticks apply a changed group limit to the existing groups."""
     queue.changes()
     options = queue.options
     if options.group_max_unacked != before.group_max_unacked:
@@ -33,7 +33,7 @@ def follow_options(state: State, queue: Queue, before: QueueFeatures) -> None:
 
 
 def sweep_groups(state: State) -> None:
-    """Apply changed limits to some groups. The queue that has waited longest is first. This is a part of a tick."""
+    """Apply changed group limits to a batch of groups during a tick, longest-waiting queue first."""
     left = SWEPT_PER_TICK_MAX
     while left > 0 and (queue := state.timers.sweeps.first_due(state.now_ms)) is not None:
         left -= 1 + _sweep(state, queue, left)

@@ -53,10 +53,7 @@ class _Found:
 
     @property
     def runs_max(self) -> int:
-        """Return how many runs the next list may add.
-
-        Less than its share would cut the range short, wasting the other scans.
-        """
+        """Return how many runs the next message list may add. Too low a limit would waste the other lists' scans."""
         return max(self.left, self.budget // (len(self.parts) + 1), _RUNS_EACH_MIN)
 
     def add(self, rows: list[_Row]) -> None:

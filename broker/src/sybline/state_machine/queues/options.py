@@ -44,7 +44,7 @@ def refresh(state: State, queue: Queue) -> None:
 
 
 def follow_policies(state: State, queue: Queue, *, is_new: bool = False) -> int:
-    """Apply the policies that match a queue now, and return the steps of that work."""
+    """Apply the policies that currently match a queue, and return the cost in matching steps."""
     declared = upgrade(state, queue.declared)
     matched, steps = match_policies(state.vhosts[queue.vhost].policies, queue, declared)
     if matched == queue.policies and declared is queue.declared:
@@ -55,7 +55,7 @@ def follow_policies(state: State, queue: Queue, *, is_new: bool = False) -> int:
 
 
 def match_policies(policies: Policies, queue: Queue, declared: Declared) -> tuple[PolicyMatch, int]:
-    """Return the policies of a queue, and the steps of finding them.
+    """Return the policies that match a queue, and the cost in matching steps.
 
     A dead-letter queue and a hidden reply queue follow no policy, because they belong to something else.
     """
@@ -74,7 +74,7 @@ def derive_effective(declared: Declared, matched: PolicyMatch) -> StoredOptions:
 
 
 def find_sources(queue: Queue) -> dict[str, str]:
-    """Return "policy" or "operator policy" for each option that one of them has changed."""
+    """Map each option that a policy has changed to its source: "policy" or "operator policy"."""
     stages = (NO_MATCH, PolicyMatch(queue.policies.policy), queue.policies)
     own, by_policy, effective = (queue.declared.under_policy(each.definition()) for each in stages)
     changed = (name for name, value in effective.items() if value != own[name])

@@ -73,7 +73,7 @@ class Surplus(Stored, frozen=True):
 
 
 class AppliedPolicies(Stored, frozen=True):
-    """The own options of a queue that a policy matches, and the policies from which its effective ones are derived."""
+    """The policies that match a queue, and the queue's options before they are applied."""
 
     config: QueueConfig
     features: QueueFeatures
@@ -82,7 +82,7 @@ class AppliedPolicies(Stored, frozen=True):
 
 
 class QueuePage(Stored, frozen=True):
-    """A queue without its messages, which it references by columns of page numbers."""
+    """A queue's checkpoint record. Its messages are on other pages, which it references by number."""
 
     number: int
     name: str
@@ -265,7 +265,7 @@ class Queue(QueueMessages):
         self.last_rejected_ms = now_ms
 
     def next_key(self, first: int, messages: int = 1) -> int | None:
-        """Return the first key for messages that move in, or None if the entry whose keys begin at `first` has none."""
+        """Return the first order key for messages that move in, or None if the log entry's key range is used up."""
         key = max(self.last_key + 1, first)
         return key if (key + messages - 1) // limits.BATCH_MESSAGES_MAX == first // limits.BATCH_MESSAGES_MAX else None
 
@@ -294,7 +294,7 @@ class Queue(QueueMessages):
 
     # --- checkpoints ---
     def include_in(self, capture: Capture) -> int:
-        """Include the queue with all its messages and return the number of its page."""
+        """Add the queue with all its messages to a checkpoint, and return its page number."""
         if capture.lacks(chain((self.page,), self._pages)):
             self.changes()
         if self.page:
@@ -355,7 +355,7 @@ class Queue(QueueMessages):
         return fields | first | {"declaration": declared.declaration}
 
     def dump(self, expand: Expand = expand_rows) -> tuple[object, ...]:
-        """Return everything as values to compare."""
+        """Return the contents in a canonical form, for comparing states."""
         saved = self._encode_options().get
         options = self.options, saved("declared_features")
         policies = map(_dump_features, options) if expand is expand_rows else options

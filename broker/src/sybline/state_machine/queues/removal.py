@@ -55,7 +55,7 @@ def take_anywhere(state: State, queue: Queue, span: MessageRange) -> None:
 
 
 def park(state: State, queue: Queue, span: MessageRange, reason: str) -> None:
-    """Keep dead letters in their queue, behind those that wait already. Their groups proceed without them (F-8)."""
+    """Park dead letters in their source queue until they can move. They stop blocking their groups (F-8)."""
     queue.park(span, reason)
     if state.version >= versions.WAIT_LISTS:
         state.waits.wake(queue.number)  # A queue that drops its oldest does not count them while they can move.

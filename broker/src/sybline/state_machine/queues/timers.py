@@ -27,7 +27,7 @@ class Timers:
         return max(due_ms, self.served.get(queue.number, due_ms)) if self.served and due_ms is not None else due_ms
 
     def arm(self, queue: Queue, due_ms: int | None = None) -> None:
-        """Record that a queue has work at this time, or at the time that it reports."""
+        """Schedule a queue's timer for `due_ms`, or by default for the queue's own due time."""
         due_ms = self._turn_of(queue) if due_ms is None else due_ms
         if due_ms is None or due_ms >= self._armed.get(queue.number, due_ms + 1):
             return
@@ -91,7 +91,7 @@ class Timers:
             self.arm(self._numbers[number])
 
     def check_invariants(self) -> None:
-        """Raise AssertionError if the work of a queue was not armed."""
+        """Raise AssertionError if a queue has pending work but no timer."""
         dues = [due_ms for due_ms in map(self._turn_of, self._numbers.values()) if due_ms is not None]
         assert self.next_due_ms() == min(dues, default=None), "no work is forgotten"
 

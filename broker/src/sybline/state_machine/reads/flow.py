@@ -9,7 +9,7 @@ _SCALING_MS: Final = 60_000  # A new worker should get a message within about th
 
 
 def find_holding_option(queue: QueueStats, now_ms: int) -> str:
-    """Return the one of HOLDING_OPTIONS that holds messages back at this log time, or "" if none does."""
+    """Return which of HOLDING_OPTIONS is throttling deliveries at this log time, or "" if none is."""
     options, deliverable = queue.options, queue.ready - queue.blocked
     if options.paused:
         return "paused"
@@ -24,7 +24,7 @@ def find_holding_option(queue: QueueStats, now_ms: int) -> str:
 
 
 def count_backlog(queue: QueueStats) -> int:
-    """Return the unacked messages plus those that further consumers would get, and at least 1 while work waits."""
+    """Return the backlog for autoscaling: unacked plus deliverable messages, and at least 1 while any wait."""
     options, deliverable = queue.options, queue.ready - queue.blocked
     if options.paused:
         return queue.leased

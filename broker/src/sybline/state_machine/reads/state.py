@@ -113,7 +113,7 @@ class Unacked(Struct, frozen=True):
 
 
 class StateReads:
-    """The queries of `StateMachine`, which provides the state."""
+    """General state queries, mixed into `StateMachine`."""
 
     _state: State
 
@@ -198,7 +198,7 @@ class StateReads:
         return DEFAULT_FEATURES if found is None else found.options
 
     def body_position(self, queue: QueueKey, message_id: int) -> int | None:
-        """Return the position of a message's body. It is the id, except for a copy (D-10); None if that has left."""
+        """Return the position of a message's body, or None for a removed duplicate dead letter (D-10)."""
         if message_id < COPY:
             return message_id
         found = self._state.queues.get(queue)
@@ -291,7 +291,7 @@ class StateReads:
         return redrive.moved_before(self._state, command)
 
     def vhost(self, number: int) -> VhostReads:
-        """Return the queries of the names in a virtual host. One that does not exist is empty."""
+        """Return a read-only view of a virtual host, which is empty if the virtual host does not exist."""
         return VhostReads(self._state, number)
 
     def vhost_number(self, name: str) -> int | None:
@@ -304,7 +304,7 @@ class StateReads:
         return {each.number: name for name, each in self._state.named_vhosts.items()}
 
     def traffic_by_vhost(self) -> dict[int, int]:
-        """Return for each virtual host a number that changes with its publishes and acks, unless there is only one."""
+        """Return an activity counter (publishes and acks) per virtual host, or nothing if there is only one."""
         used = [each for each in self._state.vhosts.values() if each.queues]
         return {
             vhost.number: sum([queue.last_key + 1 + queue.counted.settled for queue in vhost.queues.values()])
@@ -329,7 +329,7 @@ class StateReads:
         return self._state.queues[queue].policies.definition()
 
     def option_sources(self, queue: QueueKey) -> dict[str, str]:
-        """Return "policy" or "operator policy" for each option of an existing queue that one of them has changed."""
+        """Map each option of a queue that a policy has changed to its source: "policy" or "operator policy"."""
         return options.find_sources(self._state.queues[queue])
 
     def access_list(self, queue: QueueKey) -> tuple[tuple[str, ...], tuple[str, ...]] | None:
@@ -395,7 +395,7 @@ class StateReads:
             yield Unacked(consumer, session.user if session else "", found.holdings[consumer].messages, earliest_ms)
 
     def find_ids(self, queue: QueueKey, positions: Iterable[PositionRange]) -> list[int]:
-        """Return those of these ids that a queue has."""
+        """Return those of the given message ids that are in a queue."""
         found = self._state.queues.get(queue)
         return (
             [found.moves.position(each.key) for each in peeking.messages_at(found, positions)]

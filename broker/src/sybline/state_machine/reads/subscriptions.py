@@ -12,7 +12,7 @@ from sybline.state_machine.vhosts.names import QueueKey
 
 
 class SubscriptionReads:
-    """Account queries, mixed into `StateMachine`, which provides the state."""
+    """Subscription and connection queries, mixed into `StateMachine`."""
 
     _state: State
 
@@ -29,7 +29,7 @@ class SubscriptionReads:
         return found is not None and found.tracks_consumers
 
     def active_consumer(self, queue: QueueKey) -> bytes | None:
-        """Return the only consumer that may lease now, b"" if none may, or None if there is no such rule (F-9)."""
+        """Return the single active consumer, b"" if there is none, or None if any consumer may lease (F-9)."""
         found = self._state.queues.get(queue)
         return None if found is None or found.subscribers is None else subscriptions.active_consumer(found)
 
@@ -72,7 +72,7 @@ class SubscriptionReads:
         return None if until_ms is None else until_ms - limits.SUBSCRIPTION_MS
 
     def member_of_process(self, process: bytes) -> int | None:
-        """Return the member id of a process, or None if it has no connection that records it."""
+        """Return the member id of a process, read from one of its connections, or None if none provides it."""
         session = next(iter(self._state.sessions.connections_of(process)), None)
         return None if session is None or session.connection is None else session.connection.member
 

@@ -1,4 +1,4 @@
-"""The read-only queries of the names in one virtual host, and of who may use them."""
+"""Read-only queries of one virtual host's queues, exchanges, policies and permissions."""
 
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping
@@ -62,7 +62,7 @@ class VhostReads:
     # --- the virtual host ---
     @property
     def name(self) -> str:
-        """Return its stored name, which is empty for the default one."""
+        """Return the virtual host's stored name, which is empty for the default one."""
         return self._vhost.name
 
     @property
@@ -114,7 +114,7 @@ class VhostReads:
 
     @property
     def has_stale_queues(self) -> bool:
-        """Return whether some queues may not follow the current policies yet."""
+        """Return whether a policy change has yet to be applied to some queues."""
         return bool(self._vhost.stale_queues)
 
     # --- users ---
@@ -161,7 +161,7 @@ class VhostReads:
         return publishing.run_cost(self._vhost.route(exchange, routing_key, headers) or (), is_marked=is_marked)
 
     def route_steps(self, routing_key: str, exchange: str, headers: bytes = b"") -> int:
-        """Return the work of routing a key, which is 0 for the default exchange (R-7)."""
+        """Return the cost of routing a key in routing steps, which is 0 for the default exchange (R-7)."""
         return self._vhost.route_steps(exchange, routing_key, headers)
 
     def permission_steps(self, caller: Caller, routing_key: str, exchange: str, headers: bytes) -> int:
@@ -203,7 +203,7 @@ class VhostReads:
         return None if found is None else DeclaredExchange(found.kind, found.alternate, found.bindings, found.traits)
 
     def may_auto_delete(self, name: str, at_ms: int) -> bool:
-        """Return whether an exchange would be deleted if its queues ended at a log time (R-9)."""
+        """Return whether an exchange would be auto-deleted if its queues were deleted at log time `at_ms` (R-9)."""
         found = self._vhost.exchanges.named.get(name)
         return found is not None and found.traits.auto_delete and found.bindings > 0 and found.kept_until_ms <= at_ms
 
@@ -252,5 +252,5 @@ class VhostReads:
         return [] if found is None else sorted(found.keys)
 
     def binding_arguments(self, binding: Binding) -> list[bytes]:
-        """Return each of the arguments that a binding was made with, sorted; see `binding_arguments.py` (R-10)."""
+        """Return the argument tables with which a binding was declared, sorted (R-10)."""
         return sorted({each or b"" for each in self._vhost.exchanges.bindings.get(binding) or ()})

@@ -66,7 +66,7 @@ class GracePeriod(Stored, frozen=True):
 
 
 class HistoryPages(Stored, frozen=True):
-    """The part of a stream's page that an ordinary queue lacks."""
+    """The stream-specific part of a queue's checkpoint record."""
 
     summaries: list[Summary]
     segments: bytes
@@ -220,13 +220,13 @@ class StreamHistory:
 
     # --- checkpoints ---
     def capture(self, capture: Capture) -> HistoryPages:
-        """Include everything. Encode the result at once, because it shares the summaries."""
+        """Add the stream to a checkpoint. Encode the result at once, because it shares the mutable summaries."""
         numbers = column_bytes(array(PAGE_NUMBERS, map(capture.include, self.segments)))
         summaries, readers = [each.summary for each in self.segments], self.readers.capture(capture)
         return HistoryPages(summaries, numbers, readers, self.next_offset, self.last_batch, self.held_at)
 
     def load_pages(self, saved: HistoryPages, reader: PageReader) -> None:
-        """Fill this empty object. Closed segments stay on disk, if they can be read later."""
+        """Load the stream from checkpoint pages. Closed segments stay on disk if they can be read later."""
         self.next_offset, self.last_batch, self.held_at = saved.next_offset, saved.last_batch, saved.held_at
         self.readers.load(saved.readers, reader, lambda page: _readers_decoder.decode(page).items())
         for summary, number in zip(saved.summaries, column_from(PAGE_NUMBERS, saved.segments), strict=True):
@@ -238,7 +238,7 @@ class StreamHistory:
         self.header_bytes = self.count_header_bytes()
 
     def dump(self, expand: Expand = expand_rows) -> tuple[object, ...]:
-        """Return everything as values to compare."""
+        """Return the contents in a canonical form, for comparing states."""
         segments = expand(_SegmentRows(self.segments))
         grace = filter(None, (self.grace,))
         return segments, expand(self.readers), self.next_offset, self.last_batch, self.held_at, *grace

@@ -33,7 +33,7 @@ class ReaderStats(NamedTuple):
 
 
 class PendingDeletion(NamedTuple):
-    """The messages that only a grace period keeps."""
+    """The messages that a lowered retention will delete when its grace period ends."""
 
     messages: int
     since_ms: int | None  # See `GracePeriod`.
@@ -117,7 +117,7 @@ class StreamView:
 
 
 class StreamReads:
-    """The queries of `StateMachine`, which provides the state."""
+    """Stream queries, mixed into `StateMachine`."""
 
     _state: State
 
@@ -141,7 +141,7 @@ class StreamReads:
         return list(self._state.streams)
 
     def find_stream(self, caller: Caller, name: str, action: Action, number: int = 0) -> StreamView | Rejected:
-        """Return a stream on which the caller has a permission. With `number`, it must be that incarnation."""
+        """Return a stream if the caller may perform `action` on it. `number`, if given, must match its queue number."""
         found = rules.find_stream(self._state, caller, name, action, number)
         if isinstance(found, Rejected):
             return found
@@ -173,7 +173,7 @@ class StreamReads:
 
     # --- repairs ---
     def missing_index_pages(self, stored: Container[int]) -> list[IndexPage]:
-        """Return the segments that have left memory, and whose pages are not among these."""
+        """Return the index segments that were evicted from memory and whose pages are not in `stored`."""
         return [
             IndexPage(number, each.summary.offset, each.summary.messages)
             for number, stream in self._state.streams.items()

@@ -43,7 +43,7 @@ _HELD_PER_COMMAND_MAX: Final = 500  # The leader repeats the command for further
 
 
 def find_stream(state: State, caller: Caller, name: str, action: Action, number: int = 0) -> Queue | Rejected:
-    """Return a stream on which the caller has a permission. With `number`, it must be that incarnation."""
+    """Return a stream if the caller may perform `action` on it. `number`, if given, must match its queue number."""
     vhost = state.vhosts.get(caller.vhost)
     stream = None if vhost is None else vhost.queues.get(name)
     if stream is None or number not in (0, stream.number):
@@ -66,7 +66,7 @@ def _find_history(state: State, command: StreamCall, *actions: Action) -> Stream
 
 # --- named readers ---
 def decide_open_reader(state: State, meta: Meta, command: OpenReader) -> Decision:
-    """Decide the start of a named reader, which replaces the one that has the name."""
+    """Decide OpenReader, which replaces the active instance of a named reader."""
     if isinstance(history := _find_history(state, command, Action.GET_MESSAGES, Action.BATCH_ACK), Rejected):
         return history
     known = history.readers.get(command.name)
@@ -89,7 +89,7 @@ def decide_open_reader(state: State, meta: Meta, command: OpenReader) -> Decisio
 
 
 def decide_release_reader(state: State, meta: Meta, command: ReleaseReader) -> Decision:
-    """Decide the end of a named reader. The name keeps its lineage, so that the client can still resume."""
+    """Decide ReleaseReader. The reader's id prefix is kept, so that its client can still resume."""
     stream = state.streams.get(command.number)
     if stream is None or (history := stream.history) is None:
         return Done(changed=False)
@@ -119,7 +119,7 @@ def is_vacant(state: State, reader: NamedReader, now_ms: int) -> bool:
 
 
 def decide_store_offset(state: State, meta: Meta, command: StoreOffset) -> Decision:
-    """Decide the progress of a named reader. Only a reset moves an offset back."""
+    """Decide StoreOffset for a named reader. Only a reset moves an offset back."""
     if isinstance(history := _find_history(state, command, Action.BATCH_ACK), Rejected):
         return history
     known = history.readers.get(command.name)

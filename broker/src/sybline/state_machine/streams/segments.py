@@ -61,7 +61,7 @@ class Summary(Struct, array_like=True, forbid_unknown_fields=True, gc=False):
 
 
 class IndexPage(NamedTuple):
-    """The name of a closed segment's page, which is the same on all members."""
+    """Identifies a closed segment's index page in the same way on all members."""
 
     stream: int  # Its number.
     offset: int
@@ -105,7 +105,7 @@ def _parts_from(columns: _Columns, at: int) -> Iterator[BodyPart]:
 
 
 class IndexSegment(Paged):
-    """A summary and its runs."""
+    """One segment of a stream's index: an in-memory summary, and runs that map offsets to log positions."""
 
     __slots__ = ("_read_page", "_runs", "is_closed", "summary")
 
@@ -138,7 +138,7 @@ class IndexSegment(Paged):
         summary.header_bytes += run.header_bytes
 
     def close(self) -> None:
-        """Take no more runs. The next checkpoint writes the segment, and so evicts it."""
+        """Close the segment to appends. The next checkpoint writes it and evicts it from memory."""
         self.changes()
         self.is_closed = True
 
@@ -178,7 +178,7 @@ class IndexSegment(Paged):
         return self.summary.offset + (runs.firsts[bisect_left(runs.times_ms, time_ms)] if runs.firsts else 0)
 
     def bodies_from(self, start: int, ahead: "ReadAhead") -> Iterator[BodyPart]:
-        """Yield the runs that end after a position, sorted, in parts. Nothing is loaded before it is asked for."""
+        """Lazily yield the runs that end after the position `start`, in sorted batches."""
         if self.summary.lowest > start:
             yield self.summary.lowest, (), (), ()  # A merge may end before it gets here.
         if not self.summary.is_ordered:  # A message that was dead-lettered again and again is there many times.

@@ -41,7 +41,7 @@ def _set(state: State, *, is_suspended: bool) -> AnyReply:
 
 
 class ExpiryReads:
-    """The queries of `StateMachine`, which provides the state."""
+    """Expiry queries, mixed into `StateMachine`."""
 
     _state: State
 

@@ -77,7 +77,7 @@ def clear_deleted(state: State) -> None:
 
 
 def decide_set_claim(state: State, _meta: Meta, command: SetClaim) -> Decision:
-    """Decide a compare-and-set of the owner of a name."""
+    """Decide SetClaim, a compare-and-set of the controller that owns a name."""
     rejected = decide(state, command.caller, ManageAllQueues())
     if rejected is not None:
         return rejected

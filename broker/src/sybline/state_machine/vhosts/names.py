@@ -38,7 +38,7 @@ def split_principal(principal: str) -> tuple[str, int]:
 
 
 def token_user_name(account: str, index: int) -> str:
-    """Return the name of the token user that a log entry creates. The account has one colon, and no user has any."""
+    """Return the name of the `TokenUser` created at a log index. Its colon sets it apart from stored users."""
     return f"{account}:{index}"
 
 

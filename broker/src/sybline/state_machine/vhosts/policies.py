@@ -80,7 +80,7 @@ def _decode(page: bytes) -> Iterator[tuple[_Key, CompiledPolicy]]:
 
 
 class Policies:
-    """The table, with an index by kind and priority."""
+    """The policies of a virtual host, indexed by kind and priority."""
 
     __slots__ = ("_alternates", "_costs", "_ranked", "alternates_cost", "rows", "weight")
 
@@ -153,10 +153,10 @@ class Policies:
         self.alternates_cost = reduce(SearchCost.plus, [each.pattern for each in self._alternates], SearchCost())
 
     def capture(self, capture: Capture) -> bytes:
-        """Include all policies and return the numbers of their pages."""
+        """Add all policies to a checkpoint, and return their page numbers."""
         return self.rows.capture(capture)
 
     def load(self, pages: bytes, reader: PageReader) -> None:
-        """Fill this empty table from pages."""
+        """Fill this empty table from checkpoint pages."""
         self.rows.load(pages, reader, _decode)
         self.build_index()

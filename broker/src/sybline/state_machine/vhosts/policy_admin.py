@@ -40,7 +40,7 @@ def decide_put_policy(state: State, _meta: Meta, command: PutPolicy) -> Decision
 
 
 def reject_pattern_weight() -> Rejected:
-    """Return the reply to patterns that are too large together."""
+    """Return the rejection for policy patterns whose combined complexity exceeds the limit."""
     return Rejected(Reason.LIMIT, "characters in the patterns of a virtual host", (limits.POLICY_PATTERNS_WEIGHT_MAX,))
 
 
@@ -67,7 +67,7 @@ def _change(state: State, vhost: Vhost, mutation: Callable[..., None]) -> Decisi
 
 
 def follow_changed_policies(state: State, vhost: Vhost) -> None:
-    """Let the first queues of a virtual host follow its policies, and mark the others as stale."""
+    """Apply changed policies to a first batch of a virtual host's queues, and mark the rest as stale."""
     _mark_stale(state, vhost)
     match_some(state, vhost)
 
@@ -94,7 +94,7 @@ def match_stale_queues(state: State) -> None:
 
 
 def match_some(state: State, vhost: Vhost) -> None:
-    """Let a bounded number of stale queues follow their policies."""
+    """Apply the current policies to a bounded number of stale queues."""
     steps = STEPS_PER_ENTRY_MAX
     while vhost.stale_queues and steps > 0:
         queue = state.numbers.get(vhost.stale_queues.pop())

@@ -28,7 +28,7 @@ def fits_reserve(most: int, *, own: int, total: int) -> bool:
 
 
 def fits(most: int, *, own: int, total: int) -> bool:
-    """Return whether a virtual host may grow to `own`, if all together then have `total`."""
+    """Return whether a virtual host's usage may grow to `own`, bringing that of all virtual hosts to `total`."""
     return total <= most or fits_reserve(most, own=own, total=total)
 
 
@@ -98,5 +98,5 @@ ALL: Final = (QUEUES, EXCHANGES, BINDINGS, PATTERNS, POLICIES, OWNERSHIP_RECORDS
 
 
 def used_share(state: State, vhost: Vhost) -> int:
-    """Return the highest percentage that a virtual host has of any maximum of the state, rounded down."""
+    """Return a virtual host's highest usage of any cluster-wide limit, as a percentage rounded down."""
     return max([100 * each.used(state, vhost) // each.most() for each in ALL])

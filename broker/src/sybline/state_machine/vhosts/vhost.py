@@ -27,7 +27,7 @@ def _encode_owners(rows: dict[str, Owner]) -> bytes:
 
 
 class VhostPages(Stored, frozen=True):
-    """A virtual host in a checkpoint, without its queues. The root has the bindings of the default one."""
+    """A virtual host's checkpoint record, without queues. The default one's bindings are in the checkpoint root."""
 
     number: int
     name: str
@@ -103,7 +103,7 @@ class Vhost:
         return [] if is_named and self.exchanges.matches_copies else header_values.read_copies(headers)
 
     def route_steps(self, exchange: str, routing_key: str, headers: bytes = b"") -> int:
-        """Return the work of finding a route, which is 0 for one key of a default exchange (R-7)."""
+        """Return the cost of a route in routing steps, which is 0 for one key of a default exchange (R-7)."""
         steps = self.exchanges.route_steps(exchange, routing_key, headers)
         if headers:
             steps += header_values.reading_steps(headers)
@@ -121,7 +121,7 @@ class Vhost:
 
     # --- checkpoints ---
     def capture(self, capture: Capture) -> VhostPages:
-        """Include the tables and return their page references."""
+        """Add the tables to a checkpoint, and return their page references."""
         bindings = (self.routing.capture(capture), self.exchanges.capture(capture)) if self.number else ()
         tables = self.policies.capture(capture), self.owners.capture(capture), *bindings
         return VhostPages(self.number, self.name, self.settings, self.is_deleted, self.stale_queues, *tables)
@@ -140,7 +140,7 @@ class Vhost:
         self.exchanges.load(exchanges, reader)
 
     def dump(self, expand: Expand = expand_rows) -> tuple[object, ...]:
-        """Return everything but the queues as values to compare."""
+        """Return everything but the queues in a canonical form, for comparing states."""
         tables = [
             expand(self.policies.rows),
             expand(self.owners),

@@ -218,7 +218,7 @@ class PageFile:
 
 
 def change_page_file_owner(files: Files, path: Path, owner: FileOwner, info: PageFileInfo) -> PageFileInfo:
-    """Give a verified page file another owner, in place, and return its new description for the root file."""
+    """Rewrite the cluster and group in a verified page file's header, and return its new root file entry."""
     header = _HEADER.pack(MAGIC, FORMAT_VERSION, owner.cluster, owner.group, info.number)
     with contextlib.closing(files.open(path, writable=True)) as file:
         end_at = info.total_bytes - _END.size

@@ -38,7 +38,7 @@ _SIDECAR = struct.Struct("<8sH16sIQQIQQQI?")
 
 @dataclass(frozen=True, slots=True)
 class ColdName:
-    """The segments that a file covers. `number` distinguishes several files for the same segments."""
+    """A cold file's name: the log segments that it covers, and a `number` to tell rewrites apart."""
 
     first: int
     last: int
@@ -88,7 +88,7 @@ class Needs:
 
     @property
     def is_dead(self) -> bool:
-        """Return whether no message was needed."""
+        """Return whether the file had no live messages."""
         return not self.positions and not self.is_counted_only
 
 
@@ -128,7 +128,7 @@ class ColdFile:
         return self.base + (self.indexes[-1] + 1 if self.indexes is not None else len(self.offsets))
 
     def at(self, index: int) -> int | None:
-        """Return which record has an entry, as a position in `offsets`, or None if the entry is not here."""
+        """Return an entry's position in `offsets`, or None if this file does not contain the entry."""
         number = index - self.base
         if self.indexes is not None:
             number = bisect_left(self.indexes, index - self.base) if index >= self.base else -1

@@ -306,16 +306,16 @@ class ColdStore:
         return together <= self.segment_bytes and span < INDEX_SPAN_MAX
 
     def _is_worth_rewriting(self, group: list[ColdFile]) -> bool:
-        """Return whether a rewrite saves something.
+        """Return whether rewriting these files pays off.
 
-        Files without any needed message go with the next checkpoint instead.
+        Fully dead files are deleted by the next checkpoint instead.
         """
         if all(file.needs is None or file.needs.is_dead for file in group):
             return False
         return len(group) >= JOIN_FILES or any(_is_mostly_dead(file) for file in group)
 
     def is_movable(self, file: ColdFile, record_bytes: int) -> bool:
-        """Return whether a file may be rewritten when `record_bytes` of it are needed. Only then are its runs kept."""
+        """Return whether a file with `record_bytes` of live data may be compacted. Only then are live runs tracked."""
         is_small = file.allocated <= self.segment_bytes * SMALL_SHARE
         return is_small or record_bytes < file.weight * REWRITE_SHARE
 
@@ -367,7 +367,7 @@ class ColdStore:
         )
 
     def choose_target(self, index: int, first_segment_of_log: int) -> ColdFile | ColdName:
-        """Return the file that takes a fetched entry, or the name of a new one between two files."""
+        """Return the cold file in which to store an entry fetched from a peer, or the name of a new file."""
         files = self.tier.files
         at = bisect_right(files, index, key=lambda file: file.base)
         before = files[at - 1] if at else None

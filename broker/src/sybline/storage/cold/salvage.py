@@ -55,7 +55,7 @@ def merge_entries(files: ReadableFiles, intact: ColdFile | None, fetched: Mappin
 
 
 class TolerantFiles(ReadableFiles):
-    """Files whose unreadable blocks read as damaged ones. Reads are buffered, because each waits for the GIL."""
+    """A file system view that returns corrupt data for unreadable blocks. Reads are buffered to avoid GIL waits."""
 
     def __init__(self, files: ReadableFiles) -> None:
         self._files = files

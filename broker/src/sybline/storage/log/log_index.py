@@ -121,7 +121,7 @@ class LogIndex:
         return self.segments[at]
 
     def droppable(self, floor: int) -> int:
-        """Return how many segments at the beginning have only entries below `floor`. The last segment always stays."""
+        """Return how many leading segments contain only entries below `floor`, not counting the active segment."""
         count = 0
         while count + 1 < len(self.segments) and self.segments[count + 1].base <= floor:
             count += 1

@@ -218,7 +218,7 @@ def find_record(file: ReadableFile, *, seed: int, start: int, end: int) -> int |
 
 
 def find_later_durable_mark(file: ReadableFile, *, seed: int, position: int, end: int) -> int | None:
-    """Return the durable length beyond `position` that a later BATCH record promises, or None.
+    """Return a later BATCH record's synced file length if it exceeds `position`, or None.
 
     With such a record, a bad record at `position` is corruption. Without it, it is a torn write.
     """

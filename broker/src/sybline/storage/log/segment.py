@@ -73,7 +73,7 @@ class Segment:
         return self.header.seed
 
     def at(self, index: int) -> int | None:
-        """Return which record has an entry, as a position in `offsets`, or None if the entry is not here."""
+        """Return an entry's position in `offsets`, or None if this segment does not contain the entry."""
         number = index - self.base
         return number if 0 <= number < len(self.offsets) else None
 
@@ -121,5 +121,5 @@ def unverified_seed(file: ReadableFile) -> int:
 
 
 def with_allocation(header: SegmentHeader, allocated: int) -> SegmentHeader:
-    """Return the header with another reserved length."""
+    """Return a copy of the header with a different preallocated length."""
     return replace(header, allocated=allocated)

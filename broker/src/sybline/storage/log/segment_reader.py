@@ -36,7 +36,7 @@ def cost_bytes(span: Span, *, after: Span | None) -> int:
 
 
 def joined(spans: Iterable[Span]) -> list[Span]:
-    """Return the parts in the order of the disk, and join those with small gaps."""
+    """Sort file ranges in disk order, and merge those separated by small gaps."""
     found: list[Span] = []
     for span in sorted(spans):
         last = found[-1] if found else None
@@ -87,7 +87,7 @@ class RecordFile(Protocol):
     def offsets(self) -> Offsets: ...
 
     def at(self, index: int) -> int | None:
-        """Return which record has an entry, as a position in `offsets`, or None if the entry is not here."""
+        """Return an entry's position in `offsets`, or None if this file does not contain the entry."""
 
 
 def span_of(segment: RecordFile, index: int) -> Span:

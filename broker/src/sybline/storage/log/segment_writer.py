@@ -22,7 +22,7 @@ _ZEROS: Final = bytes(ZEROS_AHEAD_BYTES)
 
 
 class SegmentWriter:
-    """The tail of a generation's log, and its reserve."""
+    """Writes the active segment (the tail), and preallocates the next one (the reserve)."""
 
     def __init__(
         self,
@@ -56,7 +56,7 @@ class SegmentWriter:
         return self._reserve is not None
 
     def mark_durable(self, tail: Segment, committed: int) -> None:
-        """Write to the tail that all of it is durable, if there is space for that."""
+        """Append a marker that the whole active segment is synced, if there is space for it."""
         mark_durable(self._file, tail, committed)
 
     def append(self, offset: int, parts: Sequence[bytes], *, allocated: int) -> None:
@@ -72,7 +72,7 @@ class SegmentWriter:
         self._file.sync()
 
     def probe(self, offset: int) -> None:
-        """Sync a zero after the valid bytes of the tail. A sync without a write would not reach the device."""
+        """Probe the disk by syncing a zero after the log's end. A sync without a write would not reach the device."""
         try:
             self._file.write_at(offset, [b"\0"])
         except OSError as error:
@@ -81,7 +81,7 @@ class SegmentWriter:
         self._file.sync()
 
     def start_segment(self, segment: Segment, parts: Sequence[bytes]) -> None:
-        """Turn the reserve into a segment that begins with these records, durably. It is the tail from now on."""
+        """Durably turn the preallocated spare into the new active segment, beginning with these records."""
         file, path = self._reserve, self._reserve_path
         if file is None or path is None:
             raise AssertionError("no reserved disk space is left for a new segment")
@@ -96,7 +96,7 @@ class SegmentWriter:
         self._sequence = segment.header.sequence
 
     def prepare_reserve(self, directory: Path) -> bool:
-        """Allocate the reserve if it is missing. Return False if the disk is full.
+        """Preallocate the spare segment if it is missing. Return False if the disk is full.
 
         Raises:
             OSError: the disk failed for another reason.
@@ -144,7 +144,7 @@ def create_segment(files: Files, segment: Segment, segment_bytes: int) -> File:
 
 
 def repair_tail(files: Files, segment: Segment, durable: int) -> File:
-    """Make the tail durable as it was read, clear the space after it, and return it open for writing.
+    """Rewrite and sync the active segment's last records, zero the rest, and return it open for writing.
 
     This works in place, and so on a full disk. The first `durable` bytes are known to be on disk and are not changed.
     The records after them are written again, because after a failed sync they may be in the page cache only. The space

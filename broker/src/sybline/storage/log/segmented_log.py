@@ -111,11 +111,14 @@ class SegmentedLog(ABC):
 
     @abstractmethod
     def _announce_segment(self, sequence: int) -> None:
-        """Prepare to store the next segment's number, so that this needs no disk space. Runs in the writer thread."""
+        """Preallocate the record of the next segment's number, so that persisting it later needs no disk space.
+
+        Runs in the writer thread.
+        """
 
     @abstractmethod
     def _segment_named(self) -> None:
-        """Store durably that the announced segment exists. Runs in the writer thread."""
+        """Persist the new segment's number, now that the segment exists. Runs in the writer thread."""
 
     def _check_usable(self) -> None:
         if self._failed:
@@ -167,7 +170,10 @@ class SegmentedLog(ABC):
         return tail.length + self.pending_bytes + kept <= tail.header.allocated
 
     def can_store(self, entries: Sequence[Entry]) -> bool:
-        """Return whether entries fit into the tail and the free space, for a disk that has no room for a reserve."""
+        """Return whether the entries fit into the active segment plus the free disk space.
+
+        Used when no spare segment can be preallocated.
+        """
         tail = self._index.tail
         end = tail.length + self.pending_bytes + RECORD_BYTES + sum(map(record_bytes, entries))
         # The write in progress may not have taken its space yet.
@@ -181,7 +187,7 @@ class SegmentedLog(ABC):
 
     @property
     def segments_total(self) -> int:
-        """Return the number of segments, without the reserve."""
+        """Return the number of segments, not counting the preallocated spare."""
         return len(self._index.segments)
 
     @property
@@ -394,9 +400,9 @@ class SegmentedLog(ABC):
         self._writer.prepare_reserve(self._path)
 
     def retry_reserve(self) -> bool:
-        """Try again to allocate the reserve, and return whether it exists. Any thread may call this.
+        """Retry preallocating the spare segment, and return whether it exists. Thread-safe.
 
-        `run_sync` tries this too. This method is for a full member that writes nothing.
+        `run_sync` retries too; this is for a member that has stopped writing because its disk is full.
         """
         with self._write_lock:
             self._check_usable()
@@ -441,10 +447,7 @@ class SegmentedLog(ABC):
         self.sync()
 
     def _leading(self, floor: int) -> list[Segment]:
-        """Return the segments at the beginning of the log that have only entries below `floor`.
-
-        The tail is never one.
-        """
+        """Return the leading segments that contain only entries below `floor`, never including the active one."""
         return self._index.segments[: self._index.droppable(floor)]
 
     def _drop_leading(self, leading: Sequence[Segment]) -> None:

@@ -143,7 +143,7 @@ class Startup:
         return verify_contents(self._place, self._load_state)
 
     def _finish_switch(self) -> None:
-        """Do the last step of an earlier start that has crashed before it."""
+        """Finish the switch to a rebuilt generation if a crash interrupted an earlier startup."""
         with contextlib.suppress(CorruptData):  # `verify_contents` reports it
             if (
                 self._salvage.generations
@@ -205,7 +205,7 @@ class Startup:
         )
 
     def _floor_without_peers(self, error: CorruptData, remains: Remains) -> EntryId:
-        """Return the vote floor of a member without peers, which must have every entry after its checkpoint itself."""
+        """Return the vote floor of a member without peers, whose own log must be complete after its checkpoint."""
         base = EntryId(remains.checkpoint.term, remains.checkpoint.index)
         reached = best_log(base, [*remains.runs, *self._salvage.runs])[-1].end
         if remains.end in (LogEnd.DAMAGED, LogEnd.LOST) or reached < remains.highest:

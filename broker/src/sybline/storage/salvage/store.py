@@ -1,4 +1,4 @@
-"""The damaged generations that a member keeps while it recovers, and its vote floor.
+"""Keeps a recovering member's damaged generations, and its vote floor: the last entry it may have acked.
 
 Each is a directory `damaged-<generation>-<term>-<index>`, where term and index are its floor. A rename therefore stores
 or lifts the floor atomically, and no damage to a file can lose it.
@@ -49,7 +49,7 @@ class Salvage:
     """The intact entries of this member's damaged generations. Usually there are none."""
 
     def __init__(self, place: DataDirectory) -> None:
-        """Read the generations that earlier starts have set aside."""
+        """Load the damaged generations that earlier startups have quarantined."""
         self._place = place
         self.generations: dict[int, Remains] = {}
         self.floor = NO_ENTRY
@@ -92,13 +92,13 @@ class Salvage:
         self._place.save_peers(configuration)
 
     def set_aside(self, number: int, remains: Remains, floor: EntryId) -> None:
-        """Keep a damaged generation, and store its floor durably."""
+        """Quarantine a damaged generation, and persist its vote floor."""
         remains.rename(self._place.group / f"damaged-{number:010d}-{floor.term}-{floor.log_index}")
         self.generations[number] = remains
         self.floor = max(self.floor, floor)
 
     def lift_floor(self, in_use: Path) -> None:
-        """Store durably that the log has everything that this member must have."""
+        """Durably remove the vote floor, because the log again has every entry that this member must have."""
         for number, remains in self.generations.items():
             self.set_aside(number, remains, NO_ENTRY)
         self.floor = NO_ENTRY
@@ -107,7 +107,7 @@ class Salvage:
             self._place.files.sync_directory(in_use)
 
     def release(self) -> Iterator[Path]:
-        """Turn the damaged generations into ordinary leftovers, and yield their directories."""
+        """Release the quarantined generations for deletion, and yield their directories."""
         while self.generations:
             number, remains = self.generations.popitem()
             self._place.files.rename(remains.path, self._place.generation(number))

@@ -116,7 +116,7 @@ class Repairs:
                 return
 
     def _has_fewer_lost_messages(self) -> bool:
-        """Return whether messages without a copy were acked, purged or discarded since the last round."""
+        """Return whether any unrecoverable messages were acked, purged or discarded since the last repair round."""
         bodies, pages, *_ = self._unfilled
         if pages:
             return len(self._missing_pages()) < len(pages)

@@ -84,7 +84,7 @@ def route_steps(state: State, queue: Queue, key: int) -> int:
 
 
 def targets(state: State, queue: Queue, key: int) -> Sequence[Queue] | None:
-    """Return the queues that would get a message as a dead letter now, or None if that depends on its log entry."""
+    """Return the queues that a dead letter would be routed to now, or None if that needs data from the log."""
     if queue.dead_letters is not None:
         return (queue.dead_letters,)
     if not queue.options.routes_dead_letters:
@@ -113,7 +113,7 @@ def named_target(vhost: Vhost, name: str, source: QueueType) -> Queue | None:
 
 
 def unknown_keys(state: State, queue: Queue, most: int) -> list[tuple[int, int]]:
-    """Return the order key and the body's position of the next parked messages whose routes the state lacks."""
+    """Return the order key and body position of the next parked messages whose routing data is only in the log."""
     keys = islice((key for parked in queue.parked.line() for key in range(parked.span.key, parked.span.end)), most)
     lacking = (key for key in keys if key in queue.found_keys or destination(state, queue, key) is None)
     return [(key, queue.moves.body_position(key)) for key in lacking]

@@ -79,7 +79,7 @@ def reroute(state: State, queue: Queue) -> None:
 
 
 def needs_ticks(state: State, queue: Queue) -> bool:
-    """Return whether ticks poll a queue before version 4: its dead letters could move, or wait for an exchange."""
+    """Return whether ticks must poll a queue's parked dead letters. Used only before state version 4."""
     return queue.parked.messages > 0 and (queue.options.routes_dead_letters or has_due(state, queue))
 
 

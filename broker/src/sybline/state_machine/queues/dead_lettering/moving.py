@@ -35,7 +35,7 @@ class _Plan(NamedTuple):
 
 
 def moves_left(state: State, queue: Queue) -> int:
-    """Return how many messages this log entry may still dead-letter.
+    """Return how many more messages may be dead-lettered while the current log entry is applied.
 
     Before version 4, each dead-letter queue has a budget of its own. What the entry has moved there has the first free
     keys, so the last key tells the number.
@@ -60,7 +60,7 @@ def waits_for(state: State, queue: Queue, first: Parked) -> Causes:
 
 
 def planning_cost(state: State, queue: Queue, key: int) -> int:
-    """Return the cost, in moves, of finding that a dead letter cannot move. It grows with the size of the route."""
+    """Return the work budget used by routing a dead letter that turns out to be blocked."""
     steps = dead_letter_routes.route_steps(state, queue, key)
     return (steps + len(dead_letter_routes.targets(state, queue, key) or ())) // PLANNED_PER_MOVE
 

@@ -28,7 +28,7 @@ def find_lane(state: State, queue: Queue, key: int) -> LaneRoute | None:
 
 
 def set_aside(state: State, queue: Queue, first: Parked, budget: int) -> int:
-    """Move the head of the main FIFO to its lane if it is blocked, and return the budget used."""
+    """Move the first parked range to its per-route lane if it is blocked, and return the budget used."""
     span = first.span
     route = find_lane(state, queue, span.key) if moving.moves_left(state, queue) else None
     if route is None or ROUTES not in (causes := moving.waits_for(state, queue, first)):

@@ -63,9 +63,9 @@ def decide_redrive(state: State, meta: Meta, command: Redrive) -> Decision:
 
 
 def is_behind_exchange(state: State, queue: Queue) -> bool:
-    """Return whether an ordinary queue has dead letters to redrive.
+    """Return whether a regular queue holds dead letters routed to it by an exchange.
 
-    They may stand between any number of other messages, so a command names them instead of searching.
+    They are interleaved with other messages, so a redrive must give their positions.
     """
     return (
         state.version >= versions.REDRIVE_BEHIND_EXCHANGES and not queue.dead_letter_of and queue.moves.dead_letters > 0
@@ -89,7 +89,7 @@ def _digest(command: Redrive) -> bytes:
 
 
 def _redrive_some(state: State, source: Queue, command: Redrive, amount: int) -> int:
-    """Move up to `amount` of the named dead letters, as far as their targets are there and have room."""
+    """Redrive up to `amount` of the selected dead letters, provided their targets exist and have room."""
     moved = 0
     for span in peeking.waiting_at(source, command.positions):
         if moved == amount:
@@ -106,7 +106,7 @@ def _redrive_some(state: State, source: Queue, command: Redrive, amount: int) ->
 
 
 def _first_ready(source: Queue) -> MessageRange:
-    """Return the oldest ready messages that share a history."""
+    """Return the oldest range of ready messages."""
     return next(source.levels[0].in_order())
 
 

@@ -73,7 +73,7 @@ def begin_version_4(state: State) -> None:
 
 
 def decide_route_dead_letters(state: State, meta: Meta, command: RouteDeadLetters) -> Decision:
-    """Decide that a queue's next parked messages have these routing keys. Ticks move them."""
+    """Decide RouteDeadLetters, which stores the routing keys of parked messages so that ticks can move them."""
     queue = state.numbers.get(command.queue)
     if queue is None or ROUTING_KEYS not in state.waits.causes(queue.number):
         return Done(changed=False)

@@ -19,7 +19,7 @@ _decoder = msgpack.Decoder(tuple[list[tuple[int, list[int]]], list[tuple[int, in
 
 
 class WaitLists:
-    """Queue numbers by what they wait for."""
+    """The queues with parked dead letters, indexed by the event that they wait for."""
 
     __slots__ = ("_causes", "lists", "woken")
 
@@ -29,7 +29,7 @@ class WaitLists:
         self._causes: dict[int, Causes] = {}
 
     def causes(self, queue: int) -> Causes:
-        """Return the lists that a queue is on."""
+        """Return the events that a queue is waiting for."""
         return self._causes.get(queue, ())
 
     def is_stuck(self, queue: int) -> bool:
@@ -41,7 +41,7 @@ class WaitLists:
         return self.is_stuck(queue) and {TICK, ROUTING_KEYS}.isdisjoint(self._causes[queue])
 
     def put(self, queue: int, causes: Causes) -> None:
-        """Put a queue on exactly these lists. It keeps its place on those that it is on already."""
+        """Set the events that a queue waits for. It keeps its position in the wait lists that it is already on."""
         wanted = dict.fromkeys(causes)
         for cause in self._causes.pop(queue, ()):
             if cause not in wanted:

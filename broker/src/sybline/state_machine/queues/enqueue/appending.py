@@ -110,7 +110,7 @@ class Appender:
         self._room = 0, 0, 0  # What is left of `_find_room`.
 
     def add(self, command: Enqueue, position: int) -> bool:
-        """Accept a publish that `count_appendable` has counted, or return False and change nothing."""
+        """Add a publish that passed `count_appendable`, or return False if the fast path cannot take it."""
         state, caller, run = self._state, command.caller, command.runs[0]
         frame = command if type(command) is EnqueueFrame else None
         key = (caller.principal, command.routing_keys, frame and frame.exchanges, command.batch)

@@ -1,4 +1,4 @@
-"""How many leading messages of a routing key are stored if its queues have no room for all (T-1, F-7)."""
+"""Partial publishes: finds how many of a routing key's messages fit into nearly full queues (T-1, F-7)."""
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Sequence
@@ -84,7 +84,7 @@ def _fill_by_size(state: State, parts: Iterable[Part], loads: dict[Queue, Load])
 
 
 def _explain_full(queue: Queue, load: Load, size_bytes: int) -> Rejected:
-    """Return why the queue cannot take one more message besides the load."""
+    """Return why the queue cannot accept one more message on top of the pending `load`."""
     if queue.is_held:
         return Rejected(Reason.QUEUE_FULL, queue.name)
     config, (used, used_bytes) = queue.config, queue.usage

@@ -89,7 +89,7 @@ def _excess(state: State, queue: Queue, load: Load) -> tuple[int, int]:
 
 
 def accepts(state: State, queue: Queue, load: Load, *, is_move: bool = False) -> bool:
-    """Return whether the load fits, or the queue can drop enough for it. A queue that skips never rejects."""
+    """Return whether the incoming messages fit, possibly after drops. The overflow mode `skip` never rejects."""
     if queue.options.overflow == "skip":
         return True
     over, over_bytes = _excess(state, queue, load)
@@ -114,7 +114,7 @@ def accepts_dead_letter(state: State, target: Queue, size_bytes: int) -> bool:
 
 
 def fitting(state: State, queue: Queue, load: Load, messages: int, size_bytes: int, *, is_scheduled: bool) -> int:
-    """Return how many of some equal messages the queue accepts besides the load."""
+    """Return how many equally sized messages the queue accepts on top of the pending `load`."""
 
     def is_too_many(count: int) -> bool:
         return not accepts(
@@ -191,7 +191,7 @@ def _droppable(state: State, queue: Queue) -> Iterator[MessageRange]:
 
 
 def _count_to_drop(queue: Queue, span: MessageRange, over: int, over_bytes: int) -> int:
-    """Return how many leading messages of a range cover an excess, or all if they do not."""
+    """Return how many leading messages of a range must be dropped to remove the excess, at most all of them."""
     count = max(1, over)
     if over_bytes > 0 and span.size_bytes >= OWN_SIZES:
         sizes = range(span.count)
@@ -232,7 +232,7 @@ def store(
 
 
 def _drop(state: State, queue: Queue, over: int, over_bytes: int, budget: int) -> int:
-    """Drop an excess and return the number of its ranges. What exceeds the budget is added to the queue's surplus."""
+    """Drop excess messages and return the number of ranges dropped. Work beyond `budget` is deferred to ticks."""
     used = 0
     while (over > 0 or over_bytes > 0) and (span := next(_droppable(state, queue), None)) is not None:
         if used >= budget:

@@ -247,7 +247,7 @@ def _needs_keys_from_log(state: State, queue: Queue, headers: bytes) -> bool:
 
 
 def _schedule_all(state: State, destinations: Destinations, parts: Sequence[Part], position: int) -> bool:
-    """The fast path for delays without other options, in plain queues. If it declines, it changes nothing."""
+    """Schedule delay-only messages in plain queues by a fast path. Nothing changes if it does not apply."""
     vhost = state.vhost_of(destinations.command.caller)
     routes = {number: vhost.route(*destinations.of(number)) or () for number in {part.run.key_number for part in parts}}
     rows: defaultdict[Queue, list[tuple[int, int, int, int]]] = defaultdict(list)

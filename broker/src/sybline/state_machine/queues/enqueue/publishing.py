@@ -234,7 +234,7 @@ def _count_full_vhost(state: State, messages: Mapping[Queue, int], rejected: Rej
 def find_queues(
     state: State, caller: Caller, key: str, action: Action, exchange: str = "", headers: bytes = b""
 ) -> tuple[Queue, ...] | Rejected:
-    """Return the queues of a key, if it has some and an authenticated caller may publish to it and to all of them."""
+    """Return the queues that a routing key reaches, or a rejection if it is unroutable or not permitted."""
     vhost = state.vhost_of(caller)
     queues = vhost.route(exchange, key, headers)
     if (rejected := decide(state, caller, Publish(action, exchange, key, headers, queues))) is not None:

@@ -76,7 +76,7 @@ def store(
 
 
 def schedule_unmarked(state: State, queue: Queue, rows: Sequence[tuple[int, int, int, int]]) -> None:
-    """Like `store`, for (key, count, due time, size) rows of messages that have no mark but their delay."""
+    """Like `store`, for (key, count, due time, size) rows of messages whose only option is a delay."""
     keys, counts, dues_ms, sizes = zip(*rows, strict=True)
     queue.mark_tables().schedule.extend(keys, counts, dues_ms, sizes, (_entered_s(state),) * len(rows))
     state.timers.schedules.arm(queue, min(dues_ms))

@@ -173,7 +173,7 @@ def decide_nack(state: State, meta: Meta, command: Nack) -> Decision:
         raise ValueError("malformed delays")
 
     def delay_ms(span: MessageRange) -> int:
-        """Return the delay of the range that the messages were named in."""
+        """Return the requeue delay that the nack specifies for these messages."""
         if not command.delays_ms:
             return 0
         position = queue.moves.position(span.key)
@@ -232,7 +232,7 @@ def decide_discard(state: State, meta: Meta, command: Discard) -> Decision:
 
 
 def _find_queue(state: State, command: Ack | Nack | Discard, action: Action) -> Queue | Rejected:
-    """Return the queue of a command that is permitted and well-formed."""
+    """Return the command's queue after checking permissions and validating the command."""
     queue = find_consumed_queue(state, command.caller, command.queue, action)
     if not isinstance(queue, Rejected):
         _check_ranges(command.ranges)

@@ -361,7 +361,7 @@ def _take_in_turns(queue: Queue, capacity: _Capacity, consumer: bytes, now_ms: i
 def _take_from_line(
     queue: Queue, turns: GroupTurns, priority: int, before: int, capacity: _Capacity
 ) -> MessageRange | None:
-    """Take the messages of the next turns before a ticket, as far as they are in one range."""
+    """Take messages from the next groups in round-robin order, up to the position `before`, within one range."""
     tables, line, limit = queue.mark_tables(), turns.lines[priority], turns.limit or 1
     rows = iter(line)
     numbers = [next(rows)[2]]

@@ -140,7 +140,7 @@ def _retire(state: State, queue: Queue, reason: str) -> None:
 
 # --- who may lease ---
 def active_consumer(queue: Queue) -> bytes | None:
-    """Return the only consumer that may lease now, b"" if none may, or None if the queue has no such rule (F-9)."""
+    """Return the single active consumer, b"" if there is none, or None if any consumer may lease (F-9)."""
     if not (queue.options.single_active_consumer or _has_one_subscription(queue)):
         return None
     first = next(iter(_subscribers(queue).line.values()), None)
@@ -152,7 +152,7 @@ def active_consumer(queue: Queue) -> bytes | None:
 
 
 def check_fetch(queue: Queue, login: bytes = b"") -> Rejected | None:
-    """Return a rejection if the queue serves only consumers with a subscription. Its connection may fetch too."""
+    """Return a rejection if the queue serves only subscribed consumers. Its owning connection is exempt."""
     if queue.subscribers is None:
         return None
     if queue.options.exclusive and not (login and login == queue.subscribers.connection):
@@ -241,7 +241,7 @@ def _is_in_use(state: State, queue: Queue) -> bool:
 
 
 def _end_some(state: State, consumers: list[bytes], budget: int) -> int:
-    """End subscriptions as far as the budget goes, and return what is left of it."""
+    """End subscriptions within the work budget, and return the remaining budget."""
     for consumer in consumers[:budget]:
         if consumer in state.subscribed:  # That of a dead-letter queue may have gone with the source queue.
             _end(state, consumer)

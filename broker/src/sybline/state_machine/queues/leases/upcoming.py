@@ -13,7 +13,7 @@ _MESSAGE_OVERHEAD_BYTES: Final = 32  # What a cached message takes besides its b
 
 
 def upcoming(queue: Queue, index: int, cache_bytes: int) -> list[int]:
-    """Return the ascending numbers of the entry's moved and scheduled messages that are leased or come first.
+    """Return the sorted numbers of an entry's moved or scheduled messages that are leased or delivered next.
 
     Each entry gets the same share of its messages, so that those of all entries fit into `cache_bytes`.
     """

@@ -57,12 +57,12 @@ class Routing:
         return expand(self.keys)
 
     def capture(self, capture: Capture) -> bytes:
-        """Include all bindings and return the numbers of their pages."""
+        """Add all bindings to a checkpoint, and return their page numbers."""
         return self.keys.capture(capture)
 
     @classmethod
     def load_pages(cls, pages: bytes, reader: PageReader, queues: dict[str, Queue]) -> "Routing":
-        """Return the bindings in pages."""
+        """Load the bindings from checkpoint pages."""
 
         def decode(page: bytes) -> Iterator[tuple[str, tuple[Queue, ...]]]:
             for key, names in _decoder.decode(page):

@@ -71,7 +71,7 @@ def decide_declare_exchange(state: State, _meta: Meta, command: DeclareExchange)
 
 
 def decide_configure_exchange(state: State, _meta: Meta, command: ConfigureExchange) -> Decision:
-    """Decide another alternate exchange, or none."""
+    """Decide ConfigureExchange, which sets or removes the alternate exchange."""
     rejected = decide(state, command.caller, DefineExchange(command.name, command.alternate))
     if rejected is not None:
         return rejected
@@ -85,7 +85,7 @@ def decide_configure_exchange(state: State, _meta: Meta, command: ConfigureExcha
 
 
 def decide_keep_exchange(state: State, _meta: Meta, command: KeepExchange) -> Decision:
-    """Decide KeepExchange. Like the repeated declaration that it stands for, it needs no permission of its own."""
+    """Decide KeepExchange. It stands for a redeclaration, and so needs no permission of its own."""
     if (rejected := authenticate(state, command.caller)) is not None:
         return rejected
     exchanges = state.vhost_of(command.caller).exchanges

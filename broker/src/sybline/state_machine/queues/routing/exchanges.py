@@ -79,7 +79,7 @@ _NOWHERE: Final = _Route((), 0)
 
 
 class Exchange:
-    """An exchange with the index of its bindings, which is computed."""
+    """An exchange, with a derived index of its bindings."""
 
     __slots__ = (
         "alternate",
@@ -128,7 +128,7 @@ class Exchange:
         return self.kind == "topic" and topics.has_wildcards(routing_key)
 
     def match(self, routing_key: str, headers: bytes = b"", copies: Sequence[str] = ()) -> tuple[list[Binding], int]:
-        """Return the bindings that match a message, and the steps to follow them. One may occur twice."""
+        """Return the bindings that match a message, possibly with duplicates, and the cost in routing steps."""
         if self.kind == "headers":
             return self._match_headers(headers)
         if self.kind == "consistent_hash":
@@ -169,7 +169,7 @@ class Exchange:
         return found, _EXCHANGE_STEPS + steps
 
     def own_bindings(self) -> tuple[Binding, ...]:
-        """Return the bindings whose source it is, sorted."""
+        """Return the bindings that have this exchange as their source, sorted."""
         if self.sorted is None:
             self.sorted = tuple(sorted(binding for bindings in self.keys.values() for binding in bindings))
         return self.sorted
@@ -228,7 +228,7 @@ class Exchanges:
         self.set_version(version)
 
     def set_version(self, version: int) -> None:
-        """Follow the rules of a state version."""
+        """Set the state version, which determines the routing rules."""
         self._predeclared = PREDECLARED if version >= versions.HEADERS_EXCHANGES else FIRST_PREDECLARED
         self.matches_copies = version >= versions.COPIES_TRAVEL_TOGETHER  # Otherwise `Vhost` routes each key alone.
         self.clear_cache()
@@ -248,7 +248,7 @@ class Exchanges:
         return None if route is None else route.queues
 
     def route_steps(self, exchange: str, routing_key: str, headers: bytes = b"") -> int:
-        """Return the work of finding a route. A cached route counts the same, because members' caches differ."""
+        """Return the cost of a route in routing steps. It ignores the cache, because members' caches differ."""
         route = self._cache.get((exchange, routing_key, headers)) or self._cache_route(exchange, routing_key, headers)
         return 0 if route is None else route.steps
 
@@ -412,17 +412,17 @@ class Exchanges:
 
     # --- checkpoints ---
     def dump(self, expand: Expand = expand_rows) -> bytes:
-        """Return everything, in order."""
+        """Return the contents in a canonical form, for comparing states."""
         return msgpack.encode((expand(self.named), expand(self.bindings)))
 
     def capture(self, capture: Capture) -> bytes:
-        """Add the tables to a capture and return their page references, or b"" if there is no exchange."""
+        """Add the tables to a checkpoint and return their page references, or b"" if there is no exchange."""
         if not len(self.named):
             return b""
         return msgpack.encode((self.named.capture(capture), self.bindings.capture(capture)))
 
     def load(self, pages: bytes, reader: PageReader) -> None:
-        """Fill these empty tables from pages."""
+        """Fill these empty tables from checkpoint pages."""
         if pages:
             named, bindings = _pages_decoder.decode(pages)
             self.named.load(named, reader, _decode_exchanges)

@@ -21,7 +21,7 @@ class HeaderRule(NamedTuple):
 
     @classmethod
     def of(cls, stored: bytes | None) -> "HeaderRule":
-        """Return the rule of valid arguments."""
+        """Build the matching rule from a binding's validated arguments."""
         arguments = read_arguments(stored)
         mode = arguments.pop(MATCH, "all")
         wanted = (each for each in arguments.items() if mode.endswith("-with-x") or not each[0].startswith("x-"))
@@ -53,7 +53,7 @@ def explain_invalid_weight(routing_key: str) -> str:
 
 
 def choose_by_hash(value: str, candidates: Iterable[tuple[str, int, T]]) -> tuple[list[T], int]:
-    """Return the one of the (name, weight, item) candidates that a value belongs to, if any, and the steps taken.
+    """Pick one of the (name, weight, item) candidates by hashing `value`, and return it with the routing cost.
 
     This is rendezvous hashing: each name draws a fraction for the value, and the highest `draw ** (1 / weight)` wins.
     So the result is independent of the order of binding, and a change of one candidate moves no value between the

@@ -1,4 +1,4 @@
-"""Explains the route of a message that is not published: its exchanges, its queues, and their dead-letter routes."""
+"""Traces a hypothetical message through exchanges, queues and dead-letter routes, without publishing it."""
 
 from collections.abc import Iterator
 from typing import Final, Literal, NamedTuple, TypeAlias

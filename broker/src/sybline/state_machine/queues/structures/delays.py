@@ -21,7 +21,7 @@ _NEVER: Final = (1 << 64, 0)
 
 
 class _DelayedChunk(RangeChunk):
-    """Ranges whose histories have no deadline."""
+    """A chunk of delayed ranges, whose due times are stored in a separate column."""
 
     __slots__ = ("armed", "dues")
 

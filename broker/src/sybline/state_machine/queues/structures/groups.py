@@ -22,7 +22,7 @@ def group_number(name: str) -> int:
 
 
 class MessageGroup(Struct, gc=False):
-    """The messages of one group. The first ones hold its slots, and the others are blocked."""
+    """The messages of one ordering group. The first `slots` may be delivered, and the rest are blocked."""
 
     keys: bytearray  # Ascending. Unlike an array, a bytearray drops its front in constant time.
     slots: int = 0
@@ -60,7 +60,7 @@ class Groups(dict[int, MessageGroup]):
         return group
 
     def leave(self, number: int, key: int, messages: int) -> MessageGroup | None:
-        """Remove those of the messages that are in a group. Return the group, or None if there was none."""
+        """Remove messages from a group and return the group, or None if none of them was in it."""
         group = self.get(number)
         if group is None:
             return None

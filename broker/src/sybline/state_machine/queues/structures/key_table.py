@@ -148,7 +148,7 @@ class KeyTable:
 
     # --- queries ---
     def _find(self, key: int) -> tuple[int, int] | None:
-        """Return the chunk and the place of the first row that ends above the key."""
+        """Return the chunk and the index of the first row that ends after `key`."""
         if not self._chunks:
             return None
         number = bisect_right(self._firsts, key, 1) - 1
@@ -195,20 +195,20 @@ class KeyTable:
 
     # --- checkpoints ---
     def dump(self) -> list[Row]:
-        """Return all rows as values to compare."""
+        """Return all rows in a canonical form, for comparing states."""
         return list(self)
 
     def window(self, turn: int) -> list[Part]:
-        """Return some rows for a digest; see `LongList`."""
+        """Return one window of rows for the state digest; see `LongList`."""
         lengths = (len(each.columns[0]) for each in self._chunks)
         return cut_window(self._chunks, lengths, lambda chunk, at: [column[at] for column in chunk.columns], turn)
 
     def capture(self, capture: Capture) -> bytes:
-        """Include all rows and return the numbers of their pages."""
+        """Add all rows to a checkpoint, and return their page numbers."""
         return column_bytes(array(PAGE_NUMBERS, map(capture.include, self._chunks)))
 
     def load_pages(self, pages: bytes, reader: PageReader) -> None:
-        """Fill this empty table from pages."""
+        """Fill this empty table from checkpoint pages."""
         for number in column_from(PAGE_NUMBERS, pages):
             stored = zip(self._codes, msgpack.decode(reader.read(number)), strict=True)
             columns = [each if code == OBJECTS else column_from(code, each) for code, each in stored]
@@ -218,7 +218,7 @@ class KeyTable:
 
 
 class Timetable(KeyTable):
-    """A table whose first value is a time. Its heap has an entry for each chunk, not for each row."""
+    """A `KeyTable` whose first value column is a due time. Its heap has one entry per chunk, not per row."""
 
     __slots__ = ("_heap",)
 
@@ -277,7 +277,7 @@ class Timetable(KeyTable):
         return tuple([column[at] for column in chunk.columns])
 
     def take_due(self, now_ms: int, messages: int) -> list[Row]:
-        """Remove and return up to so many messages whose time is not after `now_ms`, by (time, key)."""
+        """Remove and return up to `messages` messages that are due at `now_ms`, ordered by (time, key)."""
         rows: list[Row] = []
         while messages and (chunk := self._earliest_chunk()) is not None and chunk.armed <= now_ms:
             columns = chunk.columns

@@ -40,7 +40,7 @@ class _Row(NamedTuple):
 
 
 class LanesPages(Stored, frozen=True):
-    """The pages of the lanes, and how far their retries have come."""
+    """The checkpoint page references of the lanes, and their retry progress."""
 
     lanes: bytes
     rows: bytes
@@ -57,7 +57,7 @@ class Lanes:
     """The lanes of one queue. A range is identified by its end key, which is stable as its first messages leave."""
 
     def __init__(self, owner: Paged) -> None:
-        """`owner` is the part whose page references the pages of the lanes."""
+        """Start empty. `owner` is the parent object, whose checkpoint page references this object's pages."""
         self._owner = owner
         self._lanes: Table[int, _Lane] = Table(_ROWS_PER_PAGE, msgpack.encode)  # By the ticket that opened each.
         self._rows: Table[int, _Row] = Table(_ROWS_PER_PAGE, msgpack.encode)
@@ -221,15 +221,15 @@ class Lanes:
         return LanesPages(lanes, rows, self._last_ticket, self._sweep_from, list(self._due))
 
     def dump(self, expand: Expand = expand_rows) -> LanesPages:
-        """Return everything as a value to compare."""
+        """Return the contents in a canonical form, for comparing states."""
         return self._with_tables(expand(self._lanes), expand(self._rows))
 
     def capture(self, capture: Capture) -> LanesPages:
-        """Include all lanes and return their page references."""
+        """Add all lanes to a checkpoint, and return their page references."""
         return self._with_tables(self._lanes.capture(capture), self._rows.capture(capture))
 
     def load_pages(self, saved: LanesPages, reader: PageReader) -> None:
-        """Fill this empty object from pages."""
+        """Fill this empty object from checkpoint pages."""
         self._lanes.load(saved.lanes, reader, lambda page: _lanes_decoder.decode(page).items())
         self._rows.load(saved.rows, reader, lambda page: _rows_decoder.decode(page).items())
         self._last_ticket, self._sweep_from, self._due = saved.last_ticket, saved.sweep_from, dict.fromkeys(saved.due)

@@ -16,7 +16,7 @@ from sybline.util.binary import KEYS, NUMBERS
 
 
 class MessageMarks(NamedTuple):
-    """The marks of neighbouring messages."""
+    """The delivery attributes, such as priority and group, that consecutive messages share."""
 
     ttl_ms: int = 0  # The message's own TTL. It is stored only while the message is scheduled.
     priority: int = 0
@@ -29,12 +29,12 @@ UNMARKED: Final = MessageMarks()
 
 
 class MarkTables:
-    """The marks of one queue, and its two lists that hold only marked messages."""
+    """A queue's tables of per-message attributes (marks), and its lists of scheduled and blocked messages."""
 
     __slots__ = ("blocked", "blocked_by_priority", "expiries", "groups", "header_sizes", "marks", "overdue", "schedule")
 
     def __init__(self, owner: Paged) -> None:
-        """`owner` is the part whose page references the pages of the tables."""
+        """Start empty. `owner` is the parent object, whose checkpoint page references this object's pages."""
         self.marks = KeyTable(owner, KEYS + "B" + KEYS + OBJECTS)  # The values are `MessageMarks`, but for the last.
         self.header_sizes = KeyTable(owner, NUMBERS)
         self.expiries = Timetable(owner)  # When messages expire, in timer time.
@@ -45,13 +45,13 @@ class MarkTables:
         self.groups = Groups()
 
     def marks_of(self, key: int) -> MessageMarks:
-        """Return the marks of a message."""
+        """Return a message's delivery attributes, such as priority and group."""
         row = self.marks.at(key)
         marks = UNMARKED if row is None else MessageMarks(*row[2:])
         return marks._replace(header_bytes=self.header_bytes(key, key + 1)) if self.header_sizes.messages else marks
 
     def header_bytes(self, key: int, end: int) -> int:
-        """Return the counted headers of the messages in [key, end)."""
+        """Return the header bytes of the messages in [key, end) that count toward limits."""
         return sum([count * size for _, count, size in self.header_sizes.between(key, end)])
 
     def grouped(self, key: int, end: int) -> Iterator[tuple[int, int, int]]:
@@ -113,14 +113,14 @@ class MarkTables:
         return self.marks, self.expiries, self.overdue, self.schedule, self.blocked, *later
 
     def capture(self, capture: Capture) -> tuple[bytes, ...]:
-        """Include all tables and return the numbers of their pages."""
+        """Add all tables to a checkpoint, and return their page numbers."""
         return tuple(part.capture(capture) for part in self._parts)
 
     def load_pages(self, pages: tuple[bytes, ...], reader: PageReader) -> None:
-        """Fill these empty tables from pages. The groups must be rebuilt afterwards."""
+        """Fill these empty tables from checkpoint pages. The groups must be rebuilt afterwards."""
         for part, column in zip((*self._parts, self.header_sizes)[: len(pages)], pages, strict=True):
             part.load_pages(column, reader)
 
     def dump(self, expand: Expand = expand_rows) -> list[list[object]]:
-        """Return everything as values to compare."""
+        """Return the contents in a canonical form, for comparing states."""
         return [expand(part) for part in self._parts]

@@ -55,7 +55,7 @@ class ByteCount:
 
 
 class QueueMessages(Paged):
-    """The lists of a queue. `Queue` adds its settings and counters."""
+    """A queue's messages, in one list per state. `Queue` adds the settings and counters."""
 
     __slots__ = (
         "bytes",
@@ -116,7 +116,7 @@ class QueueMessages(Paged):
         self.range_sets: tuple[RangeSet, ...] = (self.returned, self.leased, self.delayed, self.parked.spans)
 
     def mark_tables(self) -> MarkTables:
-        """Return the tables for marked messages, which are created at their first use."""
+        """Return the tables of per-message attributes, creating them on first use."""
         if self.marked is None:
             self.changes()
             self.marked = MarkTables(self)
@@ -178,7 +178,7 @@ class QueueMessages(Paged):
         return self.total - self.excluded, self.bytes - self.excluded_bytes
 
     def count_header_bytes(self) -> int:
-        """Return the header bytes that all messages add to `shared`."""
+        """Return the header bytes that this queue adds to its virtual host's byte count."""
         retained = 0 if self.history is None else self.history.count_header_bytes()
         return retained + (
             0
@@ -187,7 +187,7 @@ class QueueMessages(Paged):
         )
 
     def body_bytes(self, key: int, messages: int, size_bytes: int) -> int:
-        """Return the bytes of messages of one run, which has this size."""
+        """Return the total body size of messages within one run, given the run's size field."""
         return sum(self.own_sizes.of(key, messages)) if size_bytes >= OWN_SIZES else messages * size_bytes
 
     # --- finding messages ---
@@ -220,7 +220,7 @@ class QueueMessages(Paged):
         return next(self.ranges(key, key + 1), None) is not None
 
     def marks_of(self, key: int) -> MessageMarks:
-        """Return the marks of a message."""
+        """Return a message's delivery attributes, such as priority and group."""
         return UNMARKED if self.marked is None else self.marked.marks_of(key)
 
     def priority_of(self, key: int) -> int:
@@ -228,11 +228,11 @@ class QueueMessages(Paged):
         return self.max_priority and min(self.marks_of(key).priority, self.max_priority)
 
     def level_of(self, key: int) -> Level:
-        """Return the level of a message."""
+        """Return the ready lists for a message's priority."""
         return self.level(self.priority_of(key)) if self.max_priority else self.levels[0]
 
     def level(self, priority: int) -> Level:
-        """Return a level, which is created at its first use."""
+        """Return the ready lists for a priority, creating them on first use."""
         at = bisect_left(self.priorities, priority)
         if at == len(self.priorities) or self.priorities[at] != priority:
             level = Level(Runs(self), RangeSet(self))
@@ -242,7 +242,7 @@ class QueueMessages(Paged):
         return self.levels[at]
 
     def higher_levels(self) -> Iterator[Level]:
-        """Yield every level above 0, used or not, as a checkpoint has them. Do not modify them."""
+        """Yield every priority level above 0, including unused ones, for a checkpoint. Do not modify them."""
         used = dict(zip(self.priorities, self.levels, strict=True))
         return (used.get(priority, _UNUSED_LEVEL) for priority in range(1, self.max_priority + 1))
 
@@ -253,7 +253,7 @@ class QueueMessages(Paged):
                 yield from level.in_order()
 
     def returned_part(self, key: int, end: int) -> tuple[int, MessageRange | None]:
-        """Like `RangeSet.part`, for the lists `returned` of all levels."""
+        """Like `RangeSet.part`, across the `returned` lists of all priority levels."""
         for _, returned in self.levels:
             end, span = returned.part(key, end)
             if span is not None:
@@ -281,7 +281,7 @@ class QueueMessages(Paged):
         self.shared.bytes += change
 
     def retain(self, messages: int, body_bytes: int, header_bytes: int) -> None:
-        """Account for messages that enter the history, or that leave it if the numbers are negative."""
+        """Account for messages that a stream retains, or deletes if the numbers are negative."""
         assert self.history is not None
         self.history.header_bytes += header_bytes
         self.retained += messages
@@ -290,7 +290,7 @@ class QueueMessages(Paged):
         self.shared.bytes += body_bytes + header_bytes
 
     def append_ready(self, span: MessageRange, marks: MessageMarks) -> None:
-        """Append messages to their level, or behind the earlier messages of their group."""
+        """Append messages to the ready list of their priority, or behind the earlier messages of their group."""
         priority = marks.priority and min(marks.priority, self.max_priority)
         level = self.level(priority) if priority else self.levels[0]
         if not (marks.group and self.orders_groups):
@@ -310,7 +310,7 @@ class QueueMessages(Paged):
             self.update_turn(marks.group, group)
 
     def append_to_groups(self, span: MessageRange, numbers: Sequence[int]) -> None:
-        """Like `append_ready` where groups take turns, for messages that each have one of these groups."""
+        """Like `append_ready` with round-robin groups. `numbers` gives the group of each message."""
         tables, turns, priority = self.mark_tables(), self.turns, self.priority_of(span.key)
         assert turns is not None
         tables.blocked.add(span)
@@ -341,7 +341,7 @@ class QueueMessages(Paged):
             self._unblock_first(self.mark_tables(), group)
 
     def take_turns(self, numbers: Sequence[int], span: MessageRange) -> None:
-        """Give slots to the next messages of the first groups in a line, which go to its end. The caller leases them.
+        """Unblock the next groups' messages for leasing, and move those groups to the back of the round-robin.
 
         The range has one message of each group, unless there is only one group.
         """
@@ -356,7 +356,7 @@ class QueueMessages(Paged):
                 self.update_turn(number, group)
 
     def has_free_slot(self, key: int) -> bool:
-        """Return whether a blocked message waits only for its turn."""
+        """Return whether a blocked message's group is below its limit of unacked messages."""
         if self.turns is None or self.marked is None:
             return False
         group = self.marked.groups[self.marks_of(key).group]
@@ -390,13 +390,13 @@ class QueueMessages(Paged):
 
     # --- parked ---
     def park(self, span: MessageRange, reason: str) -> None:
-        """Park messages that were taken out of their state, and remove them from their groups."""
+        """Park messages that the caller has removed from their list, and remove them from their groups."""
         self.parked.add(Parked(span, reason))
         self.parked_bytes += self.body_bytes(span.key, span.count, span.size_bytes)
         self.leave_groups(span.key, span.count)
 
     def take_parked(self, key: int, messages: int) -> None:
-        """Take leading messages of a parked range out of their state."""
+        """Remove the first messages of a parked range from the parked list."""
         span = self.parked.take(key, messages)
         self.parked_bytes -= self.body_bytes(span.key, messages, span.size_bytes)
 
@@ -420,7 +420,7 @@ class QueueMessages(Paged):
             self._exclude(span, 1)
 
     def leased_ranges(self, holding: Holding) -> Iterator[MessageRange]:
-        """Yield the ranges of a holding in key order. A range may be changed once it was yielded."""
+        """Yield one consumer's leased ranges in key order. A range may be changed once it was yielded."""
         for key in holding.sorted_keys():
             span = self.leased.at(key)
             assert span is not None
@@ -462,7 +462,7 @@ class QueueMessages(Paged):
             level.fresh.remove(span.key, span.count)
 
     def leave(self, key: int, messages: int, size_bytes: int) -> None:
-        """Remove messages that were taken out of their state. Rules call `removal.remove`, which counts them."""
+        """Finish removing messages that are in no list any more. Use `removal.remove`, which also counts them."""
         self.changes()
         self.add_bytes(-(self.own_sizes.leave(key, messages) if size_bytes >= OWN_SIZES else messages * size_bytes))
         self.moves.forget(key, messages)

@@ -101,7 +101,7 @@ class _MoveChunk(Paged):
         self.numbers = array(_INFO_NUMBERS, map(numbers.__getitem__, self.numbers))
 
     def row(self, at: int) -> object:
-        """Return a record as a value to compare."""
+        """Return a record in a canonical form, for comparing states."""
         key, dead_letter_info = self.keys[at], self.dead_letter_info[self.numbers[at]]
         stored: Any = dead_letter_info and trimmed(dead_letter_info)  # Earlier releases dump the same bytes.
         record = MoveRecord(self.positions[at], stored)
@@ -122,7 +122,7 @@ class _MoveChunk(Paged):
 
     @classmethod
     def decode(cls, page: bytes) -> "_MoveChunk":
-        """Return the records in a page."""
+        """Decode the move records in a checkpoint page."""
         stored = _decoder.decode(page)
         chunk = cls()
         chunk.keys = column_from(KEYS, stored.keys)
@@ -139,7 +139,7 @@ class MoveRecords:
     __slots__ = ("_chunks", "_copied", "_firsts", "_keys_by_position", "_records", "dead_letters", "owner")
 
     def __init__(self, owner: Paged) -> None:
-        """`owner` is the part whose page references the pages of the records."""
+        """Start empty. `owner` is the parent object, whose checkpoint page references this object's pages."""
         self.owner = owner
         self._chunks: list[_MoveChunk] = []
         self._firsts: list[int] = []  # a key at or below the smallest of each chunk
@@ -220,7 +220,7 @@ class MoveRecords:
                 del self._chunks[number], self._firsts[number]
 
     def _locate_range(self, start: int, end: int) -> list[tuple[int, slice]]:
-        """Return the chunks that have records with a key in [start, end), and the places of those in each."""
+        """Return the chunks that have records with a key in [start, end), and those records' indexes in each."""
         found = []
         for number in range((bisect_right(self._firsts, start) or 1) - 1, bisect_left(self._firsts, end)):
             keys = self._chunks[number].keys
@@ -230,7 +230,7 @@ class MoveRecords:
         return found
 
     def _find(self, key: int) -> tuple[int, int]:
-        """Return the chunk of a record and its place there; the place is -1 when there is none."""
+        """Return a record's chunk and its index there, which is -1 if the record does not exist."""
         number = bisect_right(self._firsts, key) - 1
         return number, -1 if number < 0 else self._chunks[number].find(key)
 
@@ -279,14 +279,14 @@ class MoveRecords:
         return position - _NOWHERE if self.is_moved(position) else position
 
     def by_position(self, position: int, count: int) -> Iterator[KeyRange]:
-        """Yield ranges in order of positions."""
+        """Translate a range of positions to `KeyRange`s, in position order."""
         if not self._records:
             yield KeyRange(position, position, count)
             return
         yield from _key_ranges((self.key_of(at), at) for at in range(position, position + count))
 
     def by_key(self, key: int, count: int) -> Iterator[KeyRange]:
-        """Yield ranges in order of keys."""
+        """Translate a range of order keys to `KeyRange`s, in key order."""
         if not self._records:
             yield KeyRange(key, key, count)
             return
@@ -331,7 +331,7 @@ class MoveRecords:
             )
 
     def copied_between(self, start: int, end: int) -> Iterator[int]:
-        """Like `positions_between`, for the bodies that copies need."""
+        """Like `positions_between`, for the bodies that duplicate dead letters reference."""
         return self._copied.between(start, end)
 
     def positions_between(self, start: int, end: int) -> Iterator[int]:
@@ -343,19 +343,19 @@ class MoveRecords:
         return self._find(key)[1] >= 0
 
     def dump(self) -> list[object]:
-        """Return all records as values to compare."""
+        """Return all records in a canonical form, for comparing states."""
         return [chunk.row(at) for chunk in self._chunks for at in range(len(chunk.keys))]
 
     def window(self, turn: int) -> list[Part]:
-        """Return some rows for a digest; see `LongList`."""
+        """Return one window of rows for the state digest; see `LongList`."""
         return cut_window(self._chunks, (len(each.keys) for each in self._chunks), _MoveChunk.row, turn)
 
     def capture(self, capture: Capture) -> bytes:
-        """Include all records and return the numbers of their pages."""
+        """Add all records to a checkpoint, and return their page numbers."""
         return column_bytes(array(PAGE_NUMBERS, map(capture.include, self._chunks)))
 
     def load_pages(self, pages: bytes, reader: PageReader) -> None:
-        """Fill this empty object from pages."""
+        """Fill this empty object from checkpoint pages."""
         for number in column_from(PAGE_NUMBERS, pages):
             chunk = _MoveChunk.decode(reader.read(number))
             reader.adopt(chunk, number)

@@ -43,7 +43,7 @@ class Parking:
     __slots__ = ("_order", "lanes", "owner", "spans")
 
     def __init__(self, owner: Paged) -> None:
-        """`owner` is the part whose page references the pages of the parked messages."""
+        """Start empty. `owner` is the parent object, whose checkpoint page references this object's pages."""
         # The reason of each range, by its end key, which stays the same while its first messages leave.
         self._order: Table[int, str] = Table(_PARKED_PER_PAGE, _encode_order)
         self.spans = RangeSet(owner)
@@ -96,7 +96,7 @@ class Parking:
         self.lanes.add(route, span.end, first.reason, causes)
 
     def split(self, key: int) -> None:
-        """Make a parked message the first of its range. The messages before it keep their place."""
+        """Split a parked range so that a new range begins at `key`. The earlier messages keep their position."""
         whole = self._span(key + 1)
         if whole.key == key:
             return
@@ -136,19 +136,19 @@ class Parking:
         self.lanes = None
 
     def dump(self) -> list[Parked]:
-        """Return all rows as values to compare."""
+        """Return all rows in a canonical form, for comparing states."""
         return list(self)
 
     def window(self, turn: int) -> list[Part]:
-        """Return some rows for a digest; see `LongList`."""
+        """Return one window of rows for the state digest; see `LongList`."""
         return self.spans.window(turn) + self._order.window(turn)
 
     def capture(self, capture: Capture) -> ParkingPages:
-        """Include all parked messages and return their page references."""
+        """Add all parked messages to a checkpoint, and return their page references."""
         return ParkingPages(self._order.capture(capture), self.spans.capture(capture))
 
     def load_pages(self, saved: ParkingPages, lanes: LanesPages | None, reader: PageReader) -> None:
-        """Fill this empty object from pages."""
+        """Fill this empty object from checkpoint pages."""
         self._order.load(saved.order, reader, _order_decoder.decode)
         self.spans.load_pages(saved.spans, reader)
         if lanes is not None:

@@ -79,7 +79,7 @@ class MessageRange(Struct, array_like=True, forbid_unknown_fields=True, gc=False
 
 
 class RangeChunk(Paged):
-    """Up to CHUNK_RANGES ranges. Each history is stored once for neighbours that went through the same commands."""
+    """Up to CHUNK_RANGES ranges. Neighbours with the same delivery history share one copy of it."""
 
     __slots__ = ("counts", "histories", "keys", "rows")
 
@@ -91,7 +91,7 @@ class RangeChunk(Paged):
         self.histories: list[bytes] = []
 
     def span(self, at: int) -> MessageRange:
-        """Return a range as a value."""
+        """Return a copy of the range at index `at`."""
         size_bytes, entered_s, history = _ROW.unpack_from(self.rows, at * _ROW.size)
         return MessageRange(
             self.keys[at], self.counts[at], size_bytes, entered_s, *_HISTORY.unpack(self.histories[history])
@@ -110,7 +110,7 @@ class RangeChunk(Paged):
         self.rows[start:start] = self._row(span)
 
     def replace(self, at: int, span: MessageRange) -> None:
-        """Give the range at `at` another history."""
+        """Replace the delivery history of the range at index `at` with that of `span`."""
         start = at * _ROW.size
         self.rows[start : start + _ROW.size] = self._row(span)
 
@@ -133,7 +133,7 @@ class RangeChunk(Paged):
         return _ROW.pack(span.size_bytes, span.entered_s, len(self.histories) - 1)
 
     def _compact_histories(self) -> None:
-        """Drop the histories that no range has any more."""
+        """Drop the delivery histories that no range references any more."""
         numbers: dict[bytes, int] = {}
         rows = bytearray()
         for size_bytes, entered_s, old in _ROW.iter_unpack(self.rows):
@@ -191,7 +191,7 @@ class RangeChunk(Paged):
 
     @classmethod
     def decode(cls, page: bytes) -> Self:
-        """Return the ranges in a page."""
+        """Decode the ranges in a checkpoint page."""
         spans, histories = _PAGE.unpack_from(page)
         ends = [_PAGE.size]
         for row_bytes in (8, 4, _ROW.size):
@@ -212,7 +212,7 @@ class RangeSet:
     _chunk_type: ClassVar[type[RangeChunk]] = RangeChunk
 
     def __init__(self, owner: Paged, chunk_ranges: int = CHUNK_RANGES) -> None:
-        """`owner` is the part whose page references the pages of the ranges."""
+        """Start empty. `owner` is the parent object, whose checkpoint page references this object's pages."""
         self.owner = owner
         self._firsts: list[int] = NO_CHUNKS  # smallest key of each chunk
         self._chunks: list[RangeChunk] = NO_CHUNKS
@@ -232,7 +232,7 @@ class RangeSet:
             self._firsts[number] = span.key
 
     def _place_for(self, key: int) -> tuple[int, int]:
-        """Return the number of a chunk with room, and the place in it, where a range with this key belongs."""
+        """Return the chunk number and index at which to insert a range with this key, making room if needed."""
         if not self._firsts:
             self._open_chunk(0, key, self._chunk_type())
             return 0, 0
@@ -278,7 +278,7 @@ class RangeSet:
         return is_left
 
     def replace(self, span: MessageRange) -> None:
-        """Give the stored range with this key and count the history of `span`."""
+        """Update the delivery history of the stored range that has the key and count of `span`."""
         self.owner.changes()
         number, at = self._find(span.key)
         chunk = self._chunks[number]
@@ -303,7 +303,7 @@ class RangeSet:
         return chunk.span(at)
 
     def part(self, start: int, end: int) -> tuple[int, MessageRange | None]:
-        """Return the end of the first part of [start, end), and the range that covers this part, if any."""
+        """Return where the first covered or uncovered stretch of [start, end) ends, and its range if covered."""
         if not self._firsts:
             return end, None
         number, at = self._find(start)
@@ -359,25 +359,25 @@ class RangeSet:
         return sum(len(chunk.keys) for chunk in self._chunks)
 
     def _find(self, key: int) -> tuple[int, int]:
-        """Return the chunk and the place of the last range that begins at or before a key; (0, -1) if none does."""
+        """Return the chunk and index of the last range that begins at or before `key`, or (0, -1)."""
         number = bisect_right(self._firsts, key, 1) - 1
         return number, bisect_right(self._chunks[number].keys, key) - 1
 
     # --- checkpoints ---
     def dump(self) -> list[MessageRange]:
-        """Return all rows as values to compare."""
+        """Return all rows in a canonical form, for comparing states."""
         return list(self)
 
     def window(self, turn: int) -> list[Part]:
-        """Return some rows for a digest; see `LongList`."""
+        """Return one window of rows for the state digest; see `LongList`."""
         return cut_window(self._chunks, (len(each.keys) for each in self._chunks), self._chunk_type.span, turn)
 
     def capture(self, capture: Capture) -> bytes:
-        """Include all ranges and return the numbers of their pages."""
+        """Add all ranges to a checkpoint, and return their page numbers."""
         return column_bytes(array(PAGE_NUMBERS, map(capture.include, self._chunks)))
 
     def load_pages(self, pages: bytes, reader: PageReader) -> None:
-        """Fill this empty object from pages."""
+        """Fill this empty object from checkpoint pages."""
         for number in column_from(PAGE_NUMBERS, pages):
             chunk = self._chunk_type.decode(reader.read(number))
             reader.adopt(chunk, number)

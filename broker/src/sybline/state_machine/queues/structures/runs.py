@@ -35,7 +35,7 @@ _PAGE_ROW_BYTES: Final = 20
 
 
 class _RunChunk(Paged):
-    """Up to CHUNK_RUNS runs, one array for each column. A full chunk never changes: `Runs` counts what has left it."""
+    """Up to CHUNK_RUNS runs, one array per column. Consuming leaves it unchanged: `Runs` tracks the head."""
 
     __slots__ = ("counts", "entered", "keys", "sizes")
 
@@ -51,7 +51,7 @@ class _RunChunk(Paged):
 
     @classmethod
     def decode(cls, page: bytes) -> "_RunChunk":
-        """Return the runs in a page."""
+        """Decode the runs in a checkpoint page."""
         runs = len(page) // _PAGE_ROW_BYTES
         parts = [page[: 8 * runs]]
         parts += [page[at : at + 4 * runs] for at in (8 * runs, 12 * runs, 16 * runs)]
@@ -95,7 +95,7 @@ class Runs:
     __slots__ = ("_chunks", "_head", "_taken", "messages", "owner")
 
     def __init__(self, owner: Paged) -> None:
-        """`owner` is the part whose page references the pages of the runs."""
+        """Start empty. `owner` is the parent object, whose checkpoint page references this object's pages."""
         self.owner = owner
         self._chunks: list[_RunChunk] = []
         self._head = 0  # runs of the first chunk that are gone
@@ -123,7 +123,7 @@ class Runs:
         chunks.append(_RunChunk(array(KEYS, (key,)), array(NUMBERS, (count,)), sizes, entered))
 
     def _extend(self, chunk: _RunChunk, key: int, count: int, size_bytes: int, entered_s: int) -> bool:
-        """Add the messages that follow the last run to it, if they are alike. A run never crosses log entries."""
+        """Extend the last run if the new messages are contiguous and alike. A run never crosses log entries."""
         last = chunk.counts[-1]
         if (
             chunk.sizes[-1] != size_bytes
@@ -256,7 +256,7 @@ class Runs:
         return [(run.key, run.count, run.size_bytes, run.entered_s) for run in self.iterate()]
 
     def window(self, turn: int) -> list[Part]:
-        """Return some rows for a digest; see `LongList`."""
+        """Return one window of rows for the state digest; see `LongList`."""
         return cut_window(self._chunks, (len(each.keys) for each in self._chunks), self._row, turn, gone=self._head)
 
     def _row(self, chunk: _RunChunk, at: int) -> tuple[int, int, int, int]:
@@ -264,12 +264,12 @@ class Runs:
         return chunk.keys[at] + taken, chunk.counts[at] - taken, chunk.sizes[at], chunk.entered[at]
 
     def capture(self, capture: Capture) -> RunsPages:
-        """Include all runs and return their page references."""
+        """Add all runs to a checkpoint, and return their page references."""
         numbers = array(PAGE_NUMBERS, map(capture.include, self._chunks))
         return RunsPages(column_bytes(numbers), self._head, self._taken)
 
     def load_pages(self, saved: RunsPages, reader: PageReader) -> None:
-        """Fill this empty object from pages."""
+        """Fill this empty object from checkpoint pages."""
         for number in column_from(PAGE_NUMBERS, saved.pages):
             chunk = _RunChunk.decode(reader.read(number))
             reader.adopt(chunk, number)

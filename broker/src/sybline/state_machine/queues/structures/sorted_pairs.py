@@ -17,7 +17,7 @@ class SortedPairs:
     __slots__ = ("_firsts", "_numbers", "_values")
 
     def __init__(self, pairs: Iterable[tuple[int, int]] = ()) -> None:
-        """Take pairs in any order."""
+        """Build the map from (number, value) pairs in any order."""
         self._firsts: list[int] = NO_CHUNKS
         self._numbers: list[array[int]] = NO_CHUNKS
         self._values: list[array[int]] = NO_CHUNKS
@@ -34,7 +34,7 @@ class SortedPairs:
         self._values.insert(at, values)
 
     def add(self, number: int, value: int) -> None:
-        """Add a number that is not here."""
+        """Insert a pair. The number must not be in the map yet."""
         if not self._firsts:
             self._insert_chunk(0, array(KEYS, (number,)), array(KEYS, (value,)))
             return
@@ -49,7 +49,7 @@ class SortedPairs:
             self._insert_chunk(at + 1, numbers[CHUNK_PAIRS:], values[CHUNK_PAIRS:])
 
     def remove(self, number: int) -> None:
-        """Remove a number that is here."""
+        """Remove a number, which must be in the map."""
         at = bisect_right(self._firsts, number) - 1
         numbers = self._numbers[at]
         place = bisect_left(numbers, number)

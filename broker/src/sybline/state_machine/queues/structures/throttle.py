@@ -37,7 +37,7 @@ class Throttle(Stored, frozen=True):
         return free if rate is None else min(free, self.tokens(rate, now_ms))
 
     def next_batch_ms(self, rate: Rate) -> int:
-        """Return when the next lease is worth a commit. At a high rate, one for each token would keep the log busy."""
+        """Return when the next lease is due. Tokens are batched, because a commit per token would flood the log."""
         missing = self.spent - (rate.burst - 1) * rate.period_ms
         if missing <= 0:
             return 0
@@ -49,7 +49,7 @@ class Throttle(Stored, frozen=True):
         return Throttle(self._spent_at(rate, now_ms) + messages * rate.period_ms, now_ms, self.paused_at_ms)
 
     def change(self, before: QueueFeatures, after: QueueFeatures, now_ms: int) -> "Throttle":
-        """Return the throttle under other options. Spent tokens stay spent, so a change releases no second burst."""
+        """Return the throttle after an option change. Spent tokens stay spent, so there is no second burst."""
         spent, old, new = 0, before.rate, after.rate
         if old is not None and new is not None:
             spent = min(-(-self._spent_at(old, now_ms) * new.period_ms // old.period_ms), new.burst * new.period_ms)

@@ -18,7 +18,7 @@ _PRIORITIES: Final = limits.QUEUE_PRIORITY_MAX + 1  # A ticket, modulo this, is 
 
 
 class Sweep(Stored, frozen=True):
-    """How far ticks have applied a changed limit to the existing groups."""
+    """The progress of applying a changed group limit to the existing groups."""
 
     key: int
     due_ms: int
@@ -39,7 +39,7 @@ class GroupTurns:
     __slots__ = ("_issued", "_owner", "deliverable", "limit", "lines", "sweep", "ungrouped")
 
     def __init__(self, owner: Paged, limit: int) -> None:
-        """`owner` is the part whose page references the pages of the lines."""
+        """Start empty. `owner` is the parent object, whose checkpoint page references this object's pages."""
         self._owner = owner
         self.limit = limit  # The slots of each group. It is 0 while a sweep empties the lines.
         self.lines: dict[int, KeyTable] = {}  # By priority. A row has a ticket as its key, and a group.
@@ -56,7 +56,7 @@ class GroupTurns:
         return self._issued * _PRIORITIES + priority
 
     def line_up(self, number: int, group: MessageGroup, priority: int) -> None:
-        """Put a group at the end of a line, unless it is in that line already."""
+        """Append a group to the round-robin FIFO of a priority, unless it is already in it."""
         if group.ticket and group.ticket % _PRIORITIES != priority:
             self.remove(group)
         if not group.ticket:
@@ -65,7 +65,7 @@ class GroupTurns:
         self._count(group)
 
     def line_up_new(self, groups: dict[int, MessageGroup], priority: int) -> None:
-        """Like `line_up`, for many groups that have one message each, and no ticket yet."""
+        """Like `line_up`, for many unscheduled groups that have one message each."""
         first = self._issue(priority)
         self._issued += len(groups) - 1
         tickets = range(first, first + len(groups) * _PRIORITIES, _PRIORITIES)
@@ -85,18 +85,18 @@ class GroupTurns:
         group.deliverable = deliverable
 
     def remove(self, *groups: MessageGroup) -> None:
-        """Take neighbouring groups out of their line."""
+        """Remove adjacent groups from their round-robin FIFO."""
         self.lines[groups[0].ticket % _PRIORITIES].remove(groups[0].ticket, groups[-1].ticket + 1)
         for group in groups:
             self.deliverable -= group.deliverable
             group.ticket = group.deliverable = 0
 
     def end_ungrouped_turn(self, priority: int) -> None:
-        """Move the messages without a group to the end of their line."""
+        """Move the ungrouped messages to the back of their priority's round-robin order."""
         self.ungrouped[priority] = self._issue(priority)
 
     def top_priority(self) -> int:
-        """Return the highest priority whose line has a group, or -1 if none has."""
+        """Return the highest priority that has a scheduled group, or -1 if there is none."""
         top = -1
         for priority, line in self.lines.items():
             if line.messages and priority > top:
@@ -104,18 +104,18 @@ class GroupTurns:
         return top
 
     def clear(self) -> None:
-        """Empty the lines, because no message is blocked any more."""
+        """Empty the round-robin FIFOs, because no message is blocked any more."""
         self._owner.changes()
         self.lines, self.deliverable = {}, 0
 
     # --- checkpoints ---
     def capture(self, capture: Capture) -> TurnsPages:
-        """Include the lines and return their page references."""
+        """Add the round-robin FIFOs to a checkpoint, and return their page references."""
         lines = [(priority, line.capture(capture)) for priority, line in self.lines.items()]
         return TurnsPages(self._issued, lines, list(self.ungrouped.items()), self.sweep)
 
     def load_pages(self, saved: TurnsPages, reader: PageReader, groups: Groups) -> None:
-        """Fill this empty object from pages, and give the groups their tickets."""
+        """Load the FIFOs from checkpoint pages, and restore each group's position in them."""
         self._issued, self.ungrouped, self.sweep = saved.issued, dict(saved.ungrouped), saved.sweep
         for priority, pages in saved.lines:
             line = self.lines[priority] = KeyTable(self._owner, KEYS)
@@ -127,6 +127,6 @@ class GroupTurns:
                     self._count(group)
 
     def dump(self, expand: Expand) -> tuple[object, ...]:
-        """Return everything as values to compare."""
+        """Return the contents in a canonical form, for comparing states."""
         lines = [(priority, expand(line)) for priority, line in self.lines.items()]
         return self._issued, lines, list(self.ungrouped.items()), self.sweep
