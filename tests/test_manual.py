@@ -14,7 +14,7 @@ def test_every_permission_action_is_documented() -> None:
     assert [action for action in Action if f"`{action}`" not in page or action not in OPERATIONS] == []
 
 
-def test_the_generated_table_of_permissions_has_what_rabbitmq_documents() -> None:
+def test_generated_permission_table_matches_rabbitmq_docs() -> None:
     rows = {title: rest for title, *rest in list_rows()}
     assert rows["Bind"][1] == "`write` on `QUEUE`, and `read` on `EXCHANGE`"
     assert rows["Change policies"][1:] == ["", "`administrator` or `policymaker`"]

@@ -116,7 +116,7 @@ def test_rest_names_the_range_of_the_option_and_warns_of_values_without_effect()
     assert [each.split()[0] for each in warnings] == ["ttl_ms", "options.message_ttl_ms"]
 
 
-def test_none_and_a_just_elapsed_delay_mean_the_default() -> None:
+def test_none_values_and_a_slightly_negative_delay_give_default_options() -> None:
     assert read_options({"priority": None, "group": None, "exchange": None, "delay": -0.001}) is None
 
 

@@ -49,7 +49,7 @@ async def test_fail_stop_exits_with_its_own_message() -> None:
     assert await until_first(deaths) == "timer: fsync failed"
 
 
-async def test_cancelling_ends_the_task_and_nothing_else() -> None:
+async def test_cancelling_a_supervised_task_does_not_exit_the_process() -> None:
     deaths = ExitRecorder()
     task = supervise(forever(), name="timer", die=deaths.die)
     await asyncio.sleep(0)

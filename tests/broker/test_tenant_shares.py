@@ -372,7 +372,7 @@ async def test_http_uploads_wait_for_memory_within_their_tenants_share(amqp: Amq
 
 
 # --- admission ---
-async def test_flood_keeps_its_order_and_delays_other_publishes_by_at_most_one_window(
+async def test_flooding_tenant_keeps_its_order_and_delays_others_by_a_bounded_amount(
     amqp: Amqp, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sybline.delivery.vhost_turns._STALL_S", HANG_S)

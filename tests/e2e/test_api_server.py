@@ -87,7 +87,7 @@ def test_storage_class_change_is_rejected_with_migration_advice(api: KubernetesA
         api.apply(cluster(names, storage={"className": "fast"}))
 
 
-def test_a_pepper_moves_from_the_configuration_into_a_secret(api: KubernetesApi, names: Names) -> None:
+def test_pepper_in_spec_config_is_rejected_until_moved_to_a_secret(api: KubernetesApi, names: Names) -> None:
     """An earlier operator accepted the pepper in `spec.config`, and this one rejects it."""
     api.apply(cluster(names, image=IMAGE, config={"passwords": {"pepper": "of old"}}))
     reconcile_once(api, names)

@@ -145,7 +145,7 @@ def test_operator_issues_ca_certificate_and_client_bundle_by_default(world: Worl
     assert "ownerReferences" not in world.secret(world.names.ca_secret)["metadata"]
 
 
-def test_requested_ca_rotation_trusts_before_use_and_records_completion(world: World) -> None:
+def test_requested_ca_rotation_trusts_the_new_ca_before_using_it_and_records_completion(world: World) -> None:
     world.apply()
     before = world.settle()["tls"]["serial"]
     world.apply(rotateCA="please")

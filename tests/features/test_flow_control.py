@@ -81,7 +81,7 @@ async def test_consumers_of_a_paused_queue_write_nothing_to_the_log(amqp) -> Non
 
 
 @pytest.mark.parametrize(("header", "group"), [("ann", "ann"), (bytearray(b"ann"), "ann"), (42, "42")])
-async def test_the_group_of_the_header_survives_dead_lettering_and_a_redrive(amqp, header, group) -> None:
+async def test_group_from_a_header_survives_dead_lettering_and_redrive(amqp, header, group) -> None:
     async with connect(amqp.api) as broker:
         await broker.create_queue("q", dead_letters=True, max_attempts=1)
         channel = await confirming(amqp)
@@ -144,7 +144,7 @@ async def test_the_strictest_limits_of_the_queue_and_its_policies_apply(amqp) ->
     )
 
 
-async def test_the_client_warns_if_a_policy_outlasts_its_resume(amqp, caplog) -> None:
+async def test_client_warns_if_a_resumed_queue_is_still_paused_by_a_policy(amqp, caplog) -> None:
     put_policy(amqp.api, {"paused": True})
     async with connect(amqp.api) as broker:
         await broker.create_queue("q")
@@ -152,7 +152,7 @@ async def test_the_client_warns_if_a_policy_outlasts_its_resume(amqp, caplog) ->
     assert "queue q is still paused by its policy" in caplog.text
 
 
-async def test_a_stream_keeps_the_retention_of_its_policy_beside_keys_of_flow_control(amqp) -> None:
+async def test_stream_applies_policy_retention_and_ignores_flow_control_keys(amqp) -> None:
     await (await amqp.channel()).call("queue.declare", queue="s", durable=True, arguments={"x-queue-type": "stream"})
     put_policy(amqp.api, {"max-length-bytes": 100_000, "rate-limit": 5})
     put_policy(amqp.api, {"paused": True}, name="higher", priority=1)
@@ -161,6 +161,6 @@ async def test_a_stream_keeps_the_retention_of_its_policy_beside_keys_of_flow_co
 
 
 @pytest.mark.parametrize(("text", "rate"), [("20/s", (20, 0)), ("5000/h", (5000, 3_600_000)), ("0.5/s", (1, 2_000))])
-def test_a_rate_is_written_with_its_period(text: str, rate: tuple[int, int]) -> None:
+def test_rate_limit_is_specified_with_its_time_period(text: str, rate: tuple[int, int]) -> None:
     options = QueueOptions.read({"rate_limit": text})
     assert (options.rate_limit, options.rate_period_ms) == rate

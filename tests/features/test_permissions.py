@@ -132,7 +132,7 @@ async def test_requester_needs_no_permission_for_its_replies(amqp, api):
     assert (await requester.receive()).body == b"reply"
 
 
-async def test_the_python_client_requests_consumes_and_replies_with_narrow_expressions(api):
+async def test_python_client_request_reply_works_with_narrow_regex_permissions(api):
     permit(api, write=DEFAULT, read="^jobs$")
     async with sybline.connect(api.address, username="ann", password="ann") as broker:
         service = broker.consume("jobs")
@@ -142,7 +142,7 @@ async def test_the_python_client_requests_consumes_and_replies_with_narrow_expre
         await serving
 
 
-def test_a_publish_with_expressions_takes_the_fast_path():
+def test_publish_with_regex_permissions_takes_the_fast_path():
     replicas = Replicas()
     ann = replicas.user("ann")
     replicas.declare("jobs")
@@ -160,7 +160,7 @@ def test_an_expensive_topic_permission_counts_toward_the_work_of_a_frame():
 
 
 @pytest.mark.parametrize("limit", ["USER_EXPRESSION_BYTES_MAX", "ALL_EXPRESSION_BYTES_MAX"])
-def test_the_size_of_expressions_is_limited(monkeypatch, limit):
+def test_size_of_regex_permissions_is_limited(monkeypatch, limit):
     monkeypatch.setattr(limits, limit, 100)
     replicas = Replicas()
     assert replicas.apply(c.SetPermissions(replicas.root, "root", c.Expressions("a", "", ""))) == Done()

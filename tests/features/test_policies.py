@@ -28,7 +28,7 @@ async def test_policy_applies_to_existing_and_future_matching_queues(amqp):
         assert await drain(channel, queue) == kept
 
 
-async def test_a_redeclaration_is_compared_with_the_own_options_of_a_queue(amqp):
+async def test_redeclaration_is_compared_with_declared_options_not_policy_values(amqp):
     channel = await confirming(amqp, "q")
     async with amqp.api.client() as client:
         await call(client, "", "DeclareQueue", name="native", options={"max_messages": 5})
@@ -80,7 +80,7 @@ async def test_queue_dead_letter_exchange_overrides_the_policy(amqp, arguments, 
     assert await drain(channel, target) == [b"1"]
 
 
-async def test_a_queue_without_a_type_rejects_unless_the_policy_says_drop_head(amqp):
+async def test_untyped_queue_rejects_publishes_when_full_unless_policy_sets_drop_head(amqp):
     async with amqp.api.client() as client:
         await call(client, "", "DeclareQueue", name="q")
         put_policy(amqp.api, {"max-length": 1})
@@ -107,7 +107,7 @@ async def test_policy_with_a_quorum_only_key_does_not_match_a_classic_queue(amqp
 
 
 @pytest.mark.parametrize("exchange", ["x", "amq.direct"])
-async def test_a_policy_gives_an_exchange_an_alternate(amqp, exchange):
+async def test_policy_sets_an_alternate_exchange(amqp, exchange):
     channel = await confirming(amqp, "rest")
     await channel.call("exchange.declare", exchange="x")
     await channel.call("queue.bind", queue="rest", exchange="amq.fanout")
@@ -117,7 +117,7 @@ async def test_a_policy_gives_an_exchange_an_alternate(amqp, exchange):
     assert await drain(channel, "rest") == [b"after"]
 
 
-async def test_consumer_timeout_closes_the_channel_of_a_later_consumer(amqp, monkeypatch):
+async def test_consumer_timeout_policy_closes_channel_with_unacked_delivery(amqp, monkeypatch):
     monkeypatch.setattr("sybline.amqp.connection._TICK_S_MAX", 0.01)
     channel = await confirming(amqp, "q")
     put_policy(amqp.api, {"consumer-timeout": 1})
@@ -286,7 +286,9 @@ DROP, REJECT = {"x-max-length": 5, "x-overflow": "drop-head"}, {"overflow": "rej
         ("stream", "retention_ms", 2_000, {"x-max-age": "1s"}, {"max-age": "3s"}, 3_000),
     ],
 )
-async def test_values_follow_the_table_of_precedence(amqp, queue_type, name, option, arguments, policy, expected):
+async def test_effective_options_follow_the_documented_precedence(
+    amqp, queue_type, name, option, arguments, policy, expected
+):
     put_policy(amqp.api, policy, "^q$")
     async with connect(amqp.api) as broker:
         await broker.create_queue("q", queue_type=queue_type, arguments=arguments, **{name: option})

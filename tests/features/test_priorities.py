@@ -18,7 +18,7 @@ async def test_a_priority_is_capped_but_reported_as_published(broker: Broker) ->
     assert [each.priority for each in await take(broker, "q", 2)] == [2, 200]
 
 
-async def test_a_requeued_message_keeps_its_level(broker: Broker) -> None:
+async def test_requeued_message_keeps_its_priority(broker: Broker) -> None:
     await broker.create_queue("q", max_priority=9)
     await broker.publish("q", b"low", priority=1)
     await broker.publish("q", b"high", priority=9)

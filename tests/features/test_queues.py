@@ -25,7 +25,7 @@ async def test_omitted_option_matches_any_value_of_an_existing_queue(broker: Bro
     assert (await broker.queue_info("q")).max_messages == 5
 
 
-async def test_every_queue_of_a_key_gets_the_message(broker: Broker) -> None:
+async def test_every_queue_bound_to_a_routing_key_gets_the_message(broker: Broker) -> None:
     for queue in "ab":
         await broker.create_queue(queue, key="k")
     await broker.publish("k", b"1")
@@ -40,7 +40,7 @@ async def test_last_binding_of_a_queue_cannot_be_removed(broker: Broker) -> None
     assert await drain(broker, "q") == [b"1"]
 
 
-async def test_messages_stay_above_a_lowered_limit(broker: Broker) -> None:
+async def test_lowering_a_limit_keeps_existing_messages(broker: Broker) -> None:
     await broker.create_queue("q")
     await broker.publish_many("q", [b"1", b"2"])
     await broker.update_queue("q", max_messages=1)

@@ -119,7 +119,7 @@ async def test_offset_next_is_resolved_when_the_reader_opens(broker: Broker) -> 
         assert (await anext(reader)).offset == 1
 
 
-async def test_a_byte_limit_must_leave_room_for_the_retention(broker: Broker) -> None:
+async def test_max_bytes_below_twice_the_retention_bytes_is_rejected(broker: Broker) -> None:
     with pytest.raises(BrokerError, match="twice retention_bytes"):
         await fill(broker, 0, retention_bytes=1000, max_bytes=1000)
 

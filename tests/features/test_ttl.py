@@ -31,7 +31,7 @@ async def test_the_ttl_starts_after_the_delay(broker: Broker) -> None:
     assert (await broker.queue_info("q")).scheduled == 1
 
 
-async def test_a_changed_queue_ttl_spares_the_ready_messages(broker: Broker) -> None:
+async def test_changed_queue_ttl_does_not_apply_to_existing_messages(broker: Broker) -> None:
     await broker.create_queue("q", max_attempts=3, dead_letters=True)
     await broker.publish("q", b"earlier")
     await broker.update_queue("q", message_ttl_ms=50)

@@ -87,7 +87,7 @@ def commands_of(client: str) -> tuple[str, str]:
 
 
 @pytest.mark.parametrize("client", ["celery", "dramatiq", "go"])
-async def test_workers_keep_the_limits_through_the_death_of_the_leader(shell: Shell, client: str) -> None:
+async def test_flow_control_limits_hold_across_a_leader_crash(shell: Shell, client: str) -> None:
     def read_runs() -> list[tuple[str, str, float, float]]:
         lines = map(str.split, file.read_text().split("\n")[:-1])
         return [(number, group, float(start), float(end)) for number, group, start, end in lines]
@@ -119,7 +119,7 @@ async def test_workers_keep_the_limits_through_the_death_of_the_leader(shell: Sh
     assert per_group == GROUP_MAX_UNACKED or client == "dramatiq"  # It sends no headers.
 
 
-async def test_the_tutorial_prints_what_it_shows(shell: Shell) -> None:
+async def test_tutorial_output_matches_the_docs(shell: Shell) -> None:
     waits_s = []
     for block in read_blocks(ROOT / "docs/tutorials/celery.md"):
         if block.language == "python":

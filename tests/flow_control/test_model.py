@@ -187,7 +187,7 @@ class Sequence:
 
 
 @pytest.mark.slow
-def test_the_state_machine_delivers_what_the_manual_says(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_state_machine_deliveries_match_the_documented_model(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(flow_control, "SWEPT_PER_TICK_MAX", 4)
     deliveries = 0
     for seed in range(FIRST_SEED, FIRST_SEED + SEQUENCES):

@@ -144,7 +144,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         yield Site(source[1].address, stack.enter_context(FaultyS3()), restored[1].data_dir)
 
 
-def test_a_short_outage_changes_nothing(site: Site) -> None:
+def test_short_store_outage_does_not_affect_backups(site: Site) -> None:
     for command, point, faults in site.trials([(503, 500, RESET)]):
         site.fail(range(point, point + OUTAGE_REQUESTS), faults[point % len(faults)])
         assert site.run(command) == 0

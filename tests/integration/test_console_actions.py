@@ -394,7 +394,7 @@ async def test_an_exchange_is_created_bound_and_deleted(page: Page, api: Api, cl
     assert api.log.machine.vhost(0).exchange_names() == []
 
 
-async def test_dead_letters_behind_an_exchange_are_listed_and_redriven(page: Page, api: Api) -> None:
+async def test_exchange_routed_dead_letters_are_listed_and_redriven(page: Page, api: Api) -> None:
     async with connect(api) as broker:
         await dead_letter_through_an_exchange(broker, orders=2, emails=1)
         await broker.publish("failures", b"not a dead letter")
@@ -443,7 +443,7 @@ async def test_a_route_is_traced_without_publishing(page: Page, api: Api) -> Non
     assert total(api, HOSTILE) == 0
 
 
-async def test_expressions_topic_permissions_and_tags_are_set_and_shown(page: Page, api: Api) -> None:
+async def test_regex_permissions_topic_permissions_and_tags_are_set_and_shown(page: Page, api: Api) -> None:
     await api.add_user("ann")
     await log_in(page)
     await page.get_by_role("link", name="Users").click()

@@ -64,7 +64,7 @@ async def outcomes(stored: StoredMember, damages: dict[str, Callable[[Path], obj
     return found
 
 
-async def test_an_undamaged_copy_is_served_whole(stored: StoredMember) -> None:
+async def test_undamaged_data_directory_serves_all_messages(stored: StoredMember) -> None:
     kinds = by_kind(stored)
     assert len(kinds["log-#"]) >= 2
     assert kinds.keys() >= {"IDENTITY", "VOTE", "CURRENT", "checkpoint-#"}

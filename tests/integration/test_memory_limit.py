@@ -140,7 +140,7 @@ async def test_members_with_128_mib_survive_twelve_concurrent_3_mb_messages(smal
             assert digests(consumed) == digests(bodies)
 
 
-async def test_password_hashes_block_no_publish_on_members_with_128_mib(small: Cluster) -> None:
+async def test_password_hashing_does_not_block_publishes_under_128_mib_limit(small: Cluster) -> None:
     address = small[await small.wait_leader()].address
     async with await logged_in(address) as admin:
         await admin.create_queue("large")

@@ -165,7 +165,7 @@ def test_a_batch_of_unexpectedly_large_messages_ends_early(
     assert 50 <= target.depth("heavy") <= 50 + 32
 
 
-def test_keeping_a_quorum_queue_alive_withholds_no_message(
+def test_keepalive_of_an_expiring_quorum_queue_leaves_its_messages_available(
     source: Side, target: Side, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(BrokerConnection, "is_rabbitmq", True)

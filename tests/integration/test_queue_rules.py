@@ -78,7 +78,7 @@ async def test_unbinding_an_unbound_key_changes_nothing(client: Client) -> None:
     assert await client.drain("q5") == [b"a"]
 
 
-async def test_only_the_message_at_its_limit_is_dead_lettered(client: Client) -> None:
+async def test_only_the_message_at_its_retry_limit_is_dead_lettered(client: Client) -> None:
     bodies = [b"1", b"2", b"3", b"4", b"5", b"6"]
     await filled(client, "q6a", *bodies, retry_limit=2, dead_letter=True)
     fourth = (await client.fetch("q6a"))[3][0]

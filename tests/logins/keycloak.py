@@ -122,7 +122,7 @@ async def expect_refresh(page: Page, status: int) -> None:
         pass
 
 
-async def test_the_recipe_admits_a_group_and_gives_other_users_nothing(
+async def test_documented_keycloak_setup_grants_access_only_to_the_mapped_group(
     keycloak: Keycloak, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     console = f"http://localhost:{(port := free_port())}/"

@@ -99,7 +99,7 @@ class _Side:
         return 200
 
 
-def test_random_scopes_give_the_same_permissions(tmp_path: Path) -> None:
+def test_random_scopes_give_the_same_permissions_as_in_rabbitmq(tmp_path: Path) -> None:
     first, count = int(os.environ.get("SEED") or secrets.randbelow(10**6)), int(os.environ.get("N") or 150)
     key, path = rsa.generate_private_key(65_537, 2_048), tmp_path / "key.pem"
     path.write_bytes(

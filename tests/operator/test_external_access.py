@@ -34,7 +34,7 @@ def test_http_apis_are_not_exposed_externally(kube: Kube, field: str, exposed: s
 
 
 @pytest.mark.slow
-def test_a_service_stays_until_its_replacement_is_accepted(kube: Kube) -> None:
+def test_obsolete_service_is_deleted_only_after_its_replacement_is_accepted(kube: Kube) -> None:
     kube.objects[CLUSTER]["spec"] = {"externalService": {}}
     settle(kube)
     kube.objects[CLUSTER]["spec"] = {"service": {"type": "LoadBalancer"}}
@@ -59,7 +59,7 @@ def test_a_field_that_cannot_take_effect_is_rejected(service: Json, words: str) 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("service", [{"rest": False}, {"type": "LoadBalancer", "rest": True}], ids=str)
-def test_no_http_service_if_rest_is_turned_off_inside_or_exposed_outside(kube: Kube, service: Json) -> None:
+def test_http_service_is_omitted_if_rest_is_disabled_or_exposed_externally(kube: Kube, service: Json) -> None:
     kube.objects[CLUSTER]["spec"] = {"service": service}
     settle(kube)
     assert f"{ROOT}/services/orders" in kube.objects

@@ -167,7 +167,7 @@ def test_other_images_are_not_reported_as_too_old(amqp: Json, version: str, is_r
         ({"amqp": {**ON, "maxConnections": 0}}, "spec.amqp.maxConnections: '0' is not allowed"),
     ],
 )
-def test_an_invalid_spec_is_rejected_by_its_field(spec: Json, words: str) -> None:
+def test_invalid_amqp_spec_error_names_the_field(spec: Json, words: str) -> None:
     with pytest.raises(SpecError, match=words):
         parse_spec(spec)
 

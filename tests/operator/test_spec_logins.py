@@ -43,7 +43,7 @@ def test_the_console_gets_the_provider_and_its_client_secret() -> None:
     assert pod["volumes"][-1]["secret"]["items"] == [{"key": "client-secret", "path": "value"}]
 
 
-def test_a_provider_with_two_issuers_and_a_ca_for_clients_reach_the_pods() -> None:
+def test_oidc_settings_with_two_issuers_and_a_client_ca_are_passed_to_the_pods() -> None:
     oidc = {"issuer": "http://adfs.example/trust", "audience": "mq", "jwksUrl": "https://adfs.example/keys"}
     oidc |= {"extraAudiences": ["a", "b"], "audienceClaim": "cid", "subjectClaims": ["upn"], "scopePermissions": False}
     client = {"clientId": "c", "issuer": "https://adfs.example", "parameters": {"a": "b"}, "proxyUrl": "http://p:1"}

@@ -36,7 +36,7 @@ def led_by_1(entries: int = 10, **options) -> Stage:
 
 
 @pytest.mark.slow
-def test_the_simulated_restores_stop_some_members_and_not_others() -> None:
+def test_rollback_simulation_covers_restores_with_and_without_divergence() -> None:
     totals = [simulate("rollback", seed).totals for seed in range(10)]
     restored = [each for each in totals if each["restores"]]
     assert any(each["diverged"] for each in restored)
@@ -138,7 +138,7 @@ def test_term_rises_by_one_unless_the_candidate_saw_no_leader_since_its_restart(
     assert stage.nodes[3].term == stage.clock.wall_ms()
 
 
-def test_a_term_rises_even_if_the_clock_is_behind_it() -> None:
+def test_term_increases_after_a_restart_even_if_the_wall_clock_is_behind() -> None:
     assert {rules.term_after_restart(5_000, wall_ms=wall_ms) for wall_ms in (0, 1_007, 5_000)} == {5_001, 5_008}
 
 

@@ -88,7 +88,7 @@ async def test_auth_error_triggers_a_login_with_the_old_token_and_a_retry(script
     assert script.calls == [("SubmitMessage", "token-1"), ("Login", "token-1"), ("SubmitMessage", "token-2")]
 
 
-async def test_the_listed_methods_keep_the_old_token_after_a_login(script: Script, client: OldClient) -> None:
+async def test_nack_retries_with_the_old_token_after_a_new_login(script: Script, client: OldClient) -> None:
     script.failures = [(grpc.StatusCode.UNAUTHENTICATED, NO_AUTH)] * 9
     with pytest.raises(OldClientError, match=NO_AUTH):
         await client.nack("q", b"i" * 16)

@@ -86,7 +86,7 @@ class Names:
 
     @property
     def recovery_config_map(self) -> str:
-        """Return the name of the ConfigMap with the record and the order of a recovery."""
+        """Return the name of the ConfigMap with a recovery's progress record and recovery file."""
         return f"{self.cluster}-recovery"
 
     @property

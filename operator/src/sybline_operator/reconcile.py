@@ -365,7 +365,7 @@ class _Reconcile:
         )
 
     def _has_certificate(self, seen: Observed) -> bool:
-        """Return whether the Secret for TLS exists. Only the first pods are checked."""
+        """Return whether the TLS Secret exists. This is checked only before the first pods are created."""
         names = self._wanted.names
         if seen.workload is not None or not self._wanted.spec.tls.enabled:
             return True
@@ -453,7 +453,7 @@ class _Reconcile:
         return [*self._release_disks(seen), console_condition(self._api, self._wanted.names, self._context.now())]
 
     def _release_disks(self, seen: Observed) -> list[Condition]:
-        """Release disks from the resource if the spec says so, even if the rest of the spec is rejected."""
+        """Remove the PVCs' owner references if the spec retains volumes, even if the rest of it is invalid."""
         spec = self._wanted.spec
         if spec.paused or spec is _UNKNOWN or spec.storage.retention.on_delete == "Delete":
             return []

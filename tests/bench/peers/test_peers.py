@@ -115,7 +115,7 @@ def test_report_omits_unmeasured_rows_and_ratios_without_a_peer() -> None:
     ]
 
 
-def test_earlier_release_has_its_own_ratio_and_does_not_count_as_a_peer() -> None:
+def test_earlier_sybline_release_gets_its_own_ratio_and_is_not_a_competing_broker() -> None:
     release = Column("Sybline 0.2.0", "release")
     values = {(OURS, RATE): [90.0], (release, RATE): [100.0], (SAFE, RATE): [30.0]}
     assert written(values, OURS, release, SAFE) == [["publish, /s", "90", "100", "30", "3.00", "0.90"]]

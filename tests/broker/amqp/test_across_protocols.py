@@ -33,7 +33,7 @@ TABLE = {"text": "größe", "binary": bytearray(b"\xff\0"), "number": 7, "nested
 TABLE_AS_TEXTS = {"text": "größe", "number": "7", "nested": '{"list": [1, true, null]}'}
 
 
-async def test_the_python_client_gets_properties_as_headers(amqp: Amqp) -> None:
+async def test_python_client_receives_amqp_properties_as_headers(amqp: Amqp) -> None:
     channel = await with_queue(amqp, arguments={"x-max-priority": 5})
     channel.publish("q", b"plain")
     channel.publish("q", b"urgent", headers=TABLE, user_id=ADMIN, priority=3, **PROPERTIES)

@@ -138,7 +138,7 @@ async def test_a_channel_number_can_be_reused_without_waiting_for_the_close(memb
     assert [each.name for each in await take(channel, 3)] == ["channel.closeok", "channel.openok", "basic.getok"]
 
 
-async def test_a_close_reports_a_last_publish_that_has_failed(member: Amqp) -> None:
+async def test_channel_close_reports_the_error_of_a_preceding_failed_publish(member: Amqp) -> None:
     channel = await member.channel()
     channel.publish("q", b"1", exchange="missing")
     assert ending(await channel.ask("channel.close", **CLOSE_FIELDS)) == ("channel", 404)

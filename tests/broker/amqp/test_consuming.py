@@ -68,7 +68,7 @@ async def test_recover_redelivers_up_to_the_delivery_limit(member: Amqp) -> None
     assert counts(member) == (0, 0)
 
 
-async def test_a_prefetch_bounds_the_leases_and_each_ack_frees_one(member: Amqp) -> None:
+async def test_prefetch_limits_leased_messages_and_each_ack_frees_one_slot(member: Amqp) -> None:
     channel = await with_queue(member, *THREE, b"4")
     await channel.call("basic.qos", prefetch_count=2)
     await channel.call("basic.consume", queue="q")

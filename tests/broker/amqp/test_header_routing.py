@@ -141,7 +141,7 @@ async def test_a_consistent_hash_exchange_sends_each_value_to_one_queue(amqp, ar
 
 
 # --- CC and BCC ---
-async def test_cc_is_an_array_or_empty(amqp):
+async def test_cc_header_that_is_neither_an_array_nor_empty_closes_the_channel(amqp):
     for value in (0, False, "q"):
         assert await publish(await confirming(amqp, "q"), "q", headers={"CC": value}) == "channel.close"
     for value in (None, "", []):

@@ -96,7 +96,7 @@ async def test_client_is_disconnected_after_two_missed_heartbeats(amqp: Amqp, mo
     await wait_for(lambda: not amqp.api.log.machine.queue_number("own"), what="its queue is deleted")
 
 
-async def test_a_client_without_heartbeats_may_be_silent(amqp: Amqp) -> None:
+async def test_idle_client_stays_connected_if_heartbeats_are_disabled(amqp: Amqp) -> None:
     channel = await amqp.channel(heartbeat=0)
     pass_ticks(member_side(amqp, channel), 10)
     await channel.call("basic.qos")
@@ -132,7 +132,7 @@ async def test_reading_pauses_for_a_client_that_floods_requests_without_reading_
     await channel.client.close()
 
 
-async def test_requests_behind_a_slow_commit_are_read_only_up_to_a_bound(amqp: Amqp) -> None:
+async def test_reading_pauses_when_too_many_requests_wait_for_a_slow_commit(amqp: Amqp) -> None:
     channel = await amqp.channel()
     served = member_side(amqp, channel)
     amqp.api.log.released.clear()
@@ -314,7 +314,7 @@ async def test_an_oversized_transaction_stores_nothing(amqp: Amqp) -> None:
     assert ready(amqp) == 0
 
 
-async def test_a_transaction_that_ends_frees_its_bytes(amqp: Amqp) -> None:
+async def test_finished_transaction_releases_its_memory(amqp: Amqp) -> None:
     channel = await amqp.channel()
     await channel.call("tx.select")
     for end in ("tx.rollback", "tx.commit", "tx.commit"):

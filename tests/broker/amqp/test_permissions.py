@@ -84,7 +84,7 @@ async def test_a_method_needs_each_of_its_permissions_and_no_other(
     assert (await attempt(await connect_with(member, needed), method, **fields)).name == f"{method}ok"
 
 
-async def test_a_denial_does_not_reveal_what_exists(member: Amqp) -> None:
+async def test_permission_denial_does_not_reveal_whether_the_object_exists(member: Amqp) -> None:
     """Existing and missing objects get the same denial (A-2)."""
     client = await connect_with(member, {"PurgeQueue": ["other"]})
     attempts = [

@@ -49,7 +49,7 @@ async def test_a_confirm_comes_only_after_the_commit(member: Amqp, size: int) ->
     assert (await confirms(channel, 1), counts(member)) == (["ack"], (1, 0))
 
 
-async def test_publishes_during_a_commit_share_the_next_one_and_keep_their_order(member: Amqp) -> None:
+async def test_publishes_during_a_commit_are_batched_into_the_next_commit_in_order(member: Amqp) -> None:
     first = await confirming(member)
     second = await first.client.channel()
     await second.call("confirm.select")

@@ -22,7 +22,7 @@ async def test_frames_after_a_close_are_discarded_until_the_client_hangs_up(memb
     assert (wire.is_open, counts(member)) == (True, (0, 0))
 
 
-async def test_a_client_that_stays_after_its_close_is_disconnected(
+async def test_client_that_keeps_its_socket_open_after_connection_close_is_disconnected(
     member: Amqp, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(connection, "_LINGER_S", 0.01)
@@ -50,7 +50,7 @@ async def test_an_unknown_frame_type_is_a_frame_error(member: Amqp, number: int)
     assert ending(await client.wait_for_end()) == ("connection", 501)
 
 
-async def test_a_secret_can_be_updated(member: Amqp) -> None:
+async def test_connection_update_secret_is_accepted(member: Amqp) -> None:
     channel = await member.channel()
     await channel.client.control.call("connection.updatesecret", new_secret="next", reason="rotation")
     await settle(channel)
@@ -106,7 +106,7 @@ async def test_py_amqp_prefetch_applies_per_consumer(member: Amqp) -> None:
     assert counts(member, "requests") == counts(member, "replies") == (1, 2)
 
 
-async def test_properties_may_fill_a_frame(member: Amqp) -> None:
+async def test_properties_nearly_as_large_as_a_frame_round_trip(member: Amqp) -> None:
     channel, headers = await with_queue(member), {"trace": "x" * (limits.AMQP_FRAME_BYTES_MAX - 100)}
     channel.publish("q", b"1", headers=headers)
     assert (await channel.call("basic.get", queue="q")).properties["headers"] == headers
@@ -180,7 +180,7 @@ async def test_a_user_who_may_not_bind_can_redeclare_a_binding_with_any_argument
     assert ending(await channel.ask("queue.bind", **binding | {"routing_key": "new"})) == ("channel", 403)
 
 
-async def test_an_empty_dead_letter_key_replaces_that_of_the_message(member: Amqp) -> None:
+async def test_empty_dead_letter_routing_key_replaces_the_original_routing_key(member: Amqp) -> None:
     arguments = {"x-dead-letter-exchange": "amq.direct", "x-dead-letter-routing-key": ""}
     channel = await with_queue(member, b"1", arguments=arguments)
     await fill(channel, "dead")

@@ -21,7 +21,7 @@ async def open_stream(amqp: Amqp, *properties: dict[str, Any]) -> Channel:
     return channel
 
 
-async def test_a_delivery_has_its_offset_beside_its_own_properties(amqp: Amqp) -> None:
+async def test_stream_delivery_carries_its_offset_and_its_original_properties(amqp: Amqp) -> None:
     published: list[dict[str, Any]] = [
         {},
         {"content_type": "a", "content_encoding": "b", "message_id": "c"},

@@ -45,7 +45,7 @@ async def test_a_rollback_drops_the_messages_and_leaves_the_acked_one_unacked(me
     assert counts(member) == (0, 0)
 
 
-async def test_a_close_rolls_back(member: Amqp) -> None:
+async def test_close_rolls_back_the_open_transaction(member: Amqp) -> None:
     await (await forwarding(member)).close()
     assert (counts(member), counts(member, "out")) == ((1, 0), (0, 0))
 

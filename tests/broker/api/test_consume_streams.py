@@ -274,7 +274,7 @@ async def test_no_message_is_delivered_after_the_shutdown_notice(api: Api, clien
         assert not response.ids
 
 
-async def test_consumer_gets_the_shutdown_notice_even_if_another_got_the_message(
+async def test_consumer_gets_the_shutdown_notice_even_if_another_consumer_got_the_message(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise a stopping member would wait for this consumer until the drain timeout."""
@@ -365,7 +365,7 @@ async def test_closing_stream_does_not_swallow_the_wakeup_of_another_consumer(ap
             assert (await receive(other, 1))[1] == [b"x"]
 
 
-async def test_a_connection_outlives_each_of_its_streams(api: Api) -> None:
+async def test_connection_grace_period_exceeds_the_maximum_stream_lifetime(api: Api) -> None:
     assert api.server.build_listener().connection_grace_s >= 1.1 * 300 + limits.LEASE_RENEWAL_MS_MAX / 1000
 
 

@@ -75,7 +75,7 @@ async def test_a_stream_is_listed_with_address_prefetch_and_unacked_messages(api
     assert (list(found.consumers), found.counts.oldest_unacked_ms) == ([], 0)
 
 
-async def test_the_oldest_unacked_message_need_not_be_the_first_of_the_queue(api: Api, client: Client) -> None:
+async def test_oldest_unacked_age_counts_from_delivery_regardless_of_queue_position(api: Api, client: Client) -> None:
     await client.publish_batch([("q", b"a"), ("q", b"b")])
     [(first, _), _] = await client.fetch("q", 2)
     api.log.advance(100)

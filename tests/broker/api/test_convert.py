@@ -44,7 +44,7 @@ def test_message_id_is_sixteen_bytes_and_encodes_its_position(position: int) -> 
     assert RequestedIds([message_id], IDS).ranges == (PositionRange(position, 1),)
 
 
-def test_foreign_or_invalid_id_has_no_position() -> None:
+def test_foreign_or_invalid_message_id_maps_to_the_placeholder_position() -> None:
     foreign = (MessageIds("another").encode(PER_ENTRY), IDS.tag + bytes(8), IDS.tag + b"\xff" * 8, b"\xff" * 16)
     for message_id in foreign:
         assert RequestedIds([message_id], IDS).ranges == (PositionRange(0, 1),)
@@ -69,7 +69,7 @@ def test_requested_ids_round_trip_through_valid_position_ranges(known: Sequence[
     assert sorted(found) == sorted(set(given_ids))
 
 
-def test_invalid_ids_map_to_positions_in_entry_zero() -> None:
+def test_invalid_message_ids_map_to_placeholder_positions_and_back() -> None:
     named = RequestedIds([IDS.encode(PER_ENTRY + 1), b"\xff" * 16, b"\x00" * 16], IDS)
     assert named.ranges == (PositionRange(0, 2), PositionRange(PER_ENTRY + 1, 1))
     assert named.id_at(0) == b"\xff" * 16
@@ -126,7 +126,7 @@ def test_run_limit_allows_a_full_request_of_100_byte_messages() -> None:
     assert 2 * (limits.MESSAGE_BYTES_MAX // two.ByteSize()) <= limits.PUBLISHED_RUNS_MAX
 
 
-def test_messages_of_equal_key_and_size_share_a_run() -> None:
+def test_messages_of_equal_key_and_size_are_run_length_encoded_together() -> None:
     assert read_batch(batch(*[("k", b"abc")] * 256)) == (("k",), (EnqueueRun(0, 256, 3),), b"abc" * 256)
 
 

@@ -131,7 +131,7 @@ async def test_a_second_dead_letter_of_one_message_is_read_and_acked_by_its_own_
     assert not (await call(client, "PeekMessages", name="q")).messages
 
 
-async def test_a_peek_shows_options_and_why_a_message_waits(api: Api, client: Client) -> None:
+async def test_peek_shows_message_options_and_the_reason_for_waiting(api: Api, client: Client) -> None:
     now_ms = api.log.now_ms()
     options = {"groups": ["g", "g", ""], "ttls_ms": [9_000, 0, 0], "delays_ms": [0, 0, 5_000], "priorities": [0, 3, 0]}
     await publish_frame(client, routed_frame(1, b"first", b"second", b"", **options))

@@ -55,7 +55,7 @@ async def test_messages_are_fetched_in_order_with_position_based_ids(client: Cli
     assert ids == sorted(ids)
 
 
-async def test_the_amount_bounds_the_response_and_the_next_fetch_returns_other_messages(
+async def test_fetch_returns_at_most_the_requested_amount_and_the_next_fetch_gets_the_rest(
     client: Client, queue: str
 ) -> None:
     await client.publish_batch([(queue, b"a"), (queue, b"b"), (queue, b"c")])
@@ -258,7 +258,7 @@ async def test_follower_queries_the_leader_for_other_pollers(api: Api, client: C
 
 
 # --- answers ---
-async def test_responses_are_not_compressed_for_a_client_that_echoes_the_servers_offer(
+async def test_responses_stay_uncompressed_if_the_client_echoes_the_accepted_encodings(
     client: Client, queue: str
 ) -> None:
     await client.publish(queue, bytes(20_000))

@@ -41,7 +41,7 @@ def stored(api: Api, user: str) -> PasswordHash:
 
 
 @pytest.mark.parametrize("function", ["sha256", "sha512", "md5"])
-async def test_the_first_login_replaces_the_hash_and_the_password_stays(api: Api, function: str) -> None:
+async def test_first_login_rehashes_an_imported_password_hash(api: Api, function: str) -> None:
     imported = hashed(function, "pässword")
     assert read_password_hash(write_password_hash(imported)) == imported
     api.log.apply(CreateUser(api.admin, "ann", imported))
@@ -54,7 +54,9 @@ async def test_the_first_login_replaces_the_hash_and_the_password_stays(api: Api
         await client.login("ann", "pässword")
 
 
-async def test_users_that_log_in_together_all_get_a_new_hash(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_imported_hashes_of_concurrently_logging_in_users_are_all_replaced(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
     may_hash, make_hash = asyncio.Event(), api.hasher.hash
 
     async def hash_later(password: str, *, deadline_s: float, beside: PasswordHash) -> PasswordHash:

@@ -133,7 +133,9 @@ async def test_a_client_that_never_sends_its_requests_blocks_no_other(api: Api, 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("queue")
-async def test_clients_that_read_no_responses_hold_only_their_share(api: Api, client: Client, other: Client) -> None:
+async def test_clients_that_read_no_responses_hold_only_their_share_of_memory(
+    api: Api, client: Client, other: Client
+) -> None:
     for _ in range(6):
         await client.publish("q", BODY)
     sending = api.api_context.in_flight.sending

@@ -174,7 +174,7 @@ async def test_the_leaders_view_shows_every_member(api: Api, call: Call) -> None
     assert not third.HasField("heard_age_ms")
 
 
-async def test_a_followers_own_view_leaves_out_what_only_a_leader_knows(api: Api, call: Call) -> None:
+async def test_followers_local_view_omits_leader_only_fields(api: Api, call: Call) -> None:
     api.log.leading = 2
     view = (await call("ListMembers", pb.ListMembersRequest(own_view=True))).membership
     assert (view.confirmed, view.observer, view.leader, view.age_ms) == (False, 1, 2, 200)

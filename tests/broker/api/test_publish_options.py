@@ -41,7 +41,7 @@ def with_unknown_field(message: Any) -> Any:
     return message
 
 
-async def test_runs_are_split_at_option_changes_and_empty_bodies(api: Api, client: Client) -> None:
+async def test_message_runs_are_split_where_options_change_or_a_body_is_empty(api: Api, client: Client) -> None:
     bodies = (b"a", b"bb", b"", b"", b"ccc", b"ddd", b"eee")
     request = routed_frame(1, *bodies, ttls_ms=[0, 0, 0, 0, 0, 9_000, 9_000], groups=[""] * 6 + ["g"])
     assert not (await publish_frame(client, request)).refusals
@@ -182,7 +182,7 @@ def test_skipped_queues_are_reported_only_for_stored_messages() -> None:
     assert skipped == [(11, 1, "small"), (14, 2, "small")]
 
 
-def test_early_leases_follow_the_exchange_and_exclude_delayed_messages() -> None:
+def test_ready_message_counts_are_per_exchange_and_exclude_delayed_messages() -> None:
     runs = (EnqueueRun(0, 2, 0), EnqueueRun(1, 3, 0), EnqueueRun(1, 4, 0), EnqueueRun(0, 5, 0))
     marks = (
         NO_DELIVERY_OPTIONS,

@@ -48,7 +48,7 @@ def _small_entries(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("producer", [b"producer", b""])
-async def test_a_frame_above_the_limit_of_an_entry_is_stored_in_order(producer: bytes) -> None:
+async def test_frame_exceeding_log_entry_limit_is_split_and_stored_in_order(producer: bytes) -> None:
     async with serving_api() as api, api.client() as client:
         subscribe(api)
         request = events()
@@ -59,7 +59,7 @@ async def test_a_frame_above_the_limit_of_an_entry_is_stored_in_order(producer: 
             assert bodies_of(await consume.read()) == BODIES[:2] + BODIES[3:6]
 
 
-async def test_the_next_frame_waits_for_the_last_part() -> None:
+async def test_next_frame_is_stored_after_all_parts_of_a_split_frame() -> None:
     async with serving_api() as api, api.client() as client, stream(client, "Publish") as publish:
         subscribe(api)
         await publish.write(events())

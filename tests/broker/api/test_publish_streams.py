@@ -52,7 +52,7 @@ async def test_a_frame_without_a_producer_does_not_overtake_one_that_is_retried(
     assert [body for _, body in await client.fetch("q")] == [b"1", b"2"]
 
 
-async def test_a_rejected_message_fails_no_other(client: Client) -> None:
+async def test_rejected_message_does_not_fail_the_other_messages(client: Client) -> None:
     async with stream(client, "Publish") as publish:
         request = pb.PublishRequest(
             producer=PRODUCER,

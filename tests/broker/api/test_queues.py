@@ -58,7 +58,7 @@ async def test_deletion_is_idempotent(client: Client) -> None:
         await client.call("DeleteQueue", mq.DeleteQueueInfo(queueName="q"))
 
 
-async def test_advice_in_the_delete_error_removes_the_dead_letters(client: Client) -> None:
+async def test_following_the_advice_of_the_delete_error_removes_the_dead_letters(client: Client) -> None:
     await client.create_queue("q", retry_limit=1, dead_letter=True)
     for body in (b"a", b"b"):
         await client.publish("q", body)

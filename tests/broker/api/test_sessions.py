@@ -271,7 +271,7 @@ async def test_old_hash_stays_valid_if_rehashing_fails(
     await wait_for(lambda: _admin(api).password.cost_p > 1, what="renewed at the next login")
 
 
-async def test_each_login_is_a_session_of_its_own(client: Client, other: Client) -> None:
+async def test_each_login_creates_a_separate_session(client: Client, other: Client) -> None:
     await client.create_queue("q")
     await client.publish("q", b"a")
     assert len(await client.fetch("q")) == 1
@@ -291,7 +291,7 @@ async def test_login_with_the_previous_token_resumes_its_leases(client: Client) 
     await client.ack("q", held[0][0])
 
 
-async def test_expired_token_works_again_after_a_resume(api: Api, client: Client) -> None:
+async def test_expired_token_works_again_after_its_session_is_resumed(api: Api, client: Client) -> None:
     await client.create_queue("q", retry_limit=9)
     await client.publish_batch([("q", b"a"), ("q", b"b")])
     api.log.advance(TOKEN_S - LEASE_S / 2)

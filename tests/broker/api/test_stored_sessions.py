@@ -147,7 +147,7 @@ async def test_recreated_user_inherits_no_sessions(api: Api) -> None:
             await ann.create_queue("q")
 
 
-async def test_a_session_renews_its_token_and_ends_the_others_of_its_user(api: Api, client: Client) -> None:
+async def test_session_can_renew_its_token_and_end_the_users_other_sessions(api: Api, client: Client) -> None:
     async with api.client() as other, grpc.aio.insecure_channel(api.address) as channel:
         accounts = accounts_pb2_grpc.AccountsStub(channel)
         metadata = tuple(client.metadata)
@@ -173,7 +173,9 @@ async def test_stream_ends_when_its_token_expires(api: Api, client: Client) -> N
 
 
 # --- clusters ---
-async def test_clusters_of_a_realm_accept_each_others_logins_and_logouts(options: StoreOptions, api: Api) -> None:
+async def test_clusters_sharing_a_session_store_accept_each_others_logins_and_logouts(
+    options: StoreOptions, api: Api
+) -> None:
     async with serving_api(store=options, cluster_id="second") as second, api.client() as client:
         second.clock.now_s = api.clock.now_s = api.clock.now_s + 3_600
         await client.login()

@@ -24,7 +24,7 @@ def test_password_file_is_created_once_with_owner_only_permissions(tmp_path: Pat
     assert list(path.parent.iterdir()) == [path]
 
 
-def test_two_files_hold_different_passwords(tmp_path: Path) -> None:
+def test_each_generated_password_file_has_a_different_password(tmp_path: Path) -> None:
     assert load_or_create_password_file(tmp_path / "a") != load_or_create_password_file(tmp_path / "b")
 
 

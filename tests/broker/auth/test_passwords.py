@@ -112,7 +112,7 @@ async def test_pepper_keys_the_hash_and_only_its_fingerprint_is_stored(hasher: P
     peppered.close()
 
 
-async def test_unknown_user_costs_a_hash_like_any_other(
+async def test_verifying_an_unknown_user_still_computes_a_hash(
     hasher: PasswordHasher, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Equal work prevents a timing attack, also on users with a hash of release 0.1.0 (U-5)."""
@@ -135,13 +135,15 @@ async def test_unknown_user_never_verifies(hasher: PasswordHasher, monkeypatch: 
     assert not await hasher.verify("sybline", None, deadline_s=DEADLINE_S)
 
 
-async def test_a_scheme_of_a_later_version_is_an_error_and_not_a_wrong_password(hasher: PasswordHasher) -> None:
+async def test_unknown_hash_scheme_is_an_error_and_not_a_wrong_password(hasher: PasswordHasher) -> None:
     stored = PasswordHash("argon2id", b"salt", 3, 1, 1, b"digest")
     with pytest.raises(ValueError, match="'argon2id' is not known"):
         await hasher.verify("secret", stored, deadline_s=DEADLINE_S)
 
 
-async def test_hasher_runs_two_queues_sixty_four_and_rejects_the_rest(hasher: PasswordHasher, gate: HashGate) -> None:
+async def test_hasher_allows_2_running_and_64_queued_hashes_and_rejects_more(
+    hasher: PasswordHasher, gate: HashGate
+) -> None:
     most = limits.PASSWORD_HASHES_AT_ONCE + limits.PASSWORD_HASH_QUEUE_MAX
     calls = [asyncio.create_task(hasher.hash("p", deadline_s=DEADLINE_S)) for _ in range(most)]
     await wait_for(lambda: gate.inside == 2, what="two hashes run", deadline_s=DEADLINE_S)

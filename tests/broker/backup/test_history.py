@@ -76,7 +76,7 @@ def test_the_latest_backup_is_never_guessed_among_several_clusters() -> None:
         latest(orders, staging, preferred="third")
 
 
-def test_an_id_that_two_clusters_share_needs_the_uid() -> None:
+def test_ambiguous_backup_id_requires_cluster_uid() -> None:
     listed = [backup(A, 1, 1), backup(B, 1, 1)]
     with pytest.raises(BackupError, match=f"name {A}/"):
         choose(listed, listed[0].id, "the store")

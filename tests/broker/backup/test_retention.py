@@ -115,7 +115,9 @@ def test_pruning_spares_the_chunks_of_a_running_backup_until_its_lock_expires(
     assert not lock.exists()
 
 
-def test_a_store_that_is_too_full_for_a_lock_is_pruned(repository: Repository, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pruning_works_when_the_store_is_too_full_to_write_a_lock(
+    repository: Repository, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def put(key: str, data: bytes) -> None:
         if len(repository.chunks(UID)) > 2:
             raise WriteFailed("the quota is exceeded")

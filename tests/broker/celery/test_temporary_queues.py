@@ -51,7 +51,7 @@ async def test_an_auto_delete_queue_can_be_declared_again_at_once(api: Api) -> N
     assert await use(api, program) == list(range(10))
 
 
-async def test_get_does_not_end_an_auto_delete_queue(api: Api) -> None:
+async def test_basic_get_does_not_delete_an_auto_delete_queue(api: Api) -> None:
     queue = Queue("polled", auto_delete=True)
 
     def fill(connection: Connection) -> None:

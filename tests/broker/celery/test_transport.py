@@ -302,7 +302,7 @@ async def test_a_topic_exchange_routes_by_prefix_even_if_the_publisher_has_not_d
 
 
 @pytest.mark.parametrize("kind", ["fanout", "topic"])
-async def test_a_consumer_that_is_far_behind_keeps_its_queue(
+async def test_full_temporary_queue_of_a_slow_consumer_is_not_deleted(
     api: Api, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, kind: str
 ) -> None:
     monkeypatch.setattr(declarations, "TEMPORARY_QUEUE_SIZE", 2)

@@ -159,7 +159,7 @@ async def test_peek_keeps_the_order_and_counts_no_attempt(
     assert await left(api) == MESSAGES
 
 
-async def test_with_a_token_a_missing_queue_is_reported_as_such(api: Api) -> None:
+async def test_token_login_reports_a_missing_queue_as_queue_not_found(api: Api) -> None:
     async with api.client() as client, connect(api) as broker:
         await broker.delete_queue("orders")
         process = await start(api, SYB_TOKEN=dict(client.metadata)["syb-token"])

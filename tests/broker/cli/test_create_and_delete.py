@@ -37,7 +37,7 @@ async def test_a_user_is_created_and_deleted(typed: Typed) -> None:
     assert "ann" not in (await typed("users list"))[1]
 
 
-async def test_a_created_reader_gets_the_messages_from_before_its_first_run(api: Api, typed: Typed) -> None:
+async def test_precreated_reader_gets_messages_published_before_it_first_connects(api: Api, typed: Typed) -> None:
     await typed("queues create s --type stream")
     async with connect(api) as broker:
         await broker.publish("s", b"before")

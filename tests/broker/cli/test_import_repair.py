@@ -26,7 +26,7 @@ async def repair(typed: Typed, tmp_path: Path) -> str:
     return f"definitions import {file} --all-vhosts --repair --output json"
 
 
-async def test_a_repair_brings_back_nothing_that_was_deleted(typed: Typed, repair: str) -> None:
+async def test_import_repair_does_not_recreate_deleted_objects(typed: Typed, repair: str) -> None:
     [change] = json.loads((await typed(repair))[1])["changes"]
     assert change.startswith("definition of queue audit (type: none -> classic")
 

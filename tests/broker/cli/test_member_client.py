@@ -137,7 +137,7 @@ async def test_command_logs_in_again_when_its_session_expires(api: Api, capsys: 
     assert "is a voter" in capsys.readouterr().out
 
 
-async def test_the_next_session_acks_what_the_previous_one_leased(api: Api) -> None:
+async def test_after_session_expiry_the_client_can_still_ack_its_leased_messages(api: Api) -> None:
     access = Access((api.address,), ADMIN, ADMIN_PASSWORD, "")
     async with api.client() as other, connected(access, timeout_s=60) as client:
         await other.create_queue("orders")

@@ -44,7 +44,7 @@ def test_a_bad_option_is_a_usage_error(arguments: str, text: str, capsys: pytest
     assert text in capsys.readouterr().err
 
 
-async def test_each_option_reaches_the_message(api: Api, run: Run) -> None:
+async def test_each_publish_flag_sets_its_message_option(api: Api, run: Run) -> None:
     async with connect(api) as broker:
         await broker.create_queue("q")
         await broker.create_exchange("e", "topic")

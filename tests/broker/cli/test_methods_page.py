@@ -27,14 +27,14 @@ def rows(service: str) -> list[Row]:
 
 
 @pytest.mark.parametrize("service", SERVICES)
-def test_the_page_names_each_method_once(service: str) -> None:
+def test_methods_page_lists_each_method_once(service: str) -> None:
     named = sorted(name for methods, *_ in rows(service) for name in methods)
     assert named == sorted(method.name for method in SERVICES[service].methods)
     assert f"[`{SERVICES[service].full_name}`]" in PAGE
     assert f"`/api/v1/{service}/`" in PAGE
 
 
-def test_the_page_names_the_methods_of_streams() -> None:
+def test_methods_page_lists_the_streaming_methods() -> None:
     for method in streams_pb2.DESCRIPTOR.services_by_name["Streams"].methods:
         assert f"`{method.name}`" in PAGE
 
@@ -48,7 +48,7 @@ def test_page_lists_each_legacy_route_with_its_method() -> None:
         assert path.endswith("/") or f"{path}`" in PAGE, path
 
 
-def test_the_page_of_rest_names_each_short_route_with_its_method() -> None:
+def test_rest_page_lists_each_short_route_with_its_method() -> None:
     for route in PATH_ROUTES:
         [row] = [line for line in PAGE.splitlines() if line.startswith(f"| `{route.method} {route.path}`")]
         assert f"`{route.call.replace('.', '/')}`" in row

@@ -152,14 +152,14 @@ async def test_released_defaults_apply_without_cluster_defaults(api: Api, typed:
     assert [options_of(api, name).max_attempts for name in ("new", "existing")] == [1, 0]
 
 
-async def test_the_original_api_accepts_a_queue_that_the_command_created(api: Api, typed: Typed) -> None:
+async def test_legacy_api_can_redeclare_a_queue_created_by_the_cli(api: Api, typed: Typed) -> None:
     await typed("queues create a")
     async with api.client() as client:
         await client.create_queue("a", size=100_000, retry_limit=0)
 
 
 @pytest.mark.parametrize("is_old_member", [False, True])
-async def test_programs_keep_declaring_queues_that_the_old_client_created(
+async def test_queues_created_by_the_old_client_can_still_be_redeclared(
     api: Api, typed: Typed, monkeypatch: pytest.MonkeyPatch, is_old_member: bool
 ) -> None:
     async def declare_as_before(self, name, key, request, *, retry_limit=None):
@@ -190,7 +190,7 @@ async def test_programs_keep_declaring_queues_that_the_old_client_created(
     assert options_of(api, "resized").max_messages == 9
 
 
-async def test_the_client_uses_the_original_api_of_release_0_1() -> None:
+async def test_client_falls_back_to_the_legacy_api_on_release_0_1() -> None:
     requests = []
 
     async def call(method: str, request: object) -> None:
@@ -204,7 +204,7 @@ async def test_the_client_uses_the_original_api_of_release_0_1() -> None:
         await declare_queue(call, "q", "k", QueueOptions(max_bytes=3), QueueOptions(), dead_letters=False)
 
 
-async def test_the_permission_to_create_queues_is_enough(api: Api, typed: Typed, tmp_path: Path) -> None:
+async def test_creating_a_queue_needs_only_the_create_permission(api: Api, typed: Typed, tmp_path: Path) -> None:
     (file := tmp_path / "roles.yaml").write_text("roles: {creator: {CreateQueue: {allow: ['*']}}}")
     await typed(f"definitions apply {file}")
     await api.add_user("ann", "creator")

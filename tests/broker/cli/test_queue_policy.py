@@ -61,7 +61,9 @@ async def test_declaration_matches_the_current_or_the_original_options(api: Api,
     assert policy_of(api, "q") == QueueFeatures(message_ttl_ms=2_000, max_priority=2)
 
 
-async def test_the_released_methods_accept_and_keep_a_policy(api: Api, broker: sybline.Broker, typed: Typed) -> None:
+async def test_legacy_create_and_set_limits_calls_preserve_newer_queue_options(
+    api: Api, broker: sybline.Broker, typed: Typed
+) -> None:
     await broker.create_queue("q", max_messages=7, retry_delay_ms=5)
     async with api.client() as client:
         await client.call("CreateQueue", mq_pb2.QueueInfo(name="q", routingKey="q", size=7))
@@ -189,7 +191,7 @@ async def test_commands_change_show_and_audit_options(api: Api, broker: sybline.
     assert (await typed("queues update q"))[0] == 2
 
 
-def test_a_duration_must_be_in_its_range(capsys: pytest.CaptureFixture[str]) -> None:
+def test_out_of_range_duration_is_rejected(capsys: pytest.CaptureFixture[str]) -> None:
     parser = build_parser()
     for text in ("soon", "10ms", "4000d"):
         with pytest.raises(SystemExit):

@@ -8,7 +8,7 @@ from tests.support.api_server import Api
 from tests.support.refusals import refused
 
 
-async def test_a_full_queue_with_a_hanging_consumer_is_shown_as_such(api: Api, typed: Typed) -> None:
+async def test_queues_show_reports_full_queue_and_stuck_consumer(api: Api, typed: Typed) -> None:
     async with api.client() as client:
         await client.create_queue("orders", size=2)
         assert not re.search("trouble|rejected p|CONSUMER", (await typed("queues show orders"))[1])

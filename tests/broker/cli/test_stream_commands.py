@@ -38,7 +38,9 @@ async def consume(api: Api, flags: str) -> bytes:
     return printed
 
 
-async def test_a_named_reader_continues_and_can_be_managed(api: Api, broker: sybline.Broker, typed: Typed) -> None:
+async def test_named_reader_resumes_at_its_offset_and_can_be_managed(
+    api: Api, broker: sybline.Broker, typed: Typed
+) -> None:
     assert await consume(api, "--from first --reader r --count 2") == b"a\nb\n"
     assert (await typed("readers list s"))[1].splitlines()[1].split()[:3] == ["r", "2", "1"]
     assert json.loads(await consume(api, "--reader r --output json"))["offset"] == 2
@@ -87,7 +89,7 @@ async def test_a_pending_deletion_is_shown_until_the_grace_period_ends(api: Api,
     assert scrape(api)['sybline_stream_messages{queue="s"}'] == 0
 
 
-async def test_a_stopped_reader_is_flagged_before_and_after_a_loss(
+async def test_stopped_reader_is_flagged_before_and_after_it_misses_messages(
     api: Api, broker: sybline.Broker, typed: Typed
 ) -> None:
     async with broker.consume("s", start="first", reader="r", prefetch=1) as reader:
@@ -102,7 +104,7 @@ async def test_a_stopped_reader_is_flagged_before_and_after_a_loss(
     assert scrape(api)['sybline_stream_reader_missed_messages{queue="s",reader="r"}'] == 1
 
 
-async def test_an_unnamed_reader_that_closes_skips_nothing(api: Api, broker: sybline.Broker) -> None:
+async def test_closing_an_unnamed_reader_counts_no_skipped_messages(api: Api, broker: sybline.Broker) -> None:
     async with broker.consume("s", start="first") as reader:
         await (await anext(reader)).ack()
     assert scrape(api)['sybline_stream_skipped_messages_total{queue="s"}'] == 0
@@ -122,7 +124,9 @@ async def test_reader_overtaken_by_retention_is_notified_and_counted(api: Api, b
     assert (await ask(api.address, "Messaging.FetchMessages", request)).missed == 2
 
 
-async def test_a_replay_adds_a_range_once_and_stops_at_a_full_queue(broker: sybline.Broker, typed: Typed) -> None:
+async def test_replay_copies_a_stream_range_once_and_stops_at_a_full_queue(
+    broker: sybline.Broker, typed: Typed
+) -> None:
     await broker.create_queue("q", max_messages=2)
     assert await typed("queues replay s q --from 25s --until 15s") == (
         0,

@@ -103,7 +103,7 @@ async def test_a_permission_counts_only_in_the_virtual_host_where_it_was_granted
     assert await succeeds(typed, "roles list user.") == ["ROLE USERS PERMISSIONS"]
 
 
-async def test_expressions_are_set_listed_exported_and_applied(typed: Typed, tmp_path: Path) -> None:
+async def test_regex_permissions_are_set_listed_exported_and_applied(typed: Typed, tmp_path: Path) -> None:
     (tmp_path / "password").write_text("battery staple")
     await succeeds(typed, "vhosts create shop")
     await succeeds(typed, f"users add ann --new-password-file {tmp_path}/password")
@@ -127,7 +127,7 @@ async def test_expressions_are_set_listed_exported_and_applied(typed: Typed, tmp
     assert (await succeeds(typed, "users list ann"))[1].startswith("ann 0 - keys of amq.topic")
 
 
-async def test_the_permissions_in_a_deleted_virtual_host_do_not_return(typed: Typed, tmp_path: Path) -> None:
+async def test_permissions_of_a_deleted_virtual_host_are_not_revived(typed: Typed, tmp_path: Path) -> None:
     (tmp_path / "password").write_text("battery staple")
     await succeeds(typed, "vhosts create shop")
     await succeeds(typed, f"users add ann --producer a --vhost shop --new-password-file {tmp_path}/password")

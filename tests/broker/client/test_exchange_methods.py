@@ -31,7 +31,7 @@ async def test_the_blocking_broker_manages_exchanges_and_bindings(api: Api) -> N
     assert api.log.machine.vhost(0).exchange_names() == ["events"]
 
 
-async def test_errors_have_their_reason() -> None:
+async def test_exchange_errors_carry_a_reason_code() -> None:
     async with sybline.testing.broker() as broker:
         with pytest.raises(
             ValueError, match="kind must be one of direct, fanout, topic, headers, consistent_hash, not 'random'"

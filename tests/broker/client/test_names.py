@@ -46,7 +46,7 @@ def _flags(error: Any) -> dict[str, bool]:
     return {"retryable": error.retryable, "outcome_unknown": error.outcome_unknown}
 
 
-def test_a_program_with_the_old_names_works() -> None:
+def test_deprecated_api_names_still_work() -> None:
     with sybline.testing.broker().blocking() as broker:
         broker.create_queue("q", size=1, retry_limit=3)
         broker.publish("q", b"x")

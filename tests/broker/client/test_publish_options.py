@@ -109,7 +109,7 @@ async def test_a_message_with_an_idempotency_key_keeps_its_headers_and_options(b
     assert (got.body, got.headers, got.exchange, got.priority, got.group) == (b"", {"a": b"b"}, "events", 3, "g")
 
 
-async def test_a_message_with_an_idempotency_key_may_be_skipped_or_not_mandatory(broker: sybline.Broker) -> None:
+async def test_idempotent_publish_supports_overflow_skip_and_mandatory_false(broker: sybline.Broker) -> None:
     await broker.create_queue("one", max_messages=1, overflow="skip")
     assert [await broker.publish("one", b"x", idempotency_key=key, ttl=60) for key in "ab"] == [None, ("one",)]
     for body in (b"x", b""):

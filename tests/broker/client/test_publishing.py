@@ -49,7 +49,7 @@ async def test_largest_message_does_not_fail_its_batch(api: Api, broker: sybline
         ("k" * 256, b"x", sybline.NotStored),
     ],
 )
-async def test_an_invalid_message_fails_alone(
+async def test_invalid_message_does_not_fail_other_publishes(
     broker: sybline.Broker, key: str, body: bytes, error: type[Exception]
 ) -> None:
     outcomes = await asyncio.gather(broker.publish(key, body), broker.publish("q", b"x"), return_exceptions=True)

@@ -74,7 +74,9 @@ async def test_resume_does_not_count_toward_flow_control(api: Api, broker: sybli
         assert (await consumer.receive(WAIT_S)).body == b"2"
 
 
-async def test_resumes_keep_the_prefetch_and_every_kind_of_ack(api: Api, broker: sybline.Broker) -> None:
+async def test_resumed_consumer_keeps_its_prefetch_and_can_ack_nack_and_reject(
+    api: Api, broker: sybline.Broker
+) -> None:
     await broker.publish_many("q", [b"x"] * 9)
     async with broker.consume("q", prefetch=3) as consumer:
         first, second, third = [await anext(consumer) for _ in range(3)]
@@ -146,7 +148,9 @@ async def resume_by_hand(broker: sybline.Broker, consumer: sybline.Consumer, id_
     return call
 
 
-async def test_neither_another_user_nor_an_earlier_attempt_can_resume(api: Api, broker: sybline.Broker) -> None:
+async def test_resume_by_another_user_or_with_a_stale_attempt_number_gets_no_leases(
+    api: Api, broker: sybline.Broker
+) -> None:
     await api.add_user("ann", "ROOT")
     await broker.publish("q", b"x")
     async with broker.consume("q") as consumer, sybline.connect(api.address, username="ann", password="ann") as ann:
@@ -182,7 +186,7 @@ async def test_resumed_reader_keeps_out_of_order_acks_and_failure_counts(api: Ap
     assert api.log.machine.stream(api.log.machine.queue_number("s")).reader("r").offset == 1
 
 
-async def test_a_resume_does_not_undo_a_reset(api: Api, broker: sybline.Broker) -> None:
+async def test_resuming_a_reader_does_not_undo_an_offset_reset(api: Api, broker: sybline.Broker) -> None:
     await fill_stream(broker, 1)
     async with broker.consume("s", start="first", reader="r") as consumer:
         await (await anext(consumer)).ack()

@@ -123,7 +123,7 @@ async def test_a_test_broker_has_the_virtual_host_that_it_is_given() -> None:
     assert me.vhost == VHOST
 
 
-async def test_queue_info_separates_the_own_options_from_the_effective_ones(api: Api, broker: sybline.Broker) -> None:
+async def test_queue_info_separates_declared_options_from_effective_options(api: Api, broker: sybline.Broker) -> None:
     policy = Policy(name="short", pattern="^q$", apply_to="queues", priority=0, definition='{"max-length": 5}')
     api.log.apply(PutPolicy(api.admin, policy))
     api.log.advance(1)

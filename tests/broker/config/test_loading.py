@@ -356,7 +356,7 @@ def test_malformed_peer_list_hides_no_other_error(peers: dict[str, str], tmp_pat
     assert "stand.in" not in "".join(said)
 
 
-def test_a_file_that_cannot_be_read_hides_no_wrong_variable(tmp_path: Path) -> None:
+def test_unreadable_file_and_invalid_variable_are_both_reported(tmp_path: Path) -> None:
     for path in (tmp_path / "none.yaml", write(tmp_path, "listen: {")):
         said = problems({"SERVER_PORT": "0", "SYBLINE_X__Y": "1"}, path)
         assert [line.partition(":")[0].split(" ")[0] for line in said] == [str(path), "SYBLINE_X__Y", "SERVER_PORT"]

@@ -82,7 +82,7 @@ def test_command_line_path_handles_whitespace_like_other_sources(tmp_path: Path)
     assert trim_path(f"{too_long}\n") == Path(too_long)
 
 
-def test_whitespace_named_data_subdirectory_is_found(tmp_path: Path) -> None:
+def test_data_is_found_in_a_subdirectory_named_by_trailing_whitespace(tmp_path: Path) -> None:
     """With a trailing carriage return, `/data/` used to name a subdirectory of the volume."""
     inner = tmp_path / "\r"
     inner.mkdir()

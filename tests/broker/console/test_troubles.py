@@ -63,7 +63,7 @@ def test_skipped_messages_are_not_rejected_publishes() -> None:
     assert troubles.count_rejected(pb.Queue(totals={"refused": {"skipped": 5, "queue_full": 2}})) == 2
 
 
-def test_the_text_names_the_limit_that_is_reached() -> None:
+def test_problem_description_names_the_limit_that_was_reached() -> None:
     assert find_troubles(queue(ready=100, bytes=100, most_bytes=1_000))[0].text == "It holds 100 of 100 messages."
     assert find_troubles(queue(ready=3, bytes=810, most_bytes=1_000))[0].text == "It holds 810 of 1,000 bytes."
 

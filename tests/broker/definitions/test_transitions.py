@@ -25,7 +25,7 @@ POLICY = {"put_policy": {"policy": {"name": "p", "pattern": "q", "definition": '
 @pytest.mark.slow
 @pytest.mark.parametrize("way", ["file", "import", "http"])
 @pytest.mark.parametrize("seed", SEEDS)
-async def test_apply_loses_no_message_that_both_states_keep(
+async def test_apply_loses_no_message_that_both_old_and_new_definitions_would_keep(
     seed: int, way: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sybline.state_machine.vhosts.change_batches.CHANGES_PER_SLICE", 1 + seed % 5)

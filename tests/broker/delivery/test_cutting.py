@@ -63,7 +63,7 @@ async def test_a_cluster_of_version_3_renews_a_consumer_in_one_command() -> None
 
 
 @pytest.mark.parametrize("kind", [None, Nack, Discard])
-async def test_a_mass_ack_or_nack_takes_several_entries(kind, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_mass_ack_or_nack_is_split_over_several_log_entries(kind, monkeypatch: pytest.MonkeyPatch) -> None:
     scene = Scene()
     worker = await holding(scene, 95)
     calls, own = count_by_entry(scene, monkeypatch, "end_lease"), worker.consumer

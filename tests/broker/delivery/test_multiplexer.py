@@ -51,7 +51,7 @@ def quick_timers(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 # --- batches ---
-async def test_the_publishes_leases_and_acks_of_all_queues_take_two_entries() -> None:
+async def test_publishes_leases_and_acks_of_all_queues_are_batched_into_two_log_entries() -> None:
     scene = Scene()
     workers = [await scene.consume(2, queue) for queue in "qr" * 10]
     for expected in (1, 2):
@@ -314,7 +314,7 @@ async def test_leases_and_acks_are_retried_while_there_is_no_leader() -> None:
 
 # --- renewal ---
 @pytest.mark.usefixtures("quick_timers")
-async def test_idle_consumers_write_nothing_and_busy_ones_share_one_entry() -> None:
+async def test_idle_consumers_write_no_log_entries_and_busy_consumers_share_one() -> None:
     scene = Scene()
     workers = [await scene.consume(1) for _ in range(100)]
     await renewals()
@@ -354,7 +354,9 @@ async def test_consumers_on_members_without_publishers_get_their_share(monkeypat
     assert all(80 <= len(each.received) <= 120 for each in workers), [len(each.received) for each in workers]
 
 
-async def test_member_reclaims_the_share_of_closed_remote_consumers(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_messages_reserved_for_a_closed_remote_consumer_go_to_local_consumers(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(scheduler, "YIELD_S", 0.01)
     scene = Scene(members=2)
     near, far = await scene.consume(100, acks=True), await scene.consume(1, member=1)

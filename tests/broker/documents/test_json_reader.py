@@ -88,6 +88,6 @@ def test_an_error_quotes_no_value(raw: bytes) -> None:
     assert "hunter2" not in repr(caught.value) + "".join(traceback.format_exception(caught.value))
 
 
-def test_the_line_of_an_entry_is_found() -> None:
+def test_line_number_of_a_json_entry_is_found() -> None:
     document = read_json(b'{"a": {"b": 1},\n "b": [[],\n  {"c":\n 1}]}')
     assert [document.find_line(path) for path in (["a", "b"], ["b"], ["b", 1, "c"], ["c"])] == [1, 2, 3, None]

@@ -92,7 +92,7 @@ def test_invalid_settings_are_rejected(wrong: dict[str, Any]) -> None:
         check_tree({"development": True, "oidc": oidc}, under="settings")
 
 
-async def test_without_scope_permissions_only_groups_count(tmp_path: Path) -> None:
+async def test_with_scope_permissions_disabled_only_groups_grant_access(tmp_path: Path) -> None:
     async with serving_logins(tmp_path, oidc={"scope_permissions": False, "roles": "ops=PRODUCER"}) as site:
         await site.expect(OK, site.provider.token(groups=OPS))
         async with Client(site.api.address) as client:

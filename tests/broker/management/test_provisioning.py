@@ -35,7 +35,7 @@ async def tenants(site: Site) -> None:
 
 
 @pytest.mark.usefixtures("tenants")
-async def test_a_tenant_neither_sees_nor_changes_another(site: Site) -> None:
+async def test_tenant_cannot_see_or_change_another_tenants_objects(site: Site) -> None:
     assert await site.names("/queues") == ["queue-a", "queue-b"]
     assert (await site.names("/queues", "ann"), await site.names("/vhosts", "ann")) == (["queue-a"], ["a"])
     assert await site.names("/policies", "ann") == ["policy-a"]

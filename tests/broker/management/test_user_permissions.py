@@ -58,7 +58,7 @@ async def test_repeated_requests_write_nothing_and_keep_topic_permissions(site: 
     assert (await site.get("/definitions"))["topic_permissions"] == [ANN | TOPIC]
 
 
-async def test_a_new_hash_keeps_the_sessions_and_still_replaces_the_password(site: Site) -> None:
+async def test_setting_a_password_hash_changes_the_password_and_keeps_sessions(site: Site) -> None:
     await site.change("PUT", "/users/ann", salted(b"1234", b"ann"))
     await site.get("/whoami", "ann")
     machine = site.api.log.machine
@@ -87,7 +87,7 @@ async def test_an_administrator_has_permissions_only_in_the_virtual_hosts_that_i
     assert [(await site.ask(f"/queues/{each}/q", "ann", "PUT")).status for each in ("own", "%2F")] == [201, 401]
 
 
-async def test_a_translated_role_and_stored_tags_keep_their_effect_until_they_are_set_again(old_site: Site) -> None:
+async def test_permissions_and_tags_from_before_an_upgrade_keep_their_effect_until_set_again(old_site: Site) -> None:
     async def provision() -> None:
         await old_site.change("PUT", "/users/ann", {"password": "ann", "tags": "policymaker"})
         await old_site.change("PUT", "/permissions/%2F/ann", ALL | {"write": "^$"})
@@ -119,7 +119,7 @@ async def test_in_state_version_4_equal_permissions_share_a_role_that_ends_with_
 
 @pytest.mark.slow
 @pytest.mark.parametrize("keys", [r"^shop\.", "^{username}"])
-async def test_the_topic_permissions_in_a_translated_role_last_until_the_next_import(old_site: Site, keys: str) -> None:
+async def test_topic_permissions_from_before_an_upgrade_apply_until_the_next_import(old_site: Site, keys: str) -> None:
     topic = ANN | TOPIC | {"write": keys, "read": keys}
     export: dict[str, Any] = {
         "users": [{"name": "ann", "password": "ann", "tags": ["management"]}],

@@ -111,7 +111,7 @@ class Leaser:
             self.leases.append((self._member.status().last_index, add(checkout, deadline_s=DEADLINE_S)))
 
 
-async def test_early_lease_is_proposed_before_its_publish_is_stored(tmp_path: Path) -> None:
+async def test_lease_is_proposed_without_waiting_for_its_publish_to_be_stored(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         leader = await group.leader()
         root = await Root.create(leader)

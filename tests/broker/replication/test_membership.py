@@ -144,7 +144,7 @@ async def test_invalid_or_unsafe_changes_are_rejected(tmp_path: Path) -> None:
         assert after.voters == {number_of(leader), number_of(first)}
 
 
-async def test_without_a_leader_nothing_is_changed(tmp_path: Path) -> None:
+async def test_membership_cannot_change_without_a_leader(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         formed = await group.formed()
         leader, (other, left) = await group.leader(), await group.followers()
@@ -287,7 +287,7 @@ async def test_a_member_that_missed_every_change_finds_the_new_members(
         assert messages(group.running[3]) == 1
 
 
-async def test_a_member_removed_while_it_was_away_learns_it_when_it_comes_back(
+async def test_member_removed_while_offline_learns_of_its_removal_on_reconnect(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(transport_module, "STAND_IN_S", 0.3)

@@ -49,7 +49,7 @@ async def check_all_serve(group: Group, root: Root) -> None:
         assert member.counters.state_divergences == 0
 
 
-async def test_an_idle_cluster_compares_its_states_without_writing(group: Group, root: Root) -> None:
+async def test_idle_cluster_compares_member_states_without_writing_log_entries(group: Group, root: Root) -> None:
     leader = await group.leader()
     before = leader.status().last_index
     await pass_rounds(leader)
@@ -146,7 +146,7 @@ async def test_member_that_cannot_read_its_state_skips_the_comparison(
     assert not any(group.deaths.values())
 
 
-async def test_the_only_voter_keeps_its_state_although_it_had_diverged(tmp_path: Path) -> None:
+async def test_single_voter_accepts_publishes_despite_diverged_marker(tmp_path: Path) -> None:
     async with running(Group(tmp_path, size=1)) as group:
         root = await Root.create(await group.leader())
         await group.stop()

@@ -61,7 +61,7 @@ async def test_connections_beyond_the_limit_get_503_and_older_ones_stay(monkeypa
         assert (await site.ask("GET", "/info/isLeader")).status == 200
 
 
-async def test_an_overflow_connection_takes_a_slot_that_has_become_free() -> None:
+async def test_connection_above_the_limit_is_served_once_a_slot_is_free() -> None:
     async with serving_rest(capacity=1) as site:
         await wait_for(lambda: not site.connections, what="the connection of the login has closed")
         async with dialled(site.port) as (_, first), dialled(site.port) as second:

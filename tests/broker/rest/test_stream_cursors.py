@@ -29,7 +29,7 @@ def offsets(response: RestAnswer) -> list[int]:
     return [int(each["offset"]) for each in response.data["messages"]]
 
 
-async def test_cursor_continues_after_its_response_or_message(site: Site) -> None:
+async def test_fetch_resumes_from_a_response_cursor_or_a_message_cursor(site: Site) -> None:
     first = await fetch(site)
     second = await fetch(site, first.data["cursor"])
     assert (offsets(first), offsets(second)) == ([0, 1], [2])

@@ -76,7 +76,7 @@ async def test_a_password_of_the_wrong_type_is_not_quoted(site: Site) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("body", [None, b"{}", b"null"])
-async def test_an_empty_body_is_accepted_where_none_is_read(site: Site, body: bytes | None) -> None:
+async def test_route_without_a_request_body_accepts_an_empty_body(site: Site, body: bytes | None) -> None:
     assert (await site.ask("GET", "/info/queues", body)).status == 200
 
 

@@ -97,7 +97,7 @@ def test_fast_paths_are_equivalent_to_the_general_rules(seed: int) -> None:
         assert fast.dump() == general.dump(), f"seed {seed}, entry {meta.index}"
 
 
-def test_a_rejected_publish_fails_no_other_one_of_its_batch(replicas: Replicas) -> None:
+def test_rejected_publish_does_not_fail_the_rest_of_its_batch(replicas: Replicas) -> None:
     root, reader, gone = replicas.root, replicas.user("ann", "CONSUMER"), replicas.session("gone")
     replicas.logout(gone)
     one = ("q", b"1")
@@ -223,7 +223,7 @@ def test_batched_ack_frees_space_for_a_parked_dead_letter(replicas: Replicas) ->
     assert (replicas.stats("small").parked, replicas.stats(letters).ready) == (0, 1)
 
 
-def test_a_broken_stream_fails_only_its_own_message(replicas: Replicas) -> None:
+def test_broken_stream_counts_a_failed_attempt_only_for_its_own_message(replicas: Replicas) -> None:
     root = replicas.root
     replicas.publish("q", 2)
     poisoned, healthy = stream_of(root, "one"), stream_of(root, "other")

@@ -192,7 +192,7 @@ def test_a_rotation_keeps_sessions_and_the_previous_password_for_the_grace_perio
     assert passwords(replicas) == (THIRD, None), "a shorter grace period applies at once"
 
 
-def test_a_password_that_was_never_delivered_does_not_displace_the_one_in_use(replicas: Replicas) -> None:
+def test_rotation_keeps_the_password_in_use_if_its_successor_was_never_delivered(replicas: Replicas) -> None:
     apply_user(replicas)
     apply_user(replicas, SECOND, password_version="")
     apply_user(replicas, THIRD, password_version="")

@@ -13,7 +13,7 @@ BOTH_VERSIONS = pytest.mark.parametrize("version", [versions.SHARES - 1, version
 
 
 @BOTH_VERSIONS
-def test_tenant_reserve_is_available_only_from_its_state_version(monkeypatch: pytest.MonkeyPatch, version: int) -> None:
+def test_reserved_tenant_capacity_requires_its_state_version(monkeypatch: pytest.MonkeyPatch, version: int) -> None:
     monkeypatch.setattr(limits, "QUEUES_MAX", 4)
     replicas = Replicas(version=version)
     replicas.apply(c.PutVhost(replicas.root, "shop", c.VhostSettings()))
@@ -22,7 +22,7 @@ def test_tenant_reserve_is_available_only_from_its_state_version(monkeypatch: py
     assert (reply == Done()) == (version >= versions.SHARES)
 
 
-def test_expired_idempotency_keys_free_their_share(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_expired_idempotency_keys_no_longer_count_toward_the_tenant_share(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "IDEMPOTENCY_KEYS_MAX", 10)
     replicas = Replicas()
     replicas.apply(c.PutVhost(replicas.root, "shop", c.VhostSettings(), max_share=10))

@@ -226,7 +226,7 @@ def test_retained_bodies_survive_compaction_and_power_loss_and_trimmed_ones_free
 
 @pytest.mark.parametrize("sizes", [(100,), (100, 102)])
 @pytest.mark.parametrize(("version", "kept"), [(5, 10), (6, 2)])
-def test_retention_counts_headers_without_a_limit_of_the_virtual_host(
+def test_retention_counts_header_bytes_even_without_a_vhost_byte_limit(
     sizes: tuple[int, ...], version: int, kept: int
 ) -> None:
     log, sets = Replicas(version=version), [header_set({"h": "x" * size}) for size in sizes]

@@ -39,7 +39,7 @@ def test_transfer_size_and_disk_usage_scale_with_the_missed_bytes(backlog: int) 
 
 
 @pytest.mark.parametrize("seeds", [range(1), pytest.param(range(1, 30), marks=pytest.mark.slow)], ids=["one", "many"])
-def test_members_catch_up_from_each_other_in_turns_across_terms_and_restarts(seeds: range) -> None:
+def test_repeated_snapshots_keep_members_in_sync_across_terms_and_restarts(seeds: range) -> None:
     for seed in seeds:
         print("seed", seed)
         pair = JournalPair(seed, live_share=(0.3, 0.6, 1.0)[seed % 3])

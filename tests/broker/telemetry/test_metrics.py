@@ -185,7 +185,7 @@ def test_process_metrics_are_exported_before_the_member_starts(metrics: Metrics)
 
 
 # --- calls ---
-def test_calls_are_counted_by_method_and_code_as_the_earlier_server_did(metrics: Metrics) -> None:
+def test_calls_are_counted_by_method_and_code_as_in_the_legacy_server(metrics: Metrics) -> None:
     for code in ("OK", "INVALID_ARGUMENT", "CANCELLED"):
         metrics.grpc_started("/MQ.MQEndpoints/SubmitMessage")
         metrics.grpc_handled("/MQ.MQEndpoints/SubmitMessage", code, 0.004)

@@ -77,7 +77,7 @@ def test_private_keys_have_owner_only_permissions(tmp_path: Path) -> None:
     assert len({path.read_bytes() for path in keys}) == 4
 
 
-def test_a_second_run_changes_nothing(tmp_path: Path) -> None:
+def test_rerunning_tls_init_changes_no_file(tmp_path: Path) -> None:
     issue(plan(tmp_path))
     before = {path: path.read_bytes() for path in tmp_path.rglob("*.pem")}
     assert issue(plan(tmp_path)) == set()
@@ -130,7 +130,7 @@ def test_a_ca_whose_key_is_kept_elsewhere_is_not_replaced_without_force(tmp_path
     load(tmp_path / "member-1")
 
 
-def test_force_replaces_everything(tmp_path: Path) -> None:
+def test_force_flag_replaces_all_certificates(tmp_path: Path) -> None:
     issue(plan(tmp_path))
     before = {path: path.read_bytes() for path in tmp_path.rglob("*.pem")}
     issue(plan(tmp_path), force=True)

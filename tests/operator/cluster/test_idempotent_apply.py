@@ -55,7 +55,7 @@ def test_match_all_selector_is_written_only_when_it_changes(kind: str, selector:
     assert server.writes == 3
 
 
-def test_an_empty_list_of_exceptions_is_written_once() -> None:
+def test_ip_block_with_an_empty_except_list_is_written_only_once() -> None:
     server = Server()
     for _ in range(3):
         keep(server, {"ipBlock": {"cidr": "10.0.0.0/8", "except": []}})

@@ -149,7 +149,7 @@ def test_new_cluster_bootstraps_even_if_its_claims_were_deleted() -> None:
     assert len(world.voters()) == 3
 
 
-def test_a_cluster_is_recorded_although_one_of_its_disks_was_deleted() -> None:
+def test_bootstrap_is_recorded_even_if_a_volume_claim_was_deleted() -> None:
     world = World("a")
     settle(world, Goal(2, "a"))
     world.delete_claim(1)
@@ -169,7 +169,7 @@ def test_no_member_is_removed_while_another_volume_is_terminating() -> None:
     settle(world, Goal(1, "a"))
 
 
-def test_without_a_quorum_nothing_is_done() -> None:
+def test_no_step_is_planned_without_a_quorum() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.kill(0)

@@ -249,7 +249,9 @@ def test_no_recovery_is_offered_while_a_possibly_newer_member_is_starting() -> N
 
 
 @pytest.mark.parametrize("make", [lambda: lost(2, 3, 4, replicas=5), _with_more_on_a_silent_node])
-def test_survivor_with_a_deleted_claim_yields_to_an_equally_current_one(make: Callable[[], LostWorld]) -> None:
+def test_recovery_is_cancelled_if_the_survivors_claim_is_deleted_and_an_equal_member_returns(
+    make: Callable[[], LostWorld],
+) -> None:
     world = make()
     goal = _begun(world)
     survivor = world.record.pod

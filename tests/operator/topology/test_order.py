@@ -21,7 +21,7 @@ def time_out(monkeypatch: pytest.MonkeyPatch, *methods: str) -> set[str]:
     return slow
 
 
-async def test_a_secret_waits_for_pending_bindings_but_not_for_rejected_ones(
+async def test_user_secret_waits_for_pending_bindings_but_not_for_rejected_bindings(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     slow = time_out(monkeypatch, "Exchanges.Bind")

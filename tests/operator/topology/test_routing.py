@@ -211,7 +211,7 @@ async def test_forged_ownership_claim_blocks_no_operator_policy(world: World) ->
     assert (world.reason(first), world.reason(second)) == ("Applied", "Conflict")
 
 
-async def test_a_rejected_spec_keeps_what_is_within_the_prefix_and_nothing_else(world: World) -> None:
+async def test_narrowed_tenant_prefix_is_enforced_even_while_the_spec_is_invalid(world: World) -> None:
     world.set_cluster(tenants=WHOLE)
     world.exchange("events", alternate="billing.rest")
     world.policy("short")

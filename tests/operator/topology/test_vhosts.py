@@ -253,7 +253,7 @@ async def test_members_without_vhost_support_get_the_default_vhosts_queues(
     assert list(map(tenant.reason, paths)) == ["Applied", "MembersTooOld", "MembersTooOld"]
 
 
-async def test_a_tenant_does_not_get_the_default_vhost_by_its_new_name(tenant: World) -> None:
+async def test_renaming_the_default_vhost_does_not_give_a_tenant_access_to_it(tenant: World) -> None:
     path = tenant.user("app", vhost=SHOP, publish=["*"])
     await tenant.settle()
     tenant.set_cluster(tenants=WHOLE, amqp={"enabled": True, "virtualHost": SHOP})

@@ -40,7 +40,7 @@ from sybline.util.text import escape_controls, trim
 
 
 class _Deferred(NamedTuple):
-    """A command or group that `commands/MODULE.py` declares under its name in capitals; see `command_groups.py`."""
+    """A lazily imported command or group, declared as an upper-case constant in `commands/MODULE.py`."""
 
     name: str
     text: str
@@ -201,5 +201,5 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _drop_output() -> None:
-    """Discard the output that is left; otherwise Python reports at its end that it could not write it."""
+    """Discard buffered output, so that Python reports no write error at exit."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())

@@ -102,7 +102,7 @@ class MemberClient:
         self._ends_s = max(self._ends_s, asyncio.get_running_loop().time() + seconds)
 
     async def call(self, method: str, request: Any, *, key: str = "", vhost: str | None = None) -> Any:
-        """Make one call, with an idempotency key if one is given, in `vhost` or else in that of the access.
+        """Make one call, with an optional idempotency key, in `vhost` (default: the connection's virtual host).
 
         A fetch first returns the messages that the session has leased already, because the previous response may have
         been lost.

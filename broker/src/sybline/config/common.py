@@ -53,7 +53,7 @@ class EffectiveSettings:
         return int(self._settings().queues.lease_s * 1000)
 
     def retention_grace_ms(self) -> int:
-        """Return how long a lowered retention waits while this member leads."""
+        """Return the grace period before a lowered retention takes effect, used while this member is the leader."""
         return int(self._own().queues.retention_grace_s * 1000)
 
     def queue_defaults(self) -> QueueOptions:

@@ -61,7 +61,7 @@ class Gateway:
 
 
 def _was_not_served(error: grpc.aio.AioRpcError) -> bool:
-    """Return whether to try another member. A user should see other errors at once, such as a full queue."""
+    """Return whether to retry on another member. Errors such as a full queue go straight to the user."""
     failure = classify(error)
     return failure.is_unreachable or (failure.is_busy and failure.code == "UNAVAILABLE")
 
@@ -75,7 +75,7 @@ class UserSession:
     vhost: str = ""  # Empty for the default one.
 
     def for_cluster(self) -> "UserSession":
-        """Return the same session for calls that concern no virtual host, and must work if this one is deleted."""
+        """Return this session without its virtual host, for cluster-wide calls that must survive its deletion."""
         return replace(self, vhost="")
 
     async def call(self, method: str, request: Any, *, at: str = "", within_s: float = POLL_TIMEOUT_S) -> Any:

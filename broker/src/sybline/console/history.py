@@ -124,7 +124,7 @@ class History:
         return find_troubles(queue, trend)
 
     def rings(self, name: str) -> Series:
-        """Return ready messages and both rates of a queue, oldest first. The rates begin one sample later."""
+        """Return a queue's ready counts and in/out rates, oldest first. The rates begin one sample later."""
         known = self._queues[name]
         return list(known.ready), list(known.rates_in), list(known.rates_out)
 
@@ -146,13 +146,13 @@ def add_series(series: Sequence[Series]) -> Series:
 
 
 class Histories:
-    """The samples of each virtual host. Two of them may have queues of the same name."""
+    """The sample history of each virtual host, kept apart because queue names are unique only within one."""
 
     def __init__(self) -> None:
         self._vhosts: dict[str, tuple[float, History]] = {}  # With the time of the last use, the oldest first.
 
     def of(self, vhost: str, now_s: float) -> History:
-        """Return the samples of a virtual host, and drop those that no page has shown for long."""
+        """Return the history of a virtual host, and evict histories that have not been viewed recently."""
         history = self._vhosts.pop(vhost)[1] if vhost in self._vhosts else History()
         self._vhosts[vhost] = now_s, history
         while now_s - self._vhosts[oldest := next(iter(self._vhosts))][0] > _FORGOTTEN_S:

@@ -42,7 +42,7 @@ async def show_members(session: UserSession) -> Shown:
 
 
 def _show_backup(states: Iterable[admin.MemberStatusResponse]) -> Shown | None:
-    """Return the newest backup that a member knows. One that has just started may know none."""
+    """Return the newest backup that any member reports. A member that has just started may report none."""
     known = [each.last_backup for each in states if each.HasField("last_backup")]
     newest = min(known, key=lambda each: each.age_ms, default=None)
     return None if newest is None else {"id": newest.id, "age_s": newest.age_ms / 1000}

@@ -42,7 +42,7 @@ class SignOnOptions:
 
     @property
     def granting_scopes(self) -> list[str]:
-        """Return the scopes that have the form of a permission. Only the members know their prefix."""
+        """Return the scopes that look like permissions. Their prefix is not checked, as only members know it."""
         return [each for each in self.scope.split() if _GRANTING.search(each)]
 
 

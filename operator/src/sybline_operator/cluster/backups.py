@@ -91,7 +91,7 @@ class Backups:
         return self._report(jobs, max_age_s, is_verified=bool(backup.verify_schedule))
 
     def report(self) -> BackupReport:
-        """Report without acting, for a cluster that is paused or has an invalid spec. Its CronJobs go on."""
+        """Report backup status without changes, for a paused or invalid cluster. Its CronJobs keep running."""
         self._requests.hold("ClusterPaused", "the cluster is paused or its spec is invalid")
         if not self._before:
             return _NOT_ASKED

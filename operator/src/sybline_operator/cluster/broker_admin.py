@@ -95,8 +95,7 @@ class GrpcAdmin:
     def member_status(self, pod_address: str) -> MemberStatusSeen | None:
         """Return the status of the member at the client address "host:port", or None if it does not respond.
 
-        Return a member's status. Without a leader there is no login, so the member checks the first administrator's
-        password.
+        Without a leader there is no login, so the member checks the first administrator's password.
         """
         request = admin_pb2.MemberStatusRequest()
         try:

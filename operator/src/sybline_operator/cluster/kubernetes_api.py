@@ -56,7 +56,7 @@ def new_client() -> client.ApiClient:
 
 
 def connect() -> "KubernetesApi":
-    """Return a connection without a guard for writes and without metrics."""
+    """Return an API client without a leadership check before writes and without metrics."""
     return KubernetesApi(new_client())
 
 

@@ -43,7 +43,7 @@ def read_recovery(api: KubernetesApi, names: Names, status: Json, now: str) -> R
 
 
 def config_map(wanted: Wanted, record: RecoveryRecord) -> Json:
-    """Return the ConfigMap for a new recovery, which has no order yet."""
+    """Return the ConfigMap that records a new recovery. It does not contain the recovery file yet."""
     fields = {name: getattr(record, name) for name in _FIELDS}
     fence = [{name: getattr(victim, name) for name in _VICTIM_FIELDS} for victim in record.fence]
     return {
@@ -55,7 +55,7 @@ def config_map(wanted: Wanted, record: RecoveryRecord) -> Json:
 
 
 def order_patch(record: RecoveryRecord) -> Json:
-    """Return the patch that adds the recovery order, which tells the survivor to continue alone."""
+    """Return the patch that adds the recovery file, which makes the survivor the sole voter."""
     order = {
         "member": record.member,
         "configuration_version": record.configuration_version,

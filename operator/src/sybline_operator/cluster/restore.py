@@ -32,7 +32,7 @@ class Restore:
     """The restore of one cluster, during one reconcile."""
 
     def __init__(self, api: KubernetesApi, wanted: Wanted, *, now: str, record: Callable[[Json], None]) -> None:
-        """`record` writes a part of the status at once."""
+        """`record` is a callback that immediately writes fields of the cluster's status."""
         self._api = api
         self._wanted = wanted
         self._names = wanted.names

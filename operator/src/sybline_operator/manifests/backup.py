@@ -83,7 +83,7 @@ def requested_job(wanted: Wanted, backup: Backup, request: Json) -> Json:
 
 
 def restore_claim(wanted: Wanted) -> Json:
-    """Return the first member's claim, marked as incomplete. Its owner follows the retention, as for every claim."""
+    """Return the first member's PVC, marked as not yet restored. Its owner depends on the retention policy."""
     storage = wanted.spec.storage
     about = metadata(wanted, wanted.names.claim(0), annotations={RESTORE_ANNOTATION: "true"})
     del about["ownerReferences"]

@@ -48,7 +48,7 @@ class Wanted:
     container_limits: tuple[Json, ...] = ()  # The namespace's LimitRange items for containers.
 
     def default_resources(self, requests: Mapping[str, str]) -> Json:
-        """Return resources with the default requests that the namespace's LimitRanges allow. These supply the rest."""
+        """Return the default requests that the namespace's LimitRanges allow; LimitRange defaults fill the rest."""
         allowed = {
             name: amount
             for name, amount in requests.items()

@@ -81,7 +81,7 @@ def _tls_settings(wanted: Wanted) -> dict[str, Any]:
 
 
 def drain_s(wanted: Wanted) -> float:
-    """Return how long a terminating member keeps accepting connections, and waits for acks beyond the default."""
+    """Return a terminating member's drain time: for accepting connections, plus any extra wait for acks."""
     chosen = wanted.spec.config.get("grpc", {}).get("drain_s")
     amqp_s = (wanted.spec.amqp.drain_seconds or 0) if wanted.spec.amqp.enabled else 0
     return (DRAIN_S_DEFAULT if chosen is None else float(chosen)) + max(0.0, amqp_s - AMQP_DRAIN_S_DEFAULT)

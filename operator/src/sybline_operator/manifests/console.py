@@ -102,7 +102,7 @@ def _sign_on_arguments(wanted: Wanted) -> Iterator[str]:
 
 
 def _sign_on_files(wanted: Wanted) -> dict[str, SecretKeyRef]:
-    """Return the values that single sign-on needs. Each name is that of a flag and of a volume."""
+    """Return the Secret values for single sign-on, keyed by the name of their flag and volume."""
     provider, client = wanted.spec.oidc, wanted.spec.console.oidc
     if provider is None or client is None:
         return {}

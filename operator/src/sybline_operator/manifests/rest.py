@@ -7,7 +7,7 @@ from sybline_operator.resource.spec import ClusterSpec
 
 
 def rest_port(spec: ClusterSpec) -> int:
-    """Return the members' REST port. A sidecar may have had REST_PORT before members did, and keeps it."""
+    """Return the members' REST port, avoiding REST_PORT if a sidecar already uses it."""
     taken = {port["containerPort"] for each in spec.pod_template.containers for port in each.get("ports", ())}
     return next(port for port in count(REST_PORT) if port not in taken)
 

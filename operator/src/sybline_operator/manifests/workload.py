@@ -223,7 +223,7 @@ def _pod(wanted: Wanted) -> Json:
 
 
 def _spread(wanted: Wanted) -> list[Json]:
-    """Return the default spread, because members on one node are lost together."""
+    """Return the default topology spread constraints, because members on one node fail together."""
     return [
         {
             "maxSkew": 1,
@@ -303,7 +303,7 @@ def pepper_variables(wanted: Wanted) -> list[Json]:
 
 
 def _definitions_file(wanted: Wanted) -> list[Json]:
-    """Return the variable that names the file.
+    """Return the environment variable with the path of the definitions file.
 
     It is not in the configuration file, because a container that starts again in an older pod has no such directory.
     """
@@ -314,7 +314,7 @@ def _definitions_file(wanted: Wanted) -> list[Json]:
 
 
 def _recovery_volume(names: Names) -> Json:
-    """Return the volume for a recovery order. Every pod has it, so that a recovery needs no other template."""
+    """Return the volume for the recovery file. Every pod mounts it, so a recovery needs no template change."""
     order = [{"key": ORDER_KEY, "path": ORDER_KEY}]
     source = {"name": names.recovery_config_map, "optional": True, "items": order}
     return {"name": "recovery", "configMap": source}

@@ -201,7 +201,7 @@ class MemberStatusSeen:
 
     @property
     def is_new(self) -> bool:
-        """Return whether it has never belonged to a cluster."""
+        """Return whether the member has never belonged to a cluster."""
         return not (self.cluster_uid or self.configuration_version)
 
 

@@ -249,7 +249,7 @@ def _await_learner(learner: MemberSeen, seen: Observed) -> Plan:
 
 
 def _await_learners(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
-    """Wait for a learner that may never arrive, but only when no other step is left."""
+    """Wait for a learner that may never catch up, but only when no other step is left."""
     learners = _learners(goal, seen)
     return _await_learner(learners[0], seen) if learners else None
 
@@ -390,7 +390,7 @@ def _await_new_pod(name: str, seen: Observed) -> Plan:
 
 # --- restarts beside the rest ---
 def _grow_or_roll(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
-    """Grow, then restart. Members that serve do not wait for a new pod that cannot start."""
+    """Scale up, then do the rolling restart, which does not wait for a new pod that cannot start."""
     growth = _grow(goal, seen, membership)
     if growth is not None and growth.refusal is None:
         return growth
@@ -399,7 +399,7 @@ def _grow_or_roll(goal: Goal, seen: Observed, membership: MembershipSeen) -> Pla
 
 
 def _shrink_or_roll(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
-    """Shrink. While no member may leave, restart the others, because the change may make them healthy."""
+    """Scale down; if no member can be removed yet, do the rolling restart, which may restore their health."""
     shrink = _shrink(goal, seen, membership)
     if shrink is None or shrink.refusal not in (Refusal.NOT_SAFE_TO_REMOVE, Refusal.NOBODY_TO_LEAD):
         return shrink

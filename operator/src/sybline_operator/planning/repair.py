@@ -110,7 +110,7 @@ def _are_partitioned(goal: Goal, seen: Observed) -> bool:
 
 
 def _pods_known(goal: Goal, seen: Observed) -> int:
-    """Return how many pods are needed for the members that the last reconcile, or a member, knows."""
+    """Return the replica count that covers all members recorded by the last reconcile or reported by a member."""
     names = [each.name for each in seen.recorded.values()]
     for status in seen.statuses.values():
         if seen.bootstrapped_uid and status.cluster_uid == seen.bootstrapped_uid and not status.removed:
@@ -122,7 +122,7 @@ def _pods_known(goal: Goal, seen: Observed) -> int:
 
 
 def replicas_needed(goal: Goal, seen: Observed) -> int:
-    """Return how many pods the members need, by their present number or the last known one."""
+    """Return the replica count that covers the current (or else last known) members, at least the desired count."""
     if seen.membership is not None:
         names = [member.name for member in seen.members]
     else:

@@ -23,7 +23,7 @@ _DAYS_AHEAD: Final = 8  # every window opens once in a week
 
 
 class Cause(StrEnum):
-    """The origin of a change of the pods."""
+    """What caused a change of the pod template."""
 
     SPEC = "spec"
     OPERATOR = "operator"  # another version of the operator, or another default image

@@ -83,7 +83,7 @@ def renew_learner(learner: MemberSeen, goal: Goal, seen: Observed) -> Plan | Non
 
 
 def record_template(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
-    """Update the description of the template, because different specs may lead to the same pods."""
+    """Update the template's summary annotation, because different specs may produce identical pods."""
     workload = seen.workload
     assert workload is not None
     if workload.template_hash != goal.template_hash or workload.made_of == goal.made_of:

@@ -151,7 +151,7 @@ class FenceMember:
 
 @dataclass(frozen=True, slots=True)
 class OrderRecovery:
-    """Tell the survivor to continue alone, after all other members are gone."""
+    """Write the recovery file that makes the survivor the sole voter, once all other members are fenced."""
 
     record: RecoveryRecord
 
@@ -166,7 +166,7 @@ class CancelRecovery:
 
 @dataclass(frozen=True, slots=True)
 class FinishRecovery:
-    """Record the id of the cluster that the survivor leads, and remove the order."""
+    """Record the UID of the recovered cluster, and remove the recovery file."""
 
     cluster_uid: int
     request: str

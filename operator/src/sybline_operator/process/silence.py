@@ -25,7 +25,7 @@ class SilenceDetector:
         self._connections = asyncio.Semaphore(limits.SILENCE_CONNECTIONS_MAX)
 
     def follow(self, key: Key, members: Iterable[Address]) -> None:
-        """Check these members of a cluster from now on."""
+        """Set the members of a cluster that are probed from now on."""
         self._members[key] = frozenset(members)
 
     def forget(self, key: Key) -> None:

@@ -94,7 +94,7 @@ class ConsoleOidc(Part):
 
 
 def oidc_values(oidc: Oidc | None) -> Iterator[SecretValue]:
-    """Yield the values that members mount."""
+    """Yield the Secret values that members mount for OIDC."""
     if oidc is not None and (keys := oidc.jwks_secret_ref) is not None:
         yield SecretValue("spec.oidc.jwksSecretRef", keys.name, keys.key, "jwks_file")
     if oidc is not None and (ca := oidc.ca_secret_ref) is not None:

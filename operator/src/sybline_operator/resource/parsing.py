@@ -184,7 +184,7 @@ def watched_part(raw: Mapping[str, Any]) -> ClusterSpec:
 
 
 def with_accepted_amqp(cluster: Json) -> Json:
-    """Return a SyblineCluster in which a rejected spec has the last accepted `amqp`, which members still serve."""
+    """Return the SyblineCluster with an invalid spec's `amqp` replaced by the last accepted (still active) one."""
     spec, accepted, about = cluster["spec"], cluster.get("status", {}).get("amqp"), cluster["metadata"]
     if accepted is None or accepted == Amqp.model_validate(spec.get("amqp", {})).row():
         return cluster

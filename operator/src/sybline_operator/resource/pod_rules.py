@@ -119,7 +119,7 @@ def _hosts(found: Any) -> Iterator[str]:
 
 
 def _escalations(context: Json) -> Iterator[str]:
-    """Yield the settings of a security context that loosen the standard, or the broker's own. Null means not set."""
+    """Yield the security context settings that are less restrictive than allowed. Null means not set."""
     for key, refused in (
         ("privileged", True),
         ("allowPrivilegeEscalation", True),

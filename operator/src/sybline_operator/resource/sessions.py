@@ -151,7 +151,7 @@ def redis_values(sessions: Sessions) -> Iterator[SecretValue]:
 
 
 def with_sessions(config: Mapping[str, Any], sessions: Sessions) -> Json:
-    """Return the user's settings of members with those that follow from `spec.sessions`."""
+    """Return the user's broker settings merged with the settings derived from `spec.sessions`."""
     redis, own = sessions.used_redis, config.get("sessions", {})
     # Validation of the settings rejects a section that is not a mapping.
     if redis is None or not isinstance(own, Mapping):

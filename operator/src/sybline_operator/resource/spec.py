@@ -562,7 +562,7 @@ class ClusterSpec(Part):
 
     @property
     def login_values(self) -> list[SecretValue]:
-        """Return the values that members mount for those settings."""
+        """Return the Secret values that members mount for token and certificate logins."""
         return [*oidc_values(self.oidc), *filter(None, [self.tls.client_ca])]
 
     @property
@@ -576,7 +576,7 @@ class ClusterSpec(Part):
 
 
 def needed_values(spec: ClusterSpec) -> Iterator[SecretValue]:
-    """Yield the values in Secrets of the user without which no member starts."""
+    """Yield the values from user-provided Secrets that members need in order to start."""
     if (pepper := spec.pepper_secret_ref) is not None:
         yield SecretValue("spec.pepperSecretRef", pepper.name, pepper.key)
     yield from redis_values(spec.sessions)

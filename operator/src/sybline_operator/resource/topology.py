@@ -270,7 +270,7 @@ def _read_option(option: QueueField, value: Any, where: str) -> Any:
 
 
 def in_spec_terms(error: Exception | str) -> str:
-    """Return the broker's text about queue options with the names of a SyblineQueue."""
+    """Return a broker error about queue options, reworded with the field names of a SyblineQueue."""
     text = str(error)
     for key, option in QUEUE_OPTIONS.items():
         if "_" in option.name:
@@ -399,7 +399,7 @@ class Scope:
         return cls(tuple(each["prefix"] for each in entries if resolve_vhost(cluster, each.get("vhost", "")) == here))
 
     def allows(self, name: str) -> bool:
-        """Return whether a name is within the scope. A pattern is, if all its matches are."""
+        """Return whether a name, or every name that a pattern matches, is within the scope."""
         return name.startswith(self.prefixes)  # No prefix contains "*".
 
     def check(self, where: str, names: Iterable[str]) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""Checks a source's material by the broker's own rules, before any member gets it.
+"""Validates certificates and keys by the broker's own rules, before any member gets them.
 
 A running member rejects material that it cannot use, and keeps its old material. But a member that restarts has no old
 material, so it could not start.

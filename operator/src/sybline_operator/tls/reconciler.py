@@ -37,7 +37,7 @@ CONDITION: Final = "TLSReady"
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The result of a pass."""
+    """The result of one certificate reconcile."""
 
     fact: Condition
     status: Json | None  # None if TLS is disabled.
@@ -88,7 +88,7 @@ class CertificateReconciler:
         self._given: Given | _SourceFailure = _SourceFailure(Refusal.CERTIFICATE_MISSING, "not checked yet")
 
     def prepare(self) -> None:
-        """Read the current material, and the material that the source gives."""
+        """Read the TLS material that pods mount, and the desired material from the certificate source."""
         if not self._wanted.spec.tls.enabled:
             return
         names = self._wanted.names
@@ -209,7 +209,7 @@ class CertificateReconciler:
         apply_if_changed(self._api, self._wanted.names, certificates.client_ca(self._wanted, composed.material.bundle))
 
     def _reencode(self, composed: Composed) -> None:
-        """Write the Secret again if its PEM is not our own, because earlier operators copied a user's Secret."""
+        """Rewrite the Secret if its PEM is not normalised, because earlier operators copied a user's Secret."""
         stored = self._found["data"] if self._found is not None else {}
         data = composed.material.to_data()
         if any(stored.get(key) != value for key, value in data.items()):
@@ -328,7 +328,7 @@ def _is_gone(name: str, seen: Observed) -> bool:
 
 
 def _read_composed(found: Json | None) -> Composed | None:
-    """Return the material that pods mount, or None if it is missing or cannot be used, so it is composed again."""
+    """Return the TLS material that pods mount, or None if it is missing or invalid and must be rebuilt."""
     if found is None:
         return None
     since = found["metadata"].get("annotations", {}).get(certificates.SINCE_ANNOTATION, "")

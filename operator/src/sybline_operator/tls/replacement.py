@@ -128,13 +128,13 @@ def _switch_ca(
 
 
 def _expires_soon(composed: Composed, now_s: float) -> bool:
-    """Return whether the current certificate expires soon. For a short-lived one, that is after half its time."""
+    """Return whether the current certificate expires soon; a short-lived one does after half its lifetime."""
     ends_s = _expires_s(composed.material)
     return ends_s - now_s <= min(limits.TLS_EXPIRING_S, (ends_s - composed.trusted_since_s) / 2)
 
 
 def _has_quorum(members: Mapping[str, MemberTls], behind: Mapping[str, str]) -> bool:
-    """Return whether a majority of the voters is not behind."""
+    """Return whether a majority of the voters is up to date, that is, not listed in `behind`."""
     voters = {name for name, seen in members.items() if seen.votes}
     return 2 * len(voters - behind.keys()) > len(voters)
 

@@ -85,7 +85,7 @@ def make_material(authority: Authority, terms: CertificateParameters, now: datet
 
 @dataclass(frozen=True, slots=True)
 class Due:
-    """The parts that are due for renewal."""
+    """Whether the CA and the certificate are due for renewal."""
 
     authority: bool
     leaf: bool

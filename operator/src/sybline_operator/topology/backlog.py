@@ -4,7 +4,7 @@ from sybline.v1 import queues_pb2
 
 
 def count_backlog(queue: queues_pb2.Queue) -> int:
-    """Return the unacked messages plus those that further consumers would get, and at least 1 while work waits."""
+    """Return unacked plus deliverable messages, and at least 1 while any work is waiting."""
     if queue.HasField("flow"):
         return queue.flow.backlog
     counts = queue.counts

@@ -24,7 +24,7 @@ log = structlog.get_logger(__name__)
 
 
 def joins_batch(topology: Topology, resource: Resource) -> bool:
-    """Return whether a resource has an edit that may affect messages. New queues and exchanges come before those."""
+    """Return whether a resource's edit may affect messages, and so belongs in the atomic batch."""
     vhost = topology.vhosts.get(topology.resolve(resource.vhost))
     if resource.was_applied or not topology.has_batches or vhost is None or not vhost.queues:
         return False

@@ -56,7 +56,7 @@ class Claimed(ABC):
 
     @abstractmethod
     def is_in_use(self, vhost: Vhost) -> bool:
-        """Return whether DeleteIfEmpty must wait. It asks the broker, because the listing is older."""
+        """Return whether the object is in use, so that DeleteIfEmpty must wait. It queries the broker afresh."""
 
     @abstractmethod
     def delete(self, vhost: Vhost) -> None:

@@ -87,7 +87,7 @@ class Vhost:
 
     @cached_property
     def bindings(self) -> set[str]:
-        """The bindings, as `BindingKey` writes them."""
+        """The bindings, serialised by `BindingKey`."""
         return {
             str(BindingKey.from_binding(each)) for each in self._list("Exchanges.ListBindings", exchanges_pb2).bindings
         }
@@ -99,7 +99,7 @@ class Vhost:
         return {(each.name, each.operator): each for each in listed.policies}
 
     def claim(self, name: str) -> accounts_pb2.Owner:
-        """Return the owner of a claim. It has no name if there is none."""
+        """Return the owner of a claim. Its name is empty if the claim has no owner."""
         return self.claims.get(name, accounts_pb2.Owner())
 
     def set_claim(self, name: str, owner: accounts_pb2.Owner) -> None:
@@ -196,7 +196,7 @@ class Topology:
         return self.read_user(name, vhost) if vhost and name in self.users else self.users.get(name)
 
     def read_user(self, name: str, vhost: str) -> accounts_pb2.User | None:
-        """Like `find_user`, but never from the listing. The first user with this prefix is the user itself."""
+        """Like `find_user`, but query the broker instead of the cached listing."""
         listed = self.broker.call(
             "Accounts.ListUsers", accounts_pb2.ListUsersRequest(prefix=name, page_size=1), vhost=vhost
         )
@@ -209,7 +209,7 @@ class Topology:
         return vhost.definitions
 
     def define(self, queues: Collection[queues_pb2.Queue]) -> Definitions:
-        """Like `definitions`, for some queues."""
+        """Like `definitions`, but only for the given queues."""
         return define(queues, (), accounts_pb2.ListUsersResponse(), self._settings)
 
     def owned(self) -> dict[Owned, accounts_pb2.Owner]:
@@ -283,7 +283,7 @@ def _is_of(owner: accounts_pb2.Owner, *kinds: str) -> bool:
 
 
 def read_owner_data(owner: accounts_pb2.Owner) -> Json:
-    """Return the data of an owner that is a resource, or {} for any other."""
+    """Return the data stored with an owner, or {} if the owner is not a Kubernetes resource."""
     try:
         data = json.loads(owner.data) if namespace_of(owner.name) else {}
     except ValueError:

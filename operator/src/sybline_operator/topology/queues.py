@@ -160,7 +160,7 @@ def _warn(vhost: Vhost, resource: Resource, outcome: Outcome) -> None:
 
 
 def _check_listed(topology: Topology, vhost: Vhost, resource: Resource) -> None:
-    """Reject an access list before the queue is created. The broker would do so afterwards, and leave it open."""
+    """Reject unknown names in access lists first, because the broker would leave the new queue unrestricted."""
     has = topology.definitions(vhost).queues.get(resource.target, {})
     known = {
         *topology.users,

@@ -400,7 +400,7 @@ class _Reconcile:
         return again_s
 
     def _find_owned(self) -> dict[Owned, accounts_pb2.Owner]:
-        """Return the objects that resources own, and the users that lost their owner before their resource went."""
+        """Return the objects that resources own, plus ownerless users whose resource was deleted."""
         users = ((owned, self._topology.users.get(owned.key)) for owned in self._index.deleted_users(self._key))
         return self._topology.owned() | {owned: user.owner for owned, user in users if user and not user.owner.name}
 

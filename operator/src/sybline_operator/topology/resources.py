@@ -141,12 +141,12 @@ class Resource:
 
     @property
     def owned(self) -> Owned:
-        """Return its object, with the virtual host as the spec names it."""
+        """Return the broker object that this resource declares, with the virtual host as spelled in the spec."""
         return Owned(self.owner, "" if self.kind == USER_KIND else self.vhost, self.key)
 
     @property
     def owner(self) -> str:
-        """Return the name by which the broker knows it as an owner."""
+        """Return the owner name under which the broker records this resource."""
         return f"{self.kind} {self.namespace}/{self.name}"
 
     @property

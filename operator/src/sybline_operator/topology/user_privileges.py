@@ -1,4 +1,4 @@
-"""Manages a SyblineUser's privileges besides roles: applies its tags, and removes ROOT and RabbitMQ's expressions."""
+"""Applies a SyblineUser's tags, and removes the role ROOT and RabbitMQ-style regex permissions."""
 
 from collections.abc import Iterable, Iterator
 from typing import Final
@@ -37,13 +37,13 @@ def check_adoption(topology: Topology, user: pb.User, scope: Scope, vhost: str, 
 
 
 def _find_expressions(topology: Topology, user: pb.User) -> set[str]:
-    """Return the virtual hosts in which a listed user has RabbitMQ's expressions."""
+    """Return the virtual hosts in which a user has RabbitMQ-style regex permissions."""
     found = {each: topology.read_user(user.name, each) for each in user.vhosts if each in topology.vhosts} | {"": user}
     return {vhost for vhost, there in found.items() if there is not None and there.HasField("permissions")}
 
 
 def _clear_expressions(topology: Topology, user: pb.User) -> list[str]:
-    """Remove a user's expressions, and describe what was removed.
+    """Remove a user's regex permissions, and describe what was removed.
 
     Topic permissions stay, because they only restrict.
     """
@@ -55,7 +55,7 @@ def _clear_expressions(topology: Topology, user: pb.User) -> list[str]:
 
 
 def demote(topology: Topology, user: pb.User, kept_tags: Iterable[str] = ()) -> list[str]:
-    """Remove ROOT, expressions and other tags from a listed user, and describe what was removed."""
+    """Remove ROOT, regex permissions and all tags but `kept_tags` from a user, and describe what was removed."""
     if user.name == topology.broker.access.user:  # The operator would lock itself out.
         return []
     taken = []
@@ -78,7 +78,7 @@ def undo_promotion(topology: Topology, resource: Resource, scope: Scope) -> list
 
 
 def apply_privileges(topology: Topology, resource: Resource, user: pb.User, outcome: Outcome) -> list[str]:
-    """Give a user the tags of its spec and nothing more, and describe what it had instead."""
+    """Set a user's tags from its spec, remove extra privileges, and describe the differences found."""
     if user.tags and resource.was_applied and "tags" not in {*resource.status, *resource.spec}:
         return []  # Before spec.tags existed, a monitor could get its tag only by hand. It stays until the next edit.
     wanted = resource.spec.get("tags", [])

@@ -52,7 +52,7 @@ def _check_reserved(topology: Topology, resource: Resource) -> None:
 
 
 def _check_spec(topology: Topology, resource: Resource, spec: UserSpec) -> None:
-    """Raise NotReady for what is known to fail, before anything is changed."""
+    """Raise NotReady before making any change if the spec is certain to be rejected."""
     if problems := list(check_metadata("spec.commonMetadata", spec.common_metadata)):
         raise NotReady(Reason.INVALID_SPEC, "; ".join(problems))
     if spec.service_account_name:

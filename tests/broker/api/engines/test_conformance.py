@@ -63,7 +63,7 @@ async def test_a_response_has_headers_a_message_and_trailers(api: Api) -> None:
 
 
 @pytest.mark.usefixtures("queue")
-async def test_a_request_may_be_split_anywhere(api: Api, client: Client) -> None:
+async def test_request_is_parsed_wherever_its_bytes_are_split(api: Api, client: Client) -> None:
     async with raw_client(api.server.port) as raw:
         raw.send(h2.headers(1, SUBMIT, client.metadata))
         for byte in h2.message(submit(b"split")):

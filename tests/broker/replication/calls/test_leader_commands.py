@@ -108,7 +108,7 @@ def leader() -> Leader:
     return leader
 
 
-def test_an_idle_leader_sets_the_clock_once(leader: Leader) -> None:
+def test_idle_leader_sets_the_state_clock_only_once(leader: Leader) -> None:
     for _ in range(1_000):
         leader.wait(151)
         assert leader.turn() == []
@@ -152,7 +152,7 @@ def test_clock_correction_lost_in_a_term_change_is_proposed_again(leader: Leader
     assert leader.turn() == [SetClock]
 
 
-def test_a_rejected_correction_is_proposed_again(leader: Leader) -> None:
+def test_rejected_clock_correction_is_proposed_again(leader: Leader) -> None:
     leader.step_all_clocks(HOUR_MS)
     leader.obstacle = Obstacle.DISK_FULL
     assert leader.turn() == []

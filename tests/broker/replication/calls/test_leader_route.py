@@ -37,7 +37,7 @@ def bench() -> Bench:
     return Bench()
 
 
-def test_a_forwarded_command_is_stamped_and_otherwise_unchanged(bench: Bench) -> None:
+def test_forwarded_command_is_timestamped_and_otherwise_unchanged(bench: Bench) -> None:
     payload = encode_request(7, 3, 2, Tick())
     bench.intake.forwarded(2, payload)
     ((stamped, _),) = bench.appended
@@ -66,7 +66,7 @@ def test_forwarded_commands_in_flight_are_bounded_per_peer(bench: Bench) -> None
     assert bench.intake.in_flight(2) == limits.FORWARDED_PER_PEER_MAX
 
 
-def test_forwarded_bytes_are_bounded_too(bench: Bench) -> None:
+def test_forwarded_bytes_in_flight_are_bounded(bench: Bench) -> None:
     command = Enqueue(Caller("u", b"c" * 16), ("k",), (), b"x" * (4 * limits.MIB))
     for sequence in range(20):
         bench.intake.forwarded(2, encode_request(7, sequence, 0, command))

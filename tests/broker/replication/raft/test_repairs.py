@@ -310,7 +310,7 @@ def test_power_losses_during_a_repair_lose_nothing(seed):
     scene.require_everything()
 
 
-def test_a_scrub_continues_after_a_restart_and_keeps_its_age(monkeypatch):
+def test_scrub_progress_and_age_survive_restarts(monkeypatch):
     monkeypatch.setattr("sybline.replication.raft.repair.scrubber.BYTES_PER_S", 400)
     scene = Scene(size=1)
     [member] = scene.members
@@ -326,7 +326,7 @@ def test_a_scrub_continues_after_a_restart_and_keeps_its_age(monkeypatch):
 
 
 @pytest.mark.parametrize("size", [1, 3])
-def test_messages_without_any_copy_are_counted_until_they_are_acked(size):
+def test_unrecoverable_messages_are_counted_until_they_are_acked(size):
     scene = Scene(size)
     for member in scene.members:
         harm(member, *scene.place(member, "compacted"))

@@ -157,7 +157,7 @@ def test_messages_are_forwarded_only_to_where_the_user_could_publish(replicas: R
             assert denied(replicas, command) == (missing and f"SubmitMessage {missing}")
 
 
-def test_a_dead_letter_target_that_an_administrator_set_may_stay(replicas: Replicas) -> None:
+def test_user_can_update_a_queue_while_keeping_a_dead_letter_target_set_by_an_admin(replicas: Replicas) -> None:
     ann = user(replicas, CreateQueue=OWN)
     replicas.apply(ConfigureQueue(replicas.root, "shop.q", 9, -1, 0, QueueFeatures(dead_letter_exchange="events")))
     changed = QueueFeatures(dead_letter_exchange="events", message_ttl_ms=1_000)

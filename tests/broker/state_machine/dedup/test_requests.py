@@ -74,7 +74,9 @@ def test_stored_replies_are_bounded_and_evicted_oldest_first(
     assert replicas.counts("q") == (5, 0, 0)
 
 
-def test_idle_processes_are_evicted_by_age_and_count(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_deduplication_state_of_idle_processes_is_evicted_by_age_and_count(
+    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "REQUEST_ORIGINS_MAX", 2)
     for origin in (1, 2, 1, 3):
         publish(replicas, replicas.index, origin=origin)

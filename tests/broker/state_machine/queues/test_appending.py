@@ -138,7 +138,7 @@ def test_merged_publishes_behave_like_separate_ones(seed: int, version: int) -> 
     check_live_bodies(twins.fast)
 
 
-def test_plain_publishes_share_a_run_despite_policy_quota_and_permissions() -> None:
+def test_plain_publishes_are_merged_despite_policy_quota_and_permissions() -> None:
     replicas = Replicas()
     root, app = replicas.root, replicas.user("app")
     replicas.declare("q")

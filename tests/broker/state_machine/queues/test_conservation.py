@@ -176,7 +176,7 @@ def test_new_options_require_state_version_4(replicas, size, levels, version):
     assert needed_by(c.DeclareQueue(replicas.root, "q", "q", size, -1, False, features=features)) == version
 
 
-def test_deleting_a_queue_frees_its_memory_without_the_collector():
+def test_deleting_a_queue_frees_its_memory_without_garbage_collection():
     log = PlainLog()
     log.declare("q")
     groups = [c.DeliveryOptions(group=f"customer-{number}") for number in range(1_000)]

@@ -137,7 +137,7 @@ def test_failure_is_attributed_to_the_last_unacked_message_of_a_fetch(replicas: 
     assert replicas.fetch(replicas.root, "q-dlq") == [sent[1]]
 
 
-def test_lease_expiry_split_over_ticks_blames_no_single_message(
+def test_lease_expiry_split_over_ticks_dead_letters_no_message(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "EXPIRIES_PER_TICK_MAX", 4)

@@ -118,7 +118,9 @@ def test_overflow_drops_per_log_entry_are_bounded(replicas: Replicas, ann: Calle
         assert replicas.stats("q").ready == size + excess * TRIMMED_PER_ENTRY_MAX
 
 
-def test_a_new_message_is_not_dropped_to_make_up_for_delayed_ones(replicas: Replicas, ann: Caller) -> None:
+def test_drop_oldest_keeps_a_new_message_when_delayed_messages_exceed_the_limit(
+    replicas: Replicas, ann: Caller
+) -> None:
     declare(replicas, 1, 0, overflow="drop_oldest")
     held = hold(replicas, ann, 3)
     replicas.give_back(ann, "q", held, delays_ms=(60_000, 60_000, 0))

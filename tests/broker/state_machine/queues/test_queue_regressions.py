@@ -210,7 +210,7 @@ def test_ack_without_a_consumer_id_removes_nothing(replicas: Replicas) -> None:
     assert replicas.counts("q") == (2, 0, 0)
 
 
-def test_a_key_that_lost_its_last_queue_is_unknown(replicas: Replicas) -> None:
+def test_routing_key_is_unknown_once_its_last_queue_is_gone(replicas: Replicas) -> None:
     replicas.declare("q", key="k1")
     replicas.apply(Bind(replicas.root, "q", "k2"))
     assert replicas.apply(Unbind(replicas.root, "q", "k1")) == Done()

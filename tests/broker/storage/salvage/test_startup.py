@@ -106,9 +106,7 @@ def test_member_bootstrapped_alone_knows_its_peers_without_its_log() -> None:
     ("name", "cluster", "reason"),
     [("VOTE", "test", "older than the log"), ("gen-0000000001/log-0000000001", "other", "another cluster")],
 )
-def test_lost_votes_and_foreign_files_prevent_the_start_of_a_damaged_member(
-    name: str, cluster: str, reason: str
-) -> None:
+def test_damaged_member_does_not_start_with_a_lost_vote_or_foreign_files(name: str, cluster: str, reason: str) -> None:
     disk, other = stored_log(), SimulatedDisk(random.Random(1))
     Journal.open(ROOT, cluster_id=cluster, member=1, first=static_configuration([1], 9), files=other).close()
     flip_entry(disk, 8)

@@ -73,7 +73,7 @@ class Figures:
         self.bytes += size
 
     def as_dict(self) -> dict[str, Any]:
-        """Return the names and values of CSV and JSON."""
+        """Return the results as a dict, for CSV and JSON output."""
         seconds = max(self.seconds, _SHORTEST_S)
         figures: dict[str, Any] = {
             "action": self.action,

@@ -220,7 +220,7 @@ def _now_s() -> float:
 
 @asynccontextmanager
 async def _connected(access: Access, count: int) -> AsyncIterator[list[Broker]]:
-    """Return clients that have a session and a connection each."""
+    """Connect `count` clients, each with its own session and connection."""
     brokers = [Broker(access, timeout=_TIMEOUT_S) for _ in range(count)]
     try:
         for first in range(0, count, _CONNECTING_MAX):

@@ -41,7 +41,7 @@ class _Format(NamedTuple):
     line: Callable[[Any], bytes]
 
     async def fetch(self, client: MemberClient, queue: str, amount: int) -> Sequence[Any]:
-        """Lease up to `amount` messages. Those that the session holds come first, and are renewed (L-2)."""
+        """Lease up to `amount` messages, starting with (and renewing) those already leased to the session (L-2)."""
         request = self.request(queue, min(amount, self.amount_max))
         messages: Sequence[Any] = (await client.call_with_retries(self.method, request)).messages
         return messages

@@ -191,7 +191,7 @@ class _Command:
             await asyncio.sleep(PAUSE_S)
 
     async def _find_outcome(self, error: CallFailed, is_done: _IsDone, *, may_be_made: bool) -> admin.Configuration:
-        """Return the configuration if an earlier attempt made the change that is rejected now, and raise otherwise."""
+        """Return the configuration if an earlier attempt already applied the rejected change; otherwise raise."""
         if may_be_made:
             configuration = (await self.membership()).configuration
             if is_done(configuration):

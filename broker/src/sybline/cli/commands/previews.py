@@ -26,7 +26,7 @@ async def dry_run(client: MemberClient, **change: Any) -> CommandResult:
 
 
 async def print_effects(client: MemberClient, **change: Any) -> None:
-    """Like `dry_run`, to standard error, for a change that is about to be made."""
+    """Print the `dry_run` preview of an upcoming change to standard error."""
     try:
         preview = await client.call_with_retries(_METHOD, pb.ApplyChangesRequest(changes=[change], dry_run=True))
     except CallFailed as error:

@@ -8,7 +8,7 @@ _KINDS = {pb.CONSUMER_KIND_STREAM: "push", pb.CONSUMER_KIND_POLLING: "polling"}
 
 
 def status_rows(queue: pb.Queue) -> list[tuple[str, str]]:
-    """Return the rows, as label and value, about unacked messages, rejected publishes and trouble."""
+    """Return (label, value) rows for a queue's unacked messages, rejected publishes and problems."""
     counts, rows = queue.counts, []
     if queue.flow.held_by:
         detail = f" for {format_duration(queue.flow.paused_ms)}" if queue.flow.paused_ms else ""

@@ -1,4 +1,4 @@
-"""Runs the commands that remove something, and that also succeed if it does not exist."""
+"""Runs idempotent delete commands, which succeed even if the object does not exist."""
 
 from typing import Any
 

@@ -24,7 +24,7 @@ _FETCH: Final = "Messaging.FetchMessages"
 
 
 async def consume(arguments: Namespace, access: Access) -> int:
-    """Print --count messages, or all up to the end. A named reader acks those that were printed."""
+    """Print --count messages, or read to the end of the stream. A named reader acks the printed messages."""
     if arguments.peek or arguments.priority is not None:
         raise UsageError("--peek and --priority do not apply to a stream, whose messages stay for every reader")
     options = {"start": arguments.start, "reader": arguments.reader, "filters": arguments.filter}
@@ -75,7 +75,7 @@ def _json_line(message: messaging_pb2.FetchedMessage) -> bytes:
 
 
 async def replay(client: MemberClient, arguments: Namespace) -> CommandResult:
-    """Replay a range in batches. The first one fixes its end, and each has the whole timeout."""
+    """Replay a stream range in batches, each with a fresh timeout. The first batch determines the end offset."""
     request = queues_pb2.ReplayStreamRequest(
         name=arguments.name, target=arguments.target, start=arguments.start, end=arguments.until
     )

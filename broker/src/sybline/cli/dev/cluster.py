@@ -203,7 +203,7 @@ def _issue_certificates(options: DevOptions) -> None:
 
 
 def warn_of_login(options: DevOptions, environment: Mapping[str, str]) -> Iterator[str]:
-    """Yield a warning for each variable that asks for another administrator than the cluster has."""
+    """Yield a warning for each environment variable that conflicts with the existing administrator's login."""
     chosen, kept = _chosen_password(environment), _password_path(options)
     if chosen and read_password_file(kept) != chosen:
         yield f"SYBLINE_ADMIN_PASSWORD has no effect: the data beside {kept} has the password in that file"
@@ -238,9 +238,9 @@ def _chosen_password(environment: Mapping[str, str]) -> str:
 
 
 def _provide_password(options: DevOptions, *, chosen: str, is_new: bool) -> None:
-    """Keep the password beside the data it belongs to, and in the file that was asked for.
+    """Store the administrator's password in the data directory and in --password-file.
 
-    New data gets the one in that file, else the `chosen` one, else a random one.
+    A new cluster uses the password in that file, else `chosen`, else a random password.
     """
     kept, asked = _password_path(options), options.password_file
     if not (is_new or kept.exists()):

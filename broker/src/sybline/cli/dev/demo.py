@@ -63,7 +63,7 @@ class _Demo:
         self._say = say
 
     async def begin(self, username: str) -> tuple[int, list[bytes]]:
-        """Publish the first messages, and return the leader and the bodies of all."""
+        """Publish the first messages, and return the leader and the message bodies."""
         leader = await self._find_leader()
         self._say(f"demo: logged in as {username}; member {leader} is the leader")
         queue = mq_pb2.QueueInfo(routingKey=QUEUE, name=QUEUE, size=1000, retryLimit=3, hasDLQueue=True)

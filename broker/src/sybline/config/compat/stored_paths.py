@@ -22,14 +22,14 @@ MEMBER_FILES: Final = ("IDENTITY", "group-0")
 
 @dataclass(slots=True)
 class Choice:
-    """The given settings, with the paths to use."""
+    """The raw settings, with their data paths resolved."""
 
     given: dict[str, Given]
     warnings: list[str] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
 
     def resolve(self, key: str, stored: str, why: str, *, is_as_good: bool = False) -> None:
-        """Use the path `stored` for a key if only that path is in use. `why` describes the bug in release 0.1.0.
+        """Use the legacy path `stored` for a key if only that path has data. `why` describes the 0.1.0 bug.
 
         With `is_as_good`, the old path remains valid, so no warning is logged.
         """
