@@ -32,7 +32,7 @@ def test_caught_up_member_stays_ready_while_applying_new_entries(
             applied_index=applied,
             last_index=last,
             leader_commit=heard,
-            unready_because=problem,
+            unready_reason=problem,
             recovery_waits_for="",
         )
         machine = SimpleNamespace(is_bootstrapped=True)

@@ -40,5 +40,5 @@ def test_open_file_limit_is_raised_and_exhaustion_is_detected() -> None:
 def test_member_warns_below_4096_open_files(allowed: int, events: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(process, "raise_open_files_limit", lambda: allowed)
     with capture_logs() as logged:
-        process._allow_open_files()
+        process._raise_open_file_limit()
     assert [each["event"] for each in logged] == events

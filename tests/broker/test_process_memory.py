@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from sybline.util.process import group_limits, release_free_memory, resident_bytes, usable_bytes
+from sybline.util.process import cgroup_memory_limits, release_free_memory, resident_bytes, usable_bytes
 
 PROGRAM = """
 import gc
@@ -55,21 +55,21 @@ def test_limits_of_all_ancestor_cgroups_apply(tmp_path: Path) -> None:
     write(root / "pods/memory.max", "2000\n")
     write(root / "memory.max", "9000\n")
     write(root / "others/memory.max", "1\n")
-    assert group_limits(own, root) == [2000, 9000]
+    assert cgroup_memory_limits(own, root) == [2000, 9000]
 
 
 def test_container_cgroup_is_read_from_the_root(tmp_path: Path) -> None:
     write(tmp_path / "own", "0::/kubepods/pod1/abc\n")
     write(tmp_path / "groups/memory.max", "3000\n")
-    assert group_limits(tmp_path / "own", tmp_path / "groups") == [3000]
+    assert cgroup_memory_limits(tmp_path / "own", tmp_path / "groups") == [3000]
 
 
 def test_cgroup_v1_is_supported(tmp_path: Path) -> None:
     write(tmp_path / "own", "5:cpu,cpuacct:/a\n4:memory:/a\n")
     write(tmp_path / "groups/memory/a/memory.limit_in_bytes", "4000\n")
     write(tmp_path / "groups/memory/memory.limit_in_bytes", "9223372036854771712\n")
-    assert group_limits(tmp_path / "own", tmp_path / "groups") == [4000, 9223372036854771712]
+    assert cgroup_memory_limits(tmp_path / "own", tmp_path / "groups") == [4000, 9223372036854771712]
 
 
 def test_there_is_no_limit_without_cgroups(tmp_path: Path) -> None:
-    assert group_limits(tmp_path / "own", tmp_path) == []
+    assert cgroup_memory_limits(tmp_path / "own", tmp_path) == []

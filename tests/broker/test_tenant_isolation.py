@@ -182,8 +182,8 @@ async def test_tenants_are_isolated_over_rest(api):
 
 async def test_tenants_are_isolated_in_the_management_api(api):
     async with serving_management(api) as site:
-        routes = [("GET", path) for path in app._list_reads(site.rates)]
-        routes += [(verb, path) for verb, paths in app._list_changes(None).items() for path in paths]
+        routes = [("GET", path) for path in app._list_get_handlers(site.rates)]
+        routes += [(verb, path) for verb, paths in app._list_write_handlers(None).items() for path in paths]
 
         async def make_call(_, rng, name):
             verb, path = rng.choice(routes)

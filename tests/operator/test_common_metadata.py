@@ -8,7 +8,7 @@ from sybline_operator.manifests.common import pod_metadata
 from sybline_operator.manifests.user_metadata import KEYS_ANNOTATION, user_metadata_patch
 from sybline_operator.manifests.workload import pod_template
 from sybline_operator.resource.metadata import CommonMetadata, Metadata
-from sybline_operator.resource.parsing import SpecError, watched_part
+from sybline_operator.resource.parsing import SpecError, parse_observable_spec
 from tests.operator.desired import NAMES, wanted
 from tests.operator.golden_objects import SPECS, children, specs
 from tests.operator.kube import CLAIM, CLUSTER, ROOT, WORKLOAD, Kube, add_claim, reconcile_once, settle
@@ -110,5 +110,5 @@ def test_invalid_and_reserved_entries_are_rejected(section: str, key: str, value
 
 
 def test_certificates_keep_common_metadata_while_the_spec_is_invalid() -> None:
-    assert watched_part({"commonMetadata": COMMON, "image": "a b"}).common_metadata.labels == COMMON["labels"]
-    assert watched_part({"commonMetadata": {"labels": {"a b": ""}}}).common_metadata == CommonMetadata()
+    assert parse_observable_spec({"commonMetadata": COMMON, "image": "a b"}).common_metadata.labels == COMMON["labels"]
+    assert parse_observable_spec({"commonMetadata": {"labels": {"a b": ""}}}).common_metadata == CommonMetadata()

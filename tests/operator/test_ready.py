@@ -2,7 +2,7 @@
 
 import pytest
 
-from sybline_operator.status import Condition, ready_condition, with_trouble
+from sybline_operator.status import Condition, ready_condition, with_unready_reason
 
 WELL = {
     "SpecValid": True,
@@ -67,6 +67,6 @@ def test_last_update_of_a_condition_wins() -> None:
 
 def test_status_message_explains_why_the_cluster_is_not_ready() -> None:
     serves = "3 of 3 members serve"
-    assert with_trouble(serves, Condition("Ready", True, "AsWanted")) == serves
+    assert with_unready_reason(serves, Condition("Ready", True, "AsWanted")) == serves
     refused = Condition("Ready", False, "PublishesRefused", "publishes are rejected: disk is almost full")
-    assert with_trouble(serves, refused) == f"{serves}; {refused.message}"
+    assert with_unready_reason(serves, refused) == f"{serves}; {refused.message}"

@@ -11,7 +11,7 @@ from sybline_operator.json_object import Json
 from sybline_operator.manifests.workload import pod_template, template_hash
 from sybline_operator.planning.memory import memory_trouble
 from sybline_operator.planning.observation import Observed
-from sybline_operator.planning.troubles import trouble_of
+from sybline_operator.planning.troubles import diagnose_pod
 from sybline_operator.reconcile import Context, reconcile
 from tests.operator.desired import NAMES, wanted
 from tests.operator.golden_objects import children, specs
@@ -121,7 +121,7 @@ def test_a_rejected_pod_is_explained_by_the_event_of_the_stateful_set(kube: Kube
 def test_uncordon_and_deletion_are_advised_only_where_they_may_help(other: str, advice: str, may_delete: bool) -> None:
     seen = seen_with({})
     said = f"0/3 nodes are available: {other}, 2 node(s) didn't match PersistentVolume's node affinity."
-    trouble = trouble_of(replace(seen.pods[0], trouble=said), seen)
+    trouble = diagnose_pod(replace(seen.pods[0], trouble=said), seen)
     assert trouble is not None
     assert advice in trouble.text
     assert ("uncordon" in trouble.text) is ("uncordon" in advice)

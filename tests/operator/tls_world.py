@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from functools import cache
 
 from sybline_operator.tls.material import Ca, Material, read_material
-from sybline_operator.tls.replacement import Composed, MemberTls, Replacement, plan_replacement
+from sybline_operator.tls.replacement import MemberTls, MountedMaterial, Replacement, plan_replacement
 from tests.support.certificates import DAY_S, Authority
 
 CLIENTS_FOLLOW_S = 100.0
@@ -72,7 +72,7 @@ class Look:
 
     version: int
     source: Material
-    composed: Composed | None
+    composed: MountedMaterial | None
     members: dict[str, MemberTls]
     began_s: float = 0.0
 
@@ -83,7 +83,7 @@ class TlsWorld:
 
     source: Material
     now_s: float = 0.0
-    composed: Composed | None = None
+    composed: MountedMaterial | None = None
     version: int = 0
     written: list[tuple[float, Material]] = field(default_factory=list)  # since when, and the material
     members: dict[str, Member] = field(default_factory=dict)

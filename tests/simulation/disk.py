@@ -439,7 +439,7 @@ class SimulatedDisk:
     def free_bytes(self, path: Path) -> int:
         return max(0, self.capacity - self.used())
 
-    def copying_file_system(self, _path: Path) -> str:
+    def copy_on_write_file_system(self, _path: Path) -> str:
         return ""
 
     def lock(self, path: Path) -> SimulatedLock:

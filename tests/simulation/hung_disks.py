@@ -57,7 +57,7 @@ def _require(condition: object, kind: str) -> None:
 
 def _is_ready(host: Host) -> bool:
     node = host.running()[0]
-    return node.leader is not None and not node.health.unready_because
+    return node.leader is not None and not node.health.unready_reason
 
 
 def _hang(scene: _Scene, hung: Host) -> None:

@@ -157,7 +157,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "a damaged end of the log may have had any entry of the term",
-        off(store, "floor_of", "remains.end is LogEnd.INTACT", "True"),
+        off(store, "vote_floor_of", "remains.end is LogEnd.INTACT", "True"),
         LAST_WRITE,
     ),
     Mutation(
@@ -189,7 +189,7 @@ MUTATIONS: tuple[Mutation, ...] = (
         "a damaged member lifts its floor only with a durable log",
         off(
             LogRecovery,
-            "_approach_floor",
+            "_recover_to_vote_floor",
             "(journal.term(journal.durable), journal.durable)",
             "(journal.term(journal.last), journal.last)",
         ),
@@ -197,12 +197,12 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "damaged members give up no committed entry",
-        off(LogRecovery, "_best_reported", "if lacks_committed or", "if"),
+        off(LogRecovery, "_best_reported_log_end", "if lacks_committed or", "if"),
         ("entry lost everywhere",),
     ),
     Mutation(
         "damaged members wait if all have lost their ends",
-        off(LogRecovery, "_best_reported", "all(each.has_lost_end for each in reports)", "False"),
+        off(LogRecovery, "_best_reported_log_end", "all(each.has_lost_end for each in reports)", "False"),
         ("all logs truncated",),
     ),
     Mutation(
@@ -227,7 +227,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "a torn write that may be a damaged one needs only a majority",
-        off(LogRecovery, "_approach_floor", "now_s >= self._floor_expires_s", "False"),
+        off(LogRecovery, "_recover_to_vote_floor", "now_s >= self._floor_expires_s", "False"),
         ("torn last write",),
     ),
     # --- demanded snapshots and state digests (ADR-0036)
@@ -258,7 +258,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "a demanded snapshot has all acknowledged entries",
-        off(Follower, "_meets_demand", "self._core.journal.last", "self._core.commit_index"),
+        off(Follower, "_satisfies_snapshot_request", "self._core.journal.last", "self._core.commit_index"),
         ("demands",),
     ),
     Mutation(
@@ -519,7 +519,7 @@ MUTATIONS: tuple[Mutation, ...] = (
         "no change before the first commit of the term",
         (
             Edit(Leadership, "is_settled", " and self._core.commit_index >= self._no_op", ""),
-            Edit(Leadership, "has_heard_all", "return had_time or", "return True or"),
+            Edit(Leadership, "have_all_followers_reported", "return had_time or", "return True or"),
             Edit(MemberChanges, "make", "if not leadership.quorum_confirmed:", "if self._core.role_number != 2:"),
         ),
         ("change before the first commit",),
@@ -528,7 +528,7 @@ MUTATIONS: tuple[Mutation, ...] = (
         "a change counts from its entry on",
         off(
             RaftCore,
-            "_follow_configuration",
+            "_apply_configuration",
             "self.voters = configuration.voters",
             "self.voters = self.voters or configuration.voters",
         ),
@@ -546,7 +546,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "after a restart the log's configurations count",
-        off(core, "_recovered", "if index > base_index:", "if False:"),
+        off(core, "_load_configurations", "if index > base_index:", "if False:"),
         MEMBERS,
     ),
     Mutation(
@@ -594,7 +594,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "a leader that is no member steps down",
-        off(RaftNode, "_follow_changes", "if not self.is_voter and self.leadership.is_settled:", "if False:"),
+        off(RaftNode, "_handle_committed_changes", "if not self.is_voter and self.leadership.is_settled:", "if False:"),
         ("removed but needed",),
     ),
     Mutation("an idle member probes its disk", off(DiskTimer, "advance", "core.flush(probe=True)"), ("hung follower",)),
@@ -660,7 +660,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "an empty disk waits until the others have judged it",
-        off(Elections, "takes_part", "return len(self._met) >= self._must_meet", "return True"),
+        off(Elections, "is_participating", "return len(self._met) >= self._must_meet", "return True"),
         MEMBERS,
     ),
 )

@@ -23,7 +23,7 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.queues.peeking import Peeked
+from sybline.state_machine.queues.peeking import PeekedMessage
 from sybline.state_machine.replies import AckResult, Done, Enqueued, Leased, PartlyEnqueued, Reason, Rejected
 from tests.simulation.features import ATTEMPTS, GRAVES, ROUTES
 from tests.simulation.history import Applied
@@ -229,7 +229,7 @@ class Promises:
             for position, message in queue.unacked.items():
                 self._check_message(queue, message, found.get(position), letters[name].get(position))
 
-    def _check_message(self, queue: _Queue, message: _Message, found: Peeked | None, reason: str | None) -> None:
+    def _check_message(self, queue: _Queue, message: _Message, found: PeekedMessage | None, reason: str | None) -> None:
         what = f"{message} of {queue.name}: {found}, dead-lettered as {reason}"
         if found is None and reason is None and queue.options.routes_dead_letters:
             raise Violation("message lost", what)
@@ -249,5 +249,5 @@ class Promises:
             raise Violation("dead letter", what)
 
 
-def _contents(machine: StateMachine, queue: str) -> list[Peeked]:
+def _contents(machine: StateMachine, queue: str) -> list[PeekedMessage]:
     return [] if machine.queue(queue) is None else list(machine.peek(queue, 0))

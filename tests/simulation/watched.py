@@ -115,4 +115,4 @@ class Hasty(WatchedNode):
     def __init__(self, **parts: Any) -> None:
         super().__init__(**parts)
         self.elections.ask_for_prevotes = lambda now_s: self.elections.campaign(now_s, transfer=False)
-        self.elections.hears_leader = lambda _now_s: False
+        self.elections.has_recent_leader_contact = lambda _now_s: False

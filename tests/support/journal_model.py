@@ -12,7 +12,7 @@ from pathlib import Path
 
 from sybline import limits
 from sybline.membership.configuration import NO_MEMBERS, Configuration
-from sybline.storage.cold.cold_file import Needs, verify_records
+from sybline.storage.cold.cold_file import LiveMessages, verify_records
 from sybline.storage.journal import Entry, Installation, Journal, JournalOptions
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
 from tests.simulation.disk import SimulatedDisk
@@ -214,7 +214,7 @@ class JournalModel:
             positions = array("Q", [index * limits.BATCH_MESSAGES_MAX for index in found])
             size = sum(len(self.needed[index].payload) + 40 for index in found)
             counts = array("I", [1] * len(found))
-            file.needs = Needs(as_of, positions, counts, size)
+            file.needs = LiveMessages(as_of, positions, counts, size)
 
     def look_after_files(self) -> None:
         """Do all work on cold files."""

@@ -4,7 +4,7 @@ import random
 from array import array
 
 from sybline import limits
-from sybline.storage.cold.cold_file import Needs
+from sybline.storage.cold.cold_file import LiveMessages
 from sybline.storage.journal import COMMAND, Entry, Installation, Journal, JournalOptions
 from sybline.storage.log.log_index import EntryId
 from sybline.util.binary import KEYS, NUMBERS
@@ -77,7 +77,7 @@ class JournalPair:
         assert journal.end_checkpoint(job)
         for file in journal.cold.tier:
             found = [each * limits.BATCH_MESSAGES_MAX for each in self._live_between(file.base, file.next_index)]
-            file.needs = Needs(index, array(KEYS, found), array(NUMBERS, [1] * len(found)), 300 * len(found))
+            file.needs = LiveMessages(index, array(KEYS, found), array(NUMBERS, [1] * len(found)), 300 * len(found))
         while work := journal.cold.next_work(index, lambda payload, _runs: payload):
             work.run()
             work.done()

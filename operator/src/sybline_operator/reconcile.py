@@ -23,9 +23,9 @@ from sybline_operator.cluster.given_definitions import GivenDefinitions, read_de
 from sybline_operator.cluster.given_secrets import unusable_values
 from sybline_operator.cluster.idempotent_apply import (
     apply_if_changed,
-    delete_ours,
+    delete_if_owned,
     is_rejection,
-    keep_from_pruning,
+    protect_from_pruning,
     refusal,
 )
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
@@ -60,7 +60,7 @@ from sybline_operator.planning.steps import (
     RestartPod,
     Step,
 )
-from sybline_operator.resource.parsing import SpecError, check_references, parse_spec, watched_part
+from sybline_operator.resource.parsing import SpecError, check_references, parse_observable_spec, parse_spec
 from sybline_operator.resource.spec import ClusterSpec
 from sybline_operator.status import (
     Condition,
@@ -71,7 +71,7 @@ from sybline_operator.status import (
     refresh_in_s,
     stalled_condition,
     with_memory_warning,
-    with_trouble,
+    with_unready_reason,
 )
 from sybline_operator.tls.reconciler import CertificateReconciler
 
@@ -138,7 +138,7 @@ def _read_spec(raw: Json, names: Names) -> tuple[ClusterSpec, str]:
     except SpecError as error:
         refused = "; ".join(error.problems)
     try:
-        return watched_part(raw), refused
+        return parse_observable_spec(raw), refused
     except SpecError:
         return _UNKNOWN, refused
 
@@ -180,7 +180,7 @@ class _Reconcile:
         with observing as (seen, admin):
             members = [(pod.ip, HTTP_PORT) for pod in seen.pods if pod.ready and pod.ip]
             self._context.follow((names.namespace, names.cluster), members)
-            if not self._is_still_wanted(as_read=True):
+            if not self._resource_still_exists(as_read=True):
                 return limits.REQUEUE_S
             if self._body.get("status", {}).get("leader"):
                 self._record({"leader": seen.leader})  # the rest of a reconcile may take seconds while a node is lost
@@ -193,7 +193,7 @@ class _Reconcile:
                 restore = Restore(self._api, wanted, now=self._context.now(), record=self._record)
                 plan = restore.advance(plan, seen, partial(self._why_blocked, PermitFounding()))
             done, error, is_invalid = self._execute_step(plan, admin, seen)
-        if not self._is_still_wanted():  # the step may have taken seconds
+        if not self._resource_still_exists():  # the step may have taken seconds
             return limits.REQUEUE_S
         report = certificates.finish(seen)
         status, facts = describe(
@@ -216,11 +216,13 @@ class _Reconcile:
         status["backup"] = backups.status
         facts += backups.conditions
         if invalid := [text for text in (is_invalid and error, backups.invalid) if text]:
-            facts.append(_not_valid([*(fact.message for fact in children if fact.type == "SpecValid"), *invalid]))
+            facts.append(
+                _invalid_spec_condition([*(fact.message for fact in children if fact.type == "SpecValid"), *invalid])
+            )
         ready = ready_condition(facts)
         facts += [ready, stalled_condition(ready, is_invalid=self._is_invalid or bool(invalid))]
         if plan.step is None and not (goal.paused or goal.spec_refused):
-            status["phase"] = with_trouble(status["phase"], ready, is_done=plan.is_done)
+            status["phase"] = with_unready_reason(status["phase"], ready, is_done=plan.is_done)
         status["phase"] = with_memory_warning(status["phase"], facts)
         refresh_s = self._write_status(status, facts)
         if not report.is_quiet:
@@ -240,7 +242,7 @@ class _Reconcile:
             is_bootstrapped=bool(seen.bootstrapped_uid), is_available=is_available, too_old=too_old_for_backups(seen)
         )
 
-    def _is_still_wanted(self, *, as_read: bool = False) -> bool:
+    def _resource_still_exists(self, *, as_read: bool = False) -> bool:
         """Return whether the resource still exists; the reconcile may have taken seconds.
 
         `kubectl delete --cascade=orphan` removes the owner references of all objects. If the operator wrote them again,
@@ -415,7 +417,7 @@ class _Reconcile:
         self._is_invalid |= any(error.status == HTTPStatus.UNPROCESSABLE_ENTITY for error in errors)
         self._unwritten = "; ".join(str(error) for error in errors if not is_rejection(error))
         refused = [*missing, *(str(error) for error in errors if is_rejection(error))]
-        wrong = [_not_valid(refused)] if refused else []
+        wrong = [_invalid_spec_condition(refused)] if refused else []
         console = reconcile_console(self._api, self._wanted, self._context.now())
         return [*wrong, reconcile_pod_monitor(self._api, self._wanted, seen), console]
 
@@ -435,12 +437,12 @@ class _Reconcile:
             )
         ]
         if needed is None:
-            writes.append(partial(delete_ours, api, wanted, *disruption.BUDGET, wanted.names.disruption_budget))
+            writes.append(partial(delete_if_owned, api, wanted, *disruption.BUDGET, wanted.names.disruption_budget))
         if not policy.enabled:
-            writes.append(partial(delete_ours, api, wanted, *network.POLICY, wanted.names.network_policy))
+            writes.append(partial(delete_if_owned, api, wanted, *network.POLICY, wanted.names.network_policy))
         writes += self._owner_writes(seen)  # first, because they fail if a claim has changed since it was read
         writes += common_metadata_writes(api, wanted)
-        writes += [partial(keep_from_pruning, api, wanted.names, secret) for secret in wanted.names.retained_secrets]
+        writes += [partial(protect_from_pruning, api, wanted.names, secret) for secret in wanted.names.retained_secrets]
         writes.append(partial(repair_workload, api, wanted, seen, template=self._template))
         return filter(None, map(refusal, writes))
 
@@ -458,10 +460,10 @@ class _Reconcile:
         if spec.paused or spec is _UNKNOWN or spec.storage.retention.on_delete == "Delete":
             return []
         refused = [str(error) for error in map(refusal, self._owner_writes(seen)) if error]
-        return [_not_valid([self._refused, *refused])] if refused else []
+        return [_invalid_spec_condition([self._refused, *refused])] if refused else []
 
 
-def _not_valid(why: Iterable[str]) -> Condition:
+def _invalid_spec_condition(why: Iterable[str]) -> Condition:
     return Condition("SpecValid", False, Refusal.SPEC_REFUSED, "; ".join(why))
 
 

@@ -22,7 +22,13 @@ from sybline_operator.planning.memory import memory_trouble
 from sybline_operator.planning.observation import IntegritySeen, MemberSeen, MemberStatusSeen, Observed, Recorded
 from sybline_operator.planning.reasons import REFUSALS, Refusal, refused
 from sybline_operator.planning.restarts import PendingRestart
-from sybline_operator.planning.troubles import DegradedReason, Trouble, trouble_of, troubles, workload_gone
+from sybline_operator.planning.troubles import (
+    DegradedReason,
+    Trouble,
+    diagnose_pod,
+    report_missing_stateful_set,
+    troubles,
+)
 
 CONDITIONS: Final = (
     "Ready",
@@ -103,7 +109,7 @@ def describe(
     }
     found = troubles(seen, goal.replicas, may_share_nodes=goal.may_share_nodes)
     if plan.step is None:  # otherwise this step creates the StatefulSet
-        found = [*workload_gone(seen), *found]
+        found = [*report_missing_stateful_set(seen), *found]
     if unwritten:
         found.insert(0, Trouble(Refusal.OBJECT_NOT_WRITTEN, unwritten))
     facts = _conditions(seen, plan, goal, ready, news, has_failed=bool(last_error))
@@ -176,7 +182,7 @@ def _cause_rank(amiss: Condition) -> int:
     return int(amiss.reason in _CONSEQUENCES)
 
 
-def with_trouble(phase: str, ready: Condition, *, is_done: bool = True) -> str:
+def with_unready_reason(phase: str, ready: Condition, *, is_done: bool = True) -> str:
     """Return the text of the column STATUS, with the reason why the cluster is not ready.
 
     While the operator waits, the text begins with the cause; consequences are left out.
@@ -265,14 +271,14 @@ def _spec_condition(seen: Observed, goal: Goal) -> Condition:
 
 def _available_condition(seen: Observed, goal: Goal, ready: int) -> Condition:
     if not may_accept_clients(goal.replicas, seen):
-        return Condition("Available", False, TOO_FEW_VOTERS, _waits_for_voters(seen, goal))
+        return Condition("Available", False, TOO_FEW_VOTERS, _describe_voter_wait(seen, goal))
     serves = ready > 0 and seen.is_open  # a member is ready only under a leader
     return Condition(
         "Available", serves, "Serving" if serves else "NotServing", f"{ready} of {goal.replicas} pods serve"
     )
 
 
-def _waits_for_voters(seen: Observed, goal: Goal) -> str:
+def _describe_voter_wait(seen: Observed, goal: Goal) -> str:
     voters = len(seen.voters)
     return (
         f"clients can connect when {majority(goal.replicas)} of {goal.replicas} members vote, now {voters} "
@@ -282,7 +288,7 @@ def _waits_for_voters(seen: Observed, goal: Goal) -> str:
 
 def _quorum_condition(seen: Observed, goal: Goal) -> Condition:
     if seen.membership is not None and not may_accept_clients(goal.replicas, seen):
-        return Condition("QuorumHealthy", False, TOO_FEW_VOTERS, _waits_for_voters(seen, goal))
+        return Condition("QuorumHealthy", False, TOO_FEW_VOTERS, _describe_voter_wait(seen, goal))
     if seen.membership is not None:
         return Condition("QuorumHealthy", True, "LeaderConfirmed")
     if seen.locked_out:
@@ -416,9 +422,9 @@ def _claim_uid(seen: Observed, member: int, name: str) -> str:
 
 def _trouble(seen: Observed, member: int, name: str) -> str:
     pod = seen.pod_named(name)
-    trouble = None if pod is None else trouble_of(pod, seen)
+    trouble = None if pod is None else diagnose_pod(pod, seen)
     texts = ["it has no pod"] if pod is None else ([trouble.text] if trouble else [])
-    if seen.has_another_claim(member, name):
+    if seen.has_replaced_claim(member, name):
         texts.append("its claim was created again, so this is another disk")
     elif member in seen.recorded and seen.names.claim_of(name) not in seen.claims:
         texts.append("its claim is gone")

@@ -5,7 +5,7 @@ import pytest
 from sybline.console.troubles import REJECTED_WITHIN_S, TroubleKind, count_rejected, find_troubles
 from sybline.state_machine.commands import DeclareQueue
 from sybline.state_machine.declared.stored_options import QueueFeatures
-from sybline.telemetry.queue_metrics import QueueTable, _fill_samples
+from sybline.telemetry.queue_metrics import QueueTable, _fill_ratio_samples
 from tests.support.amqp import Amqp
 from tests.support.api_server import serving_api
 from tests.support.refusals import refused
@@ -30,7 +30,7 @@ async def test_full_reject_publish_queue_is_reported_as_rejecting(amqp: Amqp, ar
         queue = (await call(client, "", "GetQueue", name="q")).queue
     assert queue.totals.refused == {reason: 2}
     assert {TroubleKind.FULL, TroubleKind.REJECTING} <= {each.kind for each in find_troubles(queue)}
-    samples = _fill_samples("", amqp.api.log.machine.queue_stats())
+    samples = _fill_ratio_samples("", amqp.api.log.machine.queue_stats())
     assert [ratio for labels, ratio in samples if ratio >= 1 and "overflow" not in labels] == [1]
 
 

@@ -190,7 +190,7 @@ async def test_empty_dead_letter_routing_key_replaces_the_original_routing_key(m
     )
     letter = await channel.call("basic.get", queue="dead")
     assert (letter.name, letter["exchange"], letter["routing_key"]) == ("basic.getok", "amq.direct", "")
-    assert proposed(member, DeclareQueue)[0].values_since() == 4
+    assert proposed(member, DeclareQueue)[0].min_version_for_values() == 4
 
 
 async def test_per_consumer_prefetch_clears_the_channel_prefetch(member: Amqp) -> None:

@@ -17,7 +17,7 @@ from sybline.state_machine.commands import (
     CreateUser,
     DeleteUser,
 )
-from sybline.state_machine.versions import needed_by
+from sybline.state_machine.versions import required_state_version
 from sybline.v1 import admin_pb2, admin_pb2_grpc
 from sybline.v1 import mq_pb2 as mq
 from tests.support.api_server import Api
@@ -336,7 +336,7 @@ async def test_role_patterns_need_upgraded_members_and_are_then_enforced(api: Ap
         await client.create_queue(name)
     document = '{"role": "press", "actions": {"SubmitMessage": "allow:*,deny:secret.*"}}'
     await client.call("CreateRole", mq.CreateRoleRequest(role=document))
-    assert needed_by(api.log.proposed[-1]) == versions.ROLE_PATTERNS
+    assert required_state_version(api.log.proposed[-1]) == versions.ROLE_PATTERNS
     await api.add_user("ann", "press")
     async with api.client("ann") as ann:
         await ann.publish("news", b"a")

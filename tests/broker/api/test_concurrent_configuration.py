@@ -63,4 +63,4 @@ async def test_members_of_state_version_2_can_apply_a_change_of_limits(
     await call_as(client, "ConfigureQueue", name="q", options={"max_messages": 7})
     command = api.log.proposed[-1]
     assert isinstance(command, ConfigureQueue)
-    assert versions.needed_by(command) == 2
+    assert versions.required_state_version(command) == 2

@@ -17,8 +17,8 @@ from sybline.api.convert import (
     encode_message_heads,
     id_text,
     merge_positions,
-    one_message,
     read_batch,
+    read_single_message,
 )
 from sybline.replication.calls.codec import encode_request
 from sybline.service.errors import CallError
@@ -132,7 +132,7 @@ def test_messages_of_equal_key_and_size_are_run_length_encoded_together() -> Non
 
 def test_single_message_converts_like_a_batch_of_one() -> None:
     message = batch(("k", b"abc"))
-    assert one_message(message[0]) == read_batch(message)
+    assert read_single_message(message[0]) == read_batch(message)
 
 
 @pytest.mark.parametrize(

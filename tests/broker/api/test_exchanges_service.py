@@ -7,7 +7,7 @@ from structlog.testing import capture_logs
 
 from sybline.state_machine.commands import AddBinding, DeclareExchange, DeclareQueue
 from sybline.state_machine.declared.stored_options import QueueFeatures
-from sybline.state_machine.versions import needed_by
+from sybline.state_machine.versions import required_state_version
 from sybline.v1 import accounts_pb2, mq_pb2, queues_pb2
 from sybline.v1 import exchanges_pb2 as pb
 from sybline.v1.accounts_pb2_grpc import AccountsStub
@@ -144,7 +144,7 @@ async def test_only_name_scoped_roles_need_state_version_3(
     document = f'{{"role": "first", "actions": {{"DeleteQueue": "allow:{entity}"}}}}'
     await client.call("CreateRole", mq_pb2.CreateRoleRequest(role=document))
     await call(client, "PutRole", name="second", rights=[{"action": "DeleteQueue", "allow": [entity]}])
-    assert [needed_by(command) for command in api.log.proposed[-2:]] == versions
+    assert [required_state_version(command) for command in api.log.proposed[-2:]] == versions
 
 
 @pytest.mark.usefixtures("topology")
@@ -172,8 +172,8 @@ async def test_names_that_rabbitmq_accepts_are_bound_and_listed_page_by_page(cli
 
 @pytest.mark.parametrize(("name", "version"), [("a.b", 3), ("a,b", 4), ("*", 4), ("a ", 4)])
 def test_name_unsupported_by_older_members_needs_their_upgrade(api: Api, name: str, version: int) -> None:
-    assert needed_by(DeclareExchange(api.admin, name, "topic")) == version
+    assert required_state_version(DeclareExchange(api.admin, name, "topic")) == version
     for names in ((name, "k", ""), ("q", name, ""), ("q", "k", name)):
         features = QueueFeatures(dead_letter_routing_key=names[2])
-        assert needed_by(DeclareQueue(api.admin, *names[:2], 10, -1, False, features=features)) == version
-    assert needed_by(AddBinding(api.admin, "x", name, "q")) == (3 if name == "*" else version)
+        assert required_state_version(DeclareQueue(api.admin, *names[:2], 10, -1, False, features=features)) == version
+    assert required_state_version(AddBinding(api.admin, "x", name, "q")) == (3 if name == "*" else version)

@@ -191,7 +191,7 @@ async def test_access_list_applies_to_an_empty_queue(api: Api, client: Client, q
 # --- who polls ---
 async def test_leader_records_its_local_pollers(api: Api, client: Client, queue: str) -> None:
     await client.fetch(queue)
-    assert api.polls.others_poll(queue, b"another session.")
+    assert api.polls.has_other_recent_poller(queue, b"another session.")
     assert api.log.notes == []
 
 

@@ -89,8 +89,8 @@ async def test_wrong_password_takes_as_long_as_for_a_native_hash(api: Api, monke
 
 
 async def test_imported_hashes_are_never_sent_to_older_members(api: Api) -> None:
-    assert versions.needed_by(CreateUser(api.admin, "ann", GUEST)) == 4
-    assert versions.needed_by(CreateUser(api.admin, "ann", stored(api, api.admin.user))) == 1
+    assert versions.required_state_version(CreateUser(api.admin, "ann", GUEST)) == 4
+    assert versions.required_state_version(CreateUser(api.admin, "ann", stored(api, api.admin.user))) == 1
 
 
 @pytest.fixture

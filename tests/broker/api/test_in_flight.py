@@ -153,7 +153,7 @@ def test_member_with_1_gib_gets_the_maximum_buffer_sizes() -> None:
     budget = MemoryBudget()
     assert budget.pending_proposal_bytes == limits.PENDING_PROPOSAL_BYTES_MAX
     assert budget.recent_entries_bytes == limits.RECENT_ENTRIES_BYTES_MAX
-    assert budget.hashes_at_once == limits.PASSWORD_HASHES_AT_ONCE
+    assert budget.max_concurrent_hashes == limits.PASSWORD_HASHES_AT_ONCE
 
 
 @pytest.mark.parametrize("spare_mib", [0, 46, 150, 763, 100_000])

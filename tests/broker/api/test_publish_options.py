@@ -68,7 +68,7 @@ async def test_only_a_frame_that_uses_a_feature_needs_state_version_3(api: Api, 
         (routed_frame(6, b""), 3),
     ):
         await publish_frame(client, request)
-        assert versions.needed_by(last_frame(api)) == version, request
+        assert versions.required_state_version(last_frame(api)) == version, request
 
 
 async def test_a_frame_that_is_resent_after_an_upgrade_gets_the_same_rejection_of_its_empty_body(

@@ -3,7 +3,7 @@
 import pytest
 
 from sybline.backup.history import NoBackup, choose
-from sybline.backup.manifest import BackupOrigin, Listed, Manifest
+from sybline.backup.manifest import BackupOrigin, ListedBackup, Manifest
 from sybline.backup.store import BackupError
 
 A, B, C = (letter * 16 for letter in "abc")
@@ -11,16 +11,16 @@ A, B, C = (letter * 16 for letter in "abc")
 
 def backup(
     uid: str, index: int, time_s: int, origin: BackupOrigin | None = None, term: int = 1, of: str = "orders"
-) -> Listed:
+) -> ListedBackup:
     manifest = Manifest(time_s * 1000, of, uid, 1, index, term, 3, (), (), origin)
-    return Listed(manifest.id, uid, f"{uid}/{manifest.id}", manifest)
+    return ListedBackup(manifest.id, uid, f"{uid}/{manifest.id}", manifest)
 
 
-def unreadable(listed: Listed) -> Listed:
-    return Listed(listed.id, listed.cluster_uid, listed.key, None, "it is archived")
+def unreadable(listed: ListedBackup) -> ListedBackup:
+    return ListedBackup(listed.id, listed.cluster_uid, listed.key, None, "it is archived")
 
 
-def latest(*listed: Listed, **options: str) -> Manifest:
+def latest(*listed: ListedBackup, **options: str) -> Manifest:
     return choose(listed, "latest", "the store", **options)
 
 
@@ -44,7 +44,7 @@ def test_the_latest_backup_follows_restores_despite_wrong_clocks() -> None:
         backup(B, 99, 1, term=2),  # a drill under release 0.3.0
     ],
 )
-def test_diverged_backup_histories_are_listed_and_neither_is_chosen(other: Listed) -> None:
+def test_diverged_backup_histories_are_listed_and_neither_is_chosen(other: ListedBackup) -> None:
     production = backup(A, 20, 5)
     with pytest.raises(BackupError, match="2 histories") as raised:
         latest(production, other)

@@ -10,7 +10,7 @@ from sybline.backup.encryption import EncryptionKey, load_key
 from sybline.backup.locks import LOCK_S, StoreLock
 from sybline.backup.manifest import BackedUpFile, Manifest, decode_manifest, encode_manifest
 from sybline.backup.repository import Repository
-from sybline.backup.retention import Pruned, Pruning, RetentionPolicy
+from sybline.backup.retention import PruneResult, Pruning, RetentionPolicy
 from sybline.backup.store import BackupError, DirectoryStore, WriteFailed
 from sybline.cli.main import main
 from sybline.clock import SystemClock
@@ -38,7 +38,7 @@ def add(
     return manifest
 
 
-def prune(repository: Repository, keep: int | None = None, keep_for_days: int = 0) -> Pruned:
+def prune(repository: Repository, keep: int | None = None, keep_for_days: int = 0) -> PruneResult:
     return Pruning(repository, UID, print).run(RetentionPolicy(keep, keep_for_days * DAY_S * 1000 or None))
 
 

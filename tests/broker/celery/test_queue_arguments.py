@@ -28,7 +28,7 @@ async def old_api(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Api]:
         propose = api.log.propose
 
         async def propose_if_known(command: Any, *, deadline_s: float) -> Any:
-            if versions.needed_by(command) > 2:
+            if versions.required_state_version(command) > 2:
                 raise MembersTooOld("member 2 knows version 2")
             return await propose(command, deadline_s=deadline_s)
 

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 import sybline
-from sybline.cli.connection import find_own_member
+from sybline.cli.connection import find_local_member
 from sybline.cli.main import main
 from sybline.config.settings import KEYS, variable_of
 from tests.support.api_server import Api, serving_api
@@ -67,6 +67,6 @@ def test_an_unusable_variable_is_reported(
 
 def test_member_environment_is_detected_only_by_member_settings() -> None:
     unrelated = ("SYBLINE_AMQP", "SYBLINE_VERSION", "SYBLINE_SERVICE_HOST", "SERVER_PORTAL")
-    assert find_own_member(dict.fromkeys(unrelated, "1")) == (None, "")
+    assert find_local_member(dict.fromkeys(unrelated, "1")) == (None, "")
     for name in {key.name.partition(".")[0]: variable_of(key.name) for key in KEYS.values()}.values():
-        assert any(find_own_member({name: "1"})), name
+        assert any(find_local_member({name: "1"})), name

@@ -142,7 +142,7 @@ async def test_plain_queues_work_before_all_members_are_upgraded_and_a_policy_fa
     propose = api.log.propose
 
     async def propose_in_version_2(command: AnyCommand, *, deadline_s: float) -> AnyReply:
-        if versions.needed_by(command) > 2:
+        if versions.required_state_version(command) > 2:
             raise MembersTooOld("b runs 0.2.0")
         return await propose(command, deadline_s=deadline_s)
 

@@ -138,7 +138,7 @@ async def test_forked_child_connects_and_holds_no_leases_of_its_dead_parent(api:
 async def test_the_http_status_of_a_proxy_is_reported(api: Api, status: str, code: str) -> None:
     channel = Http2Channel(api.address, Access((api.address,), ADMIN, ADMIN_PASSWORD))
     call = channel.open_call("/any", bytes, bytes, (), None)
-    call.take_headers([(":status", status)])
+    call.on_response_headers([(":status", status)])
     with pytest.raises(grpc.aio.AioRpcError, match=f"HTTP status {status}") as raised:
         await call.read()
     assert raised.value.code().name == code

@@ -8,7 +8,7 @@ from structlog.testing import capture_logs
 
 from sybline.auth.session_store import StoredSession, StoreUnreachable
 from sybline.config import load_settings
-from sybline.config.redis_options import FollowedStore, store_options
+from sybline.config.redis_options import ReloadingSessionStore, store_options
 from sybline.tls.files import TlsFileError
 from tests.support.certificates import Authority, write_material
 from tests.support.ports import free_port
@@ -64,7 +64,7 @@ async def test_running_member_reloads_the_redis_password_and_ca(tmp_path: Path) 
         return RedisServer(tmp_path / "redis", [f"requirepass {password}"], port=port, tls=tls)
 
     server = renew("first").start()
-    followed = FollowedStore(load_settings(None, {**SETTINGS, **given, **address}).settings)
+    followed = ReloadingSessionStore(load_settings(None, {**SETTINGS, **given, **address}).settings)
     following = asyncio.create_task(followed.follow_files())
     try:
         await _until_stored(followed)
@@ -86,7 +86,7 @@ async def test_running_member_reloads_the_redis_password_and_ca(tmp_path: Path) 
         server.stop()
 
 
-async def _until_stored(followed: FollowedStore) -> None:
+async def _until_stored(followed: ReloadingSessionStore) -> None:
     async with asyncio.timeout(FOLLOWS_S):
         while True:
             try:

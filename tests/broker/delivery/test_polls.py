@@ -23,28 +23,28 @@ def polls(clock: ManualClock) -> RecentPolls:
 def test_sole_poller_sees_no_other_pollers(polls: RecentPolls) -> None:
     for _ in range(3):
         polls.note("q", ONE)
-    assert not polls.others_poll("q", ONE)
-    assert not polls.others_poll("another", ONE)
+    assert not polls.has_other_recent_poller("q", ONE)
+    assert not polls.has_other_recent_poller("another", ONE)
 
 
 def test_two_pollers_see_each_other_in_either_order(polls: RecentPolls) -> None:
     polls.note("q", ONE)
     polls.note("q", TWO)
-    assert polls.others_poll("q", ONE)
-    assert polls.others_poll("q", TWO)
-    assert polls.others_poll("q", THREE)
+    assert polls.has_other_recent_poller("q", ONE)
+    assert polls.has_other_recent_poller("q", TWO)
+    assert polls.has_other_recent_poller("q", THREE)
     polls.note("q", ONE)
-    assert polls.others_poll("q", ONE)
+    assert polls.has_other_recent_poller("q", ONE)
 
 
 def test_poll_record_expires_exactly_at_its_timeout(polls: RecentPolls, clock: ManualClock) -> None:
     polls.note("q", TWO)
     clock.now_s += REMEMBERED_S
     polls.note("q", ONE)
-    assert polls.others_poll("q", ONE)
+    assert polls.has_other_recent_poller("q", ONE)
     clock.now_s += 0.01
-    assert not polls.others_poll("q", ONE)
-    assert polls.others_poll("q", TWO)
+    assert not polls.has_other_recent_poller("q", ONE)
+    assert polls.has_other_recent_poller("q", TWO)
 
 
 def test_members_report_and_query_pollers_through_the_leader(polls: RecentPolls) -> None:
@@ -63,8 +63,8 @@ def test_poll_records_are_bounded(polls: RecentPolls) -> None:
     for number in range(limits.QUEUES_MAX + 5):
         polls.note(f"q{number}", ONE)
     assert len(polls) == limits.QUEUES_MAX
-    assert not polls.others_poll("q0", TWO)
-    assert polls.others_poll("q5", TWO)
+    assert not polls.has_other_recent_poller("q0", TWO)
+    assert polls.has_other_recent_poller("q5", TWO)
 
 
 def test_poller_is_reported_immediately_and_then_periodically(clock: ManualClock) -> None:

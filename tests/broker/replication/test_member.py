@@ -385,5 +385,5 @@ async def test_leadership_is_not_transferred_between_members_with_full_disks(
         engine.pressure.reported(full, {Resource.DISK})
         with monkeypatch.context() as patched:  # only now: otherwise the next leader hands over as well
             patched.setattr(limits, "UNSYNCED_BYTES_MAX", 0)
-            engine._measured(frozenset())
+            engine._on_resources_measured(frozenset())
         await until(lambda: leader.status().leader == fit, "the fit one leads")

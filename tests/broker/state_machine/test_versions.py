@@ -75,7 +75,7 @@ def test_fields_that_are_not_used_are_not_written_and_need_no_version(
     data = entry(command)[33:]
     assert msgspec.msgpack.decode(data) == written
     assert msgspec.msgpack.decode(data, type=ExtendedCommand) == command
-    assert versions.needed_by(command) == needed
+    assert versions.required_state_version(command) == needed
 
 
 def test_unknown_field_stops_the_member() -> None:

@@ -27,7 +27,7 @@ async def test_btrfs_directory_disables_copy_on_write_and_a_copied_one_warns(tmp
         directory = disks.data_dir(1)
         assert await warned_file_systems(directory) == []
         files = [path for path in directory.rglob("*") if path.is_file()]
-        assert {copy_on_write.copying_file_system(path) for path in files} == {""}
+        assert {copy_on_write.copy_on_write_file_system(path) for path in files} == {""}
 
         # A plain copy has no flag, like data that was stored before members set it.
         original = directory.rename(directory.with_name("original"))

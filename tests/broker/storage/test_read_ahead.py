@@ -11,7 +11,7 @@ from sybline import limits
 from sybline.replication.calls.codec import decode_command
 from sybline.replication.member import Member
 from sybline.storage.files import RealFiles
-from sybline.storage.log.segment_reader import GAP_BYTES, Span, cost_bytes, joined, read_through
+from sybline.storage.log.segment_reader import GAP_BYTES, Span, cost_bytes, joined, warm_page_cache
 from tests.support.members import Group, Root, engine_of, running
 from tests.support.waiting import HANG_S, wait_for
 
@@ -58,7 +58,7 @@ async def test_a_disk_that_hangs_blocks_two_threads_and_nothing_else(
             stuck.append(spans)
             assert answers.wait(HANG_S)
 
-        monkeypatch.setattr(engine_of(member).journal, "read_through", hang)
+        monkeypatch.setattr(engine_of(member).journal, "warm_page_cache", hang)
         many = 3 * (os.cpu_count() or 1) + 12  # more than the threads of the default executor
         reading = [asyncio.create_task(member.read_ahead(indexes)) for _ in range(many)]
         await wait_for(lambda: len(stuck) == limits.READ_AHEAD_THREADS, what="all threads hang")
@@ -103,4 +103,4 @@ def test_gaps_between_entries_count_toward_the_read_limit() -> None:
 
 
 def test_a_file_that_was_removed_meanwhile_is_not_an_error(tmp_path: Path) -> None:
-    read_through(RealFiles(), [Span(tmp_path / "gone", 0, 100)])
+    warm_page_cache(RealFiles(), [Span(tmp_path / "gone", 0, 100)])

@@ -92,11 +92,11 @@ def test_a_pod_whose_member_has_left_does_not_count_for_the_quorum() -> None:
     assert evictable(left, needed) == 1
 
 
-@pytest.mark.parametrize(("is_fit", "away"), [(True, 1), (False, 0)])
-def test_external_member_counts_as_a_voter_but_not_as_a_pod(is_fit: bool, away: int) -> None:
+@pytest.mark.parametrize(("is_healthy_and_caught_up", "away"), [(True, 1), (False, 0)])
+def test_external_member_counts_as_a_voter_but_not_as_a_pod(is_healthy_and_caught_up: bool, away: int) -> None:
     seen = members(3)
     assert seen.membership is not None
-    guest = replace(seen.membership.members[2], id=99, name="vm-1", healthy=is_fit)
+    guest = replace(seen.membership.members[2], id=99, name="vm-1", healthy=is_healthy_and_caught_up)
     membership = replace(seen.membership, members=(*seen.membership.members, guest))
     with_guest = replace(seen, membership=membership)
     needed = pods_needed(3, with_guest)

@@ -161,7 +161,7 @@ def test_any_tolerated_failures_leave_a_quorum(nodes: list[int], down: int, lagg
     pods = tuple(replace(pod, node=f"node{node}") for pod, node in zip(seen.pods, nodes, strict=True))
     seen = replace(seen, pods=pods)
     assert seen.membership is not None
-    fit = [at for at, member in enumerate(seen.membership.members) if member.is_fit]
+    fit = [at for at, member in enumerate(seen.membership.members) if member.is_healthy_and_caught_up]
     borne, needed = tolerance(seen), len(nodes) // 2 + 1
     if len(fit) >= needed:
         gone = set(sorted(lost)[: borne.disks])

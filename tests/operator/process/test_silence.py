@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from sybline_operator import limits
-from sybline_operator.process.silence import SilenceDetector
+from sybline_operator.process.silence import ReachabilityMonitor
 from tests.support.ports import free_port
 from tests.support.waiting import HANG_S
 
@@ -20,7 +20,7 @@ async def serve(port: int) -> asyncio.Server:
 async def test_change_in_member_reachability_triggers_one_reconcile(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "SILENCE_TIMEOUT_S", HANG_S)  # a port where nothing listens refuses at once
     woken: list[tuple[str, str]] = []
-    detector = SilenceDetector()
+    detector = ReachabilityMonitor()
     ports = [free_port(), free_port()]
     servers = [await serve(port) for port in ports]
 

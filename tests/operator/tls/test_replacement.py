@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from sybline_operator.planning.steps import Act
+from sybline_operator.planning.steps import CertificateStep
 from sybline_operator.tls.material import Material
-from sybline_operator.tls.replacement import TRUSTED_AUTHORITIES_MAX, Composed, MemberTls
+from sybline_operator.tls.replacement import TRUSTED_AUTHORITIES_MAX, MemberTls, MountedMaterial
 from tests.operator.tls_world import BELOW, CLIENTS_FOLLOW_S, ROOT, Look, TlsWorld, material, through
 from tests.support.certificates import DAY_S
 
@@ -25,9 +25,9 @@ def serving(source: Material) -> TlsWorld:
     return world
 
 
-def settle(world: TlsWorld) -> list[Act]:
+def settle(world: TlsWorld) -> list[CertificateStep]:
     """Reconcile without faults until nothing is left to do, and return the steps."""
-    acts: list[Act] = []
+    acts: list[CertificateStep] = []
     for _ in range(LOOKS_MAX):
         world.repair_pods()
         plan = world.act(world.look())
@@ -43,27 +43,27 @@ def settle(world: TlsWorld) -> list[Act]:
 
 
 def test_first_certificate_is_issued_without_a_rotation() -> None:
-    assert settle(TlsWorld(material(1))) == [Act.ISSUE]
+    assert settle(TlsWorld(material(1))) == [CertificateStep.ISSUE]
 
 
 def test_a_certificate_of_the_same_ca_is_replaced_at_once() -> None:
     world = serving(material(1))
     world.source = material(1, leaf=2)
-    assert settle(world) == [Act.REPLACE]
+    assert settle(world) == [CertificateStep.REPLACE]
 
 
 def test_a_renewal_does_not_wait_because_every_member_trusts_its_ca_already() -> None:
     world = serving(material(1))
     world.members[NAMES[1]].answers = False
     world.source = material(1, leaf=2)
-    assert world.decide(world.look()).act == Act.REPLACE
+    assert world.decide(world.look()).act == CertificateStep.REPLACE
 
 
 def test_changed_intermediates_reach_the_members() -> None:
     """For instance, an intermediate was renewed. When the old one ended, all members would be refused."""
     world = serving(through(0, trusting=(ROOT, BELOW)))
     world.source = through(0, BELOW, trusting=(ROOT, BELOW))
-    assert settle(world) == [Act.REPLACE]
+    assert settle(world) == [CertificateStep.REPLACE]
     assert world.composed is not None
     assert world.composed.material.certificate == world.source.certificate
 
@@ -71,15 +71,15 @@ def test_changed_intermediates_reach_the_members() -> None:
 def test_certificate_without_its_intermediate_waits_until_that_is_trusted() -> None:
     world = serving(through(0, BELOW, trusting=(ROOT,)))
     world.source = through(1, trusting=(BELOW,))
-    assert world.act(world.look()).act == Act.EXTEND
+    assert world.act(world.look()).act == CertificateStep.EXTEND
     assert "does not trust the new CA yet" in world.decide(world.look()).waiting
-    assert settle(world) == [Act.REPLACE, Act.REDUCE]
+    assert settle(world) == [CertificateStep.REPLACE, CertificateStep.REDUCE]
 
 
 def test_ca_rotation_trusts_then_serves_then_removes_the_old_ca() -> None:
     world = serving(material(1))
     world.source = material(2)
-    assert settle(world) == [Act.EXTEND, Act.REPLACE, Act.REDUCE]
+    assert settle(world) == [CertificateStep.EXTEND, CertificateStep.REPLACE, CertificateStep.REDUCE]
 
 
 def test_no_certificate_of_a_ca_is_used_while_one_member_does_not_trust_it() -> None:
@@ -121,9 +121,9 @@ def test_ca_rotation_completes_without_a_stopped_pod() -> None:
         world.now_s += CLIENTS_FOLLOW_S / 4
     left_out = {NAMES[1]: "its pod does not run"}
     assert [each for each in acts if each[0] is not None] == [
-        (Act.EXTEND, {}),
-        (Act.REPLACE, left_out),
-        (Act.REDUCE, left_out),
+        (CertificateStep.EXTEND, {}),
+        (CertificateStep.REPLACE, left_out),
+        (CertificateStep.REDUCE, left_out),
     ]
     assert plan.is_done
     world.start(NAMES[1])
@@ -137,7 +137,7 @@ def test_old_ca_stays_until_a_restarting_container_has_the_new_certificate() -> 
     world.repair_pods()
     world.now_s += CLIENTS_FOLLOW_S
     world.members[NAMES[1]].loaded = None
-    assert world.act(world.look()).act == Act.REPLACE
+    assert world.act(world.look()).act == CertificateStep.REPLACE
     for name in (NAMES[0], NAMES[2]):
         world.mount(name)
         world.load(name)
@@ -152,7 +152,7 @@ def waiting_for(*silent: str, had_s: float, left_s: float) -> TlsWorld:
     ends_s = world.source.leaf.not_after_s
     world.source = material(2, ends_s=2 * DAY_S)
     world.now_s = ends_s - had_s
-    assert world.act(world.look()).act == Act.EXTEND
+    assert world.act(world.look()).act == CertificateStep.EXTEND
     world.repair_pods()
     for name in silent:
         world.members[name].answers = False
@@ -171,7 +171,7 @@ def test_near_expiry_a_quorum_proceeds_and_reports_the_unresponsive_member(
     assert world.decide(world.look()).act is None
     world = waiting_for(NAMES[1], had_s=had_s, left_s=ending_s)
     plan = world.decide(world.look())
-    assert plan.act == Act.REPLACE
+    assert plan.act == CertificateStep.REPLACE
     assert plan.behind == {NAMES[1]: "does not respond"}
 
 
@@ -192,7 +192,7 @@ def test_clients_get_a_grace_period_before_a_new_ca_is_used() -> None:
     world.repair_pods()
     assert "clients" in world.decide(world.look()).waiting
     world.now_s += CLIENTS_FOLLOW_S
-    assert world.decide(world.look()).act == Act.REPLACE
+    assert world.decide(world.look()).act == CertificateStep.REPLACE
 
 
 def test_old_ca_stays_while_any_member_serves_its_certificate() -> None:
@@ -201,7 +201,7 @@ def test_old_ca_stays_while_any_member_serves_its_certificate() -> None:
     world.act(world.look())
     world.repair_pods()
     world.now_s += CLIENTS_FOLLOW_S
-    assert world.act(world.look()).act == Act.REPLACE
+    assert world.act(world.look()).act == CertificateStep.REPLACE
     for name in NAMES[:2]:
         world.mount(name)
         world.load(name)
@@ -212,9 +212,9 @@ def test_trusted_cas_follow_additions_and_removals_in_the_source() -> None:
     world = serving(material(1))
     first = world.source
     world.source = first.trusting(material(1, others=(2,)).authorities)
-    assert settle(world) == [Act.EXTEND]
+    assert settle(world) == [CertificateStep.EXTEND]
     world.source = first
-    assert settle(world) == [Act.REDUCE]
+    assert settle(world) == [CertificateStep.REDUCE]
 
 
 def test_source_change_during_a_rotation_is_followed_from_any_phase() -> None:
@@ -223,7 +223,7 @@ def test_source_change_during_a_rotation_is_followed_from_any_phase() -> None:
         world.source = material(ca, leaf=ca)
         world.act(world.look())
         world.repair_pods()
-    assert settle(world)[-1] == Act.REDUCE
+    assert settle(world)[-1] == CertificateStep.REDUCE
 
 
 @pytest.mark.parametrize("is_expired", [True, False])
@@ -232,7 +232,7 @@ def test_only_an_expired_certificate_switches_ca_without_waiting(is_expired: boo
     assert world.composed is not None
     world.source = material(2)
     world.now_s = world.composed.material.leaf.not_after_s + (1.0 if is_expired else -1.0)
-    assert world.decide(world.look()).act == (Act.REPLACE if is_expired else Act.EXTEND)
+    assert world.decide(world.look()).act == (CertificateStep.REPLACE if is_expired else CertificateStep.EXTEND)
 
 
 def test_number_of_trusted_cas_is_bounded() -> None:
@@ -240,7 +240,7 @@ def test_number_of_trusted_cas_is_bounded() -> None:
     assert world.composed is not None
     many = material(1, others=tuple(range(2, TRUSTED_AUTHORITIES_MAX + 1)))
     current = world.composed.material.trusting(many.authorities)
-    world.composed = Composed(current, 0.0)
+    world.composed = MountedMaterial(current, 0.0)
     world.source = material(TRUSTED_AUTHORITIES_MAX + 1)
     plan = world.decide(world.look())
     assert plan.act is None
@@ -254,10 +254,10 @@ def test_expired_cas_are_evicted() -> None:
     current = world.composed.material
     many = material(1, others=tuple(range(2, TRUSTED_AUTHORITIES_MAX + 1))).authorities
     ended = {replace(ca, mark=replace(ca.mark, not_after_s=0)) for ca in many - current.authorities}
-    world.composed = Composed(current.trusting(current.authorities | ended), 0.0)
+    world.composed = MountedMaterial(current.trusting(current.authorities | ended), 0.0)
     world.source = material(TRUSTED_AUTHORITIES_MAX + 1)
     plan = world.decide(world.look())
-    assert plan.act == Act.EXTEND
+    assert plan.act == CertificateStep.EXTEND
     assert plan.composed is not None
     assert plan.composed.material.authorities == current.authorities | world.source.authorities
 

@@ -5,7 +5,7 @@ from collections import Counter
 from sybline import limits
 from sybline.state_machine import commands as c
 from sybline.state_machine.queues.enqueue.publishing import WITHOUT_ROOM
-from sybline.state_machine.queues.peeking import Peeked
+from sybline.state_machine.queues.peeking import PeekedMessage
 from sybline.state_machine.queues.structures.moves import COPY
 from sybline.state_machine.replies import (
     AckResult,
@@ -90,7 +90,7 @@ class Comparison:
             self._check_limits(queue)
         check_live_bodies(machine)
 
-    def _compare_message(self, queue: Queue, message: Message, peeked: Peeked) -> None:
+    def _compare_message(self, queue: Queue, message: Message, peeked: PeekedMessage) -> None:
         where, offset_ms = (queue.name, message, peeked), self.model.first_offset_ms
         if message.id is None:
             assert peeked.position & COPY, where

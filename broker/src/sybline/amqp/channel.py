@@ -170,7 +170,7 @@ class AmqpChannel:
                 # Celery sends one for each task with a countdown, and waiting for its acks would cost a commit each.
                 await self._publisher.wait_until_stored()
             else:
-                await self._wait_for_earlier()
+                await self._wait_for_pending_commits()
             if self._failure is None:
                 reply = await self._handlers[type(method)](method)
                 if reply is not None and self._failure is None and not getattr(method, "no_wait", False):
@@ -181,7 +181,7 @@ class AmqpChannel:
             await self._send_failure(self._failure)
         self._resume()
 
-    async def _wait_for_earlier(self) -> None:
+    async def _wait_for_pending_commits(self) -> None:
         self.consumers.flush()
         await self._publisher.wait_until_stored()
         await self.consumers.wait_until_settled()
@@ -301,7 +301,7 @@ class AmqpChannel:
         if ids == _CLOSE_IDS:
             self._client.send(self.number, methods.ChannelCloseOk())
         if ids in (_CLOSE_IDS, _CLOSE_OK_IDS):
-            self._free_number()
+            self._free_channel_number()
 
     async def _on_client_close(self) -> None:
         await self._finish()
@@ -309,12 +309,12 @@ class AmqpChannel:
             self._client.send(self.number, self._failure)
         self._client.send(self.number, methods.ChannelCloseOk())
         self.task = None
-        self._free_number()
+        self._free_channel_number()
 
     async def _finish(self) -> None:
         """Confirm the earlier publishes, commit the acks, and requeue the other messages."""
         try:
-            await self._wait_for_earlier()
+            await self._wait_for_pending_commits()
             for closed in self.release(is_broken=False):
                 await wait_for_cluster(closed)
         except FAILURES as failure:
@@ -335,7 +335,7 @@ class AmqpChannel:
             self._transaction.roll_back()
         return self.consumers.close(is_broken=is_broken)
 
-    def _free_number(self) -> None:
+    def _free_channel_number(self) -> None:
         """Free the channel number. Remaining backlog frames belong to the next channel with that number."""
         connection = self._connection
         del connection.channels[self.number]

@@ -143,7 +143,7 @@ class AmqpConnection:
     def _on_method(self, method: methods.AmqpMethod) -> None:
         if isinstance(method, methods.ConnectionClose):
             self._peer_closed.set()
-            self._end(self._close_at_request())
+            self._end(self._close_on_client_request())
             return
         if self._is_open and isinstance(method, methods.ConnectionUpdateSecret):
             self._on_update_secret(method)
@@ -280,7 +280,7 @@ class AmqpConnection:
         self._ending = asyncio.create_task(ending)
         self._ending.add_done_callback(self._on_ended)
 
-    async def _close_at_request(self) -> None:
+    async def _close_on_client_request(self) -> None:
         if await self._finish_work(limits.CALL_DEADLINE_S_MAX):
             await self._release(limits.CALL_DEADLINE_S_DEFAULT, is_broken=False)
             self.client.send(0, methods.ConnectionCloseOk())
@@ -303,7 +303,7 @@ class AmqpConnection:
             async with asyncio.timeout(CLOSE_S):
                 if not self.publisher.has_failed:
                     await self.publisher.wait_until_stored()
-                await self._wait_until_settled()
+                await self._wait_for_ack_commits()
         await self._release(CLOSE_S, is_broken=is_broken)
         # AMQP itself answers a failed login by closing the socket. The close is an extension.
         if failure.reply_code != ReplyCode.ACCESS_REFUSED or self.client.supports("authentication_failure_close"):
@@ -321,12 +321,12 @@ class AmqpConnection:
                 while tasks := [each.task for each in self.channels.values() if each.task is not None]:
                     await asyncio.wait(tasks)
                     await self.publisher.wait_until_stored()
-                await self._wait_until_settled()
+                await self._wait_for_ack_commits()
         except (TimeoutError, DeadlinePassed):
             return False
         return True
 
-    async def _wait_until_settled(self) -> None:
+    async def _wait_for_ack_commits(self) -> None:
         """Wait until the acks are committed.
 
         An ack that is being retried would be lost if its consumer closed first.

@@ -214,7 +214,7 @@ class ChannelConsumers:
 
     def check_timeout(self, now_s: float) -> None:
         """Close the channel if a message is unacked for too long. Call this periodically."""
-        most_s = math.inf if self._context.has_endless_leases else _ACK_TIMEOUT_S_BEFORE_V4
+        most_s = math.inf if self._context.renews_leases_while_connected else _ACK_TIMEOUT_S_BEFORE_V4
         for owner, age_s in self.tags.older_than(min(self._shortest_timeout_s, most_s), now_s):
             if age_s > (timeout_s := min(owner.ack_timeout_s, most_s)):
                 self.has_timed_out = True

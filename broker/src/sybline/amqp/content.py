@@ -13,7 +13,7 @@ from sybline.amqp_codec.method_codec import decode_method
 from sybline.amqp_codec.methods import BasicPublish
 from sybline.amqp_codec.properties import GROUP_HEADER, ORIGIN_HEADER, join_properties, split_properties
 from sybline.service.amqp_model.errors import AmqpError, ReplyCode, precondition_failed
-from sybline.service.amqp_model.messages import check_copies, check_user_id, read_delivery_options, split_origin
+from sybline.service.amqp_model.messages import check_cc_headers, check_user_id, read_delivery_options, split_origin
 from sybline.service.amqp_model.names import check_text, stored_exchange
 from sybline.service.header_sets import amqp_header_set
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, DeliveryOptions
@@ -107,7 +107,7 @@ class ContentReader:
         if len(self._body) + len(payload) > self._size:
             raise AmqpError(ReplyCode.FRAME_ERROR, f"the body frames exceed the announced {self._size} bytes")
         self._body += payload
-        self._hold(len(payload))
+        self._count_incomplete_bytes(len(payload))
         if len(self._body) < self._size:
             return None
         self.expected = 0
@@ -121,7 +121,7 @@ class ContentReader:
             self.reset()
         return message
 
-    def _hold(self, size: int) -> None:
+    def _count_incomplete_bytes(self, size: int) -> None:
         self._held_bytes += size
         self._intake.add_incomplete(size)
 
@@ -148,7 +148,7 @@ class ContentReader:
                 f"{self._message_bytes_max}; send less, or raise limits.body_bytes_max"
             )
 
-    def _read_moved(self, values: dict[str, bytes], headers: FieldTable) -> None:
+    def _read_migrated_properties(self, values: dict[str, bytes], headers: FieldTable) -> None:
         """Read the properties of a migrated message.
 
         Its delay has already passed, and its CC header is used only if it is dead-lettered.
@@ -159,13 +159,13 @@ class ContentReader:
         if self.target.method.exchange:
             raise precondition_failed(f"the header {ORIGIN_HEADER} needs the default exchange")
         moved_from, properties = split_origin(values, headers[ORIGIN_HEADER])
-        has_copies = ("CC" in headers or "BCC" in headers) and check_copies(machine.version, headers)
+        has_copies = ("CC" in headers or "BCC" in headers) and check_cc_headers(machine.version, headers)
         self.target, self._last_method = Target(self.target.method, self.target.destination, moved_from), b""
         self._headers, self._delivery_options = (
             amqp_header_set(properties, has_copies=has_copies),
             read_delivery_options(values, {GROUP_HEADER: headers[GROUP_HEADER]} if GROUP_HEADER in headers else {}),
         )
-        self._hold(len(properties))
+        self._count_incomplete_bytes(len(properties))
 
     def _read_properties(self, properties: bytes) -> None:
         self._last_properties = None
@@ -174,10 +174,12 @@ class ContentReader:
         if "headers" in values or "priority" in values or "expiration" in values:
             headers = decode_table(values.get("headers", b""))
             if ORIGIN_HEADER in headers and self._client.machine().version >= MOVED_MESSAGES:
-                self._read_moved(values, headers)
+                self._read_migrated_properties(values, headers)
                 return
             self._delivery_options = read_delivery_options(values, headers)
-            has_copies = ("CC" in headers or "BCC" in headers) and check_copies(self._client.machine().version, headers)
+            has_copies = ("CC" in headers or "BCC" in headers) and check_cc_headers(
+                self._client.machine().version, headers
+            )
         is_impersonated = check_user_id(values, self._client)
         if values.get("reply-to") == _DIRECT_REPLY_TO:
             if not self.reply_queue:
@@ -187,4 +189,4 @@ class ContentReader:
             self._last_properties = properties
         self._headers = amqp_header_set(properties, has_copies=has_copies)
         if len(properties) > _CACHED_BYTES_MAX:
-            self._hold(len(properties))
+            self._count_incomplete_bytes(len(properties))

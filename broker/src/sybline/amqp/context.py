@@ -55,7 +55,7 @@ class AmqpContext:
         self.queue_watchers: dict[tuple[QueueKey, int], set[Callable[[], None]]] = {}
 
     @property
-    def has_endless_leases(self) -> bool:
+    def renews_leases_while_connected(self) -> bool:
         """Return whether the cluster renews a lease for as long as its connection lives (L-5)."""
         return self.machine().version >= versions.ENDLESS_CONNECTION_LEASES
 

@@ -70,7 +70,7 @@ async def log_in(client: Client, method: methods.ConnectionStartOk) -> Credentia
             return await gate.passwords.authenticate(call, username, password)
         except CallError as error:
             if error.code == "UNAUTHENTICATED":
-                gate.identities.report_password(call, username, password)
+                gate.identities.report_token_like_password(call, username, password)
             raise
     except CallError as error:
         if error.code == "UNAVAILABLE":

@@ -64,7 +64,7 @@ class AmqpIntake:
         if is_small or self._is_blocked or self._should_release_share:
             self.release()
         if not (is_small or self._is_blocked or self._share or self._reserving):
-            self._take(self._receiving.try_reserve(self._holder, self._share_bytes))
+            self._hold_reservation(self._receiving.try_reserve(self._memory_owner, self._share_bytes))
             if self._share is None:
                 self._reserving = self._client.spawn(self._reserve())
         self._is_paused = not is_small and (self._share is None or self.waiting_bytes > self._share_bytes // 2)
@@ -84,11 +84,11 @@ class AmqpIntake:
         )
 
     @property
-    def _holder(self) -> Holder:
+    def _memory_owner(self) -> Holder:
         """Return the user to charge for memory. One user gets at most half of it, across all connections."""
         return self._client.context.api_context.holder(self._client.login, by_user=True)
 
-    def _take(self, share: Reservation | None) -> None:
+    def _hold_reservation(self, share: Reservation | None) -> None:
         self._share, self._has_progressed = share, False
         self._share_since_s = self._progress_s = self._now_s()
         if self.incomplete_bytes and self._publisher.find_blocker() is not None:
@@ -100,7 +100,9 @@ class AmqpIntake:
                 await self.wait_while_blocked()
             with suppress(Overloaded):
                 within_s = limits.AMQP_UPLOAD_S_MAX
-                self._take(await self._receiving.reserve(self._holder, self._share_bytes, within_s=within_s))
+                self._hold_reservation(
+                    await self._receiving.reserve(self._memory_owner, self._share_bytes, within_s=within_s)
+                )
         self._reserving = None
         self.update()
 

@@ -48,7 +48,7 @@ async def wait_for_dead_consumers(client: Client, queue: QueueKey, *, is_exclusi
 
     async def find() -> Collection[_Holder]:
         machine = client.machine()
-        if not (is_exclusive or machine.has_sole_consumer(queue)):
+        if not (is_exclusive or machine.has_exclusive_consumer(queue)):
             return ()
         if subscribed := machine.subscribed_consumers(queue):
             return _holders_of(client, subscribed)
@@ -70,7 +70,7 @@ async def _wait_for_release(
     if not holders or any(each.process == client.context.gate.multiplexer.scheduler.process for each in holders):
         return
     renewals = {each.process: client.machine().renewed_ms(each.process) for each in holders}
-    if await _reaches_any(client, holders):
+    if await _leader_reaches_any_holder(client, holders):
         return
     with suppress(TimeoutError):
         async with asyncio.timeout(_HOLD_S_MAX):
@@ -82,7 +82,7 @@ async def _wait_for_release(
                 await asyncio.sleep(_POLL_S)
 
 
-async def _reaches_any(client: Client, holders: Collection[_Holder]) -> bool:
+async def _leader_reaches_any_holder(client: Client, holders: Collection[_Holder]) -> bool:
     """Return whether the leader, from now on, hears from any member that serves one of the lock holders.
 
     A restart may have replaced the process, so that proves nothing for this member, or if a renewal is overdue.

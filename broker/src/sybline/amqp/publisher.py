@@ -51,7 +51,7 @@ class _Batch:
         self.key_numbers: list[int]  # Of each message.
         self.memory: Reservation | None = None  # A large batch holds it during its first attempt.
         if waiting[0].target.moved_from:
-            self._take_moved(client, waiting)
+            self._batch_migrated(client, waiting)
         elif len(waiting) == 1:
             self._take_single(client, waiting.pop())
         else:
@@ -104,7 +104,7 @@ class _Batch:
         exchanges, keys, _ = zip(*numbers, strict=True)
         self._build(client, keys, exchanges, starts, has_options=has_options)
 
-    def _take_moved(self, client: Client, waiting: deque[Published]) -> None:
+    def _batch_migrated(self, client: Client, waiting: deque[Published]) -> None:
         """Batch migrated messages for one queue. Only adjacent ones share a key number, which preserves their order."""
         self.messages, self.key_numbers, self.bytes = [], [], 0
         destination = waiting[0].target.destination
@@ -181,7 +181,7 @@ class AmqpPublisher:
         self._is_busy = True
         batch = _Batch(self._client, self._waiting)
         if is_large := batch.bytes > LARGE_BYTES:
-            batch.memory = self._publisher.memory.try_reserve(self._holder, batch.bytes)
+            batch.memory = self._publisher.memory.try_reserve(self._memory_owner, batch.bytes)
         try:
             if batch.memory or not is_large:
                 self._publisher.publish(batch.command, partial(self._on_first_outcome, batch))
@@ -192,7 +192,7 @@ class AmqpPublisher:
         self._client.spawn(self._store_with_retries(batch))
 
     @property
-    def _holder(self) -> Holder:
+    def _memory_owner(self) -> Holder:
         return self._context.api_context.holder(self._client.login)
 
     def close(self) -> None:
@@ -227,7 +227,7 @@ class AmqpPublisher:
     async def _store(self, batch: _Batch) -> Outcome:
         deadline_s = limits.CALL_DEADLINE_S_DEFAULT
         try:
-            with await self._publisher.memory.reserve(self._holder, batch.bytes, within_s=deadline_s):
+            with await self._publisher.memory.reserve(self._memory_owner, batch.bytes, within_s=deadline_s):
                 return await self._publisher.store(batch.command, deadline_s)
         except SyblineError as error:
             return error
@@ -240,7 +240,7 @@ class AmqpPublisher:
             for origin, tag in {each.origin: each.tag for each in batch.messages}.items():
                 origin.confirm(tag)
         elif type(outcome) is PartlyEnqueued:
-            self._report_each(batch, outcome)
+            self._report_message_outcomes(batch, outcome)
         else:
             assert isinstance(outcome, Rejected | SyblineError), outcome
             self.has_failed = True  # It stays busy, so no later message overtakes these.
@@ -255,7 +255,7 @@ class AmqpPublisher:
         self.flush()
         self._intake.update(has_committed=True)
 
-    def _report_each(self, batch: _Batch, reply: PartlyEnqueued) -> None:
+    def _report_message_outcomes(self, batch: _Batch, reply: PartlyEnqueued) -> None:
         by_key: dict[int, list[KeyRejected]] = {}
         for each in reply.keys:  # The rejection of a key precedes its skips.
             by_key.setdefault(each.key_number, []).append(each)
@@ -273,14 +273,14 @@ class AmqpPublisher:
         if rejected.reason in _UNROUTABLE:
             self._context.unroutable += 1
             if message.target.method.mandatory and origin.is_open:
-                self._return(message)
+                self._send_basic_return(message)
             origin.confirm(message.tag)
         elif rejected.reason is Reason.SKIPPED or (message.tag and rejected.reason in _NACKED):
             origin.deny(message.tag)
         else:
             origin.reject(rejected)
 
-    def _return(self, message: Published) -> None:
+    def _send_basic_return(self, message: Published) -> None:
         wire, published = self._client.wire, message.target.method
         method = encode_method(methods.BasicReturn(_NO_ROUTE, "NO_ROUTE", published.exchange, published.routing_key))
         chunks: list[bytes | memoryview] = []

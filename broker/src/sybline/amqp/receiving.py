@@ -114,12 +114,12 @@ class ReceivingMethods:
         is_in_use = method.exclusive and await self._context.directory.count_streams(client.new_call(), key)
         self._check_access(queue)  # An auto-delete queue may have gone with its consumers.
         if is_in_use:
-            raise self._in_exclusive_use(queue)
+            raise self._exclusive_use_error(queue)
         owner = self._new_consumer(queue, tag, no_ack=method.no_ack, timeout_ms=timeout_ms)
         on_change = partial(self._consumers.on_change, owner)
         opened = await self._context.gate.consumers.open(client.login, queue, on_change, is_sole=method.exclusive)
         if isinstance(opened, Rejected):
-            raise self._in_exclusive_use(queue) if opened.reason is Reason.QUEUE_LOCKED else client.error(opened)
+            raise self._exclusive_use_error(queue) if opened.reason is Reason.QUEUE_LOCKED else client.error(opened)
         owner.consumer = opened
         return owner
 
@@ -147,9 +147,9 @@ class ReceivingMethods:
         client.check(Perform(Action.BATCH_ACK, (queue,)))
         if not machine.queue_number(client.login.key(queue)):
             raise client.error(Rejected(Reason.QUEUE_NOT_FOUND, queue))
-        client.check_not_foreign(queue)
+        client.check_exclusive_owner(queue)
 
-    def _in_exclusive_use(self, queue: str) -> AmqpError:
+    def _exclusive_use_error(self, queue: str) -> AmqpError:
         return AmqpError(ReplyCode.ACCESS_REFUSED, f"{self._client.describe('queue', queue)} in exclusive use")
 
     async def _declare_reply_queue(self, method: methods.BasicConsume) -> str:

@@ -91,7 +91,7 @@ class AmqpWire(asyncio.Protocol):
         self.lost.set()
         self.writable.set()
         if not self._is_detached:
-            self._read_waiting(len(self._unread))
+            self._read_buffered(len(self._unread))
             self._listener.on_lost()
 
     def detach(self) -> None:
@@ -117,12 +117,12 @@ class AmqpWire(asyncio.Protocol):
 
     def _take_turn(self) -> None:
         methods = self._unread.count(_NEXT_METHOD, 0, _TURN_BYTES_MIN)  # The work depends on them, not on the bytes.
-        self._read_waiting(max(_TURN_BYTES_MIN, _TURN_BYTES_MIN * _METHODS_PER_TURN // (methods or 1)))
+        self._read_buffered(max(_TURN_BYTES_MIN, _TURN_BYTES_MIN * _METHODS_PER_TURN // (methods or 1)))
         if not (self._unread and self._listener.wait_for_turn(self._take_turn)):
-            self._read_waiting(len(self._unread))
+            self._read_buffered(len(self._unread))
             self.set_paused("turn", is_paused=False)
 
-    def _read_waiting(self, size: int) -> None:
+    def _read_buffered(self, size: int) -> None:
         data, self._unread = self._unread[:size], self._unread[size:]
         if data and not self._is_out_of_step:
             with ExitStack() as on_error:

@@ -32,14 +32,14 @@ def _encode_ids(method: type[AmqpMethod]) -> bytes:
     return b"".join(each.to_bytes(2) for each in divmod(tag, 1000))
 
 
-def _list_kinds(method: type[AmqpMethod]) -> tuple[Any, ...]:
+def _list_field_types(method: type[AmqpMethod]) -> tuple[Any, ...]:
     """Return the type of each field, or for an integer its size."""
     hints = get_type_hints(method, include_extras=True)
     return tuple(getattr(hints[name], "__metadata__", (hints[name],))[0] for name in method.__struct_fields__)
 
 
 IDS: Final = {each: _encode_ids(each) for each in AmqpMethod.__subclasses__()}
-_KINDS: Final = {each: _list_kinds(each) for each in IDS}
+_KINDS: Final = {each: _list_field_types(each) for each in IDS}
 _BY_IDS: Final = {ids: each for each, ids in IDS.items()}
 
 

@@ -16,10 +16,10 @@ from sybline.service.call import Call
 from sybline.service.credentials import Credentials
 from sybline.service.error_mapping import (
     invalid_login,
-    other_users_password,
-    pepper_differs,
+    other_users_password_error,
+    pepper_mismatch_error,
     rejection_error,
-    unknown_user_named,
+    unknown_role_user_error,
     user_exists,
 )
 from sybline.service.errors import CallError, no_session
@@ -65,17 +65,17 @@ class AccountMethods:
         await self._gate.admit(call, Action.CREATE_USER)
         await self._gate.catch_up(call)
         for _ in range(limits.CREDENTIAL_LOOKS_MAX):
-            password, epoch = await self._new_user(call, request)
+            password, epoch = await self._hash_new_user_password(call, request)
             try:
                 await self._changes.create_user(call, request.username, password, same_as_epoch=epoch)
             except CallError as error:
-                if error.reason != Reason.USER_EXISTS.name or self._is_same(request.username, epoch):
+                if error.reason != Reason.USER_EXISTS.name or self._is_user_unchanged(request.username, epoch):
                     raise
             else:
                 return OK_STATUS
         raise user_exists()
 
-    async def _new_user(self, call: Call, request: mq_pb2.UserCreds) -> tuple[PasswordHash, int]:
+    async def _hash_new_user_password(self, call: Call, request: mq_pb2.UserCreds) -> tuple[PasswordHash, int]:
         """Return the password hash, and the user's credential epoch if it exists with this password (else 0)."""
         username, password = request.username, request.password
         credential = self._credentials.of(username)
@@ -96,8 +96,8 @@ class AccountMethods:
         except BadPasswordHash as error:
             raise invalid("password_hash", str(error)) from error
         await self._gate.admit(call, Action.CREATE_USER)
-        if not self._credentials.can_compare(password):
-            raise pepper_differs()
+        if not self._credentials.has_pepper_for(password):
+            raise pepper_mismatch_error()
         await self._gate.catch_up(call)
         existing = self._credentials.of(username)
         epoch = existing.epoch if existing is not None and existing.password == password else 0
@@ -108,7 +108,7 @@ class AccountMethods:
         """Return the ids of the peppers whose hashes `create_user_from_hash` accepts."""
         return self._credentials.pepper_ids()
 
-    def _is_same(self, username: str, epoch: int) -> bool:
+    def _is_user_unchanged(self, username: str, epoch: int) -> bool:
         """Return whether the user is unchanged since the password was verified."""
         credential = self._credentials.of(username)
         return credential is not None and credential.epoch == epoch
@@ -124,23 +124,23 @@ class AccountMethods:
         check_new_password(request)
         await self._gate.admit(call, Action.CHANGE_PASSWORD)
         if request.username != call.caller.user:
-            raise other_users_password()
+            raise other_users_password_error()
         await self._gate.catch_up(call)
         for _ in range(limits.CREDENTIAL_LOOKS_MAX):
             credential = self._credentials.of(request.username)
             if credential is None:
                 raise no_session()  # The user was deleted, and its session with it.
-            command = await self._new_password(call, request, credential)
+            command = await self._build_password_change(call, request, credential)
             reply = await self._gate.propose(call, command)
             if not isinstance(reply, Rejected):
                 return OK_STATUS
             if reply.reason is not Reason.INVALID_LOGIN:
                 raise rejection_error(reply)
             if self._credentials.of(request.username) == credential:
-                raise self._failed_change(call, request, credential)
+                raise self._record_failed_password_change(call, request, credential)
         raise invalid_login()
 
-    async def _new_password(
+    async def _build_password_change(
         self, call: Call, request: mq_pb2.ChangeCredentials, credential: Credential
     ) -> ChangePassword:
         """Build the command. If only the new password matches, this may be a retry; apply decides (G-4)."""
@@ -151,9 +151,11 @@ class AccountMethods:
             return ChangePassword(call.caller, hashed, credential.epoch)
         if await passwords.verify(call, username, request.newPassword, credential):
             return ChangePassword(call.caller, credential.password, credential.epoch, already_current=True)
-        raise self._failed_change(call, request, credential)
+        raise self._record_failed_password_change(call, request, credential)
 
-    def _failed_change(self, call: Call, request: mq_pb2.ChangeCredentials, credential: Credential) -> CallError:
+    def _record_failed_password_change(
+        self, call: Call, request: mq_pb2.ChangeCredentials, credential: Credential
+    ) -> CallError:
         """Return the error for a failed password change, and count both the old and new password as guesses."""
         old, new = request.oldPassword, request.newPassword
         return self._credentials.record_failure(call, request.username, credential, old, new)
@@ -168,7 +170,7 @@ class AccountMethods:
             raise invalid("username", "your own password is changed with ChangePassword, which asks for the old one")
         await self._gate.catch_up(call)
         if self._credentials.of(request.username) is None:
-            raise unknown_user_named(request.username)  # Fail before paying for a hash.
+            raise unknown_role_user_error(request.username)  # Fail before paying for a hash.
         hashed = await self._credentials.hash(call, request.password)
         await self._changes.set_password(call, request.username, hashed)
         return admin_pb2.SetPasswordResponse().SerializeToString()

@@ -95,7 +95,7 @@ def id_text(message_id: bytes) -> str:
 
 
 # --- publishing ---
-def one_message(request: mq_pb2.MessageInfo) -> Content:
+def read_single_message(request: mq_pb2.MessageInfo) -> Content:
     """Return the content of an Enqueue command for a single message."""
     body = request.data
     return (request.routingKey,), (EnqueueRun(0, 1, len(body)),), body

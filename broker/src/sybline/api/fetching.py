@@ -88,7 +88,7 @@ class Fetcher:
                 if has_work:
                     if response := await self._lease(call, queue, amount, is_repeated=False):
                         return response
-                elif self._machine().ready_messages(key := call.caller.key(queue)) and self._is_open(key):
+                elif self._machine().ready_messages(key := call.caller.key(queue)) and self._flow_allows_delivery(key):
                     await asyncio.sleep(_WITHHELD_S)  # They are withheld from this consumer (N-6).
                 else:
                     wake.clear()
@@ -100,7 +100,7 @@ class Fetcher:
                             await self._gate.catch_up(call, note=note)
         return _NOTHING
 
-    def _is_open(self, queue: QueueKey) -> bool:
+    def _flow_allows_delivery(self, queue: QueueKey) -> bool:
         """Return whether flow control lets a message through. If not, the scheduler knows when it will."""
         return self._machine().allowance(queue, self._log.now_ms())[0] > 0
 
@@ -149,7 +149,7 @@ class Fetcher:
             rows = self._bodies.read_now(call.caller.key(queue), deliveries)
             response = await self._reserve_and_read(call, queue, deliveries) if rows is None else self._encode(rows)
             if len(response) > limits.MESSAGE_BYTES_MAX:
-                response, left_out = await self._shorten(call, queue, deliveries, response)
+                response, left_out = await self._fit_response(call, queue, deliveries, response)
                 fetch.requeue(left_out if requeues else ())
         except (asyncio.CancelledError, SyblineError):
             if requeues:
@@ -181,7 +181,7 @@ class Fetcher:
         read = self._bodies.read(call.caller.key(queue), deliveries, memory, within_s=call.remaining_s())
         return b"".join([self._encode(rows) async for rows in read])
 
-    async def _shorten(
+    async def _fit_response(
         self, call: Call, queue: str, deliveries: Sequence[Delivery], response: bytes
     ) -> tuple[bytes, list[Delivery]]:
         """Return a response within the size limit, and the messages left out.

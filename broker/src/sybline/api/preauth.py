@@ -142,9 +142,9 @@ class UnauthenticatedCalls:
             most = limits.UNAUTHENTICATED_CALLS_MAX
             raise call_error("RESOURCE_EXHAUSTED", text, most, reason="LIMIT", retry_after_s=1.0)
         self._calls += 1
-        context.add_done_callback(self._leave)
+        context.add_done_callback(self._on_call_done)
 
-    def _leave(self, _: Any) -> None:
+    def _on_call_done(self, _: Any) -> None:
         self._calls -= 1
 
     async def read_request(self, context: Any, *, deadline_s: float) -> Any:

@@ -22,7 +22,7 @@ from sybline.clock import SystemClock
 from sybline.config.common import EffectiveSettings, log_overridden_settings
 from sybline.config.loader import Loaded
 from sybline.config.login_settings import build_certificate_reader, load_token_verifier
-from sybline.config.member_settings import journal_options, member_settings, memory_and_disk_marks, memory_budget
+from sybline.config.member_settings import journal_options, member_settings, memory_budget, resource_watermarks
 from sybline.config.reload import LiveSettings
 from sybline.config.settings import Settings
 from sybline.config.tls_settings import load_tls
@@ -43,7 +43,7 @@ from sybline.telemetry.unreadiness import UnreadinessLog
 from sybline.util.fail_stop import end_process, supervise
 
 if TYPE_CHECKING:
-    from sybline.config.redis_options import FollowedStore
+    from sybline.config.redis_options import ReloadingSessionStore
     from sybline.service.stored_sessions import StoredSessions
 
 log = structlog.get_logger(__name__)
@@ -82,7 +82,7 @@ class MemberProcess:
         polls = RecentPolls(self._clock)
         self._member = self._build_member(polls, earlier.get("peer.secret", ()))
         self._administrator = self._build_administrator(earlier.get("admin.password", ()))
-        self._redis: FollowedStore | None = None
+        self._redis: ReloadingSessionStore | None = None
         self._common = EffectiveSettings(lambda: self._member.machine, lambda: self._live.effective)
         self._stored_sessions = self._build_stored_sessions()
         self._rest_capacity = fit_rest_connections(settings)
@@ -90,8 +90,8 @@ class MemberProcess:
         self._api = self._build_api(polls)
         self._http = self._build_http_listeners()
         self._amqp = build_amqp_server(settings, self._api, self._tls, capacity=self._amqp_capacity)
-        self._watch_parts()
-        self._takeover, self._given_passwords = self._build_definitions_followers()
+        self._register_metric_sources()
+        self._takeover, self._given_passwords = self._build_definitions_watchers()
         self._is_started = False
         self._unreadiness = UnreadinessLog(self._clock)
         self._is_draining = False
@@ -261,7 +261,7 @@ class MemberProcess:
         return PasswordHasher(
             pepper=settings.passwords.pepper.get_secret_value().encode(),
             earlier_peppers=tuple(each.encode() for each in earlier_peppers),
-            at_once=memory_budget(settings.limits).hashes_at_once,
+            at_once=memory_budget(settings.limits).max_concurrent_hashes,
         )
 
     def _build_member(self, polls: RecentPolls, earlier_secrets: tuple[str, ...]) -> Member:
@@ -294,14 +294,14 @@ class MemberProcess:
             tls=None if self._tls is None else self._tls.http_context,
         )
 
-    def _watch_parts(self) -> None:
+    def _register_metric_sources(self) -> None:
         """Register the components whose state the metrics report."""
         self._metrics.watch(self._member)
         self._metrics.watch_resumes(lambda: self._api.services.gate.consumers.resumes)
         self._metrics.watch_consumers(self._api.services.directory.count_local)
         if self._tls is not None:
             self._metrics.watch_tls(self._tls.stores)
-        self._metrics.name_grpc_engine(self._api.engine.name, self._api.engine.version)
+        self._metrics.set_grpc_engine(self._api.engine.name, self._api.engine.version)
         self._metrics.watch_issuers(lambda: {each.name: not each.problem for each in self._signing_keys})
         turns = self._api.services.streams.turns
         self._metrics.watch_readers(ReadCounts(turns.delivered, turns.missed, turns.skipped))
@@ -309,7 +309,7 @@ class MemberProcess:
         if self._amqp is not None:
             self._metrics.watch_amqp(self._amqp.count)
 
-    def _build_definitions_followers(self) -> tuple[ConfigurationApplier, PasswordDriftCheck]:
+    def _build_definitions_watchers(self) -> tuple[ConfigurationApplier, PasswordDriftCheck]:
         """Read the definitions file, and return the components that apply it and that check for password drift."""
         definitions = load_definitions(self._settings.definitions_file)
         applier = ConfigurationApplier(
@@ -329,10 +329,10 @@ class MemberProcess:
         settings = self._settings
         if settings.sessions.store != "redis":
             return None
-        from sybline.config.redis_options import FollowedStore
+        from sybline.config.redis_options import ReloadingSessionStore
         from sybline.service.stored_sessions import StoredSessions  # Imported lazily to save memory.
 
-        self._redis = redis = FollowedStore(settings)
+        self._redis = redis = ReloadingSessionStore(settings)
         self._metrics.watch_session_store(lambda: not redis.store.trouble)
         return StoredSessions(
             self._redis.store,
@@ -346,7 +346,7 @@ class MemberProcess:
     def _build_api(self, polls: RecentPolls) -> ApiServer:
         settings = self._settings
         return ApiServer(
-            self._api_parts(polls),
+            self._build_api_context(polls),
             host=settings.listen.host,
             port=settings.listen.grpc_port,
             reflection=settings.grpc.reflection,
@@ -358,7 +358,7 @@ class MemberProcess:
             reserved_files=self._rest_capacity * count_rest_ports(settings) + self._amqp_capacity,
         )
 
-    def _api_parts(self, polls: RecentPolls) -> ApiContext:
+    def _build_api_context(self, polls: RecentPolls) -> ApiContext:
         settings = self._settings
         return ApiContext(
             default_vhost=self._settings.amqp.virtual_host,
@@ -386,7 +386,7 @@ class MemberProcess:
             # Cap this at the largest `limits.body_bytes_max` that this machine's memory allows.
             refused_request_bytes_max=min(
                 limits.REFUSED_REQUEST_BYTES_MAX,
-                memory_and_disk_marks(settings.limits).memory_high_bytes // limits.MEMORY_PER_BODY_MIN,
+                resource_watermarks(settings.limits).memory_high_bytes // limits.MEMORY_PER_BODY_MIN,
             ),
         )
 
@@ -425,7 +425,7 @@ class MemberProcess:
     def _settings_changed(self, settings: Settings) -> None:
         """Pass new settings to the components that keep a copy."""
         set_level(settings.log.level)
-        self._member.set_watermarks(memory_and_disk_marks(settings.limits))
+        self._member.set_watermarks(resource_watermarks(settings.limits))
 
 
 def _apply_recovery_order(settings: Settings) -> None:

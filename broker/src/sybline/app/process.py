@@ -36,7 +36,7 @@ async def run(loaded: Loaded) -> int:
     stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, partial(_interrupt, stop))
-    _allow_open_files()
+    _raise_open_file_limit()
     with _as_start_error():
         member = MemberProcess(loaded)
         asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, member.reload)
@@ -62,7 +62,7 @@ def _interrupt(stop: asyncio.Event) -> None:
     stop.set()
 
 
-def _allow_open_files() -> None:
+def _raise_open_file_limit() -> None:
     allowed = raise_open_files_limit()
     least = limits.OWN_OPEN_FILES_MAX + limits.CLIENT_CONNECTIONS_MIN
     if allowed < least:

@@ -14,8 +14,8 @@ def why_not_ready(member: Member) -> str:
         return f"recovering from a damaged log or checkpoint; waiting for {status.recovery_waits_for}"
     if not status.configuration_version and not status.is_voter:
         return "not a member of a cluster yet: add it with `sybline members add`"
-    if status.unready_because:
-        return status.unready_because
+    if status.unready_reason:
+        return status.unready_reason
     if status.leader is None:
         return "no leader is known"
     if not status.formed:

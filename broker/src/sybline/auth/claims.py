@@ -58,11 +58,11 @@ class ClaimRules:
 
     def read(self, claims: Mapping[str, Any], subject: str) -> ClaimedPermissions:
         """Return a token's permissions, or raise LoginRejectedError if they exceed a limit."""
-        texts = (*_find_texts(claims, "scope"), *_find_texts(claims, self.scopes_claim))
+        texts = (*_find_claim_strings(claims, "scope"), *_find_claim_strings(claims, self.scopes_claim))
         parsed = {each: self._parse(each, claims) for text in texts for each in text.split()}
         scopes = tuple(each for each in parsed.values() if isinstance(each, Scope))
-        _check_cost(scopes)
-        groups = dict.fromkeys(_find_texts(claims, self.roles_claim))
+        _check_scope_limits(scopes)
+        groups = dict.fromkeys(_find_claim_strings(claims, self.roles_claim))
         roles = tuple(each for each in self.roles if each.value in groups)
         mapped = {each.value for each in roles}
         return ClaimedPermissions(
@@ -72,10 +72,10 @@ class ClaimRules:
             roles,
             tuple(text for text, found in parsed.items() if found),
             (*(text for text, found in parsed.items() if not found), *(each for each in groups if each not in mapped)),
-            self._compare(claims, [*groups], [*parsed]),
+            self._explain_claim_mapping(claims, [*groups], [*parsed]),
         )
 
-    def _compare(self, claims: Mapping[str, Any], groups: Sequence[str], scopes: Sequence[str]) -> str:
+    def _explain_claim_mapping(self, claims: Mapping[str, Any], groups: Sequence[str], scopes: Sequence[str]) -> str:
         mapped = _show_truncated([*dict.fromkeys(each.value for each in self.roles)])
         wanted = (
             f"oidc.scope_prefix is {self.scope_prefix!a}" if self.uses_scopes else "oidc.scope_permissions is false"
@@ -93,11 +93,11 @@ class ClaimRules:
         return "; ".join(parts)
 
     def _name_account(self, claims: Mapping[str, Any], subject: str) -> str:
-        name = subject if self.username_claim == "sub" else next(_find_texts(claims, self.username_claim), None)
+        name = subject if self.username_claim == "sub" else next(_find_claim_strings(claims, self.username_claim), None)
         if name is None:  # Another token may have this subject as its name. In a name, "!" is percent-encoded.
-            return account_named(subject) + "!sub"
+            return token_account_name(subject) + "!sub"
         check_name(name, self.username_claim)
-        return account_named(name)
+        return token_account_name(name)
 
     def _parse(self, text: str, claims: Mapping[str, Any]) -> Scope | str | None:
         """Return a scope, a tag, or None for a scope that is malformed or meant for another service."""
@@ -117,7 +117,7 @@ def _show_truncated(values: Sequence[str]) -> str:
     return f"[{', '.join(map(show, values[:_SHOWN_VALUES_MAX]))}{f' and {rest} more' if rest > 0 else ''}]"
 
 
-def account_named(name: str) -> str:
+def token_account_name(name: str) -> str:
     """Return the account name for a token. It contains a colon, so it cannot collide with a stored user."""
     return TOKEN_ACCOUNT_PREFIX + quote(name, safe="@+|=")
 
@@ -128,7 +128,7 @@ def check_name(name: str, claim: str) -> None:
         raise LoginRejectedError(f"{claim} must have 1 to {limits.SUBJECT_BYTES_MAX} bytes of printable text")
 
 
-def _find_texts(claims: Mapping[str, Any], path: str) -> Iterator[str]:
+def _find_claim_strings(claims: Mapping[str, Any], path: str) -> Iterator[str]:
     """Yield a claim's string values.
 
     `path` is a top-level claim name if one matches, otherwise a dotted path through objects and lists.
@@ -158,7 +158,7 @@ def _translate(pattern: str, claims: Mapping[str, Any]) -> str:
     return "".join(parts)
 
 
-def _check_cost(scopes: Sequence[Scope]) -> None:
+def _check_scope_limits(scopes: Sequence[Scope]) -> None:
     """Raise LoginRejectedError if the scopes' combined regular expressions could exceed a limit in any virtual host."""
     longest = fill_in_vhost(scopes, vhost := "v" * limits.VHOST_NAME_BYTES_MAX)
     if sum(len(each.vhost + each.name + each.key) for each in longest) > _SCOPE_CHARACTERS_MAX:

@@ -91,7 +91,7 @@ class PasswordHasher:
         wanted = self._build_hash(salt, digest=b"")
         if beside is not None and not beside.is_imported and self.knows_pepper_of(beside):
             wanted = replace(wanted, pepper_check=beside.pepper_check)
-        digest = await self._run(partial(_scrypt, self._peppered(password, wanted), wanted), deadline_s)
+        digest = await self._run(partial(_scrypt, self._apply_pepper(password, wanted), wanted), deadline_s)
         return replace(wanted, digest=digest)
 
     async def verify(self, password: str, stored: PasswordHash | None, *, deadline_s: float) -> bool:
@@ -105,7 +105,7 @@ class PasswordHasher:
         asked = self._dummy if stored is None else stored
         if asked.scheme != SCHEME and not rabbitmq_hashes.is_known(asked):
             raise ValueError(f"password scheme {asked.scheme!r} is not known to this version")
-        peppered = self._peppered(password, asked)
+        peppered = self._apply_pepper(password, asked)
         if self._cache_key(peppered, asked) in self._verified:
             return True
         return await self._run(partial(self._compare, peppered, asked), deadline_s)
@@ -192,7 +192,7 @@ class PasswordHasher:
         with self._lock:
             self._in_flight -= 1
 
-    def _peppered(self, password: str, like: PasswordHash) -> bytes:
+    def _apply_pepper(self, password: str, like: PasswordHash) -> bytes:
         """Return the password with the pepper that a hash was made with, if this member knows it."""
         raw, pepper = password.encode(), self._peppers.get(like.pepper_check, self._pepper)
         return hmac.digest(pepper, raw, "sha256") if pepper and not like.is_imported else raw

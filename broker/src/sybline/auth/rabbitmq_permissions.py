@@ -78,7 +78,7 @@ def build_shared_role(expressions: Expressions) -> SharedRole:
     return SharedRole(SHARED_ROLE_PREFIX + digest[:32], tuple(permissions), tuple(converted.notes))
 
 
-def may_hide_topics(
+def may_embed_topic_permissions(
     permissions: tuple[Permission, ...], expressions: Expressions, exchanges: Iterable[str], known: Collection[str]
 ) -> bool:
     """Return whether an imported role may include topic permissions on other exchanges than the `known` ones.
@@ -179,7 +179,7 @@ class RoleConverter:
     def _allow_publishing(self, write: NameSet, restricted: Mapping[str, NameSet], internal: Iterable[str]) -> None:
         reaches_queues = BY_QUEUE_NAME in write
         safe = _EVERYTHING if reaches_queues or self._is_shared else NameSet()
-        allowed = self._name_keys("publish to", write, safe, restricted)
+        allowed = self._routing_key_entities("publish to", write, safe, restricted)
         denied = NameSet(prefixes=frozenset(key for name in internal if allowed.covers(key := f"{name}/")))
         if not reaches_queues:
             denied = denied.with_names(name for name in self._queues if name in allowed)  # such as `events/failed`
@@ -204,13 +204,15 @@ class RoleConverter:
             destinations = destinations.with_names(name for name in (*self._queues, *self._exchanges) if name in both)
         if read and not write <= destinations.with_names([BY_QUEUE_NAME]):
             self._note("it may bind only the queues and exchanges that it may both write and read")
-        if destinations and (sources := self._name_keys("bind to", read, both, restricted)):
+        if destinations and (sources := self._routing_key_entities("bind to", read, both, restricted)):
             names = (name for name in destinations.names if "/" not in name or name in sources)
             allowed = NameSet(sources.names.union(names), sources.prefixes | destinations.prefixes)
             denied = NameSet(frozenset(name for name in self._queues if name in allowed and name not in both))
             self._allow((Action.ADD_ROUTING_KEY, Action.DELETE_ROUTING_KEY), allowed, denied)
 
-    def _name_keys(self, verb: str, exchanges: NameSet, safe: NameSet, restricted: Mapping[str, NameSet]) -> NameSet:
+    def _routing_key_entities(
+        self, verb: str, exchanges: NameSet, safe: NameSet, restricted: Mapping[str, NameSet]
+    ) -> NameSet:
         """Return the role entries for the routing keys of these exchanges. Only `safe` prefixes remain wildcards."""
         kept = frozenset(filter(safe.covers, self._exclude_exchanges(exchanges, restricted).prefixes))
         if kept != exchanges.prefixes:
@@ -237,7 +239,7 @@ class RoleConverter:
         right = {"allow": self._format_entities(allowed)}
         if denied:
             right["deny"] = self._format_entities(denied)
-            if len(right["deny"]) < len(_reduce(denied)):
+            if len(right["deny"]) < len(_drop_covered_names(denied)):
                 return  # Without that deny, the allow would be too wide.
         if right["allow"]:
             self.rights |= dict.fromkeys((action.value for action in actions), right)
@@ -245,7 +247,7 @@ class RoleConverter:
     def _format_entities(self, names: NameSet) -> list[str]:
         """Return the entities of a permission, omitting names that a role would misinterpret."""
         entities = []
-        for text, suffix in _reduce(names):
+        for text, suffix in _drop_covered_names(names):
             if not text.endswith(ANY) and _is_entity(text + suffix):
                 entities.append(text + suffix)
             else:
@@ -253,7 +255,7 @@ class RoleConverter:
         return entities
 
 
-def _reduce(names: NameSet) -> list[tuple[str, str]]:
+def _drop_covered_names(names: NameSet) -> list[tuple[str, str]]:
     """Return the names and prefixes that no shorter prefix covers, each with its suffix in a role."""
     prefixes = (each for each in names.prefixes if not (each and names.covers(each[:-1])))
     whole = (name for name in names.names if not names.covers(name))

@@ -180,7 +180,7 @@ class SessionStore:
                     raise error
 
         try:
-            await self._try(probe_all)
+            await self._execute_with_timeout(probe_all)
         except StoreUnreachable:
             return False
         return True
@@ -227,13 +227,13 @@ class SessionStore:
         if now_s() < self._away_until_s:
             raise StoreUnreachable("a recent request to Redis failed")
         try:
-            return await self._try(command)
+            return await self._execute_with_timeout(command)
         except StoreUnreachable as error:
             if not isinstance(error.__cause__, ResponseError):  # A rejected write must not stop the reads.
                 self._away_until_s = now_s() + _AWAY_S
             raise
 
-    async def _try(self, command: Callable[[], Awaitable[Result]]) -> Result:
+    async def _execute_with_timeout(self, command: Callable[[], Awaitable[Result]]) -> Result:
         running: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._running.add(running)
         try:

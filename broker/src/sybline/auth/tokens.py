@@ -18,7 +18,7 @@ def new_token() -> str:
     return str(uuid.uuid4())  # noqa: TID251 - the named edge
 
 
-def is_like_token(text: str) -> bool:
+def has_token_format(text: str) -> bool:
     """Return whether a text has the format of a token."""
     return _TOKEN.fullmatch(text) is not None
 

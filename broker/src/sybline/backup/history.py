@@ -7,7 +7,7 @@ the data in the older one's last backup. Otherwise both have data that the other
 from collections.abc import Sequence
 from typing import Final
 
-from sybline.backup.manifest import Listed, Manifest
+from sybline.backup.manifest import ListedBackup, Manifest
 from sybline.backup.store import BackupError
 
 LATEST: Final = "latest"
@@ -18,20 +18,20 @@ class NoBackup(BackupError):
     """The store is reachable, and has no backup of the cluster."""
 
 
-def by_cluster_uid(listed: Sequence[Listed]) -> dict[str, list[Listed]]:
+def by_cluster_uid(listed: Sequence[ListedBackup]) -> dict[str, list[ListedBackup]]:
     """Return the backups of each UID by log index, because the clock of the machine that took one may be wrong."""
-    groups: dict[str, list[Listed]] = {}
+    groups: dict[str, list[ListedBackup]] = {}
     for each in sorted(listed, key=lambda each: (each.index, each.id)):
         groups.setdefault(each.cluster_uid, []).append(each)
     return groups
 
 
-def cluster_ids(listed: Sequence[Listed]) -> list[str]:
+def cluster_ids(listed: Sequence[ListedBackup]) -> list[str]:
     """Return the cluster ids in the readable manifests."""
     return sorted({each.manifest.cluster_id for each in listed if each.manifest})
 
 
-def of_cluster(listed: Sequence[Listed], cluster_id: str) -> list[Listed]:
+def of_cluster(listed: Sequence[ListedBackup], cluster_id: str) -> list[ListedBackup]:
     """Return the backups that may belong to a cluster.
 
     Those with one of its UIDs, or with a UID that has no readable manifest.
@@ -40,7 +40,7 @@ def of_cluster(listed: Sequence[Listed], cluster_id: str) -> list[Listed]:
     return [each for each in listed if cluster_id in ("", ANY_CLUSTER) or each.cluster_uid not in foreign]
 
 
-def find_by_id(listed: Sequence[Listed], wanted: str, where: str) -> Listed:
+def find_by_id(listed: Sequence[ListedBackup], wanted: str, where: str) -> ListedBackup:
     """Return the backup with an id, which may have its cluster UID and a slash before it."""
     found = [each for each in listed if wanted in (each.id, f"{each.cluster_uid}/{each.id}")]
     if not found:
@@ -51,7 +51,9 @@ def find_by_id(listed: Sequence[Listed], wanted: str, where: str) -> Listed:
     return found[0]
 
 
-def choose(listed: Sequence[Listed], wanted: str, where: str, *, cluster_id: str = "", preferred: str = "") -> Manifest:
+def choose(
+    listed: Sequence[ListedBackup], wanted: str, where: str, *, cluster_id: str = "", preferred: str = ""
+) -> Manifest:
     """Return the backup with an id, or the latest.
 
     The latest is that of `cluster_id` if given, otherwise of `preferred`, otherwise of the store's only cluster.
@@ -76,7 +78,7 @@ def choose(listed: Sequence[Listed], wanted: str, where: str, *, cluster_id: str
     return chosen.manifest
 
 
-def _latest(listed: Sequence[Listed], where: str) -> Listed:
+def _latest(listed: Sequence[ListedBackup], where: str) -> ListedBackup:
     groups = list(by_cluster_uid(listed).values())
     ends = [own[-1] for own in groups if not any(_continues(other, own) for other in groups if other is not own)]
     ends = sorted(ends or [own[-1] for own in groups], key=lambda each: each.time)
@@ -94,7 +96,7 @@ def _latest(listed: Sequence[Listed], where: str) -> Listed:
     return ends[-1]
 
 
-def _continues(later: Sequence[Listed], earlier: Sequence[Listed]) -> bool:
+def _continues(later: Sequence[ListedBackup], earlier: Sequence[ListedBackup]) -> bool:
     """Return whether the cluster of `later` began with all the data of `earlier`."""
     manifests, last = [each.manifest for each in later if each.manifest], earlier[-1]
     if origin := next((each.origin for each in manifests if each.origin), None):
@@ -106,7 +108,7 @@ def _continues(later: Sequence[Listed], earlier: Sequence[Listed]) -> bool:
     return first.time_ms > last.manifest.time_ms and first.index > last.index and first.term > last.manifest.term
 
 
-def _describe(end: Listed) -> str:
+def _describe(end: ListedBackup) -> str:
     origin = end.manifest.origin if end.manifest else None
     began = f", a copy of {origin.cluster_uid} as of entry {origin.index}" if origin else ""
     return f"{end.id} (UID {end.cluster_uid}{began})"

@@ -43,7 +43,7 @@ class Manifest(Struct, frozen=True, omit_defaults=True):
     index: int
     term: int
     state_version: int
-    pepper_checks: tuple[str, ...]  # see `name_pepper_checks`
+    pepper_checks: tuple[str, ...]  # see `format_pepper_checks`
     files: tuple[BackedUpFile, ...]
     origin: BackupOrigin | None = None
     key_id: str = ""  # empty without encryption
@@ -80,7 +80,7 @@ class Manifest(Struct, frozen=True, omit_defaults=True):
         }
 
 
-class Listed(Struct, frozen=True):
+class ListedBackup(Struct, frozen=True):
     """A backup in a listing. Its key contains its time and log index, even if its manifest is unreadable."""
 
     id: str
@@ -99,7 +99,7 @@ class Listed(Struct, frozen=True):
         return int(self.id.partition("-")[2])
 
 
-def name_pepper_checks(checks: Iterable[bytes], cipher: Cipher) -> tuple[str, ...]:
+def format_pepper_checks(checks: Iterable[bytes], cipher: Cipher) -> tuple[str, ...]:
     """Format the fingerprints of the password peppers for a manifest. An empty one means no pepper."""
     return tuple(cipher.name(each.hex()) if each else "" for each in checks)
 

@@ -18,7 +18,7 @@ from typing import Final, TypeVar
 
 from sybline import limits
 from sybline.backup.encryption import PLAIN, Cipher, EncryptionKey
-from sybline.backup.manifest import Listed, Manifest, decode_manifest, encode_manifest
+from sybline.backup.manifest import ListedBackup, Manifest, decode_manifest, encode_manifest
 from sybline.backup.marks import BackupMarks
 from sybline.backup.store import (
     BackupError,
@@ -60,9 +60,9 @@ class Repository:
         self.store = store
         self.cipher = key or PLAIN  # for new backups
         self._key = key
-        self._known: dict[tuple[str, ObjectInfo], Listed] = {}  # One command lists the backups many times.
+        self._known: dict[tuple[str, ObjectInfo], ListedBackup] = {}  # One command lists the backups many times.
 
-    def backups(self, cluster_uid: str = "") -> list[Listed]:
+    def backups(self, cluster_uid: str = "") -> list[ListedBackup]:
         """Return the backups of one cluster or of all, oldest first. Unreadable ones include their error."""
         keys = self.store.list_objects(f"backups/{cluster_uid}".rstrip("/"))
         names = filter(None, map(_MANIFEST_KEY.fullmatch, keys))
@@ -71,7 +71,7 @@ class Repository:
         self._known = {(each.key, keys[each.key]): each for each in found if each.manifest}
         return sorted(found, key=lambda each: (each.time, each.index))
 
-    def _read_manifest(self, name: re.Match[str]) -> Listed | None:
+    def _read_manifest(self, name: re.Match[str]) -> ListedBackup | None:
         key, cluster_uid, backup = name[0], name[1], name[2]
         for _ in range(_READS):
             try:
@@ -79,12 +79,12 @@ class Repository:
             except MissingObject:  # expired since the listing
                 return None
             except BackupError as error:  # One object that always fails must not hide the other backups.
-                return Listed(backup, cluster_uid, key, None, str(error), not isinstance(error, UnreadableObject))
+                return ListedBackup(backup, cluster_uid, key, None, str(error), not isinstance(error, UnreadableObject))
             try:
-                return Listed(backup, cluster_uid, key, decode_manifest(data, self._key))
+                return ListedBackup(backup, cluster_uid, key, decode_manifest(data, self._key))
             except BackupError as error:
                 problem = str(error)
-        return Listed(backup, cluster_uid, key, None, problem)
+        return ListedBackup(backup, cluster_uid, key, None, problem)
 
     def has(self, manifest: Manifest) -> bool:
         """Return whether a backup still exists."""

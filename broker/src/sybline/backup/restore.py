@@ -18,7 +18,7 @@ from sybline.auth.first_admin import load_or_create_password_file
 from sybline.auth.passwords import PasswordHasher
 from sybline.backup.encryption import Cipher
 from sybline.backup.expiring import describe_expiring, load_state
-from sybline.backup.manifest import Manifest, name_pepper_checks
+from sybline.backup.manifest import Manifest, format_pepper_checks
 from sybline.backup.repository import Progress, Repository, map_ahead
 from sybline.backup.store import BackupError
 from sybline.backup.verify import check_version, describe_damage
@@ -145,7 +145,7 @@ class Restoration:
             earlier_peppers=[each.encode() for each in self.loaded.earlier_secrets.get("passwords.pepper", ())],
         )
         with contextlib.closing(hasher):
-            if not set(name_pepper_checks(hasher.pepper_checks, cipher)).issuperset(manifest.pepper_checks):
+            if not set(format_pepper_checks(hasher.pepper_checks, cipher)).issuperset(manifest.pepper_checks):
                 needs = "the pepper of its cluster" if any(manifest.pepper_checks) else "no pepper"
                 raise BackupError(f"wrong pepper (passwords.pepper): backup {manifest.id} needs {needs}")
             admin = settings.admin
@@ -184,7 +184,7 @@ def _download(repository: Repository, manifest: Manifest, staged: StagedRestore,
 
 def _begin_cluster(journal: Journal, alone: Configuration, commands: Sequence[AnyCommand]) -> None:
     """Append the entries that make the journal's member the only voter of a new cluster."""
-    journal.begin_another_cluster(alone.cluster_uid)
+    journal.switch_to_new_cluster(alone.cluster_uid)
     version = decode_configuration(journal.checkpoint_configuration).version + 1
     payloads = [(CONFIGURATION, encode_configuration(msgspec.structs.replace(alone, version=version)))]
     payloads += [(COMMAND, encode_request(0, 0, 0, command)) for command in commands]

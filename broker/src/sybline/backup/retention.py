@@ -13,7 +13,7 @@ from typing import Final
 from sybline.backup.encryption import EncryptionKey
 from sybline.backup.history import by_cluster_uid
 from sybline.backup.locks import StoreLock
-from sybline.backup.manifest import Listed, Manifest
+from sybline.backup.manifest import ListedBackup, Manifest
 from sybline.backup.marks import BackupMarks
 from sybline.backup.repository import Repository
 from sybline.backup.store import BackupError, ObjectInfo, WriteFailed
@@ -36,10 +36,10 @@ class RetentionPolicy:
 
 
 @dataclass(slots=True)
-class Pruned:
+class PruneResult:
     """The result of pruning: the deletions and the failures."""
 
-    deleted: list[Listed] = field(default_factory=list)
+    deleted: list[ListedBackup] = field(default_factory=list)
     freed_bytes: int = 0
     problems: list[str] = field(default_factory=list)
     is_deferred: bool = False  # Unused chunks stay, because a backup is running or was killed a short time ago.
@@ -55,17 +55,17 @@ class Pruning:
         self._repository = repository
         self._cluster_uid = cluster_uid
         self._notify = notify
-        self.result = Pruned()
+        self.result = PruneResult()
 
     @cached_property
     def marks(self) -> BackupMarks:
         return self._repository.marks(self._cluster_uid)
 
-    def run(self, policy: RetentionPolicy, *, spare: Container[str] = ()) -> Pruned:
+    def run(self, policy: RetentionPolicy, *, spare: Container[str] = ()) -> PruneResult:
         """Delete the expired backups, and the unused chunks that are not in `spare`."""
         return self.delete(self.expired(policy), policy, spare=spare)
 
-    def expired(self, policy: RetentionPolicy, *, may_verify: bool = True) -> list[Listed]:
+    def expired(self, policy: RetentionPolicy, *, may_verify: bool = True) -> list[ListedBackup]:
         """Return the backups that may be deleted, after ensuring that one of the remaining ones is verified.
 
         If no remaining one is verified, this verifies them, the newest first.
@@ -85,7 +85,7 @@ class Pruning:
             return []
         return [each for each in self._expired_by_policy(listed, policy) if each.key != verified.key]
 
-    def _expired_by_policy(self, listed: Sequence[Listed], policy: RetentionPolicy) -> list[Listed]:
+    def _expired_by_policy(self, listed: Sequence[ListedBackup], policy: RetentionPolicy) -> list[ListedBackup]:
         unpinned = [each for each in listed if not self.marks.has(each.id, "pinned")]
         good = [each for each in unpinned if each.manifest and self.marks.health(each.manifest) != "damaged"]
         count = policy.keep or 1
@@ -99,13 +99,13 @@ class Pruning:
             return older
         return [each for each in older if SystemClock().wall_ms() - each.time.timestamp() * 1000 > policy.keep_for_ms]
 
-    def _one_per_period(self, backups: Sequence[Listed], period_s: int, periods: int) -> set[str]:
+    def _one_per_period(self, backups: Sequence[ListedBackup], period_s: int, periods: int) -> set[str]:
         """Return the key of each period's last backup. A verified one is preferred, which saves verifying another."""
         ordered = sorted(backups, key=lambda each: self.marks.has(each.id, "verified"))
         chosen = {each.time.timestamp() // period_s: each.key for each in ordered}
         return {chosen[period] for period in sorted(chosen, reverse=True)[:periods]}
 
-    def _find_verified(self, listed: Sequence[Listed], *, may_verify: bool) -> Listed | None:
+    def _find_verified(self, listed: Sequence[ListedBackup], *, may_verify: bool) -> ListedBackup | None:
         readable = [(each, each.manifest) for each in listed if each.manifest]
         stored = self._repository.chunks(self._cluster_uid)
         for each, manifest in readable:
@@ -125,8 +125,8 @@ class Pruning:
         return None
 
     def delete(
-        self, backups: Sequence[Listed], policy: RetentionPolicy | None = None, *, spare: Container[str] = ()
-    ) -> Pruned:
+        self, backups: Sequence[ListedBackup], policy: RetentionPolicy | None = None, *, spare: Container[str] = ()
+    ) -> PruneResult:
         """Delete these backups unless a pin or the policy now protects them, then delete unreferenced chunks."""
         if backups or self._find_unused(spare):  # Otherwise the lock would be all that is written.
             lock = StoreLock(self._repository.store, self._cluster_uid, "prune")
@@ -137,8 +137,8 @@ class Pruning:
                 lock.release()
         return self.result
 
-    def _delete_backups(self, lock: StoreLock, backups: Sequence[Listed], policy: RetentionPolicy | None) -> None:
-        _try_to_hold(lock)  # A store that is too full for a lock takes no pin either.
+    def _delete_backups(self, lock: StoreLock, backups: Sequence[ListedBackup], policy: RetentionPolicy | None) -> None:
+        _try_to_hold_lock(lock)  # A store that is too full for a lock takes no pin either.
         by_key = {each.key: each for each in backups}
         if backups and policy is not None:  # A verification may have taken hours.
             self.marks.refresh()
@@ -146,7 +146,7 @@ class Pruning:
 
         def list_unpinned() -> Iterator[str]:
             for key, each in by_key.items():
-                _try_to_hold(lock)
+                _try_to_hold_lock(lock)
                 self.marks.refresh()
                 if not self.marks.has(each.id, "pinned"):
                     yield key
@@ -170,7 +170,7 @@ class Pruning:
         return {name: info.size for name, info in ordered if name not in spare}
 
     def _delete_unused_chunks(self, lock: StoreLock, spare: Container[str]) -> None:
-        while not (is_locked := _try_to_hold(lock)) or not lock.is_held_by("backup"):
+        while not (is_locked := _try_to_hold_lock(lock)) or not lock.is_held_by("backup"):
             # In a store that is too full for a lock, no backup can begin. Make room with one chunk at a time.
             if not is_locked and lock.is_held_by("backup"):
                 break
@@ -207,7 +207,7 @@ class Pruning:
         self.result.problems += failures[:1]
 
 
-def pin(repository: Repository, backup: Listed, notify: Callable[[str], None]) -> None:
+def pin(repository: Repository, backup: ListedBackup, notify: Callable[[str], None]) -> None:
     """Pin a backup. Unless this raises BackupError, the backup stays."""
     repository.marks(backup.cluster_uid).add(backup.id, "pinned")
     lock = StoreLock(repository.store, backup.cluster_uid, "pin")
@@ -229,7 +229,7 @@ def _has_all_chunks(manifest: Manifest, stored: Mapping[str, ObjectInfo]) -> boo
     )
 
 
-def _try_to_hold(lock: StoreLock) -> bool:
+def _try_to_hold_lock(lock: StoreLock) -> bool:
     try:
         lock.hold()
     except WriteFailed:

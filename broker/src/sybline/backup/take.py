@@ -9,7 +9,7 @@ from typing import Final
 
 from sybline.backup.copying import Pacer, SnapshotCopy, Uploads
 from sybline.backup.locks import StoreLock
-from sybline.backup.manifest import BackedUpFile, BackupOrigin, Listed, Manifest, name_pepper_checks
+from sybline.backup.manifest import BackedUpFile, BackupOrigin, ListedBackup, Manifest, format_pepper_checks
 from sybline.backup.repository import Progress, Repository
 from sybline.backup.retention import Pruning, RetentionPolicy
 from sybline.backup.source import Candidate, SnapshotReader, SourceLost, find_candidates, open_snapshot
@@ -45,7 +45,7 @@ class TakenBackup:
     manifest: Manifest
     uploaded_bytes: int
     expired: int  # the number of older backups that were deleted
-    remaining: list[Listed] | None  # the cluster UID's backups, or None if the store has failed
+    remaining: list[ListedBackup] | None  # the cluster UID's backups, or None if the store has failed
     warning: str  # The backup is complete nevertheless.
 
 
@@ -122,7 +122,7 @@ class BackupRun:
                 return
         raise BackupError(f"{error}; if the store is full, `sybline backup prune` makes room") from error
 
-    def _prune(self, new: Manifest) -> tuple[list[Listed] | None, bool]:
+    def _prune(self, new: Manifest) -> tuple[list[ListedBackup] | None, bool]:
         """Return the remaining backups, or None if the store has failed, and whether the new one is damaged."""
         pruning = Pruning(self._repository, self._cluster_uid, self._notify)
         remaining, is_damaged = None, False
@@ -219,7 +219,7 @@ class BackupRun:
             index=found.index,
             term=found.term,
             state_version=found.state_version,
-            pepper_checks=name_pepper_checks(found.pepper_checks, cipher),
+            pepper_checks=format_pepper_checks(found.pepper_checks, cipher),
             files=files,
             origin=BackupOrigin(f"{found.origin_cluster_uid:016x}", found.origin_index)
             if found.origin_cluster_uid

@@ -129,7 +129,7 @@ class Verifier:
 def check_version(manifest: Manifest) -> None:
     """Raise BackupError if a backup needs a newer release."""
     if manifest.state_version > versions.KNOWN:
-        raise BackupError(f"backup {manifest.id}: {versions.too_old(manifest.state_version)}")
+        raise BackupError(f"backup {manifest.id}: {versions.unsupported_version_message(manifest.state_version)}")
 
 
 def describe_damage(error: CorruptData) -> str:

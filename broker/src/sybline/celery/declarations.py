@@ -70,7 +70,7 @@ class Declarations:
     def declare(self, broker: BlockingBroker, declared: KombuDeclaration) -> None:
         """Create a queue unless it exists. If its options cannot be applied, use it without them, as 0.2.0 did."""
         self._queues[declared.queue] = declared
-        options, size = declared.options, self._size_of(broker, declared)
+        options, size = declared.options, self._length_limit_kwargs(broker, declared)
         if declared.is_auto_delete and not declared.holds_results:
             options = {**options, "auto_delete": True}
         try:
@@ -87,7 +87,7 @@ class Declarations:
         if declared.holds_results:
             results.delete_at_exit(declared.name, broker)
 
-    def _size_of(self, broker: BlockingBroker, declared: KombuDeclaration) -> dict[str, Any]:
+    def _length_limit_kwargs(self, broker: BlockingBroker, declared: KombuDeclaration) -> dict[str, Any]:
         """Return the `create_queue` keyword for the length limit. Only `queue_size` counts as set by the user."""
         if declared.is_auto_delete and not declared.holds_results:
             return {"defaults": {"max_messages": TEMPORARY_QUEUE_SIZE}}

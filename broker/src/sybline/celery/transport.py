@@ -24,7 +24,7 @@ from sybline.util.durations import to_seconds
 TIMEOUT_S: Final = 20.0  # The timeout of a call. It is long enough for a leader election.
 EXPIRY_GRACE_S: Final = 86_400.0  # Celery's default `result_expires`.
 
-urls.extend_kombus_parser()
+urls.patch_kombu_url_parser()
 if find_spec("celery") is not None:
     from sybline.celery.worker import adapt_workers
 

@@ -19,7 +19,7 @@ from sybline.client.url import format_path, parse_url
 _NO_VHOST: Final = "/"  # With None, a failover would keep the virtual host of the previous URL.
 
 
-def extend_kombus_parser() -> None:
+def patch_kombu_url_parser() -> None:
     """Let kombu parse URLs with several members: when it connects, fails over, and masks passwords."""
     parse_other: Callable[[str], Any] = kombu_url._parse_url
 

@@ -30,7 +30,7 @@ def repeatable(flag: str, **options: Any) -> AddArguments:
     return argument(flag, action="append", default=[], **options)
 
 
-def either(*arguments: AddArguments, required: bool = False) -> AddArguments:
+def mutually_exclusive(*arguments: AddArguments, required: bool = False) -> AddArguments:
     """Declare mutually exclusive arguments."""
 
     def add(parser: Any) -> None:

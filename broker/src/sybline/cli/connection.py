@@ -56,7 +56,7 @@ class TlsPaths:
 
 
 @dataclass(frozen=True, slots=True)
-class OwnMember:
+class LocalMember:
     """The address of a member, and the first administrator's login from its settings."""
 
     server: str
@@ -65,7 +65,7 @@ class OwnMember:
     tls: TlsPaths | None = None
 
 
-def find_own_member(environment: Mapping[str, str]) -> tuple[OwnMember | None, str]:
+def find_local_member(environment: Mapping[str, str]) -> tuple[LocalMember | None, str]:
     """Return the local member, or the reason why its settings are invalid. Both are empty if there is no member."""
     file = OPERATOR_CONFIG if "SYBLINE_CONFIG" not in environment and OPERATOR_CONFIG.exists() else None
     if file is None and not any(map(_MEMBER_VARIABLE.fullmatch, environment)):
@@ -82,7 +82,7 @@ def find_own_member(environment: Mapping[str, str]) -> tuple[OwnMember | None, s
     return _describe(loaded.settings), ""
 
 
-def _describe(settings: "Settings") -> OwnMember:
+def _describe(settings: "Settings") -> LocalMember:
     from sybline.config.tls_settings import client_files
 
     tls = None
@@ -90,7 +90,7 @@ def _describe(settings: "Settings") -> OwnMember:
         files = client_files(settings.tls)
         pair = (files.certificate, files.key) if settings.tls.client_auth == "required" else (None, None)
         tls = TlsPaths(files.ca, files.certificate, *pair)
-    return OwnMember(
+    return LocalMember(
         server=join_address(find_local_host(settings.listen.host), settings.listen.grpc_port),
         user=settings.admin.username,
         password=_read_password(settings.admin),
@@ -224,7 +224,7 @@ def _with_vhost(access: Access, arguments: argparse.Namespace, profile: Profile 
 
 
 def _load_login(
-    arguments: argparse.Namespace, own: OwnMember | None, problem: str, profile: Profile | None, url: Url | None
+    arguments: argparse.Namespace, own: LocalMember | None, problem: str, profile: Profile | None, url: Url | None
 ) -> Access:
     servers = _choose_servers(arguments, own, profile, url)
     tls = _load_tls(arguments, own.tls if own else None, may_use_variable=not (own or profile))
@@ -236,7 +236,7 @@ def _load_login(
         return Access(servers, own.user, own.password, "", tls, uses_proxy=True)
     if not password and profile and user == profile.user:
         return _with_token(profile, servers, tls)
-    return _with_password(servers, user, password or _ask(user, own, problem), tls)
+    return _with_password(servers, user, password or _prompt_for_password(user, own, problem), tls)
 
 
 def _without_password(arguments: argparse.Namespace, access: Access) -> Access | None:
@@ -264,7 +264,7 @@ def load_new_login(arguments: argparse.Namespace) -> Access:
         UsageError: there is no password and no terminal to prompt at, or a file is unusable.
         ProfileError: the saved login cannot be read.
     """
-    arguments.profile = name_profile(arguments)
+    arguments.profile = select_profile_name(arguments)
     before = None if arguments.server else read_profile(arguments.profile, os.environ)
     if before is not None:
         arguments.user = arguments.user or before.user
@@ -276,7 +276,7 @@ def load_new_login(arguments: argparse.Namespace) -> Access:
         if access is None or access.token:
             raise UsageError(f"{arguments.token_file}: not a JWT")
     else:
-        password = _load(arguments.password_file, PASSWORD_VARIABLE) or _ask(user, None, "")
+        password = _load(arguments.password_file, PASSWORD_VARIABLE) or _prompt_for_password(user, None, "")
         access = _with_password(servers, user, password, tls)
     return _with_vhost(access, arguments, before, None)
 
@@ -302,7 +302,7 @@ def load_servers(arguments: argparse.Namespace) -> Access:
     return Access(_choose_servers(arguments, own, profile, url), "", "", tls=tls, uses_proxy=True)
 
 
-def _find_defaults(arguments: argparse.Namespace) -> tuple[OwnMember | None, str, Profile | None, Url | None]:
+def _find_defaults(arguments: argparse.Namespace) -> tuple[LocalMember | None, str, Profile | None, Url | None]:
     """Return the local member, why its settings are invalid, the saved login, and the URL. Each may be missing.
 
     The saved login's certificates fill in for missing arguments. With --server and without a profile name, no saved
@@ -312,7 +312,7 @@ def _find_defaults(arguments: argparse.Namespace) -> tuple[OwnMember | None, str
         UsageError: the named profile does not exist.
     """
     own, problem, profile, url = None, "", None, None
-    if name := arguments.profile or _named_by_environment():
+    if name := arguments.profile or _profile_name_from_environment():
         profile = read_profile(name, os.environ)
         if profile is None:
             known = ", ".join(list_profiles(os.environ)) or "none"
@@ -322,7 +322,7 @@ def _find_defaults(arguments: argparse.Namespace) -> tuple[OwnMember | None, str
         has_member_file = "SYBLINE_CONFIG" in os.environ or OPERATOR_CONFIG.exists()
         url = None if has_member_file else _read_url()
         if url is None:
-            own, problem = find_own_member(os.environ)
+            own, problem = find_local_member(os.environ)
         profile = None if own or problem or url else read_profile(DEFAULT_PROFILE, os.environ)
     if profile is not None:
         _take_certificates(arguments, profile)
@@ -347,16 +347,16 @@ def _load_password(arguments: argparse.Namespace, user: str, url: Url | None) ->
     return _load(arguments.password_file, PASSWORD_VARIABLE)
 
 
-def name_profile(arguments: argparse.Namespace) -> str:
+def select_profile_name(arguments: argparse.Namespace) -> str:
     """Return the name of the saved login that the arguments and the environment choose.
 
     Raises:
         UsageError: the variable holds no name.
     """
-    return arguments.profile or _named_by_environment() or DEFAULT_PROFILE
+    return arguments.profile or _profile_name_from_environment() or DEFAULT_PROFILE
 
 
-def _named_by_environment() -> str:
+def _profile_name_from_environment() -> str:
     name = os.environ.get(PROFILE_VARIABLE, "")
     try:
         return name and parse_profile_name(name)
@@ -365,7 +365,7 @@ def _named_by_environment() -> str:
 
 
 def _choose_servers(
-    arguments: argparse.Namespace, own: OwnMember | None, profile: Profile | None, url: Url | None = None
+    arguments: argparse.Namespace, own: LocalMember | None, profile: Profile | None, url: Url | None = None
 ) -> tuple[str, ...]:
     given = arguments.server
     if given:
@@ -487,7 +487,7 @@ def _read_server_name(path: Path) -> str:
     return found[0].replace("*", "member", 1) if found else ""
 
 
-def _ask(user: str, own: OwnMember | None, problem: str) -> str:
+def _prompt_for_password(user: str, own: LocalMember | None, problem: str) -> str:
     if not sys.stdin or not sys.stdin.isatty():
         text = f"no password for {user}: give --password-file, {PASSWORD_VARIABLE}, --token-file, "
         text += f"{variables.TOKEN_FILE_VARIABLE} or {TOKEN_VARIABLE}"

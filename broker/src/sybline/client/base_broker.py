@@ -37,7 +37,7 @@ from sybline.v1 import accounts_pb2, mq_pb2, queues_pb2
 class BaseBroker(ExchangeMethods, compat.BrokerAliases):
     """All methods of `Broker` except `blocking`, so that the blocking client can build on it."""
 
-    @compat.accepts("patience_s")
+    @compat.accepts_legacy_kwargs("patience_s")
     def __init__(
         self, access: Access, *, timeout: float = DEFAULT_TIMEOUT_S, open_channel: OpenChannel | None = None
     ) -> None:
@@ -301,7 +301,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
                 options conflict, or `MEMBERS_TOO_OLD` if an option needs all members upgraded.
         """
         requested = QueueOptions.read(compat.rename_queue_options(options, dead_letters=dead_letters))
-        call, unset, key = self._calls_within(timeout), QueueOptions.read(defaults or {}), key or name
+        call, unset, key = self._calls_with_shared_timeout(timeout), QueueOptions.read(defaults or {}), key or name
         if unset.features():
             raise ValueError(f"defaults can have only limits, not {', '.join(unset.features())}")
         if queue_type or arguments:
@@ -330,13 +330,13 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
         requested = QueueOptions.read(options)
         if not requested.specified():
             raise ValueError("update_queue() needs at least one option to change")
-        queue = await update_queue(self._calls_within(timeout), name, requested)
+        queue = await update_queue(self._calls_with_shared_timeout(timeout), name, requested)
         if requested.paused is False and (source := queue.option_sources.get("paused")):
             log.warning("queue %s is still paused by its %s; remove the key paused there", name, source)
         for warning in queue.flow.warnings if requested.paused else ():
             log.warning("queue %s: %s", name, warning)
 
-    def _calls_within(self, timeout: float | None) -> Callable[[str, object], Awaitable[Any]]:
+    def _calls_with_shared_timeout(self, timeout: float | None) -> Callable[[str, object], Awaitable[Any]]:
         """Return a function for several calls that share one timeout."""
         loop = asyncio.get_running_loop()
         ends_s = loop.time() + self._timeout_s(timeout)

@@ -5,6 +5,7 @@ concurrent publishes are batched.
 """
 
 import atexit
+import inspect
 import warnings
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable
@@ -156,6 +157,8 @@ def _blocking(
         result: _T = self._loop.run(getattr(self._here, method.__name__), *values, **options)
         return result
 
+    # From Python 3.13 on, `Mock(spec=…)` follows `__wrapped__`, and would return coroutines.
+    vars(call)["__signature__"] = inspect.signature(vars(call).pop("__wrapped__"))
     return call
 
 

@@ -237,7 +237,7 @@ class BlockingConsumer:
         """
         check_workers(workers)
         handlers.check_functions(handle, on_error, is_async=False)
-        self._loop.call(partial(self._consumer.subscription.expect, workers))
+        self._loop.call(partial(self._consumer.subscription.raise_minimum_prefetch, workers))
         threads = ThreadPoolExecutor(workers, "sybline-worker")
         try:
             working = [threads.submit(self._work, handle, on_error) for _ in range(workers)]

@@ -31,7 +31,7 @@ class Broker(BaseBroker):
         return BlockingBroker(self)
 
 
-@compat.accepts("patience_s")
+@compat.accepts_legacy_kwargs("patience_s")
 def connect(
     *addresses: str,
     username: str = "",

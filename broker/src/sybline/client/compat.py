@@ -92,7 +92,7 @@ def rename_queue_options(options: Mapping[str, Any], *, dead_letters: bool) -> d
     return renamed
 
 
-def accepts(*old_names: str) -> Callable[[F], F]:
+def accepts_legacy_kwargs(*old_names: str) -> Callable[[F], F]:
     """Return a decorator that lets a function accept these old keyword arguments too."""
 
     def decorate(function: F) -> F:

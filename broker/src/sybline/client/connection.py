@@ -143,7 +143,9 @@ class Connection(LoopBound):
                         if vhost in self._vhosts:
                             self.is_login_rejected = False
                             return SessionChannel(self.members.get().channel, login.metadata, vhost_metadata(vhost))
-                    await self._retry(partial(self._try_login_step, partial(self._confirm, vhost, ends_s)), deadline)
+                    await self._retry(
+                        partial(self._try_login_step, partial(self._confirm_vhost, vhost, ends_s)), deadline
+                    )
         except TimeoutError:  # another task is logging in, with a later deadline
             raise self._unavailable(None) from None
 
@@ -236,7 +238,7 @@ class Connection(LoopBound):
         vhost = self._access.vhost if vhost is None else vhost
         if vhost not in self._vhosts:
             # A caller without a session of this connection authenticates by `more`.
-            await self._confirm(vhost, ends_s, at, tuple(each for each in more if each[0] == "authorization"))
+            await self._confirm_vhost(vhost, ends_s, at, tuple(each for each in more if each[0] == "authorization"))
         return await self._ask(method, request, (*more, *vhost_metadata(vhost)), ends_s, at)
 
     async def _ask(self, method: str, request: Any, more: Metadata, ends_s: float, at: str) -> Any:
@@ -244,16 +246,16 @@ class Connection(LoopBound):
         sent_metadata = login.metadata
         ask = self.members.get(at).method(method)
         try:
-            return await ask(request, metadata=(*(sent_metadata or ()), *more), timeout=self._left_s(ends_s))
+            return await ask(request, metadata=(*(sent_metadata or ()), *more), timeout=self._attempt_timeout_s(ends_s))
         except grpc.aio.AioRpcError as error:
             if read_reason(error) != NO_SESSION or not login.has_own_session:
                 raise
         async with login.lock:
             if login.metadata is sent_metadata:  # otherwise another task has logged in again already
                 await self.log_in(ends_s=ends_s)
-        return await ask(request, metadata=(*(login.metadata or ()), *more), timeout=self._left_s(ends_s))
+        return await ask(request, metadata=(*(login.metadata or ()), *more), timeout=self._attempt_timeout_s(ends_s))
 
-    async def _confirm(self, vhost: str, ends_s: float, at: str = "", more: Metadata = ()) -> None:
+    async def _confirm_vhost(self, vhost: str, ends_s: float, at: str = "", more: Metadata = ()) -> None:
         """Raise AioRpcError unless a member confirms that calls run in this virtual host."""
         request, metadata = accounts_pb2.WhoAmIRequest(), (*more, *vhost_metadata(vhost))
         try:
@@ -266,13 +268,13 @@ class Connection(LoopBound):
 
     async def log_in(self, *, ends_s: float = math.inf) -> None:
         """Make one attempt at `Login.log_in`, on the current member."""
-        await self.login.log_in(self.members, partial(self._left_s, ends_s))
+        await self.login.log_in(self.members, partial(self._attempt_timeout_s, ends_s))
 
     async def open_session(
         self, credentials: mq_pb2.Credentials, *, at: str = "", ends_s: float = math.inf
     ) -> Metadata:
         """Make one attempt at `Login.open_session`, for another user than this connection's."""
-        return await self.login.open_session(self.members.get(at), credentials, (), self._left_s(ends_s))
+        return await self.login.open_session(self.members.get(at), credentials, (), self._attempt_timeout_s(ends_s))
 
     def recover(self, session: SessionChannel, error: grpc.aio.AioRpcError) -> None:
         """Prepare a retry after an error, by dropping the session or failing over.
@@ -360,5 +362,5 @@ class Connection(LoopBound):
         self.is_login_rejected = False
         self.status.note_success()
 
-    def _left_s(self, ends_s: float) -> float:
+    def _attempt_timeout_s(self, ends_s: float) -> float:
         return max(_CALL_S_MIN, min(self._call_s, ends_s - asyncio.get_running_loop().time()))

@@ -288,13 +288,17 @@ class ConsumeStream:
                     stream, request = stream.locate(id_, request)
         except TimeoutError:
             if stream.is_suspended:
-                raise _not_stored("the streaming RPC ended first", "STREAM_ENDED", is_certain=False) from None
+                raise _unconfirmed_ack_error(
+                    "the streaming RPC ended first", "STREAM_ENDED", is_certain=False
+                ) from None
             text = f"no member confirmed the ack within {timeout_s:g} s; whether it is stored is unknown"
             raise UnavailableError(text, "OUTCOME_UNKNOWN", outcome_unknown=True) from None
         if request in stream.late:
-            raise _not_stored("a lease had expired", "LEASE_EXPIRED", is_certain=stream.late[request])
+            raise _unconfirmed_ack_error("a lease had expired", "LEASE_EXPIRED", is_certain=stream.late[request])
         if stream.stored_requests < request and stream.redelivers:
-            raise _not_stored("the streaming RPC ended first", "STREAM_ENDED", is_certain=request > stream.requests)
+            raise _unconfirmed_ack_error(
+                "the streaming RPC ended first", "STREAM_ENDED", is_certain=request > stream.requests
+            )
 
     async def wait_for_confirm(self, request: int) -> None:
         """Request confirmation of sent acks, and wait until any confirm arrives or the stream resumes or ends."""
@@ -313,7 +317,7 @@ class ConsumeStream:
             await self.successor.flush()
 
 
-def _not_stored(why: str, reason: str, *, is_certain: bool) -> AckError:
+def _unconfirmed_ack_error(why: str, reason: str, *, is_certain: bool) -> AckError:
     outcome = "the message is delivered again" if is_certain else "the message may be delivered again"
     return AckError(
         f"the ack or nack was not confirmed, because {why}: {outcome}", reason, outcome_unknown=not is_certain

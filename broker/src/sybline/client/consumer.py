@@ -137,7 +137,7 @@ class Consumer:
         """
         check_workers(workers)
         handlers.check_functions(handle, on_error, is_async=True)
-        self.subscription.expect(workers)
+        self.subscription.raise_minimum_prefetch(workers)
         working = [asyncio.create_task(self._work(handle, on_error)) for _ in range(workers)]
         try:
             await asyncio.gather(*working)

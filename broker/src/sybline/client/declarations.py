@@ -106,7 +106,7 @@ async def update_limits(call: _Call, queue: queues_pb2.Queue, options: QueueOpti
     """
     merged = options.with_defaults(QueueOptions.from_queue(queue))
     changed: queues_pb2.Queue
-    if merged.keeps_nothing:
+    if merged.has_zero_length_limit:
         changed = (await call("Queues.ConfigureQueue", plan_zero_length(queue.name, merged))).queue
     else:
         request = queues_pb2.UpdateQueueRequest(

@@ -25,7 +25,7 @@ class BrokerError(compat.ErrorAliases, Exception):
         outcome_unknown: Whether the call may have taken effect despite the error.
     """
 
-    @compat.accepts("may_retry")
+    @compat.accepts_legacy_kwargs("may_retry")
     def __init__(self, text: str, reason: str, *, retryable: bool = False, outcome_unknown: bool = False) -> None:
         super().__init__(text)
         self.reason = reason

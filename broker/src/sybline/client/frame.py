@@ -82,14 +82,14 @@ class Frame:
         if not body or (not is_plain and options.is_extended):
             self.is_extended = True
         key_number = self.keys.setdefault((options.exchange, key) if options.exchange else key, len(self.keys))
-        header_number = 0 if headers is None else self._number_of(headers)
+        header_number = 0 if headers is None else self._header_set_index(headers)
         if not self.runs or self.runs[-1][1:] != (key_number, header_number, options):
             self.runs.append((len(self.bodies), key_number, header_number, options))
         self.key = key if is_plain and not (header_number or self.is_extended) else None
         self.bodies.append(body)
         self.size += len(body) + MESSAGE_COST
 
-    def _number_of(self, headers: EncodedHeaders) -> int:
+    def _header_set_index(self, headers: EncodedHeaders) -> int:
         number = self.header_numbers.get(headers.items)
         if number is None:
             self.headers.append(headers)

@@ -177,19 +177,19 @@ class Http2Call(Call):
             self._connection.reset(self._id)  # also after a timeout, which has ended the call only here
 
     # --- for the connection ---
-    def take_headers(self, headers: _Headers) -> None:
+    def on_response_headers(self, headers: _Headers) -> None:
         """Handle the response headers. In a trailers-only response, they also end the call."""
         values = dict(headers)
         status = values.get(":status", "")
         if _STATUS_KEY in values:
-            self.take_trailers(headers)
+            self.on_response_trailers(headers)
         elif status != "200":
             text = f"HTTP status {status} from a proxy, or from a server that does not speak gRPC"
             self.end(_HTTP_CODES.get(status, grpc.StatusCode.UNAVAILABLE), text)
         else:
             self.headers = _metadata(headers)
 
-    def take_data(self, data: bytes) -> None:
+    def on_response_data(self, data: bytes) -> None:
         """Handle a chunk of the response."""
         self._received += data
         while len(self._received) >= _PREFIX_BYTES:
@@ -199,7 +199,7 @@ class Http2Call(Call):
             self.take(bytes(self._received[_PREFIX_BYTES:end]))
             del self._received[:end]
 
-    def take_trailers(self, headers: _Headers) -> None:
+    def on_response_trailers(self, headers: _Headers) -> None:
         """End the call with the status that the member sent."""
         values = dict(headers)
         self.trailers = _metadata(headers)
@@ -314,7 +314,7 @@ class _Connection(asyncio.Protocol):
                 self._transport.abort()
                 return
             for event in events:
-                self._take(event)
+                self._handle_event(event)
             self._flush()
 
     def pause_writing(self) -> None:
@@ -339,7 +339,7 @@ class _Connection(asyncio.Protocol):
         self._gone.set()
 
     # --- events ---
-    def _take(self, event: Event) -> None:
+    def _handle_event(self, event: Event) -> None:
         if isinstance(event, WindowUpdated | RemoteSettingsChanged):
             self._has_settings = True
             self._room.set()
@@ -349,11 +349,11 @@ class _Connection(asyncio.Protocol):
         if call is None:
             return
         if isinstance(event, DataReceived):
-            call.take_data(event.data)
+            call.on_response_data(event.data)
         elif isinstance(event, ResponseReceived):
-            call.take_headers(cast("_Headers", event.headers))
+            call.on_response_headers(cast("_Headers", event.headers))
         elif isinstance(event, TrailersReceived):
-            call.take_trailers(cast("_Headers", event.headers))
+            call.on_response_trailers(cast("_Headers", event.headers))
         elif isinstance(event, StreamReset):
             code = _RESETS.get(cast("ErrorCodes", event.error_code), grpc.StatusCode.INTERNAL)
             self._end(event.stream_id, code, "the member ended the call")

@@ -50,13 +50,13 @@ class Login:
             return
         if access.renewed_file is not None:
             try:
-                await self._use_file(members, left_s())
+                await self._log_in_from_file(members, left_s())
             except grpc.aio.AioRpcError as error:
                 if read_reason(error) == "INVALID_LOGIN" and self._has_expired():
                     raise self._report_expiry() from error
                 raise
             if self._following is None and not members.is_closed:
-                self._following = asyncio.create_task(self._follow_file(members))
+                self._following = asyncio.create_task(self._watch_credential_file(members))
             return
         try:
             await self._resume(member, access.password, left_s())
@@ -93,14 +93,14 @@ class Login:
         return TokenExpiredError(text, "INVALID_LOGIN")
 
     def _read_file(self, members: Members) -> str | bytes:
-        return members.follow_certificates() if self.access.token_file is None else self._read_token_file()
+        return members.reload_changed_certificates() if self.access.token_file is None else self._read_token_file()
 
-    async def _use_file(self, members: Members, timeout_s: float) -> None:
+    async def _log_in_from_file(self, members: Members, timeout_s: float) -> None:
         credential = self._read_file(members)
         await self._resume(members.get(), credential if isinstance(credential, str) else "", timeout_s)
         self._accepted = credential
 
-    async def _follow_file(self, members: Members) -> None:
+    async def _watch_credential_file(self, members: Members) -> None:
         """Renew the session with each new JWT or certificate, so that its leases survive the old one's expiry."""
         while True:
             await asyncio.sleep(TOKEN_POLL_S)
@@ -109,7 +109,7 @@ class Login:
             member = members.get()
             try:
                 async with self.lock:
-                    await self._use_file(members, _RENEWAL_S)
+                    await self._log_in_from_file(members, _RENEWAL_S)
             except grpc.aio.AioRpcError as error:
                 if is_retryable(error):
                     members.fail_over(member.channel)

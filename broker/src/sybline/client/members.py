@@ -78,13 +78,13 @@ class Members:
         """Return the member at an address, or the current one. Its channel stays open, because streams may use it."""
         if self.is_closed:
             raise ClosedError
-        self.follow_certificates()
+        self.reload_changed_certificates()
         address = address or self.address
         if address not in self.opened:
             self.opened[address] = Member(self._open_channel(address, self._access))
         return self.opened[address]
 
-    def follow_certificates(self) -> bytes:
+    def reload_changed_certificates(self) -> bytes:
         """Use new connections if the TLS files have changed, and return the client certificate that they present."""
         if (tls := self._access.tls) is None:
             return b""

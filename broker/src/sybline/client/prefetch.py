@@ -22,11 +22,11 @@ class Prefetch:
         self._delivered = 0  # Messages delivered since the buffer last ran empty.
         self._first_delivery_s = 0.0
 
-    def fix(self, messages: int) -> None:
+    def set_fixed(self, messages: int) -> None:
         """Set an explicit prefetch."""
         self.messages = self._min = self._max = messages
 
-    def expect(self, in_progress: int) -> None:
+    def raise_minimum_prefetch(self, in_progress: int) -> None:
         """Raise the prefetch to the number of messages handled concurrently, unless an explicit one is lower."""
         self._min = max(self._min, min(in_progress, self._max))
         self.messages = max(self.messages, self._min)

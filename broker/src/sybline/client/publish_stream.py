@@ -102,7 +102,7 @@ class PublishStream:
             frame = self._swap_open_frame()
         else:
             return None
-        self._number(frame)
+        self._assign_sequence(frame)
         self._sent.append(frame)
         return frame
 
@@ -110,7 +110,7 @@ class PublishStream:
         """Return whether a frame must be sent alone, because a member may reject it by closing the stream."""
         return _is_oversized(frame) or (frame.is_extended and not self._takes_extended)
 
-    def _number(self, frame: Frame) -> None:
+    def _assign_sequence(self, frame: Frame) -> None:
         frame.sequence = self._next
         self._next += len(frame.bodies)
 
@@ -147,7 +147,7 @@ class PublishStream:
             self._error = error
             log.warning("a message passed to send() was not confirmed: %s", error)
 
-    def _timed_out(self, *, is_sent: bool) -> UnavailableError:
+    def _timeout_error(self, *, is_sent: bool) -> UnavailableError:
         why = self._connection.status.last_failure
         if is_sent:
             text = f"no member confirmed it in time, whether the message is stored is unknown: {why}"
@@ -160,7 +160,7 @@ class PublishStream:
         if self._open.bodies and self._open.deadline_s <= now_s:
             self._seal_frame()  # so that later messages get a frame with a deadline of its own
         for frames, is_sent in ((self._sent, True), ((*self._full, self._open), False)):
-            error = self._timed_out(is_sent=is_sent)
+            error = self._timeout_error(is_sent=is_sent)
             for frame in frames:
                 if frame.bodies and frame.expire(now_s, error, is_sent=is_sent):
                     self.keep_error(error)
@@ -219,7 +219,7 @@ class PublishStream:
         """Switch to a new producer id, and renumber the unconfirmed frames."""
         self._producer, self._next = secrets.token_bytes(16), 1
         for frame in self._sent:
-            self._number(frame)
+            self._assign_sequence(frame)
 
     def _on_task_done(self, task: "asyncio.Task[None]") -> None:
         """Fail all pending messages when the sending task ends: by `close`, with the event loop, or by a bug."""
@@ -250,7 +250,7 @@ class PublishStream:
             if oldest.is_done:
                 pause_s = PAUSE_S[0]
             elif not self._timeout and pause_s > PAUSE_S[0]:  # the program wants no retries
-                self._fail_all(self._timed_out(is_sent=False), if_sent=self._timed_out(is_sent=True))
+                self._fail_all(self._timeout_error(is_sent=False), if_sent=self._timeout_error(is_sent=True))
             if self._frames():
                 await asyncio.sleep(pause_s)
                 pause_s = min(2 * pause_s, PAUSE_S[1])

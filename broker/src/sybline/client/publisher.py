@@ -118,7 +118,7 @@ class Publisher(PublishStream):
                 if not self._open.bodies:
                     await asyncio.sleep(0)  # as in `send`
                     if loop.time() >= deadline_s:
-                        raise self._timed_out(is_sent=False)
+                        raise self._timeout_error(is_sent=False)
         except UnavailableError as error:
             unsent = [error] * (len(checked) - len(confirms))
         except asyncio.CancelledError:
@@ -169,7 +169,7 @@ class Publisher(PublishStream):
                 while not all(frame.is_done for frame in frames):
                     await self._progress.wait()
         except TimeoutError:
-            raise self._timed_out(is_sent=True) from None
+            raise self._timeout_error(is_sent=True) from None
         error, self._error = self._error, None
         if error is not None:
             raise error
@@ -194,7 +194,7 @@ class Publisher(PublishStream):
                     while self._bytes >= BUFFERED_BYTES_MAX:
                         await self._progress.wait()
             except TimeoutError:
-                raise self._timed_out(is_sent=False) from None
+                raise self._timeout_error(is_sent=False) from None
 
     def _put_for_confirm(
         self, future: Confirm, key: str, body: Body, headers: Headers, options: PublishOptions | None, deadline_s: float

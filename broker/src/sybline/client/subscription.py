@@ -119,9 +119,9 @@ class Subscription:
             await self.close()
             raise UnavailableError("no member opened the reader in time", "UNAVAILABLE", retryable=True) from None
 
-    def expect(self, in_progress: int) -> None:
+    def raise_minimum_prefetch(self, in_progress: int) -> None:
         """Raise the adaptive prefetch to the number of messages that the program handles concurrently."""
-        self._prefetch.expect(in_progress)
+        self._prefetch.raise_minimum_prefetch(in_progress)
         self._apply_prefetch()
 
     def on_starved(self) -> None:
@@ -133,7 +133,7 @@ class Subscription:
 
     def set_prefetch(self, prefetch: int) -> None:
         """Change the maximum number of unacked messages."""
-        self._prefetch.fix(prefetch)
+        self._prefetch.set_fixed(prefetch)
         self._apply_prefetch()
 
     def _apply_prefetch(self) -> None:
@@ -396,7 +396,7 @@ class Subscription:
                 stream.redelivers = self.cursor.is_named
                 self._wakeup.set()
             if response.ids and not (self.is_stopped or self._closing.is_set()):
-                self._take(stream, response, bodies, start)
+                self._buffer_messages(stream, response, bodies, start)
             stream.note_response(response)
             if response.ids or response.answered:
                 self._connection.status.note_success()
@@ -407,7 +407,7 @@ class Subscription:
                 stream.is_ending.set()
                 stream.has_pending.set()
 
-    def _take(self, stream: ConsumeStream, response: pb.ConsumeResponse, bodies: bytes, at: int) -> None:
+    def _buffer_messages(self, stream: ConsumeStream, response: pb.ConsumeResponse, bodies: bytes, at: int) -> None:
         """Buffer the messages of a response, whose bodies start at offset `at`."""
         now_s = asyncio.get_running_loop().time()
         for first, count, size, info in read_rows(response, self.queue):

@@ -16,7 +16,7 @@ from pydantic_core import ErrorDetails
 
 from sybline import limits
 from sybline.addresses import split_address
-from sybline.config.compat.original_names import NAMES, find_missing, implied_by, read_original_names
+from sybline.config.compat.original_names import NAMES, find_missing, read_original_names, settings_implied_by
 from sybline.config.compat.stored_paths import DATA_KEY, choose_paths
 from sybline.config.problems import UNKNOWN_KEY, ConfigError, not_allowed
 from sybline.config.settings import KEYS, Settings, value_of, with_values
@@ -170,7 +170,7 @@ def _load(source: Source, content: ConfigContents, file: Reading) -> Loaded:
     overrides = read_overrides(source.overrides)
     store = next((each.given[_STORE] for each in (overrides, own, file, defaults) if _STORE in each.given), None)
     original = read_original_names(source.environment, with_redis=store is not None and store.value == "redis")
-    given, problems = merge([defaults, implied_by(original), file, original, own, overrides])
+    given, problems = merge([defaults, settings_implied_by(original), file, original, own, overrides])
     problems += [] if file.is_unread else find_missing(given)
     choice = choose_paths(given, overriding=_find_overriding_default(given, defaults, file))
     given = choice.given

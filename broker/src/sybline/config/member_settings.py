@@ -51,7 +51,7 @@ def member_settings(settings: Settings, tls: "PeerTls | None", *, earlier_secret
         checkpoint=CheckpointDistance(entries=settings.raft.checkpoint_entries),
         journal=journal_options(settings),
         scrub_interval_s=settings.storage.scrub_interval_s,
-        marks=memory_and_disk_marks(settings.limits),
+        marks=resource_watermarks(settings.limits),
         budget=memory_budget(settings.limits),
         tls=tls,
     )
@@ -92,7 +92,7 @@ def _own_address(settings: Settings) -> str:
     return f"{host}:{port or settings.listen.peer_port}"
 
 
-def memory_and_disk_marks(chosen: LimitsSection) -> Watermarks:
+def resource_watermarks(chosen: LimitsSection) -> Watermarks:
     """Return the watermarks at which publishes are rejected. The memory ratio refers to this process's limit."""
     memory_bytes = chosen.memory_high_mark_bytes
     if memory_bytes is None:
@@ -103,7 +103,7 @@ def memory_and_disk_marks(chosen: LimitsSection) -> Watermarks:
 
 def memory_budget(chosen: LimitsSection) -> MemoryBudget:
     """Return the buffer sizes that fit below the memory watermark."""
-    marks = memory_and_disk_marks(chosen)
+    marks = resource_watermarks(chosen)
     idle_bytes = IDLE_BYTES + (MAPPED_FILES_BYTES if marks.counts_mapped_files else 0)
     return MemoryBudget(max(0, marks.memory_high_bytes - idle_bytes), largest_request_bytes(chosen.body_bytes_max))
 

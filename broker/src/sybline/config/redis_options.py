@@ -26,7 +26,7 @@ _PASSWORDS: Final = ("redis.password", "redis.sentinel_password")
 _FILES: Final = (*(f"{key}_file" for key in _PASSWORDS), "redis.ca_file", "redis.cert_file", "redis.key_file")
 
 
-class FollowedStore:
+class ReloadingSessionStore:
     """A session store that reloads its password and certificate files, so that rotation needs no restart."""
 
     def __init__(self, settings: Settings) -> None:
@@ -36,7 +36,7 @@ class FollowedStore:
             TlsFileError: one of them cannot be used.
         """
         self._settings = settings
-        self._watched = WatchedFiles(self._read, self._build, _refused)
+        self._watched = WatchedFiles(self._read, self._build, _log_rejected_files)
         self._pause = Pause()
         store_options(settings)  # Called for its errors, which name the setting.
         self._watched.load()
@@ -74,7 +74,7 @@ class FollowedStore:
             raise TlsFileError(f"redis.cert_file and redis.key_file cannot be used: {error}") from error
 
 
-def _refused(error: InvalidContentError) -> None:
+def _log_rejected_files(error: InvalidContentError) -> None:
     log.error("redis_files_refused", reason=str(error), advice="correct them; the previous ones stay in use")
 
 

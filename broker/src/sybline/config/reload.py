@@ -24,14 +24,14 @@ log = structlog.get_logger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
-class Split:
+class SettingsChange:
     """A change of settings, split into the keys that apply at once and those that need a restart."""
 
     live: Mapping[str, object]  # The keys that apply now, with their values.
     pending: tuple[str, ...]  # The keys that need a restart.
 
 
-def split_change(running: Settings, wanted: Settings) -> Split:
+def split_change(running: Settings, wanted: Settings) -> SettingsChange:
     """Return which of the new values a running member can apply.
 
     A live key also waits for the restart if its new value conflicts with a key that needs one.
@@ -46,7 +46,7 @@ def split_change(running: Settings, wanted: Settings) -> Split:
     for problem in find_conflicts(with_values(running, live), lambda path: path):
         conflicts |= problem.keys
     live = {path: value for path, value in live.items() if path not in conflicts}
-    return Split(live, tuple(path for path in changed if path not in live))
+    return SettingsChange(live, tuple(path for path in changed if path not in live))
 
 
 def _comes_from_file(path: str, running: Settings, wanted: Settings) -> bool:

@@ -16,7 +16,7 @@ from sybline.config.settings import KEYS, PREFIX, SECTIONS, variable_of
 from sybline.documents.document import DocumentError, KeyPath, cut_unknown_key
 from sybline.documents.yaml_reader import read_json_or_yaml
 from sybline.queue_options.setting_names import STORED_SETTINGS, stored_setting
-from sybline.util.text import explain_space, trim
+from sybline.util.text import explain_invisible_character, trim
 
 CONFIG_VARIABLE: Final = "SYBLINE_CONFIG"
 _CLIENT_VARIABLE: Final = "SYBLINE_URL"  # Clients read this variable; it is not a member setting.
@@ -222,7 +222,7 @@ class _TreeReader:
             known = _NAMES if "." in key else (*SECTIONS, *_NAMES)
             shown = cut_unknown_key(key)[:_SHOWN_KEY_CHARACTERS_MAX]
             name = self._name_of(shown if shown.isprintable() and shown.isascii() else ascii(shown), path)
-            self._reading.problems.append(unknown(name, shown, known) + explain_space(key))
+            self._reading.problems.append(unknown(name, shown, known) + explain_invisible_character(key))
             return
         name, text = self._name_of(written, path), _as_text(value)
         if key in given:
@@ -250,5 +250,5 @@ class _TreeReader:
         if isinstance(group, Mapping):
             yield from ((str(key), value) for key, value in group.items())
         else:
-            hint = explain_space(group) if isinstance(group, str) else ""
+            hint = explain_invisible_character(group) if isinstance(group, str) else ""
             self._reading.problems.append(f"{name}: a group of {kind} is expected{hint}")

@@ -25,9 +25,9 @@ from sybline.client.errors import read_reason
 from sybline.clock import Clock
 from sybline.console.assets import Assets
 from sybline.console.browser import (
-    AnyPrefix,
     SameOriginOnly,
     SessionCookie,
+    StripPathPrefix,
     explain_plain_http,
     find_cookie,
     read_small_body,
@@ -128,10 +128,10 @@ class Console:
             api["/sso-refresh"] = {"POST": operation(self._sign_on.refresh)}
         return Starlette(
             middleware=[
-                Middleware(_Headers),
+                Middleware(_SecurityHeaders),
                 Middleware(GZipMiddleware, minimum_size=1_000, compresslevel=5),
                 Middleware(SameOriginOnly),
-                Middleware(AnyPrefix),
+                Middleware(StripPathPrefix),
             ],
             exception_handlers={
                 grpc.aio.AioRpcError: _rpc_error,
@@ -161,7 +161,7 @@ class Console:
         token = await self._gateway.log_in(*await _read_login(request))
         response = JSONResponse({})
         response.set_cookie(cookie.name, token, **cookie.attributes)
-        _forget_refresh_token(request, response, cookie)
+        _delete_refresh_cookie(request, response, cookie)
         return response
 
     async def _log_out(self, request: Request) -> Response:
@@ -173,7 +173,7 @@ class Console:
         response = JSONResponse({})
         cookie = self._cookie(request)
         response.delete_cookie(cookie.name, **cookie.attributes)
-        _forget_refresh_token(request, response, cookie)
+        _delete_refresh_cookie(request, response, cookie)
         return response
 
     async def _me(self, request: Request) -> Response:
@@ -232,7 +232,7 @@ class Console:
         return await list_everywhere(session) if _ALL in request.query_params else [await list_selected(session)]
 
     async def _list_rows(self, request: Request) -> list[ShownQueue]:
-        return [row for each in await self._list(request) for row in self._show(each.selector, each.queues)]
+        return [row for each in await self._list(request) for row in self._sample_rows(each.selector, each.queues)]
 
     async def _queues(self, request: Request) -> Response:
         rows = await self._list_rows(request)
@@ -242,9 +242,9 @@ class Console:
         """Return the first page of queues, to show while the full list, which may take many calls, is loading."""
         session, call_request = self._session(request), pb.ListQueuesRequest(page_size=_FIRST_PAGE_SIZE)
         page: pb.ListQueuesResponse = await session.call("Queues.ListQueues", call_request)
-        return JSONResponse({"queues": self._show(session.vhost, page.queues), "total": page.total})
+        return JSONResponse({"queues": self._sample_rows(session.vhost, page.queues), "total": page.total})
 
-    def _show(self, vhost: str, queues: Sequence[pb.Queue]) -> list[ShownQueue]:
+    def _sample_rows(self, vhost: str, queues: Sequence[pb.Queue]) -> list[ShownQueue]:
         """Sample these queues and return their rows."""
         history = self._history(vhost)
         history.take(queues, self._clock.monotonic_s())
@@ -259,7 +259,7 @@ class Console:
     async def _traffic(self, request: Request) -> Response:
         """Return the recent traffic of all queues combined, those that most need attention, and each virtual host."""
         listings = await self._list(request)
-        rows = [self._show(each.selector, each.queues) for each in listings]
+        rows = [self._sample_rows(each.selector, each.queues) for each in listings]
         troubled = [shown for some in rows for shown in some if shown["trouble"]]
         troubled.sort(key=lambda shown: (severity([shown["trouble"]]), -shown["ready"]))
         ready, rates_in, rates_out = add_series([self._history(each.selector).sums(each.queues) for each in listings])
@@ -271,7 +271,7 @@ class Console:
         call_request = pb.GetQueueRequest(name=request.query_params.get("name", ""), with_consumers=True)
         session = self._session(request)
         response: pb.GetQueueResponse = await session.call("Queues.GetQueue", call_request)
-        [shown] = self._show(session.vhost, [response.queue])
+        [shown] = self._sample_rows(session.vhost, [response.queue])
         ready, rates_in, rates_out = self._history(session.vhost).rings(response.queue.name)
         queue = message_to_json(response.queue)
         return JSONResponse({"shown": shown, "queue": queue, "ready": ready, "ins": rates_in, "outs": rates_out})
@@ -303,7 +303,7 @@ def _summarise(listing: Listing, rows: Sequence[ShownQueue]) -> dict[str, object
     }
 
 
-def _forget_refresh_token(request: Request, response: Response, cookie: SessionCookie) -> None:
+def _delete_refresh_cookie(request: Request, response: Response, cookie: SessionCookie) -> None:
     if cookie.name + REFRESH_SUFFIX in request.cookies:
         response.delete_cookie(cookie.name + REFRESH_SUFFIX, **cookie.attributes)
 
@@ -361,7 +361,7 @@ async def _page(assets: Assets, request: Request) -> Response:
     return assets.index()
 
 
-class _Headers:
+class _SecurityHeaders:
     """Middleware that adds the security headers to every response."""
 
     def __init__(self, app: ASGIApp) -> None:

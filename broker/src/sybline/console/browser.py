@@ -124,7 +124,7 @@ def _explain_cross_site(headers: Headers) -> str:
     )
 
 
-class AnyPrefix:
+class StripPathPrefix:
     """Middleware that removes whatever precedes `/api/…` and `/assets/…`, for proxies that keep their path prefix."""
 
     def __init__(self, app: ASGIApp) -> None:

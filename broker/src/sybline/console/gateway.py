@@ -41,7 +41,7 @@ class Gateway:
             more.append(("authorization", f"Bearer {token}"))
         ends_s = asyncio.get_running_loop().time() + within_s
         ask = partial(self._connection.ask, method, request, more=tuple(more), ends_s=ends_s, vhost=vhost)
-        return await (ask(at=at) if at else self._connection.ask_any(ask, _was_not_served, ends_s=ends_s))
+        return await (ask(at=at) if at else self._connection.ask_any(ask, _should_fail_over, ends_s=ends_s))
 
     async def log_in(self, username: str, password: str) -> str:
         """Return the token of a new session.
@@ -52,7 +52,7 @@ class Gateway:
         credentials = mq_pb2.Credentials(username=username, password=password)
         ends_s = asyncio.get_running_loop().time() + CALL_S
         ask = partial(self._connection.open_session, credentials, ends_s=ends_s)
-        headers = await self._connection.ask_any(ask, _was_not_served, ends_s=ends_s)
+        headers = await self._connection.ask_any(ask, _should_fail_over, ends_s=ends_s)
         return str(dict(headers)["syb-token"])
 
     async def close(self) -> None:
@@ -60,7 +60,7 @@ class Gateway:
         await self._connection.close()
 
 
-def _was_not_served(error: grpc.aio.AioRpcError) -> bool:
+def _should_fail_over(error: grpc.aio.AioRpcError) -> bool:
     """Return whether to retry on another member. Errors such as a full queue go straight to the user."""
     failure = classify(error)
     return failure.is_unreachable or (failure.is_busy and failure.code == "UNAVAILABLE")

@@ -9,7 +9,14 @@ from dataclasses import dataclass, field
 from itertools import zip_longest
 from typing import Any, Final
 
-from sybline.console.troubles import REJECTED_WITHIN_S, Trend, Trouble, count_rejected, describe_hold, find_troubles
+from sybline.console.troubles import (
+    REJECTED_WITHIN_S,
+    Trend,
+    Trouble,
+    count_rejected,
+    describe_active_limit,
+    find_troubles,
+)
 from sybline.v1 import queues_pb2 as pb
 
 EVERY_S: Final = 2.0
@@ -20,7 +27,7 @@ Series = tuple[list[float], list[float], list[float]]  # Ready or retained messa
 ShownQueue = dict[str, Any]  # A queue as the pages receive it in JSON.
 
 
-def _ring() -> deque[float]:
+def _new_ring_buffer() -> deque[float]:
     return deque(maxlen=KEPT)
 
 
@@ -31,9 +38,9 @@ class _Queue:
     acked: int
     rejected: int
     rejected_at_s: float = float("-inf")  # when `rejected` last rose
-    ready: deque[float] = field(default_factory=_ring)
-    rates_in: deque[float] = field(default_factory=_ring)
-    rates_out: deque[float] = field(default_factory=_ring)
+    ready: deque[float] = field(default_factory=_new_ring_buffer)
+    rates_in: deque[float] = field(default_factory=_new_ring_buffer)
+    rates_out: deque[float] = field(default_factory=_new_ring_buffer)
 
     def add(self, ready: int, rate_in: float, rate_out: float, *, samples: int) -> None:
         """Add the given number of samples, interpolated between the last sample and these values."""
@@ -100,7 +107,7 @@ class History:
             "delayed": counts.delayed + counts.waiting,
             "scheduled": counts.scheduled,
             "blocked": counts.blocked,
-            **({"held_by": describe_hold(queue)} if queue.flow.held_by else {}),
+            **({"held_by": describe_active_limit(queue)} if queue.flow.held_by else {}),
             "dead_letters": counts.dead_letters,
             "in": known.rates_in[-1] if known.rates_in else None,
             "out": known.rates_out[-1] if known.rates_out and not queue.HasField("stream") else None,

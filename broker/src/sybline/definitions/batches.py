@@ -66,7 +66,7 @@ def describe_splits(calls: Iterable[Change]) -> Iterator[str]:
 
 def plan_calls(current: Definitions, changes: Iterable[Change]) -> Iterator[Change]:
     """Yield the API calls that apply a plan."""
-    for (vhost, is_content), grouped in groupby(changes, lambda each: (each.vhost, _is_content(each))):
+    for (vhost, is_content), grouped in groupby(changes, lambda each: (each.vhost, _changes_vhost_contents(each))):
         group, queues = [*grouped], _list_queues(current, vhost)
         if not (is_content and queues and current.state_version >= BATCHES_SINCE):
             yield from group  # Without a queue, there is no message to lose.
@@ -87,7 +87,7 @@ def plan_previews(current: Definitions, changes: Iterable[Change]) -> Iterator[C
                 yield from join_changes([each for each in group if _belongs_in_batch(each, queues)], is_dry_run=True)
 
 
-def _is_content(change: Change) -> bool:
+def _changes_vhost_contents(change: Change) -> bool:
     return change.method in _FIELDS or change.method.startswith(("Queues.", "Exchanges."))
 
 
@@ -106,18 +106,18 @@ def _belongs_in_batch(change: Change, queues: Collection[str]) -> bool:
 def join_changes(changes: Sequence[Change], *, is_dry_run: bool = False) -> Iterator[Change]:
     """Yield the batches for changes of one virtual host. If they exceed one batch, bindings are split off first."""
     ordered = sorted(_merge_options(changes), key=lambda each: [*_FIELDS].index(each.method))
-    most = len(next(_fill_requests(ordered[::-1]), ()))
+    most = len(next(_split_into_requests(ordered[::-1]), ()))
     additions = sum(each.method in ("Queues.SetQueueAccess", "Queues.BindQueue", "Exchanges.Bind") for each in ordered)
     early = min(additions, max(0, len(ordered) - most))
     for part in (ordered[:early], ordered[early:]):
-        for batch in _fill_requests(part):
+        for batch in _split_into_requests(part):
             fields = [{_FIELDS[each.method]: each.request} for each in batch]
             request = vhosts_pb2.ApplyChangesRequest(changes=fields, dry_run=is_dry_run)
             action = batch[0].action + ", and the changes that go with it" * (len(batch) > 1)
             yield Change(action, APPLY_CHANGES, request, vhost=batch[0].vhost, parts=sum(each.parts for each in batch))
 
 
-def _fill_requests(changes: Sequence[Change]) -> Iterator[Sequence[Change]]:
+def _split_into_requests(changes: Sequence[Change]) -> Iterator[Sequence[Change]]:
     first = total_bytes = 0
     for number, each in enumerate(changes):
         total_bytes += (size_bytes := each.request.ByteSize() + _FRAMING_BYTES)

@@ -61,7 +61,7 @@ def compare(current: Definitions, wanted: Definitions, *, delete: bool, caller: 
     """
     check_vhosts(current, wanted)
     current = current.shared_with(wanted)
-    whole, warnings = current, [*_warn_of_managers(current, wanted)]
+    whole, warnings = current, [*_warn_of_managed_objects(current, wanted)]
     managed_users = [name for name in current.users if ("users", name) in current.managers]
     levels = (current, *current.vhosts.values())
     held_roles = {
@@ -114,7 +114,7 @@ def _compare_vhost(cluster: Definitions, file: Definitions, name: str, *, delete
         ),
         file.vhosts[name],
     )
-    warnings = [*_warn_of_managers(current, wanted)]
+    warnings = [*_warn_of_managed_objects(current, wanted)]
     try:
         if delete:
             check_destinations(current, wanted)
@@ -141,7 +141,7 @@ def change_contents(current: Definitions, wanted: Definitions, *, delete: bool) 
         yield from _delete_queues(current, wanted)
 
 
-def _warn_of_managers(current: Definitions, wanted: Definitions) -> Iterator[str]:
+def _warn_of_managed_objects(current: Definitions, wanted: Definitions) -> Iterator[str]:
     for (section, name), manager in current.managers.items():
         if name in getattr(wanted, section, ()):
             what = f"the options of vhost {name} are" if section == "vhosts" else f"{name_object(section, name)} is"

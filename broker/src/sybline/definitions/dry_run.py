@@ -22,7 +22,7 @@ from sybline.definitions.in_process_client import InProcessClient
 from sybline.definitions.model import POLICY_SECTIONS, Change, Definition, Definitions, InvalidDefinitions
 from sybline.errors import MembersTooOld
 from sybline.queue_options import QueueOptions
-from sybline.replication.lone_log import LoneLog
+from sybline.replication.lone_log import InMemoryLog
 from sybline.service.context import CommonSetting, SettingSource
 from sybline.service.errors import CallError
 from sybline.service.in_memory import FixedSettings, build_in_memory_context
@@ -63,7 +63,7 @@ async def dry_run_changes(current: Definitions, changes: Sequence[Change], *, ca
     """
     if not changes:
         return
-    copy = _Copy(current)
+    copy = _ScratchCluster(current)
     try:
         await copy.fill()
         await _apply_changes(copy.log_in(caller or _find_root(current)), changes)
@@ -100,7 +100,7 @@ async def _apply_changes(client: InProcessClient, changes: Iterable[Change]) -> 
         await asyncio.sleep(0)  # these calls never suspend, and a leader has other work to do
 
 
-class _Copy:
+class _ScratchCluster:
     """A cluster of one member in memory."""
 
     def __init__(self, current: Definitions) -> None:
@@ -153,9 +153,11 @@ class _Copy:
             caller = caller.in_vhost(number)
         unbound = [name for name, queue in current.queues.items() if not queue["routing_keys"]]
         orphans = sorted((name for name in unbound if current.find_owner(name) is None), key=len, reverse=True)
-        return Definitions({name: self._create_orphan(caller, name) for name in orphans}, {}, {}, current.settings)
+        return Definitions(
+            {name: self._create_orphaned_dead_letter_queue(caller, name) for name in orphans}, {}, {}, current.settings
+        )
 
-    def _create_orphan(self, caller: Caller, name: str) -> Definition:
+    def _create_orphaned_dead_letter_queue(self, caller: Caller, name: str) -> Definition:
         """Create a dead-letter queue that has outlived its queue, which it does only while it holds a message."""
         owner = name.removesuffix(limits.DEAD_LETTER_SUFFIX)
         for command in (
@@ -183,13 +185,13 @@ class _Copy:
         self._hasher.close()
 
 
-class _Log(LoneLog):
+class _Log(InMemoryLog):
     """Accepts only the commands that all members of the cluster support."""
 
     version = versions.KNOWN
 
     async def propose(self, command: AnyCommand, *, deadline_s: float) -> AnyReply:
-        if versions.needed_by(command) > self.version:
+        if versions.required_state_version(command) > self.version:
             raise MembersTooOld("`sybline members list` names those that run an earlier version of Sybline")
         return await super().propose(command, deadline_s=deadline_s)
 

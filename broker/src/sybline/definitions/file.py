@@ -49,7 +49,7 @@ from sybline.state_machine.declared.policy_keys import APPLY_TO, CONSUMER_TIMEOU
 from sybline.util.byte_sizes import to_bytes
 from sybline.util.choices import to_choice
 from sybline.util.durations import parse_duration_ms
-from sybline.util.text import escape_controls, explain_space, trim
+from sybline.util.text import escape_controls, explain_invisible_character, trim
 
 FILE_BYTES_MAX: Final = 16 * limits.MIB
 FILE_VALUES_MAX: Final = 600_000  # enough for as many queues, bindings and users as a cluster may have
@@ -119,7 +119,7 @@ def read_document(where: str, document: Document, read_file: ReadFile) -> Defini
         )
     sections = _Entry(where, document, (), root).as_fields(SECTIONS)
     contents = _read_contents(sections)
-    roles = {name: dict(role.as_entries()) for name, role in _named(sections, "roles")}
+    roles = {name: dict(role.as_entries()) for name, role in _section_entries(sections, "roles")}
     expressions = {name: role.pop("expressions") for name, role in roles.items() if "expressions" in role}
     return replace(
         contents,
@@ -128,9 +128,9 @@ def read_document(where: str, document: Document, read_file: ReadFile) -> Defini
             for name, role in roles.items()
         },
         expressions={name: _read_expressions(entry, EXPRESSIONS) for name, entry in expressions.items()},
-        users={name: _read_user(user, read_file) for name, user in _named(sections, "users")},
+        users={name: _read_user(user, read_file) for name, user in _section_entries(sections, "users")},
         settings=_read_settings(sections["settings"]) if "settings" in sections else {},
-        vhosts={name: _read_vhost(vhost) for name, vhost in _named(sections, "vhosts")},
+        vhosts={name: _read_vhost(vhost) for name, vhost in _section_entries(sections, "vhosts")},
     )
 
 
@@ -193,7 +193,7 @@ class _Entry:
 
     def as_entries(self) -> Iterator[tuple[str, "_Entry"]]:
         if not isinstance(self.value, dict | None):
-            hint = explain_space(self.value) if isinstance(self.value, str) else ""
+            hint = explain_invisible_character(self.value) if isinstance(self.value, str) else ""
             raise self.error(f"must be a mapping{hint}")
         return ((key, self._child(key)) for key in self.value or ())
 
@@ -202,7 +202,9 @@ class _Entry:
         for key, _ in self.as_entries():
             if key not in known:
                 shown = quote_key(cut_unknown_key(key))
-                raise self.error(f"{shown} is unknown; known are {', '.join(known)}{explain_space(key)}", at=key)
+                raise self.error(
+                    f"{shown} is unknown; known are {', '.join(known)}{explain_invisible_character(key)}", at=key
+                )
         return {key: entry for key, entry in self.as_entries() if entry.value is not None}
 
     def as_text(self) -> str:
@@ -356,17 +358,19 @@ def _read_fields(entry: _Entry, schema: _Schema) -> Definition:
     return {key: schema[key](field) for key, field in entry.as_fields(schema).items()}
 
 
-def _named(sections: Mapping[str, _Entry], section: str) -> Iterator[tuple[str, _Entry]]:
+def _section_entries(sections: Mapping[str, _Entry], section: str) -> Iterator[tuple[str, _Entry]]:
     return sections[section].as_entries() if section in sections else iter(())
 
 
 def _read_contents(sections: Mapping[str, _Entry]) -> Definitions:
     """Read the sections that the top level and an entry of `vhosts` have in common."""
     return Definitions(
-        queues={name: _read_queue(queue) for name, queue in _named(sections, "queues")},
-        exchanges={name: _read_exchange(exchange) for name, exchange in _named(sections, "exchanges")},
-        policies={name: _read_policy(policy) for name, policy in _named(sections, "policies")},
-        operator_policies={name: _read_policy(policy) for name, policy in _named(sections, "operator_policies")},
+        queues={name: _read_queue(queue) for name, queue in _section_entries(sections, "queues")},
+        exchanges={name: _read_exchange(exchange) for name, exchange in _section_entries(sections, "exchanges")},
+        policies={name: _read_policy(policy) for name, policy in _section_entries(sections, "policies")},
+        operator_policies={
+            name: _read_policy(policy) for name, policy in _section_entries(sections, "operator_policies")
+        },
         roles={},
         users={},
         settings={},
@@ -378,7 +382,7 @@ def _read_vhost(entry: _Entry) -> Definitions:
     fields = entry.as_fields((*_VHOST, *VHOST_SECTIONS))
     return replace(
         _read_contents(fields),
-        users={name: _read_fields(user, _ACCESS) for name, user in _named(fields, "users")},
+        users={name: _read_fields(user, _ACCESS) for name, user in _section_entries(fields, "users")},
         options={key: value for key, read in _VHOST.items() if key in fields and (value := read(fields[key]))},
     )
 

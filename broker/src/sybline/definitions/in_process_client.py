@@ -32,7 +32,7 @@ class InProcessClient:
         service, _, name = method.rpartition(".")
         found = find_method(service or "Admin", name)
         metadata = (("authorization", f"Bearer {self.token}"), *vhost_metadata(vhost))
-        context = _OwnCall(metadata, request.SerializeToString(), self._source)
+        context = _InProcessContext(metadata, request.SerializeToString(), self._source)
         with context.when_done:
             response = await self._dispatch(found.path, context)
         if isinstance(response, CallError):
@@ -41,7 +41,7 @@ class InProcessClient:
         return found.response.FromString(response)
 
 
-class _OwnCall:
+class _InProcessContext:
     """The part of gRPC's context that the API uses."""
 
     def __init__(self, metadata: tuple[tuple[str, str], ...], request: bytes, source: str) -> None:

@@ -31,7 +31,7 @@ from google.protobuf.message import Message
 
 from sybline import limits
 from sybline.definitions.claims import ClaimNoun, split_claim
-from sybline.definitions.spellings import SETTINGS_PREFIX, Spelling, spell_limits
+from sybline.definitions.spellings import SETTINGS_PREFIX, Spelling, rename_limits_for_export
 from sybline.exchange_kinds import kind_from_proto
 from sybline.queue_options import LIMITS, QueueOptions, count_messages
 from sybline.role_names import own_role
@@ -238,7 +238,7 @@ class Definitions:
         elif spelling == "both" and self.state_version < BOTH_SPELLINGS_SINCE:
             spelling = "new"
         values = {name: _export_setting(value) for name, value in self.settings.items()}
-        settings = spell_limits(values, spelling, SETTINGS_PREFIX)
+        settings = rename_limits_for_export(values, spelling, SETTINGS_PREFIX)
         inactive = self.inactive_tags if self.state_version >= DEFINITIONS_SINCE else {}
         users = {
             name: user | ({"inactive_tags": sorted(inactive[name])} if name in inactive else {})
@@ -264,11 +264,11 @@ class Definitions:
                 overrides = read_queue_request(queue).read_arguments().to_keys().get
                 implied = [key for key in unset if queue[key] == 0 and not overrides(key)]
                 queues[name] = {key: value for key, value in queue.items() if key not in implied}
-            elif not _is_implied(queue, self.queues[owner]):
+            elif not _is_implicit_dead_letter_queue(queue, self.queues[owner]):
                 queues[name] = {key: value for key, value in queue.items() if key not in OWNER_LIMITS and value != []}
         lasting = self.without({("exchanges", name): DECLARER for name in self.find_temporary_exchanges()})
         later = {section: found for section in CONTENT_SECTIONS[1:] if (found := getattr(lasting, section))}
-        return {"queues": {name: spell_limits(queue, spelling) for name, queue in queues.items()}, **later}
+        return {"queues": {name: rename_limits_for_export(queue, spelling) for name, queue in queues.items()}, **later}
 
 
 def define_exchange(exchange: exchanges_pb2.Exchange, *, has_record: bool) -> Definition:
@@ -312,7 +312,7 @@ def _export_setting(value: str) -> str | int | float | None:
     return value or None
 
 
-def _is_implied(dead_letters: Definition, owner: Definition) -> bool:
+def _is_implicit_dead_letter_queue(dead_letters: Definition, owner: Definition) -> bool:
     """Return whether `dead_letters: true` fully describes a dead-letter queue. Earlier releases reject its entry."""
     has_own_limits = any(dead_letters[key] != owner[key] for key in DEAD_LETTER_LIMITS)
     is_restricted = "consumers" in owner or any(side in dead_letters for side in SIDES)
@@ -336,7 +336,7 @@ def define(
     return Definitions(
         queues={queue.name: define_queue(queue, settings.state_version) for queue in queues},
         roles={
-            role.name: {right.action: _define_right(right) for right in role.rights}
+            role.name: {right.action: _define_permission(right) for right in role.rights}
             for role in roles
             if not role.built_in and role.rights  # Only a managed user's own role can be empty.
         },
@@ -380,7 +380,7 @@ def define_queue(queue: queues_pb2.Queue, state_version: int) -> Definition:
     if state_version >= DEFINITIONS_SINCE and queue.routing_keys and not queue.dead_letters_of:
         if queue.options.auto_delete and defined.get("overflow") == "skip":
             del defined["overflow"]  # It is the default, which the entry would otherwise make explicit.
-        defined |= _define_origins(queue.definition)
+        defined |= _define_option_sources(queue.definition)
     if queue.dead_letter_queue:
         defined["dead_letters"] = True
     for side in SIDES:
@@ -389,7 +389,7 @@ def define_queue(queue: queues_pb2.Queue, state_version: int) -> Definition:
     return defined
 
 
-def _define_origins(definition: queues_pb2.QueueDefinition) -> Definition:
+def _define_option_sources(definition: queues_pb2.QueueDefinition) -> Definition:
     """Return the keys that record where a queue's options come from.
 
     The values stay too, because existing scripts read them.
@@ -444,5 +444,5 @@ def define_access(user: accounts_pb2.User, empty_roles: set[str]) -> Definition:
     return defined
 
 
-def _define_right(right: accounts_pb2.Right) -> Definition:
+def _define_permission(right: accounts_pb2.Right) -> Definition:
     return {verdict: [*names] for verdict, names in (("allow", right.allow), ("deny", right.deny)) if names}

@@ -49,14 +49,14 @@ async def fetch_definitions(call: VhostCalling, *, password_hashes: bool = False
     me = await call("Accounts.WhoAmI", accounts.WhoAmIRequest())
     with_users = {name for user in users.users for name in user.vhosts}
     empty_roles = {role.name for role in roles.roles if not role.rights}
-    with _unless_denied():
+    with _suppress_permission_denied():
         defined = await _add_policies(call, defined)
     vhosts = {}
     for vhost in (await call("Vhosts.ListVhosts", vhosts_pb2.ListVhostsRequest())).vhosts:
         found = Definitions({}, {}, {}, {})
         if not vhost.is_default:
             inside = partial(call, vhost=vhost.name)
-            with _unless_denied():
+            with _suppress_permission_denied():
                 seen = define(await _list_queues(inside), (), accounts.ListUsersResponse(), settings)
                 seen = await _add_policies(inside, await _add_exchanges(inside, seen))
                 found = replace(seen, sections=frozenset(VHOST_SECTIONS))
@@ -68,7 +68,7 @@ async def fetch_definitions(call: VhostCalling, *, password_hashes: bool = False
 
 
 @contextmanager
-def _unless_denied() -> Iterator[None]:
+def _suppress_permission_denied() -> Iterator[None]:
     """Exit the block quietly if the member denies a call. This permission check works with every release."""
     try:
         yield
@@ -98,7 +98,7 @@ async def _add_policies(call: Calling, defined: Definitions) -> Definitions:
     """Add the policies of a virtual host, and the claims of controllers if the caller may list them."""
     pb = vhosts_pb2
     defined = defined.with_policies((await call("Vhosts.ListPolicies", pb.ListPoliciesRequest())).policies)
-    with _unless_denied():
+    with _suppress_permission_denied():
         claims = await list_all(call, "Vhosts.ListClaims", pb.ListClaimsRequest(), pb.ListClaimsResponse())
         defined = defined.with_claims(claims.claims)
     return defined
@@ -114,10 +114,10 @@ async def export_definitions(
     """
     current = await fetch_definitions(call, password_hashes=password_hashes)
     _check_readable(current, current.vhosts)
-    return current.as_content(spelling), [*_warn_of_gaps(current)]
+    return current.as_content(spelling), [*_warn_of_export_omissions(current)]
 
 
-def _warn_of_gaps(current: Definitions) -> Iterator[str]:
+def _warn_of_export_omissions(current: Definitions) -> Iterator[str]:
     levels = (current, *current.vhosts.values())
     temporary = {
         "exclusive and auto-delete queues": sum(

@@ -48,7 +48,7 @@ def change_queues(current: Definitions, wanted: Definitions) -> Iterator[Change]
             definition = _define(name, given, has or {}, defaults)
             queue = {**given, **QueueOptions(**derive_options(definition, {})).to_keys()}
             queue["routing_keys"] = [*dict.fromkeys(given.get("routing_keys") or [name])]
-            keeps_pause = has is not None and not read_queue_request(given).states_pause
+            keeps_pause = has is not None and not read_queue_request(given).specifies_paused
             is_stored = current.state_version >= DEFINITIONS_SINCE
             if has is None:
                 yield from _create_queue(name, queue, definition if is_stored or definition.type else None)
@@ -186,7 +186,7 @@ def _redefine(name: str, has: Definition, wanted: QueueDefinition, changes: list
         return
     old, new = (derive_options(each, {}) for each in (current, wanted))
     unchanged = {option for option in old if old[option] == new[option]}
-    origins = show_differences(_show_origins(current, unchanged), _show_origins(wanted, unchanged))
+    origins = show_differences(_show_option_sources(current, unchanged), _show_option_sources(wanted, unchanged))
     action = changes[-1].action if changes and not origins else f"definition of queue {name}"
     request = queues_pb2.DefineQueueRequest(name=name, definition=_build_definition(wanted), replace=True)
     if old["paused"] and not new["paused"]:
@@ -195,7 +195,7 @@ def _redefine(name: str, has: Definition, wanted: QueueDefinition, changes: list
     yield Change(action, "Queues.DefineQueue", request, details)
 
 
-def _show_origins(definition: QueueDefinition, options: set[str]) -> dict[str, str]:
+def _show_option_sources(definition: QueueDefinition, options: set[str]) -> dict[str, str]:
     """Return the parts of a queue's definition that its option values do not show, for a diff."""
     explicit = dict(definition.options)
     return {
@@ -209,7 +209,7 @@ def _show_origins(definition: QueueDefinition, options: set[str]) -> dict[str, s
 def _change_limits(name: str, has: Definition, queue: Definition) -> Iterator[Change]:
     old, new = ({named: str(each[key]) for key, named in LIMIT_NAMES.items() if each.get(key)} for each in (has, queue))
     differences, options = show_differences(old, new), QueueOptions.from_keys(queue)
-    if differences and options.keeps_nothing:  # UpdateQueue would take the 0 for the default.
+    if differences and options.has_zero_length_limit:  # UpdateQueue would take the 0 for the default.
         yield Change(f"limits of queue {name}", "Queues.ConfigureQueue", plan_zero_length(name, options), differences)
     elif differences:
         update = queues_pb2.UpdateQueueRequest(name=name, limits=_build_limits(queue))
@@ -234,12 +234,14 @@ def _change_features(name: str, has: Definition, queue: Definition) -> Iterator[
 def _change_access(name: str, has: Definition, queue: Definition) -> Iterator[Change]:
     old, new = ({side: sorted({*each.get(side, ())}) for side in SIDES} for each in (has, queue))
     if old != new:
-        differences = show_differences(*({side: _show_side(each[side]) for side in SIDES} for each in (old, new)))
+        differences = show_differences(
+            *({side: _show_access_entries(each[side]) for side in SIDES} for each in (old, new))
+        )
         request = queues_pb2.SetQueueAccessRequest(name=name, access=queues_pb2.QueueAccess(**new))
         yield Change(f"access list of queue {name}", "Queues.SetQueueAccess", request, differences)
 
 
-def _show_side(entries: list[str]) -> str:
+def _show_access_entries(entries: list[str]) -> str:
     if not entries:
         return "unrestricted"
     return "nobody" if entries == [NOBODY] else show_names(entries)

@@ -35,7 +35,7 @@ def definition_routes(dispatch: Dispatch) -> Iterator[Route]:
 
 
 async def _export(dispatch: Dispatch, request: Request) -> Response:
-    call, password_hashes = _bind_caller(dispatch, request), _read_switch(request, "password_hashes")
+    call, password_hashes = _bind_caller(dispatch, request), _read_boolean_parameter(request, "password_hashes")
     try:
         content, warnings = await export_definitions(call, password_hashes=password_hashes, spelling="both")
     except InvalidDefinitions as error:
@@ -47,7 +47,7 @@ async def _export(dispatch: Dispatch, request: Request) -> Response:
 async def _apply(dispatch: Dispatch, request: Request) -> Response:
     call = _bind_caller(dispatch, request)
     await call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())  # authenticate before reading the body
-    is_dry_run, delete = _read_switch(request, "dry_run"), _read_switch(request, "delete")
+    is_dry_run, delete = _read_boolean_parameter(request, "dry_run"), _read_boolean_parameter(request, "delete")
     try:
         wanted = _read_definitions(await read_body(request))
         plan = await plan_changes(call, wanted, delete=delete, is_dry_run=is_dry_run)
@@ -115,7 +115,7 @@ def call_as(dispatch: Dispatch, request: Request) -> VhostCalling:
     return call
 
 
-def _read_switch(request: Request, name: str) -> bool:
+def _read_boolean_parameter(request: Request, name: str) -> bool:
     value = request.query_params.get(name, "false")
     if value not in _SWITCHES:
         raise invalid(name, "{} must be true or false: {}", Word(name), value)

@@ -22,8 +22,8 @@ from sybline.service.validation import (
     check_dead_letter_target,
     check_exchange_name,
     check_identities,
+    check_metadata_size,
     check_new_exchange_name,
-    check_notes,
     check_policy_name,
     check_queue_name,
     check_role_document,
@@ -100,7 +100,7 @@ def _check_permissions(name: str, user: Definition) -> None:
 
 def _check(wanted: Definitions) -> None:
     notes = (wanted.options.get("description", ""), *wanted.options.get("tags", ()))
-    check_notes(notes, what="description with the tags", field="description")
+    check_metadata_size(notes, what="description with the tags", field="description")
     for section in POLICY_SECTIONS:
         for name, policy in getattr(wanted, section).items():
             _check_policy(section, name, policy)
@@ -123,7 +123,7 @@ def _check(wanted: Definitions) -> None:
         parse_role_document(document)
     for name, user in wanted.users.items():
         check_user_name(name)
-        check_notes(user.get("tags", ()), what="tags", field="tags")
+        check_metadata_size(user.get("tags", ()), what="tags", field="tags")
         check_identities(list_identities(user))
         _check_permissions(name, user)
         if user.get("password_hash"):

@@ -20,7 +20,7 @@ SETTINGS_PREFIX: Final = "queues."  # The settings for the limits have the same 
 _RECORDED: Final = re.compile(rf"({'|'.join(each.name for each in LIMITS)})=([0-9]{{1,20}})")
 
 
-def spell_limits(entry: Mapping[str, Any], spelling: Spelling, prefix: str = "") -> dict[str, Any]:
+def rename_limits_for_export(entry: Mapping[str, Any], spelling: Spelling, prefix: str = "") -> dict[str, Any]:
     """Rename the limits of a queue or of the settings from their old names to those that an export uses."""
     if spelling == "old":
         return dict(entry)

@@ -79,7 +79,7 @@ class _RateEstimate:
         self._asked_s = self._leased_s = self._lease_s = 0.0
         self._messages = 0  # leased since it was idle
 
-    def on_ask(self) -> None:
+    def on_lease_requested(self) -> None:
         self._asked_s = self._clock.monotonic_s()
 
     def on_lease(self, messages: int, *, is_idle: bool) -> None:
@@ -223,7 +223,7 @@ class Consumer:
         active = self._machine().active_consumer(self.key)
         if active is None or active == self.holder.consumer:
             return False
-        self._multiplexer.scheduler.stand_by(self.key, self.holder.consumer, self)
+        self._multiplexer.scheduler.register_standby(self.key, self.holder.consumer, self)
         return True
 
     def wants_more(self) -> bool:
@@ -233,13 +233,13 @@ class Consumer:
         # The remaining byte credit is known only after the last lease has been sent.
         return self.credit_bytes is None or (self.credit_bytes > 0 and not self._reserved and not self._is_sending)
 
-    def ask(self, share: int, available: int) -> LeaseMessages | None:
+    def build_lease_request(self, share: int, available: int) -> LeaseMessages | None:
         """Reserve credit and return the lease command; see `LeaseRequester`."""
         if not self.wants_more() or not self.check_access() or self._enter_standby_if_inactive():
             return None
         if not (self.unacked or self._reserved):
             share = max(share, min(available, self._pace.messages_per_lease))
-            self._pace.on_ask()
+            self._pace.on_lease_requested()
         amount = min(share, self.credit - self._reserved, limits.FETCH_AMOUNT_MAX)
         if self._shared is not None and not (amount := self._shared.take(self, amount)):
             return None
@@ -372,7 +372,7 @@ class Consumer:
         """Propose no more lease commands. Acks and nacks are still accepted."""
         self._is_leasing = False
         self._multiplexer.scheduler.withdraw(self.key, self)
-        self._multiplexer.scheduler.stand_by(self.key, self.holder.consumer, None)
+        self._multiplexer.scheduler.register_standby(self.key, self.holder.consumer, None)
 
     def drain(self) -> None:
         """Stop leasing, and have the adapter ask its client to move to a new consumer."""

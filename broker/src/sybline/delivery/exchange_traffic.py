@@ -33,10 +33,10 @@ class ExchangeTraffic:
                 for run in command.runs:
                     self._routed[principal, exchanges[run.key_number]] += run.count
         elif type(outcome) is PartlyEnqueued:
-            self._count_partly(command, outcome)
+            self._count_partial_enqueue(command, outcome)
         on_outcome(outcome)
 
-    def _count_partly(self, command: EnqueueFrame, outcome: PartlyEnqueued) -> None:
+    def _count_partial_enqueue(self, command: EnqueueFrame, outcome: PartlyEnqueued) -> None:
         sent: defaultdict[int, int] = defaultdict(int)
         for run in command.runs:
             sent[run.key_number] += run.count

@@ -70,7 +70,7 @@ class Fetch:
             self._multiplexer.submit(command, lambda _outcome: None)
 
     # --- for the scheduler ---
-    def ask(self, share: int, available: int) -> LeaseMessages:
+    def build_lease_request(self, share: int, available: int) -> LeaseMessages:
         self.has_asked = True
         return self._command
 

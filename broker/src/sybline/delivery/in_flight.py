@@ -137,7 +137,7 @@ class ByteSemaphore:
         if self._held.get(session, 0) + size > self._per_session:
             return False
         own = self._held_by_vhost.get(session.vhost)
-        return not (own and session.max_share) or own + size <= shares.part_of(self._capacity, session.max_share)
+        return not (own and session.max_share) or own + size <= shares.percent_of(self._capacity, session.max_share)
 
     def _fits_reserve(self, vhost: int, size: int) -> bool:
         own, total = self._held_by_vhost.get(vhost, 0), self._total + size

@@ -166,7 +166,7 @@ class Multiplexer:
 
     def _waits_for_version(self, version: int, command: AnyCommand, on_outcome: OnOutcome, deadline_s: float) -> bool:
         """Pass a command that the cluster does not support yet to the log, which waits briefly or rejects it."""
-        if version >= versions.KNOWN or versions.needed_by(command) <= version:
+        if version >= versions.KNOWN or versions.required_state_version(command) <= version:
             return False
         self.begin(command, on_outcome, deadline_s)
         return True

@@ -57,7 +57,7 @@ class _RecentPollers:
             self.last = consumer
         self.last_s = now_s
 
-    def last_of_others_s(self, consumer: bytes) -> float:
+    def last_other_poll_s(self, consumer: bytes) -> float:
         return self.earlier_s if consumer == self.last else self.last_s
 
 
@@ -84,12 +84,12 @@ class RecentPolls:
             self._queues.move_to_end(queue)
         recent.note(_pad_consumer(consumer), self._clock.monotonic_s())
 
-    def others_poll(self, queue: QueueKey, consumer: bytes) -> bool:
+    def has_other_recent_poller(self, queue: QueueKey, consumer: bytes) -> bool:
         """Return whether another consumer polled within POLL_MEMORY_MS. Reports may be POLL_REPORT_MS late."""
         recent = self._queues.get(queue)
         if recent is None:
             return False
-        age_s = self._clock.monotonic_s() - recent.last_of_others_s(_pad_consumer(consumer))
+        age_s = self._clock.monotonic_s() - recent.last_other_poll_s(_pad_consumer(consumer))
         return age_s * 1000 <= limits.POLL_MEMORY_MS + limits.POLL_REPORT_MS
 
     def on_note(self, note: bytes) -> bytes:
@@ -104,7 +104,7 @@ class RecentPolls:
         if kind == _POLLED:
             self.note(queue, consumer)
             return b""
-        return _YES if self.others_poll(queue, consumer) else _NO
+        return _YES if self.has_other_recent_poller(queue, consumer) else _NO
 
 
 class PollReports:

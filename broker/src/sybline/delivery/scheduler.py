@@ -66,7 +66,7 @@ class LeaseRequester(Protocol):
 
     priority: int  # It gets messages only while no taker with a higher one waits (T-11).
 
-    def ask(self, share: int, available: int) -> LeaseMessages | None:
+    def build_lease_request(self, share: int, available: int) -> LeaseMessages | None:
         """Return a lease command for about `share` messages, or None if this consumer cannot accept any now."""
 
     def wants_more(self) -> bool:
@@ -165,7 +165,7 @@ class LeaseScheduler:
             self._due[queue] = self._due.pop(queue)
         self._check(demand, self._machine())
 
-    def stand_by(self, queue: QueueKey, consumer: bytes, taker: LeaseRequester | None) -> None:
+    def register_standby(self, queue: QueueKey, consumer: bytes, taker: LeaseRequester | None) -> None:
         """Register a standby consumer, to be scheduled once it becomes the active one. None unregisters it."""
         if taker is not None:
             self._demands[queue].standby[consumer] = taker
@@ -318,10 +318,10 @@ class LeaseScheduler:
                 if allowed < available and demand.takers and not demand.is_yielding:
                     demand.is_yielding = True
                     taken = delivered + available
-                    asyncio.get_running_loop().call_later(YIELD_S, self._end_yield, demand, taken)
+                    asyncio.get_running_loop().call_later(YIELD_S, self._reclaim_reserved_messages, demand, taken)
             self._drop_if_idle(demand)
 
-    def _end_yield(self, demand: _Demand, taken: int) -> None:
+    def _reclaim_reserved_messages(self, demand: _Demand, taken: int) -> None:
         """Lease the messages that were reserved for other members, unless those have `taken` them."""
         demand.is_yielding = False
         machine = self._machine()
@@ -339,7 +339,7 @@ class LeaseScheduler:
             if messages <= 0:
                 return
             taker, _ = takers.popitem(last=False)
-            lease = taker.ask(-(-messages // waiting), messages)
+            lease = taker.build_lease_request(-(-messages // waiting), messages)
             if lease is None:
                 continue
             requested = min(lease.amount, ready)

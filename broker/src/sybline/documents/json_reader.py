@@ -23,7 +23,7 @@ from sybline.documents.document import (
     decode_text,
     quote_key,
 )
-from sybline.util.text import explain_space
+from sybline.util.text import explain_invisible_character
 
 _NUMBER_CHARACTERS_MAX: Final = 400  # the largest float has 309 digits
 _NOT_BRACKETS: Final = bytes(set(range(256)) - set(b"[]{}"))
@@ -147,7 +147,9 @@ _DECODER: Final = _build_decoder(_build_dict)
 def _explain_syntax(error: json.JSONDecodeError) -> DocumentError:
     if not error.doc.strip():
         return DocumentSyntaxError("not valid JSON: the text is empty")
-    space = explain_space(error.doc[error.pos : error.pos + 1].strip("\t"), language="JSON").removeprefix("; ")
+    space = explain_invisible_character(error.doc[error.pos : error.pos + 1].strip("\t"), language="JSON").removeprefix(
+        "; "
+    )
     problem = space or error.msg.removesuffix(" at").removesuffix(" starting")
     return DocumentSyntaxError(f"not valid JSON: {problem[0].lower()}{problem[1:]}", error.lineno, error.colno)
 

@@ -22,7 +22,7 @@ from sybline.documents.document import (
     quote_key,
 )
 from sybline.documents.json_reader import read_json
-from sybline.util.text import explain_space_near
+from sybline.util.text import explain_invisible_character_near
 
 _ALIASED_CHARACTERS_MAX: Final = 16 * 1024 * 1024  # of all the text that aliases repeat
 _NULLS: Final = frozenset({"", "~", "null", "Null", "NULL"})
@@ -107,7 +107,7 @@ def _parse_events(text: str) -> Iterator[Any]:
         mark = error.context_mark if is_unfinished else error.problem_mark  # the context is where a key or quote begins
         assert mark is not None
         hint = next((f"; {hint}" for start, hint in _HINTS.items() if problem.startswith(start)), "")
-        hint = explain_space_near(text.encode(), mark.line) or hint
+        hint = explain_invisible_character_near(text.encode(), mark.line) or hint
         raise DocumentSyntaxError(f"not valid YAML{hint}", mark.line + 1, mark.column + 1) from None
     except yaml.reader.ReaderError as error:
         line = text.count("\n", 0, error.position) + 1

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from starlette.requests import Request
 
-from sybline.auth.tokens import is_like_token
+from sybline.auth.tokens import has_token_format
 from sybline.service.call import TOKEN_KEY, USERNAME_KEY
 
 
@@ -44,7 +44,7 @@ def read_authorization(request: Request) -> Authorization:
         raise AuthorizationError("Invalid credentials format")
     # An expired token is never tried as a password, because it would count as a failed login and lock its user out.
     # Neither is anything from a web page: a browser may add a remembered password to the requests of any site.
-    if is_like_token(secret) or _is_from_browser(request):
+    if has_token_format(secret) or _is_from_browser(request):
         return Authorization(((USERNAME_KEY, username), (TOKEN_KEY, secret)))
     return Authorization(password=(username, secret))
 

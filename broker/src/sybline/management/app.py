@@ -103,7 +103,7 @@ _NODE_READS: Final[Mapping[str, Handler]] = {
 }
 
 
-def _list_reads(rates: MessageRates) -> Mapping[str, Handler]:
+def _list_get_handlers(rates: MessageRates) -> Mapping[str, Handler]:
     """Return the handlers of GET. A request runs in the virtual host that the parameter `vhost` names."""
     listed = queues.QueueRoutes(rates)
     sums = overview.OverviewRoutes(listed)
@@ -143,7 +143,7 @@ def _list_reads(rates: MessageRates) -> Mapping[str, Handler]:
     }
 
 
-def _list_changes(import_definitions: Handler) -> Mapping[str, Mapping[str, Handler]]:
+def _list_write_handlers(import_definitions: Handler) -> Mapping[str, Mapping[str, Handler]]:
     """Return the handlers of non-GET methods. Those with a `name` parameter look up the virtual host themselves."""
     return {
         "PUT": {
@@ -193,7 +193,7 @@ def build_routes(
     """
     served = [
         Route(f"/api{path}", _Endpoint(context, requests, handler), methods=[method])
-        for method, handlers in {"GET": _list_reads(rates), **_list_changes(import_definitions)}.items()
+        for method, handlers in {"GET": _list_get_handlers(rates), **_list_write_handlers(import_definitions)}.items()
         for path, handler in handlers.items()
     ]
     return [*served, Route("/{path:path}", _Endpoint(context, requests, None, served))]

@@ -95,7 +95,7 @@ async def _store(request: ManagementRequest, asked: _PublishBody) -> Response:
     values = _encode_properties(asked.properties or {})
     messages.check_user_id(values, actor)
     headers = decode_table(values.get("headers", b""))
-    has_copies = ("CC" in headers or "BCC" in headers) and messages.check_copies(request.machine.version, headers)
+    has_copies = ("CC" in headers or "BCC" in headers) and messages.check_cc_headers(request.machine.version, headers)
     stored, delivery_options = (
         amqp_header_set(join_properties(values), has_copies=has_copies),
         messages.read_delivery_options(values, headers),
@@ -200,7 +200,7 @@ def _check_access(request: ManagementRequest, queue: str) -> None:
     actor.check(Perform(Action.BATCH_ACK, (queue,)))
     if not machine.queue_number(key):
         raise not_found("queue", queue)
-    actor.check_not_foreign(queue)
+    actor.check_exclusive_owner(queue)
     if (rejected := machine.check_fetch(key)) is not None:
         raise actor.error(rejected)
 

@@ -106,7 +106,7 @@ async def get_topic_permissions(request: ManagementRequest) -> Response:
 
 
 # --- changes ---
-async def _enter_for_put(request: ManagementRequest) -> ManagementRequest:
+async def _enter_vhost_for_put(request: ManagementRequest) -> ManagementRequest:
     """Return the request scoped to its virtual host. As in RabbitMQ, an unknown virtual host or user is a 400."""
     await request.admit(Action.ASSIGN_ROLE)
     await request.catch_up()
@@ -135,7 +135,7 @@ async def set_permissions(request: ManagementRequest, user: str, body: Permissio
 
 async def put_permissions(request: ManagementRequest) -> Response:
     """Set the permissions of a user in a virtual host."""
-    request = await _enter_for_put(request)
+    request = await _enter_vhost_for_put(request)
     body = await read_body(request, PermissionsBody)
     return respond_to_change(is_created=await set_permissions(request, request.path["user"], body))
 
@@ -145,7 +145,7 @@ async def put_topic_permissions(request: ManagementRequest) -> Response:
 
     As in RabbitMQ, the status is 201 only for the user's first topic permission in the virtual host.
     """
-    request, user = await _enter_for_put(request), request.path["user"]
+    request, user = await _enter_vhost_for_put(request), request.path["user"]
     body = await read_body(request, _TopicBody)
     is_created = not any(iterate_topic_permissions(request, [request], [user]))
     await request.permissions.set_topic_permissions(request.call, user, body.exchange, (body.write, body.read))

@@ -30,7 +30,7 @@ _NUMBER: Final = re.compile(r"-?[0-9]{1,9}")
 
 def respond(request: ManagementRequest, shown: Json, status: int = 200) -> Response:
     """Return the response with one object."""
-    return Response(json.encode(_pick(shown, _read_columns(request))), status, _HEADERS, _JSON)
+    return Response(json.encode(_select_columns(shown, _read_columns(request))), status, _HEADERS, _JSON)
 
 
 def respond_to_change(*, is_created: bool = False) -> Response:
@@ -90,7 +90,7 @@ async def _encode(
     columns, separator = _read_columns(request), b""
     yield opening
     async for batch in request.context.batches(keys):
-        if items := [_pick(item, columns) for item in map(show, batch) if item is not None]:
+        if items := [_select_columns(item, columns) for item in map(show, batch) if item is not None]:
             yield separator + json.encode(items)[1:-1]
             separator = b","
     yield closing
@@ -102,7 +102,7 @@ def _read_columns(request: ManagementRequest) -> set[str]:
     return {path.partition(".")[0] for path in request.query.get("columns", "").split(",") if path}
 
 
-def _pick(shown: Json, columns: set[str]) -> Json:
+def _select_columns(shown: Json, columns: set[str]) -> Json:
     return {name: value for name, value in shown.items() if name in columns} if columns else shown
 
 
@@ -112,12 +112,12 @@ async def _sort(request: ManagementRequest, keys: Sequence[K], show: Callable[[K
         path = column.split(".", 3)
         ranked: list[tuple[tuple[int, Any], K]] = []
         async for batch in request.context.batches(keys):
-            ranked += ((_rank(show(key), path), key) for key in batch)
+            ranked += ((_sort_key(show(key), path), key) for key in batch)
         keys = [key for _, key in sorted(ranked, key=itemgetter(0))]
     return keys[::-1] if request.query.get("sort_reverse") == "true" else keys
 
 
-def _rank(value: Any, path: Sequence[str]) -> tuple[int, Any]:
+def _sort_key(value: Any, path: Sequence[str]) -> tuple[int, Any]:
     """Return an item's sort key for a column. Numbers precede texts, and anything else counts as 0."""
     for name in path:
         value = value.get(name) if isinstance(value, dict) else None

@@ -14,7 +14,7 @@ from sybline.management.responses import respond, respond_to_change, respond_wit
 from sybline.service.credentials import Credentials
 from sybline.service.error_mapping import forbidden
 from sybline.service.errors import Word, escape
-from sybline.service.validation import check_notes, check_password, check_user_name
+from sybline.service.validation import check_metadata_size, check_password, check_user_name
 from sybline.state_machine import commands, versions
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
 from sybline.state_machine.accounts.roles import ROOT
@@ -40,7 +40,7 @@ class UserBody(msgspec.Struct, kw_only=True):
     def check(self, name: str) -> commands.PasswordHash | None:
         """Validate the user, and return its hash if it has one."""
         check_user_name(name)
-        check_notes(read_tags(self.tags), what="tags", field="tags")
+        check_metadata_size(read_tags(self.tags), what="tags", field="tags")
         if self.password and self.password_hash:
             raise ManagementError(400, "user {} has both a password and a password_hash", name)
         if self.password:
@@ -121,7 +121,7 @@ async def set_user(request: ManagementRequest, name: str, body: UserBody) -> boo
     await request.catch_up()
     if request.machine.version < commands.SetUserTags.since:
         raise ManagementError(400, "users can be written once all members are upgraded")
-    is_root, was_root = _decide_root(request, name, tags), request.names.may(name, ACT_AS_ROOT)
+    is_root, was_root = _should_have_root(request, name, tags), request.names.may(name, ACT_AS_ROOT)
     user, accounts = request.names.user(name), request.accounts
     password = await _find_new_password(request, name, body, imported)
     if user is None and password is not None:
@@ -138,7 +138,7 @@ async def set_user(request: ManagementRequest, name: str, body: UserBody) -> boo
     return user is None
 
 
-def _decide_root(request: ManagementRequest, name: str, tags: tuple[str, ...]) -> bool:
+def _should_have_root(request: ManagementRequest, name: str, tags: tuple[str, ...]) -> bool:
     """Return whether a user should have ROOT.
 
     The administrator tag preserves it, but grants it only while tags have no effect.

@@ -148,7 +148,7 @@ def first_configuration(
     `cluster_uid` and `voters_awaited` are given for a cluster of one member, which need not agree on them with others.
     """
     first = tuple(sorted(members, key=lambda member: member.id))
-    return Configuration(0, cluster_uid, first, _still_awaited(voters_awaited, first))
+    return Configuration(0, cluster_uid, first, _voters_still_awaited(voters_awaited, first))
 
 
 def static_configuration(voters: Iterable[int], cluster_uid: int = 0) -> Configuration:
@@ -255,11 +255,11 @@ def _with_member_replaced(configuration: Configuration, member: MemberInfo) -> C
 
 
 def _next_version(configuration: Configuration, members: tuple[MemberInfo, ...]) -> Configuration:
-    awaited = _still_awaited(configuration.voters_awaited, members)
+    awaited = _voters_still_awaited(configuration.voters_awaited, members)
     return structs.replace(configuration, version=configuration.version + 1, members=members, voters_awaited=awaited)
 
 
-def _still_awaited(voters_awaited: int, members: Iterable[MemberInfo]) -> int:
+def _voters_still_awaited(voters_awaited: int, members: Iterable[MemberInfo]) -> int:
     """Return the number of voters to wait for, or 0 once there are that many."""
     return 0 if sum(member.voter for member in members) >= voters_awaited else voters_awaited
 

@@ -61,7 +61,7 @@ class QueuePublisher:
         """
         left, has_failed = list(messages), False
         while left:
-            group = ([] if has_failed else list(takewhile(self._is_ordinary, left))) or left[:1]
+            group = ([] if has_failed else list(takewhile(self._can_publish_in_batch, left))) or left[:1]
             stored, rejection = self._publish_group(queue, group)
             for message in stored:
                 self._accepted_bytes = max(self._accepted_bytes, message.size)
@@ -85,7 +85,7 @@ class QueuePublisher:
                         found.add((each.method.exchange or _DEFAULT, _prepare(client, queue, each)[1] or _DEFAULT))
         return found
 
-    def _is_ordinary(self, message: Message) -> bool:
+    def _can_publish_in_batch(self, message: Message) -> bool:
         return message.size <= self._accepted_bytes and _user_of(message) in self._accepted_users
 
     def _publish_group(self, queue: str, group: Sequence[Message]) -> tuple[list[Message], str]:
@@ -157,14 +157,14 @@ def _prepare(client: Any, queue: str, message: Message) -> tuple[_Content, str, 
         headers[ORIGIN_HEADER] = encode_table({ORIGIN_HEADER: [exchange, key, "headers" in values]})
         exchange, key = "", queue
     else:
-        exchange = "" if key == queue and "CC" not in headers else _name_exchange(queue)
+        exchange = "" if key == queue and "CC" not in headers else _fanout_exchange_name(queue)
     properties = join_properties(values | ({"headers": b"".join(headers.values())} if headers else {}))
     if len(properties) + _HEADER_FRAME_OVERHEAD_BYTES > client.frame_max:
         raise MalformedData(f"its properties exceed the frame size of {client.frame_max} bytes")
     return _Content(bytes(message.body), properties), exchange, key
 
 
-def _name_exchange(queue: str) -> str:
+def _fanout_exchange_name(queue: str) -> str:
     """Return the name of the fanout exchange that routes only to this queue.
 
     The exchange is kept after the move, because Celery retries tasks through it.

@@ -110,7 +110,7 @@ class QueueMove:
     def _move_batch(self) -> bool:
         queue, room = self.source, self._room
         if not queue.pending and self.source.depth.ready and room.count_fitting([1]):
-            queue.take(self._size_batch())
+            queue.take(self._choose_batch_size())
             if not queue.pending:
                 self._obstacle = _SILENT
                 return False
@@ -134,7 +134,7 @@ class QueueMove:
             self._obstacle = _FULL
         return len(queue.pending) < before
 
-    def _size_batch(self) -> int:
+    def _choose_batch_size(self) -> int:
         if self.source.delivery_limit == 0:  # A crash would lose the batch.
             return 1
         most = min(BATCH_MESSAGES_MAX, BATCH_BYTES // self._mean_bytes, self.source.depth.ready)

@@ -83,7 +83,7 @@ class SourceQueue:
         if time.monotonic() > self._checked_s + _OVERDUE_S:
             self._checked_s = time.monotonic()
             for message in filter(self._is_last_attempt, self.unacked):
-                self._renew(message)
+                self._republish_at_tail(message)
         if self.depth.consumers or self.unacked or not needs_keepalive(self._connection, self.listed, self._taken_s):
             return False
         self.take(1)
@@ -149,7 +149,7 @@ class SourceQueue:
         """Keep a pending message unacked, so that later ones can move."""
         if not self._is_last_attempt(message):
             message.body.clear()
-        elif self.delivery_limit and self._renew(message):  # The copy comes again, with attempts to spare.
+        elif self.delivery_limit and self._republish_at_tail(message):  # The copy comes again, with attempts to spare.
             return
         self.pending.remove(message)
         self.held[message] = rejection
@@ -159,7 +159,7 @@ class SourceQueue:
         self._forget_if_closed()
         if self._channel is None:
             return 0
-        dropped = sum(not self._renew(each) for each in self.unacked if self._is_last_attempt(each))
+        dropped = sum(not self._republish_at_tail(each) for each in self.unacked if self._is_last_attempt(each))
         if self._is_quorum and self.unacked:  # Their consumer stays, so nothing shows when its acks are committed.
             time.sleep(max(0, self._acked_s + _COMMIT_S - time.monotonic()))
         with self._connection.using():
@@ -177,7 +177,7 @@ class SourceQueue:
             return False  # It cannot be published, so it cannot be renewed either.
         return isinstance(count, int) and count >= limit
 
-    def _renew(self, message: Message) -> bool:
+    def _republish_at_tail(self, message: Message) -> bool:
         """Republish a message at the tail of its source queue, and return whether the source accepted the copy."""
         if len(message.body) < message.size:  # The limit was lowered after `hold` had freed the body.
             return False

@@ -53,7 +53,7 @@ class QueueShare(NamedTuple):
         return zlib.crc32(queue.encode()) % self.workers == self.worker
 
 
-def share_queues(queues: Iterable[RunningQueue], limited: Collection[str]) -> list[QueueShare]:
+def assign_queues_to_workers(queues: Iterable[RunningQueue], limited: Collection[str]) -> list[QueueShare]:
     """Divide the virtual hosts of these queues among workers. One with `limited` connections gets only one."""
     counts = Counter(each.vhost for each in queues)
     most = max(1, min(_WORKERS_PER_VHOST_MAX, _WORKERS // len(counts)))

@@ -267,7 +267,7 @@ class QueueOptions:
         return bool(self.exclusive or self.auto_delete)
 
     @property
-    def keeps_nothing(self) -> bool:
+    def has_zero_length_limit(self) -> bool:
         """Whether the length limit is zero messages, as opposed to a 0 that disables the limit."""
         return type(self.max_messages) is int and not self.max_messages and self.limits_exclude_unacked is True
 
@@ -322,7 +322,7 @@ class QueueOptions:
         """Raise InvalidOption, a ValueError, unless every specified option is in its range."""
         for each in FIELDS:
             if (value := getattr(self, each.name)) is not None and not (
-                each.name == "max_messages" and self.keeps_nothing
+                each.name == "max_messages" and self.has_zero_length_limit
             ):
                 each.check(value)
 

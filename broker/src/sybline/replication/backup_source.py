@@ -31,7 +31,7 @@ class BackupSnapshot(PinnedSnapshot):
     def read_file(self, name: str, offset: int, size: int) -> bytes:
         return self._snapshot.read_file(name, offset, size)
 
-    def why_lost(self) -> str:
+    def invalidation_reason(self) -> str:
         if self._engine.journal.damage.count:
             return _DAMAGED
         if not self._snapshot.is_open:

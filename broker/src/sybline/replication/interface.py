@@ -69,7 +69,7 @@ class ReplicationStatus:
     formed: bool = True  # it knows that its cluster has formed; no command is accepted before that
     leader_commit: int = 0  # the highest index that it knows to be committed; its own log may end before it
     problems: tuple[str, ...] = ()  # why it is unhealthy; values of `HealthProblem`
-    unready_because: str = ""  # those of them that should keep clients away, in words
+    unready_reason: str = ""  # those of them that should keep clients away, in words
     recovery_waits_for: str = ""  # What it needs next, while it recovers from a damaged log or checkpoint.
 
 
@@ -269,9 +269,9 @@ class PinnedSnapshot(Protocol):
     content_ids: Mapping[str, str]  # of the files that never change; see `SnapshotFile` in backups.proto
 
     def read_file(self, name: str, offset: int, size: int) -> bytes:
-        """Return a range of a file, or raise OSError. Any thread may call this; check `why_lost` afterwards."""
+        """Return a range of a file, or raise OSError. It is thread-safe; check `invalidation_reason` afterwards."""
 
-    def why_lost(self) -> str:
+    def invalidation_reason(self) -> str:
         """Return why the snapshot must be closed, or "" if it may still be read."""
 
     def close(self) -> None:

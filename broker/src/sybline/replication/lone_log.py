@@ -30,7 +30,7 @@ _MEMBER = MemberInfo(1, "test", "", voter=True)
 _CONFIGURATION = Configuration(1, 1, (_MEMBER,))
 
 
-class LoneLog:
+class InMemoryLog:
     """A single-member, in-memory `ReplicatedLog`. It does not support membership changes."""
 
     def __init__(self, clock: Clock) -> None:

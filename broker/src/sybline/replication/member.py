@@ -35,7 +35,7 @@ from sybline.replication.resource_watch import ResourceUse
 from sybline.state_machine.commands import AnyCommand
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import AnyReply
-from sybline.state_machine.versions import needed_by
+from sybline.state_machine.versions import required_state_version
 from sybline.storage.data_directory import is_initialised
 from sybline.storage.journal import COMMAND, Entry, Journal, OnDamage
 from sybline.util.fail_stop import Die, FailStopEdge, end_process
@@ -121,7 +121,7 @@ class Member(ReplicatedLog):
             is_new=journal.is_blank,
             first_members=list(journal.first_configuration.ids),
         )
-        if copying := journal.copying_file_system():
+        if copying := journal.copy_on_write_file_system():
             log.warning(
                 "disk_copies_on_write",
                 file_system=copying,
@@ -152,14 +152,14 @@ class Member(ReplicatedLog):
     async def propose(self, command: AnyCommand, *, deadline_s: float) -> AnyReply:
         """Replicate, apply here, and return the reply; see `ReplicatedLog`."""
         engine = self._participating_engine()
-        if needed_by(command) > engine.state.machine.version:
+        if required_state_version(command) > engine.state.machine.version:
             await engine.state_version.wait_for(command, deadline_s=deadline_s)
         return await engine.propose(command, deadline_s=deadline_s)
 
     def begin(self, command: AnyCommand, *, deadline_s: float) -> "asyncio.Future[AnyReply]":
         """Like `propose`, but return a future immediately; see `ReplicatedLog`."""
         engine = self._engine
-        if engine is None or needed_by(command) > engine.state.machine.version:
+        if engine is None or required_state_version(command) > engine.state.machine.version:
             return asyncio.ensure_future(self.propose(command, deadline_s=deadline_s))
         return engine.propose(command, deadline_s=deadline_s)
 
@@ -332,7 +332,7 @@ class Member(ReplicatedLog):
             formed=bool(journal.cluster_uid),
             leader_commit=node.follower.leader_commit,
             problems=node.health.report_of(node.member).problems,
-            unready_because=node.health.unready_because,
+            unready_reason=node.health.unready_reason,
             recovery_waits_for=node.recovery.waits_for if node.recovery.is_recovering else "",
         )
 

@@ -35,7 +35,7 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
-class Measured:
+class ResourceMeasurement:
     """The result of one measurement. A value is None if the system did not report it."""
 
     disk_free_bytes: int | None
@@ -61,11 +61,11 @@ class ResourceUse:
         return self.disk_free_bytes / self.disk_low_mark_bytes if self.disk_low_mark_bytes else math.inf
 
 
-def measure(directory: Path, with_mapped_files: bool = True) -> Measured:
+def measure(directory: Path, with_mapped_files: bool = True) -> ResourceMeasurement:
     """Measure disk, memory and open files independently, so that one failure does not prevent the others."""
     errors: dict[str, str] = {}
     disk = _try_measure(Resource.DISK.value, lambda: shutil.disk_usage(directory), errors)
-    return Measured(
+    return ResourceMeasurement(
         disk_free_bytes=None if disk is None else disk.free,
         disk_total_bytes=0 if disk is None else disk.total,
         resident_bytes=_try_measure(
@@ -104,7 +104,7 @@ class ResourceWatch:
         self._pressure = pressure
         self._is_full = is_full
         self._measured = measured
-        self._measuring: asyncio.Future[Measured] | None = None
+        self._measuring: asyncio.Future[ResourceMeasurement] | None = None
         self._open_files_max = open_files_max()
         self._alarms: frozenset[Resource] = frozenset()
         self._unmeasured: frozenset[str] = frozenset()  # resources for which the last measurement failed
@@ -182,7 +182,7 @@ class ResourceWatch:
         self._settled_bytes = min(self._settled_bytes or used_bytes, used_bytes)
         return self._settled_bytes + BURST_BYTES < used_bytes <= used_before_bytes
 
-    async def _measure_in_thread(self) -> Measured:
+    async def _measure_in_thread(self) -> ResourceMeasurement:
         """Measure outside the loop. A disk that hangs blocks one thread, however often this is called."""
         if self._measuring is None:
             self._measuring = asyncio.get_running_loop().run_in_executor(
@@ -193,9 +193,9 @@ class ResourceWatch:
             if self._measuring.done():
                 measured, self._measuring = self._measuring.result(), None
                 return measured
-        return Measured(None, 0, None, None, {Resource.DISK.value: "it does not respond"})
+        return ResourceMeasurement(None, 0, None, None, {Resource.DISK.value: "it does not respond"})
 
-    def _is_disk_low(self, measured: Measured, *, was_low: bool) -> bool:
+    def _is_disk_low(self, measured: ResourceMeasurement, *, was_low: bool) -> bool:
         if measured.disk_free_bytes is None:
             return True
         self._disk_free_bytes = measured.disk_free_bytes

@@ -24,7 +24,7 @@ class RestAdmission:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         request = Request(scope)
-        error = self._find_obstacle(request)
+        error = self._find_rejection(request)
         if error is None:
             with self._requests, ExitStack() as scope[AFTER_RESPONSE]:
                 await self._app(scope, receive, partial(send_in_chunks, send))
@@ -33,7 +33,7 @@ class RestAdmission:
             response.headers["connection"] = "close"  # so that a retry can reach another member
             await response(scope, receive, send)
 
-    def _find_obstacle(self, request: Request) -> CallError | None:
+    def _find_rejection(self, request: Request) -> CallError | None:
         if reason := self._closed_because():
             return call_error("PERMISSION_DENIED", "{}", Word(reason), reason="FORBIDDEN")
         return self._requests.find_rejection(request)

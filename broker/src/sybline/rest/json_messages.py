@@ -110,7 +110,7 @@ def message_to_json(message: Message) -> dict[str, Any]:
 
 
 # --- names of fields ---
-def name_fields(given: Mapping[str, Any], names: tuple[str, ...], prefix: str = "") -> dict[str, Any]:
+def normalise_field_names(given: Mapping[str, Any], names: tuple[str, ...], prefix: str = "") -> dict[str, Any]:
     """Return an object with its camelCase or snake_case keys normalised to the matching entries of `names`.
 
     `prefix` is the position of the object in the request, for errors.
@@ -159,7 +159,7 @@ def _check_message(descriptor: Any, given: Any, place: str, warnings: list[str])
     if not isinstance(given, dict):
         raise _invalid_value(place, "a JSON object")
     prefix, fields = f"{place}." if place else "", descriptor.fields_by_name
-    named = name_fields(given, tuple(fields), prefix)
+    named = normalise_field_names(given, tuple(fields), prefix)
     if "rate_limit" in named:
         try:
             named = split_rate(named)
@@ -195,7 +195,7 @@ def _check_value(field: Any, value: Any, place: str, warnings: list[str]) -> Any
     if field.type == FieldDescriptor.TYPE_BYTES:
         return _check_base64(value, place)
     if isinstance(value, str):
-        value = _read_spelling(field, value, warnings)
+        value = _parse_shorthand(field, value, warnings)
     if not _fits(field, value):
         raise _invalid_value(place, _describe_allowed(field))
     return value
@@ -205,7 +205,7 @@ def _is_duration(field: Any) -> bool:
     return bool(field.name.endswith("_ms") and not field.name.endswith("_at_ms"))
 
 
-def _read_spelling(field: Any, text: str, warnings: list[str]) -> object:
+def _parse_shorthand(field: Any, text: str, warnings: list[str]) -> object:
     """Convert a text such as `30s` or `topic` to its protobuf value. Return other texts unchanged."""
     if field.enum_type is not None:
         names, prefix = field.enum_type.values_by_name, field.enum_type.name
@@ -238,7 +238,7 @@ def _fits(field: Any, value: Any) -> bool:
 def _check_base64(value: Any, place: str) -> str:
     """Validate base64 (standard or URL-safe, padded or not), and return it without line breaks."""
     if isinstance(value, str) and value.isascii():
-        text = _unwrap(value)
+        text = _strip_line_breaks(value)
         alphabet = b"-_" if "-" in text or "_" in text else None
         try:
             encoded = base64.b64encode(base64.b64decode(text + "==", alphabet), alphabet).decode()
@@ -252,7 +252,7 @@ def _check_base64(value: Any, place: str) -> str:
     )
 
 
-def _unwrap(text: str) -> str:
+def _strip_line_breaks(text: str) -> str:
     """Remove line breaks, but only where encoders put them."""
     *full, last = re.split("\r?\n", text.removesuffix("\n").removesuffix("\r"))
     is_wrapped = any(all(len(line) == length for line in full) for length in _BASE64_LINE_LENGTHS)

@@ -23,7 +23,7 @@ from sybline.rest.calls import (
     call_method,
     missing,
 )
-from sybline.rest.json_messages import add_path_fields, name_fields, read_object
+from sybline.rest.json_messages import add_path_fields, normalise_field_names, read_object
 from sybline.rest.operations import Operation, build_routes
 from sybline.service.errors import CallError, Word
 from sybline.service.validation import invalid
@@ -83,7 +83,7 @@ async def _serve_change(dispatch: Dispatch, change: OriginalChange, request: Req
     names = tuple(change.takes["properties"] if change.takes else change.message.DESCRIPTOR.fields_by_name)
 
     def build(body: bytes) -> bytes:
-        given = name_fields(read_object(body, is_batch=change.message is mq_pb2.BatchMessages), names)
+        given = normalise_field_names(read_object(body, is_batch=change.message is mq_pb2.BatchMessages), names)
         given = add_path_fields(given, request.path_params)
         return _encode(change.message, given if change.fields is None else change.fields(given))
 
@@ -124,7 +124,9 @@ def _batch_fields(given: Fields) -> Fields:
         raise invalid("messages", "messages must be a list of JSON objects")
     names = tuple(_MESSAGE["properties"])
     return {
-        "messages": [_message_fields(name_fields(each, names, f"messages[{at}].")) for at, each in enumerate(messages)]
+        "messages": [
+            _message_fields(normalise_field_names(each, names, f"messages[{at}].")) for at, each in enumerate(messages)
+        ]
     }
 
 
@@ -194,7 +196,7 @@ CHANGES: Final = (
 # --- sessions ---
 async def _log_in(dispatch: Dispatch, request: Request) -> Response:
     def build(body: bytes) -> bytes:
-        return _encode(mq_pb2.Credentials, name_fields(read_object(body), ("username", "password")))
+        return _encode(mq_pb2.Credentials, normalise_field_names(read_object(body), ("username", "password")))
 
     call = HttpCall(request, build, needs_session=False)
     try:

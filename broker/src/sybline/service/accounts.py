@@ -3,11 +3,11 @@
 from collections.abc import Sequence
 
 from sybline.service.call import Call
-from sybline.service.error_mapping import rejection_error, unknown_user_named
+from sybline.service.error_mapping import rejection_error, unknown_role_user_error
 from sybline.service.gate import Gate
 from sybline.service.validation import (
     check_account_name,
-    check_notes,
+    check_metadata_size,
     check_role_document,
     check_role_name,
     check_user_name,
@@ -32,7 +32,11 @@ class AccountOperations:
             await self._gate.admit(call, action)
         reply = await self._gate.propose(call, command)
         if isinstance(reply, Rejected):
-            raise unknown_user_named(reply.subject) if reply.reason is Reason.USER_NOT_FOUND else rejection_error(reply)
+            raise (
+                unknown_role_user_error(reply.subject)
+                if reply.reason is Reason.USER_NOT_FOUND
+                else rejection_error(reply)
+            )
         return reply
 
     # --- users ---
@@ -59,7 +63,7 @@ class AccountOperations:
     async def set_tags(self, call: Call, name: str, tags: Sequence[str]) -> None:
         """Replace the tags of a user."""
         check_user_name(name)
-        check_notes(tags, what="tags", field="tags")
+        check_metadata_size(tags, what="tags", field="tags")
         await self.change_user(call, commands.SetUserTags(call.caller, name, tuple(tags)), Action.ASSIGN_ROLE)
 
     async def end_sessions(self, call: Call, name: str, session: bytes = b"") -> int:

@@ -126,7 +126,7 @@ class ActivityDirectory:
         """
         if self._machine().version < versions.ACTIVITY_REPORTS:
             return
-        await self._exchange_backup(REPORT_INTERVAL_S)
+        await self._sync_last_backup(REPORT_INTERVAL_S)
         for note in report_notes(self._list_reports()):
             await self._ask_leader(note, REPORT_INTERVAL_S)
 
@@ -196,9 +196,9 @@ class ActivityDirectory:
             NoLeader: No leader responded in time.
         """
         self._reported.backup = Backup(max(self._log.now_ms(), self._reported.backup.completed_ms + 1), backup_id)
-        await self._exchange_backup(call.remaining_s())
+        await self._sync_last_backup(call.remaining_s())
 
-    async def _exchange_backup(self, deadline_s: float) -> None:
+    async def _sync_last_backup(self, deadline_s: float) -> None:
         self._reported.learn_backup(await self._ask_leader(backup_note(self._reported.backup), deadline_s))
 
 

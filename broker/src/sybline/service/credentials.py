@@ -48,7 +48,7 @@ class Credentials:
         """Return the ids of this member's peppers, as they appear in a password hash."""
         return sorted(map(write_pepper_id, self._hasher.pepper_checks))
 
-    def can_compare(self, password: PasswordHash) -> bool:
+    def has_pepper_for(self, password: PasswordHash) -> bool:
         """Return whether this member has the pepper that a hash was made with."""
         return self._hasher.knows_pepper_of(password)
 
@@ -124,7 +124,7 @@ class Credentials:
         await UNDER_WAY.wait_for_turn()
         if stored is not None and stored.previous is None and rabbitmq_hashes.is_known(stored.password):
             return await self._match_imported(call, password, stored)
-        for meant in self.list_spellings(password):
+        for meant in self.list_password_variants(password):
             if await self.verify(call, username, meant, stored):
                 return meant
         return None
@@ -134,7 +134,7 @@ class Credentials:
 
         Success is immediate, so that many users can migrate at once; failure takes the full time.
         """
-        username, spellings = stored.username, self.list_spellings(password)
+        username, spellings = stored.username, self.list_password_variants(password)
         self.check_throttle(call, username)
         for meant in spellings:
             if self._hasher.matches_imported(meant, stored.password):
@@ -149,15 +149,15 @@ class Credentials:
 
     def record_failed_login(self, call: Call, username: str, stored: Credential | None, password: str) -> CallError:
         """Like `record_failure`, for all spellings that `match_password` tried."""
-        return self.record_failure(call, username, stored, *self.list_spellings(password))
+        return self.record_failure(call, username, stored, *self.list_password_variants(password))
 
     def record_guess(self, call: Call, username: str, stored: Credential, password: str) -> None:
         """Count a wrong password in the throttle. A later `record_failed_login` does not count it twice."""
         self._throttle.failed(
-            username, call.source(), *(_throttle_key(each, stored) for each in self.list_spellings(password))
+            username, call.source(), *(_throttle_key(each, stored) for each in self.list_password_variants(password))
         )
 
-    def list_spellings(self, password: str) -> tuple[str, ...]:
+    def list_password_variants(self, password: str) -> tuple[str, ...]:
         """Return the password variants to try: as sent, trimmed, and as release 0.1.0 may have hashed it.
 
         The last one exists only for the password in the settings, so a wrong guess costs no extra hash.
@@ -200,18 +200,18 @@ class Credentials:
         if is_wanted and is_known:
             self._to_renew.setdefault(credential.username, (credential, password))
             if self._renewal is None or self._renewal.done():
-                self._renewal = asyncio.create_task(self._renew_all(), name="renew password hashes")
+                self._renewal = asyncio.create_task(self._rehash_pending(), name="renew password hashes")
 
-    async def _renew_all(self) -> None:
+    async def _rehash_pending(self) -> None:
         while self._to_renew:
             username, (credential, password) = next(iter(self._to_renew.items()))
             try:
                 if self.of(username) == credential:  # Otherwise another member was faster.
-                    await self._renew(credential, password)
+                    await self._rehash(credential, password)
             finally:
                 del self._to_renew[username]
 
-    async def _renew(self, credential: Credential, password: str) -> None:
+    async def _rehash(self, credential: Credential, password: str) -> None:
         try:
             stored = credential.password  # The new hash keeps this one's pepper.
             renewed = await self._hasher.hash(password, deadline_s=limits.CALL_DEADLINE_S_DEFAULT, beside=stored)

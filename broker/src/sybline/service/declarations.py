@@ -125,11 +125,11 @@ class QueueDeclarations:
         config = structs.replace(_resolve_limits(queue, request.options.limits()), dead_letter=request.dead_letters)
         own = StoredOptions(config, stored.features if wanted or request.queue_type else DEFAULT_FEATURES)
         reply = await self._propose(self._build(queue.name, key, own, definition if own == stored else None))
-        if reply == Done(changed=False) and self._must_record_reject(queue, request):
+        if reply == Done(changed=False) and self._needs_explicit_overflow_reject(queue, request):
             await self.update(queue.name, QueueOptions(overflow="reject"))
         return reply
 
-    def _must_record_reject(self, queue: QueueStats, request: QueueRequest) -> bool:
+    def _needs_explicit_overflow_reject(self, queue: QueueStats, request: QueueRequest) -> bool:
         """Return whether a requested overflow `reject` must be stored explicitly.
 
         A policy could override the default.
@@ -175,7 +175,7 @@ class QueueDeclarations:
         for name in (name for name in FIXED_FIELDS if getattr(wanted, name) != getattr(own.features, name)):
             raise rejection_error(Rejected(Reason.OPTION_FIXED, queue.name, (name,)))
         check_combination(wanted, dead_letters=own.config.dead_letter)
-        command = self._build_change(queue, _change(own, wanted.specified()))
+        command = self._build_change(queue, _apply_option_changes(own, wanted.specified()))
         if self._has_definitions:
             # Members of release 0.5.0 do not know the names of flow control, and no default would replace those.
             explicit = tuple(name for name in options.specified() if name not in FLOW_OPTIONS)
@@ -196,14 +196,14 @@ class QueueDeclarations:
         definition = self._define(replace(request, dead_letters=bool(queue.dead_letters)))
         own = derive_own(definition)
         command = structs.replace(self._build_change(queue, own), features=own.features, definition=definition)
-        return await self._propose(structs.replace(command, explicit=("paused",) * request.states_pause))
+        return await self._propose(structs.replace(command, explicit=("paused",) * request.specifies_paused))
 
 
 def _is_dead_letter_queue(queue: QueueStats) -> bool:
     return bool(queue.source or not queue.keys)  # No other queue can be without routing keys.
 
 
-def _change(own: StoredOptions, changes: Options) -> StoredOptions:
+def _apply_option_changes(own: StoredOptions, changes: Options) -> StoredOptions:
     """Return `own` with `changes` applied. An unchanged attempt limit keeps its stored encoding."""
     has = own.by_name()
     config, features = StoredOptions.of({**has, **changes}, dead_letters=own.config.dead_letter)
@@ -216,7 +216,7 @@ def _resolve_limits(queue: QueueStats, requested: Options) -> QueueConfig:
     """Return the limits to propose for a redeclaration. If they differ, the state machine names the difference."""
     own, first = queue.declared.own, queue.declared.first
     matching = (each for each in (own, first) if not any(_compare(requested, each.by_name())))
-    return (next(matching, None) or _change(own, requested)).config
+    return (next(matching, None) or _apply_option_changes(own, requested)).config
 
 
 def _compare(received: Options, current: Options) -> Iterator[Difference]:

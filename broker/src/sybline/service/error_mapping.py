@@ -61,13 +61,13 @@ def no_users_yet() -> CallError:
     return call_error("UNAVAILABLE", text, reason="NOT_APPLIED", retry_after_s=_RETRY_AFTER_S)
 
 
-def other_users_password() -> CallError:
+def other_users_password_error() -> CallError:
     """Return the error for ChangePassword with another user's name."""
     text = "password of another user cannot be changed"
     return call_error("PERMISSION_DENIED", text, reason="OTHER_USERS_PASSWORD")
 
 
-def pepper_differs() -> CallError:
+def pepper_mismatch_error() -> CallError:
     """Return the error for CreateUser with a hash that no password could match in this cluster."""
     text = (
         "the password hash was made with another pepper: only a cluster that was started with the same "
@@ -142,7 +142,7 @@ def batch_ack_error(failures: Iterable[AckFailure], first_ids: Sequence[str], as
     )
 
 
-def unknown_user_named(name: str) -> CallError:
+def unknown_role_user_error(name: str) -> CallError:
     """Return the error for an unknown user in AssignRole and UnassignRole. DeleteUser has its own text."""
     return call_error("NOT_FOUND", "user with name {} does not exist", name, reason=Reason.USER_NOT_FOUND.name)
 
@@ -227,7 +227,7 @@ def _queue_full_mapper(unit: str) -> _Mapper:
     return build
 
 
-def _messages_full(rejected: Rejected) -> CallError:
+def _message_limit_error(rejected: Rejected) -> CallError:
     if rejected.values:
         return _queue_full_mapper("messages")(rejected)
     text, name = "queue is full: stream {} may not grow while disk space is low", rejected.subject
@@ -236,7 +236,7 @@ def _messages_full(rejected: Rejected) -> CallError:
     )
 
 
-def _bytes_full(rejected: Rejected) -> CallError:
+def _byte_limit_error(rejected: Rejected) -> CallError:
     """Return the error for a queue's byte limit. It is not retryable if the messages exceed even the empty queue."""
     most, _, asked = rejected.values
     if int(asked) <= int(most):
@@ -248,7 +248,7 @@ def _bytes_full(rejected: Rejected) -> CallError:
     )
 
 
-def _not_for_streams(rejected: Rejected) -> CallError:
+def _unsupported_on_stream_error(rejected: Rejected) -> CallError:
     text, what = "queue {} is a stream, which does not support {}", Word(rejected.values[0])
     return call_error("FAILED_PRECONDITION", text, rejected.subject, what, reason=rejected.reason.name)
 
@@ -271,9 +271,9 @@ def _routing_budget_exceeded(rejected: Rejected) -> CallError:
     return call_error("RESOURCE_EXHAUSTED", text, *rejected.values, reason=reason, retry_after_s=_RETRY_AFTER_S)
 
 
-def _other_owner(rejected: Rejected) -> CallError:
+def _owner_conflict_error(rejected: Rejected) -> CallError:
     text = "{0} belongs to {1}" if rejected.values[0] else "{0} has no owner"
-    return _text("FAILED_PRECONDITION", text)(rejected)
+    return _template_mapper("FAILED_PRECONDITION", text)(rejected)
 
 
 def _option_mapper(template: str) -> _Mapper:
@@ -297,7 +297,7 @@ def outcome_unknown() -> CallError:
     return call_error("UNKNOWN", "the outcome of the call is unknown", reason="OUTCOME_UNKNOWN")
 
 
-def _text(code: str, template: str) -> _Mapper:
+def _template_mapper(code: str, template: str) -> _Mapper:
     """Return the mapper for a template with the rejection's subject as `{0}` and its values as `{1}`, `{2}`, …"""
     return lambda rejected: call_error(code, template, rejected.subject, *rejected.values, reason=rejected.reason.name)
 
@@ -321,77 +321,87 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     Reason.UNAUTHENTICATED: lambda _: no_session(),
     Reason.FORBIDDEN: _denied,
     Reason.INVALID_LOGIN: lambda _: invalid_login(),
-    Reason.OTHER_USERS_PASSWORD: lambda _: other_users_password(),
+    Reason.OTHER_USERS_PASSWORD: lambda _: other_users_password_error(),
     Reason.QUEUE_NOT_FOUND: lambda refused: queue_not_found(refused.subject),
-    Reason.BIND_QUEUE_NOT_FOUND: _text("NOT_FOUND", "queue name used does not exist: {0}"),
+    Reason.BIND_QUEUE_NOT_FOUND: _template_mapper("NOT_FOUND", "queue name used does not exist: {0}"),
     Reason.KEY_NOT_FOUND: _key_not_found,
-    Reason.EXCHANGE_NOT_FOUND: _text("NOT_FOUND", "exchange does not exist: {0}"),
+    Reason.EXCHANGE_NOT_FOUND: _template_mapper("NOT_FOUND", "exchange does not exist: {0}"),
     Reason.EXCHANGE_EXISTS: _exchange_exists,
-    Reason.EXCHANGE_INTERNAL: _text(
+    Reason.EXCHANGE_INTERNAL: _template_mapper(
         "PERMISSION_DENIED", "exchange {0} is internal: publish to one that is bound to it"
     ),
     Reason.INVALID_PATTERN: _invalid_pattern,
-    Reason.UNROUTABLE: _text("NOT_FOUND", "exchange {0} routes the key {1} to no queue"),
-    Reason.ROUTE_TOO_COMPLEX: _text(
+    Reason.UNROUTABLE: _template_mapper("NOT_FOUND", "exchange {0} routes the key {1} to no queue"),
+    Reason.ROUTE_TOO_COMPLEX: _template_mapper(
         "FAILED_PRECONDITION",
         "routing the key {1} from exchange {0} takes more than {2} steps; use fewer overlapping patterns or exchanges",
     ),
     Reason.ROUTING_BUDGET_EXCEEDED: _routing_budget_exceeded,
     Reason.QUEUE_EXISTS: _queue_exists,
-    Reason.DEAD_LETTER_NAME_TAKEN: _text("ALREADY_EXISTS", "failed to create new queue: {0} exists already"),
-    Reason.DEAD_LETTER_OWNED: _text(
+    Reason.DEAD_LETTER_NAME_TAKEN: _template_mapper("ALREADY_EXISTS", "failed to create new queue: {0} exists already"),
+    Reason.DEAD_LETTER_OWNED: _template_mapper(
         "FAILED_PRECONDITION",
         "dead-letter queue {0} belongs to queue {1} and cannot be deleted before it; to empty it, purge it",
     ),
-    Reason.LAST_BINDING: _text("FAILED_PRECONDITION", "each queue must have at least one routing key: {0}"),
-    Reason.NOT_DEAD_LETTER: _text("FAILED_PRECONDITION", "{0} is not a dead-letter queue"),
-    Reason.QUEUE_FULL: _messages_full,
-    Reason.QUEUE_BYTES_FULL: _bytes_full,
-    Reason.BATCH_NEVER_FITS: _text(
+    Reason.LAST_BINDING: _template_mapper("FAILED_PRECONDITION", "each queue must have at least one routing key: {0}"),
+    Reason.NOT_DEAD_LETTER: _template_mapper("FAILED_PRECONDITION", "{0} is not a dead-letter queue"),
+    Reason.QUEUE_FULL: _message_limit_error,
+    Reason.QUEUE_BYTES_FULL: _byte_limit_error,
+    Reason.BATCH_NEVER_FITS: _template_mapper(
         "FAILED_PRECONDITION", "batch of {2} messages exceeds the size of queue {0}, which is {1}"
     ),
-    Reason.BATCH_TOO_MIXED: _text(
+    Reason.BATCH_TOO_MIXED: _template_mapper(
         "FAILED_PRECONDITION",
         "batch is too large for one call: its messages of changing size or routing key make {1} ranges in all queues, "
         "at most {2} are allowed; send it in smaller batches",
     ),
-    Reason.IDEMPOTENCY_CONFLICT: _text("ALREADY_EXISTS", "idempotency key {0} was used for other content"),
+    Reason.IDEMPOTENCY_CONFLICT: _template_mapper("ALREADY_EXISTS", "idempotency key {0} was used for other content"),
     Reason.FRAME_MISSING: _frame_missing,
-    Reason.SKIPPED: _text("RESOURCE_EXHAUSTED", "queue {0} is full and has skipped the messages"),
-    Reason.DELAY_TOO_LONG: _text("INVALID_ARGUMENT", "deliver_at_ms must be at most {2} ms from now, not {1} ms"),
+    Reason.SKIPPED: _template_mapper("RESOURCE_EXHAUSTED", "queue {0} is full and has skipped the messages"),
+    Reason.DELAY_TOO_LONG: _template_mapper(
+        "INVALID_ARGUMENT", "deliver_at_ms must be at most {2} ms from now, not {1} ms"
+    ),
     Reason.MESSAGE_NOT_FOUND: lambda refused: ack_error(refused.reason, refused.subject),
     Reason.LEASE_LOST: lambda refused: ack_error(refused.reason, refused.subject),
     Reason.USER_EXISTS: lambda _: user_exists(),
-    Reason.USER_NOT_FOUND: _text("NOT_FOUND", "user does not exist"),
-    Reason.LAST_USER: _text("FAILED_PRECONDITION", "cannot delete all accounts, at least one must remain"),
-    Reason.LAST_ROOT: _text("FAILED_PRECONDITION", "at least one user must keep the role ROOT"),
-    Reason.ROLE_EXISTS: _text("ALREADY_EXISTS", "role {0} already exists"),
-    Reason.ROLE_NOT_FOUND: _text("NOT_FOUND", "role with name {0} does not exist"),
-    Reason.ROLE_NOT_ASSIGNED: _text("NOT_FOUND", "user with name {1} does not have role {0} to be unassigned"),
-    Reason.ROLE_ASSIGNED: _text("FAILED_PRECONDITION", "role {0} is assigned to users"),
-    Reason.ROLE_BUILT_IN: _text("FAILED_PRECONDITION", "role {0} is built in"),
-    Reason.IDENTITY_BOUND: _text("FAILED_PRECONDITION", "{0} is bound to user {1} already"),
-    Reason.OTHER_OWNER: _other_owner,
-    Reason.IS_DEAD_LETTER: _text("FAILED_PRECONDITION", "{0} is the dead-letter queue of {1}, and has its owner"),
-    Reason.QUEUE_NOT_EMPTY: _text("FAILED_PRECONDITION", "queue {0} and its dead-letter queue hold {1} messages"),
-    Reason.USER_PROTECTED: _text(
+    Reason.USER_NOT_FOUND: _template_mapper("NOT_FOUND", "user does not exist"),
+    Reason.LAST_USER: _template_mapper("FAILED_PRECONDITION", "cannot delete all accounts, at least one must remain"),
+    Reason.LAST_ROOT: _template_mapper("FAILED_PRECONDITION", "at least one user must keep the role ROOT"),
+    Reason.ROLE_EXISTS: _template_mapper("ALREADY_EXISTS", "role {0} already exists"),
+    Reason.ROLE_NOT_FOUND: _template_mapper("NOT_FOUND", "role with name {0} does not exist"),
+    Reason.ROLE_NOT_ASSIGNED: _template_mapper(
+        "NOT_FOUND", "user with name {1} does not have role {0} to be unassigned"
+    ),
+    Reason.ROLE_ASSIGNED: _template_mapper("FAILED_PRECONDITION", "role {0} is assigned to users"),
+    Reason.ROLE_BUILT_IN: _template_mapper("FAILED_PRECONDITION", "role {0} is built in"),
+    Reason.IDENTITY_BOUND: _template_mapper("FAILED_PRECONDITION", "{0} is bound to user {1} already"),
+    Reason.OTHER_OWNER: _owner_conflict_error,
+    Reason.IS_DEAD_LETTER: _template_mapper(
+        "FAILED_PRECONDITION", "{0} is the dead-letter queue of {1}, and has its owner"
+    ),
+    Reason.QUEUE_NOT_EMPTY: _template_mapper(
+        "FAILED_PRECONDITION", "queue {0} and its dead-letter queue hold {1} messages"
+    ),
+    Reason.USER_PROTECTED: _template_mapper(
         "FAILED_PRECONDITION", "user {0} cannot be managed: a controller manages neither itself nor a user with ROOT"
     ),
     Reason.OPTION_FIXED: _option_mapper("the option {1} of queue {0} is fixed; to change it, create another queue"),
-    Reason.OPTIONS_CHANGED: _text("ABORTED", "other calls keep changing the options of queue {0}; try again"),
-    Reason.QUEUE_LOCKED: _text("FAILED_PRECONDITION", "queue {0} is exclusive to another consumer"),
+    Reason.OPTIONS_CHANGED: _template_mapper(
+        "ABORTED", "other calls keep changing the options of queue {0}; try again"
+    ),
+    Reason.QUEUE_LOCKED: _template_mapper("FAILED_PRECONDITION", "queue {0} is exclusive to another consumer"),
     Reason.FETCH_NOT_ALLOWED: _option_mapper("queue {0} has the option {1}, so it delivers only by a streaming RPC"),
-    Reason.VHOST_NOT_FOUND: _text("NOT_FOUND", "the virtual host was deleted"),
-    Reason.DEFAULT_VHOST: _text("FAILED_PRECONDITION", "the default virtual host cannot be deleted"),
+    Reason.VHOST_NOT_FOUND: _template_mapper("NOT_FOUND", "the virtual host was deleted"),
+    Reason.DEFAULT_VHOST: _template_mapper("FAILED_PRECONDITION", "the default virtual host cannot be deleted"),
     Reason.VHOST_FULL: _vhost_full,
     Reason.INVALID_BINDING: _invalid_binding,
     Reason.ROUTES_CHANGED: _routes_changed,
-    Reason.NOT_A_STREAM: _text("FAILED_PRECONDITION", "queue {0} is not a stream"),
-    Reason.NOT_FOR_STREAMS: _not_for_streams,
-    Reason.READER_FENCED: _text(
+    Reason.NOT_A_STREAM: _template_mapper("FAILED_PRECONDITION", "queue {0} is not a stream"),
+    Reason.NOT_FOR_STREAMS: _unsupported_on_stream_error,
+    Reason.READER_FENCED: _template_mapper(
         "FAILED_PRECONDITION", "reader {1} of stream {0} was replaced by another instance, reset or deleted"
     ),
-    Reason.READER_NOT_FOUND: _text("NOT_FOUND", "stream {0} has no reader {1}"),
+    Reason.READER_NOT_FOUND: _template_mapper("NOT_FOUND", "stream {0} has no reader {1}"),
     Reason.LIMIT: _limit_error,
     Reason.REPLY_FORGOTTEN: lambda _: outcome_unknown(),
     Reason.INTERNAL: _internal_error,
@@ -438,7 +448,7 @@ def not_a_voter(member: int) -> CallError:
     return call_error("FAILED_PRECONDITION", text, member, reason="NOT_A_VOTER")
 
 
-def not_transferred(leader: int) -> CallError:
+def transfer_failed_error(leader: int) -> CallError:
     """Return the error for a leadership transfer after which `leader` is still the leader."""
     return call_error(
         "FAILED_PRECONDITION",

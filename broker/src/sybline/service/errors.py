@@ -96,7 +96,7 @@ def build_text(template: str, *values: str | int) -> str:
     """
     parts = [v if isinstance(v, int | Word) else quote(v) for v in values]
     text = template.format(*parts)
-    if has_reserved(text):
+    if contains_reserved_text(text):
         return _WITHHELD_TEXT
     return _cut_bytes(text, limits.ERROR_TEXT_BYTES_MAX)
 
@@ -108,7 +108,7 @@ def quote(name: str) -> str:
 
 def escape(name: str) -> str:
     """Escape and truncate a client-supplied text, or return WITHHELD if it contains a reserved text."""
-    if has_reserved(name):
+    if contains_reserved_text(name):
         return WITHHELD
     longest = limits.QUOTED_NAME_CHARACTERS_MAX
     shown = name if len(name) <= longest else name[: longest - 1] + _CUT
@@ -117,7 +117,7 @@ def escape(name: str) -> str:
     return _cut_characters("".join(map(_escape_character, shown)), longest)
 
 
-def has_reserved(text: str) -> bool:
+def contains_reserved_text(text: str) -> bool:
     """Return whether a text contains a reserved phrase that legacy clients react to, ignoring case."""
     folded = " ".join(text.casefold().split())
     return any(reserved.casefold() in folded for reserved in RESERVED_TEXTS)

@@ -97,13 +97,13 @@ class Gate:
         Raises:
             CallError: NOT_FOUND if it does not exist, and likewise if the user has no role in it (V-3).
         """
-        if (entered := self._enter_now(caller, name)) is None:
+        if (entered := self._try_enter_vhost(caller, name)) is None:
             await self.catch_up(call)
-            if (entered := self._enter_now(caller, name)) is None:
+            if (entered := self._try_enter_vhost(caller, name)) is None:
                 raise vhost_not_found(name)
         return entered
 
-    def _enter_now(self, caller: Caller, name: str) -> Caller | None:
+    def _try_enter_vhost(self, caller: Caller, name: str) -> Caller | None:
         machine, number = self._machine(), self._api_context.find_vhost(name)
         if number is None:
             return None

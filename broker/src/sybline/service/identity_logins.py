@@ -81,7 +81,9 @@ class IdentityLogins:
         if token.claimed is not None and any(each.vhost for each in token.claimed.roles):
             await self._log.barrier(deadline_s=call.remaining_s())  # The virtual host may have just been created.
         if token.claimed is not None and token.claimed.roles:
-            for each in self.list_missing(token.claimed):  # `config check` cannot know which roles will exist.
+            for each in self.list_unresolved_groups(
+                token.claimed
+            ):  # `config check` cannot know which roles will exist.
                 self._mapping_warnings.warn("role_mapping_ignored", address=call.source(), reason=f"oidc.roles: {each}")
         return await self._admit(call, Proof(self.describe(token), token.issuer.outlives_token, self.compare(token)))
 
@@ -89,9 +91,9 @@ class IdentityLogins:
         """Describe a token's actual and expected claims, if they determine its permissions. This never raises."""
         if (claimed := token.claimed) is None or self._machine().is_bound(token.identity):
             return ""
-        return "; ".join((claimed.comparison, *(self.list_missing(claimed) if claimed.roles else ())))
+        return "; ".join((claimed.comparison, *(self.list_unresolved_groups(claimed) if claimed.roles else ())))
 
-    def list_missing(self, claimed: ClaimedPermissions) -> Iterator[str]:
+    def list_unresolved_groups(self, claimed: ClaimedPermissions) -> Iterator[str]:
         """Yield the groups of a token whose role or virtual host does not exist. This raises nothing."""
         roles = self._machine().role_names()
         for each in claimed.roles:
@@ -151,13 +153,13 @@ class IdentityLogins:
         try:
             await self._admit(call, proof, needs_permissions=True)  # For a connection, its virtual host decides that.
         except CallError:
-            await self._end_outdated(call, proof, resume_token_hash)
+            await self._end_session_without_permissions(call, proof, resume_token_hash)
             raise
         token_ms, left_ms = self._api_context.settings.token_ms(), self._left_ms(proof)
         command = OpenIdentitySession(proof.login, left_ms, token_hash, new_consumer(), token_ms, resume_token_hash)
         return await self._propose(call, proof, command)
 
-    async def _end_outdated(self, call: Call, proof: Proof, token_hash: bytes) -> None:
+    async def _end_session_without_permissions(self, call: Call, proof: Proof, token_hash: bytes) -> None:
         """End a session whose renewal token has no permissions, so that it does not keep its old ones."""
         caller = self._machine().caller_of(token_hash, None)
         login = None if caller is None else self._machine().login_of(caller.consumer)
@@ -204,7 +206,7 @@ class IdentityLogins:
             why += f": {proof.comparison}"
         return self._reject(call, LoginRejectedError(f"{identity.subject!a} of {identity.issuer}: {why}"))
 
-    def report_password(self, call: Call, username: str, secret: str) -> None:
+    def report_token_like_password(self, call: Call, username: str, secret: str) -> None:
         """Log a rejected password that may have been meant as a token. This raises nothing."""
         scheme, _, rest = secret.strip().partition(" ")
         if scheme.lower() == "bearer" and self.is_token(rest):

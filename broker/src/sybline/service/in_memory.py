@@ -8,7 +8,7 @@ from sybline.auth.throttle import LoginThrottle
 from sybline.clock import Clock
 from sybline.delivery.polls import RecentPolls
 from sybline.queue_options import DEFAULTS, QueueOptions
-from sybline.replication.lone_log import LoneLog
+from sybline.replication.lone_log import InMemoryLog
 from sybline.service.context import ApiContext, ClusterSettingsView, CommonSetting, MemberHealthInfo
 
 _CLUSTER_ID: Final = "test"
@@ -16,7 +16,7 @@ FOREVER_MS: Final = 10**12
 
 
 def build_in_memory_context(
-    log: LoneLog, clock: Clock, hasher: PasswordHasher, settings: ClusterSettingsView
+    log: InMemoryLog, clock: Clock, hasher: PasswordHasher, settings: ClusterSettingsView
 ) -> ApiContext:
     """Return the API's dependencies, without metrics and without an audit log."""
     return ApiContext(

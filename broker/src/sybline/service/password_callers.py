@@ -88,7 +88,7 @@ class PasswordCallers:
         credential = self._credentials.of(username)
         if credential is None or not (digests := self._find_digests(credential)):
             return None
-        given = [self._digest(each) for each in self._credentials.list_spellings(password)]
+        given = [self._digest(each) for each in self._credentials.list_password_variants(password)]
         if any(hmac.compare_digest(digest, each) for digest in digests for each in given):
             return credential
         # Count it before any await, or a burst of guesses would all be compared before the throttle saw one. During a

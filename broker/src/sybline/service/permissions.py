@@ -8,12 +8,12 @@ from typing import Final
 import structlog
 from msgspec import structs
 
-from sybline.auth.rabbitmq_permissions import SHARED_ROLE_PREFIX, build_shared_role, may_hide_topics
+from sybline.auth.rabbitmq_permissions import SHARED_ROLE_PREFIX, build_shared_role, may_embed_topic_permissions
 from sybline.auth.role_documents import write_role_document
 from sybline.service.accounts import AccountOperations
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
-from sybline.service.error_mapping import unknown_user_named
+from sybline.service.error_mapping import unknown_role_user_error
 from sybline.service.errors import CallError, call_error
 from sybline.service.gate import Gate
 from sybline.service.validation import check_binding_key, check_user_name, translate_expression_errors
@@ -65,12 +65,12 @@ class PermissionOperations:
         """Replace or remove a user's expressions, and unassign the roles translated from earlier ones."""
         command = SetPermissions(call.caller, name, expressions)
         user = await self._find_user(call, command)
-        roles = [] if keeps_roles else self._find_translated(user)
+        roles = [] if keeps_roles else self._find_translated_roles(user)
         had_some = bool(roles) or user.permissions.expressions is not None
         if expressions is not None:
             with translate_expression_errors(name):
                 check_expressions(expressions)
-            self._check_no_hidden_topics(call, user, roles)
+            self._check_no_embedded_topic_permissions(call, user, roles)
         if roles:
             await self._gate.admit(call, Action.UNASSIGN_ROLE)
         is_supported = self._machine().version >= versions.EVALUATED_PERMISSIONS
@@ -104,20 +104,22 @@ class PermissionOperations:
         for action in list_needed_actions(command):
             self._gate.check(call, Perform(action))
         if (user := vhost.user(command.username)) is None:
-            raise unknown_user_named(command.username)
+            raise unknown_role_user_error(command.username)
         return user
 
     # --- translated roles ---
-    def _find_translated(self, user: ListedUser) -> list[ListedRole]:
+    def _find_translated_roles(self, user: ListedUser) -> list[ListedRole]:
         roles = self._machine().roles() if user.roles else ()
         return [each for each in roles if each.expressions and each.name in user.roles]
 
-    def _check_no_hidden_topics(self, call: Call, user: ListedUser, roles: Iterable[ListedRole]) -> None:
+    def _check_no_embedded_topic_permissions(self, call: Call, user: ListedUser, roles: Iterable[ListedRole]) -> None:
         vhost = self._machine().vhost(call.caller.vhost)
         for role in (each for each in roles if not each.name.startswith(SHARED_ROLE_PREFIX)):
             stored = filter(None, map(vhost.exchange, vhost.exchange_names()))
             exchanges = ["amq.topic", *(each.name for each in stored if each.kind == "topic" and not each.is_internal)]
-            if may_hide_topics(role.permissions, Expressions(*role.expressions), exchanges, user.permissions.topics):
+            if may_embed_topic_permissions(
+                role.permissions, Expressions(*role.expressions), exchanges, user.permissions.topics
+            ):
                 text = (
                     "the imported role {} may include topic permissions, which this would lift; import again, set "
                     "them first, or clear the permissions first"
@@ -128,8 +130,8 @@ class PermissionOperations:
         """Like `set_permissions`, while some member cannot evaluate expressions: assign a role that resembles them."""
         async with self._changing_roles:
             user = await self._find_user(call, SetPermissions(call.caller, name, expressions))
-            earlier = self._find_translated(user)
-            self._check_no_hidden_topics(call, user, earlier)
+            earlier = self._find_translated_roles(user)
+            self._check_no_embedded_topic_permissions(call, user, earlier)
             with translate_expression_errors(name):
                 role = build_shared_role(expressions)
             if replaced := [each for each in earlier if each.name != role.name]:

@@ -13,7 +13,7 @@ from sybline import limits
 from sybline.auth.tokens import new_consumer
 from sybline.delivery.resumption import Resumption
 from sybline.delivery.streams.bodies import StreamBodies
-from sybline.delivery.streams.named_reader import StoringReader, release_name
+from sybline.delivery.streams.named_reader import OffsetStoringReader, release_name
 from sybline.delivery.streams.reader import ReaderStart, StreamReader
 from sybline.delivery.streams.turns import ReaderTurns
 from sybline.errors import SyblineError
@@ -80,12 +80,12 @@ class StreamOperations:
                 offset = min(offset, options.start.value)
             return ReaderStart(self.turns, number, offset, options), b""
         command = OpenReader(caller, name, number, options.name, new_consumer(), offset, "", options.is_reconnect)
-        return await self._take_name(command, options), command.holder
+        return await self._claim_reader_name(command, options), command.holder
 
-    async def _take_name(self, command: OpenReader, options: ReadOptions) -> ReaderStart:
+    async def _claim_reader_name(self, command: OpenReader, options: ReadOptions) -> ReaderStart:
         if isinstance(reply := await self._log.propose(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT), Rejected):
             has_lost_race = command.replaces is not None and reply.reason is Reason.READER_FENCED
-            raise _in_use(command) if has_lost_race else rejection_error(reply)
+            raise _reader_in_use_error(command) if has_lost_race else rejection_error(reply)
         stream = self.find(command.caller, command.queue, Action.GET_MESSAGES, command.number)
         if (stored := stream.reader(command.name)) is None:
             raise rejection_error(Rejected(Reason.READER_FENCED, command.queue, (command.name,)))
@@ -117,13 +117,13 @@ class StreamOperations:
         if resumption is not None:
             command = self._reconnect(command, stream, resumption)
         try:
-            start = await self._take_name(command, options)
+            start = await self._claim_reader_name(command, options)
         except (SyblineError, asyncio.CancelledError):
             if is_renewed:  # It may have got the name all the same.
                 release = ReleaseReader(command.number, command.name, command.holder, limits.SUBSCRIPTION_LINGER_MS)
                 release_name(self._multiplexer, release)
             raise
-        reader = self._consumers.open_reader(caller, name, on_change, partial(StoringReader, start))
+        reader = self._consumers.open_reader(caller, name, on_change, partial(OffsetStoringReader, start))
         reader.begin(command.holder, may_stand_by=may_stand_by)
         if resumption is not None and command.replaces == lineage.of(command.holder):
             reader.resume(resumption)
@@ -136,7 +136,7 @@ class StreamOperations:
         command = structs.replace(command, is_reconnect=False, replaces=lineage.of(known.holder), offset=0)
         if known.instance != command.instance:
             if not stream.is_vacant(known, self._log.now_ms()):
-                raise _in_use(command)
+                raise _reader_in_use_error(command)
         elif resumption.former and command.replaces == lineage.of(resumption.former):  # Otherwise it was reset.
             if resumption.next_offset > stream.next_offset:
                 raise invalid("resume", "next_offset {} is beyond the end of the stream", resumption.next_offset)
@@ -157,7 +157,7 @@ class StreamOperations:
             if 1 <= share < limits.DISK_RECOVERED_FACTOR or not self._machine().has_streams_to_hold(is_held=is_held):
                 continue
             if self._log.status().role == "leader":
-                await self._hold(is_held=is_held)
+                await self._propose_hold_streams(is_held=is_held)
 
     async def end_grace_periods(self, *, is_disk_low: bool) -> None:
         """On the leader, end the expired retention grace periods, or all of them if disk space is low."""
@@ -174,7 +174,7 @@ class StreamOperations:
         else:
             log.info("grace_periods_ended", streams=len(numbers), is_disk_low=is_disk_low)
 
-    async def _hold(self, *, is_held: bool) -> None:
+    async def _propose_hold_streams(self, *, is_held: bool) -> None:
         try:
             await self._log.propose(HoldStreams(is_held), deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
         except SyblineError as error:  # This member or the next leader tries again.
@@ -188,6 +188,6 @@ class StreamOperations:
             log.info("streams_released")
 
 
-def _in_use(command: OpenReader) -> CallError:
+def _reader_in_use_error(command: OpenReader) -> CallError:
     text = "another instance reads stream {} as {}; try again to take over when it ends"
     return call_error("ABORTED", text, command.queue, command.name, reason="READER_IN_USE", retry_after_s=1.0)

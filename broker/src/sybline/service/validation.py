@@ -114,7 +114,7 @@ def check_policy_name(name: str) -> None:
     _check_name(name, "policy name", "name", limits.VHOST_NAME_BYTES_MAX)
 
 
-def check_notes(texts: Iterable[str], *, what: str, field: str) -> None:
+def check_metadata_size(texts: Iterable[str], *, what: str, field: str) -> None:
     """Check the size of texts that are only stored, such as tags."""
     _check_bytes(",".join(texts), what, field, limits.NOTES_BYTES_MAX)
 

@@ -12,7 +12,7 @@ from sybline.service.gate import Gate
 from sybline.service.validation import (
     check_binding_key,
     check_exchange_name,
-    check_notes,
+    check_metadata_size,
     check_policy_name,
     check_vhost_name,
     invalid,
@@ -49,7 +49,9 @@ class VhostOperations:
     async def put_vhost(self, call: Call, name: str, settings: VhostSettings, max_share: int | None) -> None:
         """Create a virtual host, or replace its settings."""
         check_vhost_name(name, field="name")
-        check_notes((settings.description, *settings.tags), what="description with the tags", field="description")
+        check_metadata_size(
+            (settings.description, *settings.tags), what="description with the tags", field="description"
+        )
         if settings.default_queue_type not in ("", *DEFAULT_TYPES):
             text = "default_queue_type must be classic or quorum, not {}"
             raise invalid("default_queue_type", text, settings.default_queue_type)

@@ -60,7 +60,7 @@ def decide_enqueue_batch(state: State, meta: Meta, batch: EnqueueBatch, *, execu
     return change
 
 
-def append_alone(state: State, meta: Meta, command: AnyCommand) -> Enqueued | None:
+def append_unbatched(state: State, meta: Meta, command: AnyCommand) -> Enqueued | None:
     """Store an unbatched publish by the fast path, or return None without changes if that does not apply."""
     if not isinstance(command, Enqueue) or state.version < EnqueueBatch.since:
         return None

@@ -211,7 +211,7 @@ class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads, sus
             first = state.requests.repeated(meta)
             if first is not None:
                 return first
-        reply = batches.append_alone(state, meta, command) or _execute(state, meta, command)
+        reply = batches.append_unbatched(state, meta, command) or _execute(state, meta, command)
         if state.overflowed:
             dead_letters.move_overflow(state, batches.count_published(command))
         if is_numbered:

@@ -101,7 +101,7 @@ SUSPENDED_EXPIRY: Final = 6  # A restore can suspend TTLs, queue expiry and rete
 COUNTED_VHOST_FULL: Final = 6  # A queue counts the publishes to it that its full virtual host has rejected (V-4).
 
 
-def too_old(version: int) -> str:
+def unsupported_version_message(version: int) -> str:
     """Return the error text for a state or an entry of a version that this program does not know."""
     return (
         f"the replicated state is of version {version}, and this program knows versions up to {KNOWN}: start a newer "
@@ -124,15 +124,15 @@ class Stored(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, g
         """Return the names and routing keys that this value introduces, to check whether they need FREE_NAMES."""
         return ()
 
-    def values_since(self) -> int:
+    def min_version_for_values(self) -> int:
         """Return the minimum state version that supports the values of the fields."""
         return FIRST
 
 
-def needed_by(value: Stored) -> int:
+def required_state_version(value: Stored) -> int:
     """Return the minimum state version that a cluster needs before `value` may be written."""
     used = (field.since for field in _later_fields(type(value)) if getattr(value, field.name) != field.default)
-    needed = max(type(value).since, value.values_since(), *used)
+    needed = max(type(value).since, value.min_version_for_values(), *used)
     for name in value.new_names():
         if "," in name or name == "*" or name != name.strip():
             return max(needed, FREE_NAMES)

@@ -17,12 +17,12 @@ from sybline.storage.data_directory import (
 )
 from sybline.storage.errors import CorruptData, LogRangeError
 from sybline.storage.files import File
-from sybline.storage.generation import Recovered
+from sybline.storage.generation import RecoveredGeneration
 from sybline.storage.identity import Identity
 from sybline.storage.installation import Installation
 from sybline.storage.log.log_index import EntryId
 from sybline.storage.log.records import Entry
-from sybline.storage.log.segment_reader import Span, read_through, span_of
+from sybline.storage.log.segment_reader import Span, span_of, warm_page_cache
 from sybline.storage.log.segmented_log import JournalOptions, SegmentedLog
 from sybline.storage.salvage.store import Salvage
 from sybline.storage.snapshot import Snapshot
@@ -123,7 +123,7 @@ class CheckpointedLog(SegmentedLog):
             raise LogRangeError(f"cannot change the cluster UID from {now.cluster_uid:x} to {uid:x}")
         self._save_vote(TermAndVote(now.term, now.voted_for, uid))
 
-    def begin_another_cluster(self, uid: int) -> None:
+    def switch_to_new_cluster(self, uid: int) -> None:
         """Leave this member's cluster for a new one with this UID, in a new term. Only forced recovery does this.
 
         Raises:
@@ -219,12 +219,12 @@ class CheckpointedLog(SegmentedLog):
         except (CorruptData, OSError):
             return None  # the sidecar is unreadable; `stored` reports that
 
-    def read_through(self, spans: Sequence[Span]) -> None:
+    def warm_page_cache(self, spans: Sequence[Span]) -> None:
         """Read these parts of files into the page cache, so that the loop does not wait for them later.
 
         Any thread may call this.
         """
-        read_through(self._files, spans)
+        warm_page_cache(self._files, spans)
 
     def hot_files(self) -> dict[Path, int]:
         """Return the files of the log and of the newest checkpoint, each with the length that no write will change."""
@@ -244,9 +244,9 @@ class CheckpointedLog(SegmentedLog):
         """Return the free space of the disk in bytes."""
         return self._files.free_bytes(self._directory.root)
 
-    def copying_file_system(self) -> str:
+    def copy_on_write_file_system(self) -> str:
         """Return the name of the file system if it copies on write, so that a full disk stops this member; else ""."""
-        return self._files.copying_file_system(self._directory.vote_path)
+        return self._files.copy_on_write_file_system(self._directory.vote_path)
 
     # ------------------------------------------------------------------ checkpoints
 
@@ -283,8 +283,8 @@ class CheckpointedLog(SegmentedLog):
             )
         if index == self.checkpoint_index:
             self._close_snapshots()  # They read the root file that is replaced.
-        floor = self.margin_floor(index) if keep_from is None else keep_from
-        leading = self._leading(max(floor, min(index, self.intact_from)))
+        floor = self.first_index_to_retain(index) if keep_from is None else keep_from
+        leading = self._segments_before(max(floor, min(index, self.intact_from)))
         first_of_log = self._index.segments[len(leading)].header.sequence
         self._plan = self.cold.plan(leading, first_of_log, live)
         self._checkpoint_job = self.checkpoints.begin(
@@ -327,7 +327,7 @@ class CheckpointedLog(SegmentedLog):
         self._checkpoint_job = self._plan = None
         if not self.checkpoints.end(job):
             return False
-        self._drop_leading(plan.leaving)
+        self._drop_first_segments(plan.leaving)
         self.cold.apply_plan(plan)
         return True
 
@@ -339,7 +339,7 @@ class CheckpointedLog(SegmentedLog):
         """
         return self.checkpoints.load()
 
-    def _checkpoints_of(self, recovered: Recovered) -> CheckpointStore:
+    def _checkpoints_of(self, recovered: RecoveredGeneration) -> CheckpointStore:
         return CheckpointStore(
             self._directory.files,
             self._directory.generation(self._generation),
@@ -349,7 +349,7 @@ class CheckpointedLog(SegmentedLog):
             damage=self.damage,
         )
 
-    def _cold_of(self, recovered: Recovered) -> ColdStore:
+    def _cold_of(self, recovered: RecoveredGeneration) -> ColdStore:
         return ColdStore(
             self._directory.files,
             self._directory.generation(self._generation),
@@ -389,10 +389,10 @@ class CheckpointedLog(SegmentedLog):
 
     # ------------------------------------------------------------------ hooks of the log
 
-    def _announce_segment(self, sequence: int) -> None:
+    def _prepare_segment_number(self, sequence: int) -> None:
         self._directory.prepare_current(Current(self._generation, sequence))
 
-    def _segment_named(self) -> None:
+    def _persist_segment_number(self) -> None:
         self._directory.commit_current()
 
     def _truncation_floor(self) -> int:

@@ -35,12 +35,12 @@ def disable_copy_on_write(directory: Path) -> None:
     """
     if _type_of(directory) != _BTRFS:
         return
-    # If btrfs rejects the flag, for example in a compressed directory, `copying_file_system` detects that.
+    # If btrfs rejects the flag, for example in a compressed directory, `copy_on_write_file_system` detects that.
     with _opened(directory) as descriptor, contextlib.suppress(OSError):
         fcntl.ioctl(descriptor, _SET_FLAGS, _FLAGS.pack(_flags(descriptor) | _NO_COPY))
 
 
-def copying_file_system(file: Path) -> str:
+def copy_on_write_file_system(file: Path) -> str:
     """Return the name of the file system if it copies this file on write, or "" if it overwrites in place.
 
     Raises:

@@ -23,8 +23,17 @@ from sybline.membership.configuration import NO_MEMBERS, Configuration
 from sybline.storage.checkpoints.checkpoint import checkpoint_name, load_root
 from sybline.storage.checkpoints.checkpoint_store import LoadState, stale_files
 from sybline.storage.errors import CorruptData
-from sybline.storage.files import NO_SPACE, File, Files, Lock, load_fields, number_in, remove_tree, save_fields
-from sybline.storage.generation import Recovered, list_generation, recover_generation
+from sybline.storage.files import (
+    NO_SPACE,
+    File,
+    Files,
+    Lock,
+    load_fields,
+    parse_number_in_name,
+    remove_tree,
+    save_fields,
+)
+from sybline.storage.generation import RecoveredGeneration, list_generation, recover_generation
 from sybline.storage.identity import (
     ExpectedOwner,
     Identity,
@@ -117,7 +126,9 @@ class DataDirectory:
 
     def generation_numbers(self) -> list[int]:
         """Return the numbers of all generations, including leftovers."""
-        numbers = (number_in(name, GENERATION_PREFIX, generation_name) for name in self.files.names(self.group))
+        numbers = (
+            parse_number_in_name(name, GENERATION_PREFIX, generation_name) for name in self.files.names(self.group)
+        )
         return [number for number in numbers if number is not None]
 
     def close(self) -> None:
@@ -311,7 +322,7 @@ class Contents:
 
     vote: TermAndVote
     current: Current
-    recovered: Recovered
+    recovered: RecoveredGeneration
     first: Configuration  # effective until the log or a checkpoint has a configuration
 
 

@@ -22,7 +22,7 @@ from sybline.storage.log.records import RECORD_BYTES, payload_bytes_at, scan_rec
 _READ_BYTES_MIN: Final = 4096  # A smaller page still takes one read of the device.
 
 
-class Checked(NamedTuple):
+class FileCheckStep(NamedTuple):
     """The result of one step of a file check."""
 
     size_bytes: int
@@ -44,7 +44,7 @@ def check_file(files: ReadableFiles, path: Path, length: int, owner: FileOwner, 
 
 def check_in_steps(
     files: ReadableFiles, path: Path, length: int, owner: FileOwner, checkpoint: CheckpointInfo
-) -> Iterator[Checked]:
+) -> Iterator[FileCheckStep]:
     """Like `check_file`, in steps of about SCRUB_STEP_BYTES. No file is open between two steps."""
     pages = next((each for each in checkpoint.files if page_file_name(each.number) == path.name), None)
     if pages is not None:
@@ -57,19 +57,19 @@ def check_in_steps(
         yield from _check_records(files, path, length, owner, name)
 
 
-def _check_pages(files: ReadableFiles, page_file: PageFile) -> Iterator[Checked]:
+def _check_pages(files: ReadableFiles, page_file: PageFile) -> Iterator[FileCheckStep]:
     left = deque(number for number, _ in page_file.sizes())
     while left:
         size = 0
         with contextlib.closing(page_file.reopened(files)) as file:
             while left and size < limits.SCRUB_STEP_BYTES:
                 size += max(len(file.read(left.popleft())), _READ_BYTES_MIN)
-        yield Checked(size, 0)
+        yield FileCheckStep(size, 0)
 
 
 def _check_records(
     files: ReadableFiles, path: Path, length: int, owner: FileOwner, name: ColdName
-) -> Iterator[Checked]:
+) -> Iterator[FileCheckStep]:
     with contextlib.closing(files.open(path)) as file:
         seed = load_seed(file, path, owner, name)
     at, records = name.first_record, 0
@@ -85,5 +85,5 @@ def _check_records(
             sound = scan_records(file, seed=seed, start=at, end=end, visit=count)
         if sound == at:
             raise CorruptData(path, at, "a record is damaged")
-        yield Checked(sound - at, records)
+        yield FileCheckStep(sound - at, records)
         at, records = sound, 0

@@ -101,7 +101,7 @@ class Files(ReadableFiles, Protocol):
     def free_bytes(self, path: Path) -> int:
         """Return the free space for users other than root."""
 
-    def copying_file_system(self, path: Path) -> str:
+    def copy_on_write_file_system(self, path: Path) -> str:
         """Return the name of the file system if it copies this file on write, or "" if it overwrites in place."""
 
     def lock(self, path: Path) -> Lock:
@@ -230,8 +230,8 @@ class RealFiles:
         space = os.statvfs(path)
         return space.f_bavail * space.f_frsize
 
-    def copying_file_system(self, path: Path) -> str:
-        return copy_on_write.copying_file_system(path)
+    def copy_on_write_file_system(self, path: Path) -> str:
+        return copy_on_write.copy_on_write_file_system(path)
 
     def lock(self, path: Path) -> RealFile:
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -281,7 +281,7 @@ def remove_tree(files: Files, path: Path) -> None:
     files.remove_directory(path)
 
 
-def number_in(name: str, prefix: str, name_of: Callable[[int], str]) -> int | None:
+def parse_number_in_name(name: str, prefix: str, name_of: Callable[[int], str]) -> int | None:
     """Parse the number in a file name that `name_of` has formatted, or return None if it does not match."""
     digits = name.removeprefix(prefix)
     return int(digits) if digits.isdecimal() and name_of(int(digits)) == name else None

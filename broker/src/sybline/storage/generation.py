@@ -61,7 +61,7 @@ class GenerationNames:
 
 
 @dataclass(frozen=True, slots=True)
-class Recovered:
+class RecoveredGeneration:
     """A verified log, its checkpoint and its cold files."""
 
     index: LogIndex
@@ -91,13 +91,13 @@ def list_generation(files: ReadableFiles, path: Path) -> GenerationNames:
     Raises:
         CorruptData: there is an unknown file, or no segment.
     """
-    names = sort_names(path, files.names(path))
+    names = classify_file_names(path, files.names(path))
     if not names.segments:
         raise CorruptData(path, 0, "there is no log segment in the directory")
     return names
 
 
-def sort_names(path: Path, names: Iterable[str]) -> GenerationNames:
+def classify_file_names(path: Path, names: Iterable[str]) -> GenerationNames:
     """Classify the file names of the generation directory `path` by kind.
 
     Raises:
@@ -128,7 +128,7 @@ def recover_generation(
     last_segment: int,
     complete: bool = False,
     load_state: LoadState | None = None,
-) -> Recovered:
+) -> RecoveredGeneration:
     """Verify a generation and return where everything is.
 
     `last_segment` is the newest segment that is known to exist. `complete` is set for a received snapshot, in which a
@@ -224,7 +224,7 @@ def _check_length(segment: Segment, after: SegmentHeader) -> None:
         )
 
 
-def _check_consistency(path: Path, recovered: Recovered) -> None:
+def _check_consistency(path: Path, recovered: RecoveredGeneration) -> None:
     """Check that checkpoint and log fit together and lead to the last entry without a gap."""
     checkpoint, first = recovered.checkpoint, recovered.index.first
     last = recovered.terms.last
@@ -346,7 +346,7 @@ class _Replay:
             self._configurations.pop()
         self._term = term
 
-    def finish(self) -> Recovered:
+    def finish(self) -> RecoveredGeneration:
         """Check the end of the newest segment and return the log."""
         tail = self._index.tail
         if self._complete and tail.length != self._tail_end:
@@ -356,4 +356,6 @@ class _Replay:
                 tail.path, self._tail_end, f"the file is truncated, it was allocated with {tail.header.allocated} bytes"
             )
         configurations = tuple(self._configurations)
-        return Recovered(self._index, self._terms, self._promise, self._committed, configurations=configurations)
+        return RecoveredGeneration(
+            self._index, self._terms, self._promise, self._committed, configurations=configurations
+        )

@@ -28,7 +28,7 @@ from sybline.storage.snapshot import (
     FIXED_BYTES,
     PARTIAL_NAME,
     SnapshotHeader,
-    Verified,
+    VerifiedGeneration,
     decode_header,
     header_bytes,
     verify_received,
@@ -36,7 +36,7 @@ from sybline.storage.snapshot import (
 
 
 @dataclass(frozen=True, slots=True)
-class Announced:
+class SnapshotAnnouncement:
     """The description of a snapshot, which its sender sends first."""
 
     index: int
@@ -45,10 +45,10 @@ class Announced:
     snapshot_id: int
 
 
-class Adopt(Protocol):
+class AdoptGeneration(Protocol):
     """The callback through which the journal decides whether to switch to a verified generation."""
 
-    def __call__(self, installation: "Installation", verified: Verified) -> bool:
+    def __call__(self, installation: "Installation", verified: VerifiedGeneration) -> bool:
         """Switch to the generation and return True, or return False if it is not needed."""
 
 
@@ -60,9 +60,9 @@ class Installation:
         files: Files,
         path: Path,
         owner: FileOwner,
-        announced: Announced,
+        announced: SnapshotAnnouncement,
         *,
-        adopt: Adopt,
+        adopt: AdoptGeneration,
         own_files: Callable[[EntryId], Sequence[ColdFile]],
         ended: Callable[["Installation"], None],
     ) -> None:
@@ -91,7 +91,7 @@ class Installation:
         self._is_working = False
         self._verified_cold: set[ColdName] = set()
         self._no_space_error: OSError | None = None  # kept, because a second sync would not report it again
-        self._verified: Verified | None = None
+        self._verified: VerifiedGeneration | None = None
         self._is_open = True
         files.make_directory(path)
 

@@ -26,13 +26,13 @@ from sybline.storage.data_directory import (
 from sybline.storage.errors import BadSnapshot, CorruptData, DirectoryInUse, LogRangeError
 from sybline.storage.files import Files, RealFiles
 from sybline.storage.identity import ExpectedOwner, save_identity
-from sybline.storage.installation import Announced, Installation
+from sybline.storage.installation import Installation, SnapshotAnnouncement
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
 from sybline.storage.log.records import COMMAND, CONFIGURATION, NO_OP, Entry
 from sybline.storage.log.segmented_log import JournalOptions, SyncBatch
 from sybline.storage.salvage.startup import OnDamage, Startup
 from sybline.storage.salvage.store import Salvage
-from sybline.storage.snapshot import Snapshot, Verified, describe_snapshot
+from sybline.storage.snapshot import Snapshot, VerifiedGeneration, describe_snapshot
 from sybline.storage.vote import VoteFile
 
 __all__ = [
@@ -147,15 +147,15 @@ class Journal(CheckpointedLog):
         if index < self.first:
             self.damage.report_hole(index, self.cold.tier.region(index, self.first)[1])
 
-    def keep_last_entry(self) -> None:
+    def cache_last_entry(self) -> None:
         """Cache the last entry at startup, so that an idle member can replace its segment if that is damaged."""
         if not self._recent.bytes and self.last >= self.first and (entry := self.stored(self.last)) is not None:
             self._recent.add([entry])
 
-    def leave_segment(self, entries: Sequence[Entry]) -> None:
+    def roll_segment(self, entries: Sequence[Entry]) -> None:
         """Move the last entries of the log to a new segment, so that a checkpoint can make the earlier ones cold."""
         with self.limit_sync():
-            self._repeat_in_new_segment(entries)
+            self._rewrite_in_new_segment(entries)
 
     def control_files(self) -> dict[Path, Callable[[], None]]:
         """Return the small files outside the generation, each with the function that writes it again."""
@@ -239,7 +239,7 @@ class Journal(CheckpointedLog):
             self._files,
             self._directory.generation(self._newest_generation),
             self._owner,
-            Announced(index, term, total_bytes, snapshot_id),
+            SnapshotAnnouncement(index, term, total_bytes, snapshot_id),
             adopt=self._adopt,
             own_files=self._files_up_to,
             ended=self._install_ended,
@@ -278,7 +278,7 @@ class Journal(CheckpointedLog):
         ]
         return [*self.cold.tier, *(ColdFile.of_segment(segment) for segment in log if segment.offsets)]
 
-    def _adopt(self, installation: Installation, verified: Verified) -> bool:
+    def _adopt(self, installation: Installation, verified: VerifiedGeneration) -> bool:
         """Switch to a received generation and return True.
 
         Return False if the log already has the snapshot's last entry, unless the installation is forced.
@@ -297,7 +297,7 @@ class Journal(CheckpointedLog):
                 self._failed = self._failed or not switched
         return True
 
-    def _switch(self, verified: Verified) -> None:
+    def _switch(self, verified: VerifiedGeneration) -> None:
         sequence = verified.recovered.index.tail.header.sequence
         self._directory.save_current(Current(self._newest_generation, sequence))
         if self._batch is not None:

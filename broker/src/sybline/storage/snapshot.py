@@ -24,7 +24,7 @@ from sybline.storage.checkpoints.checkpoint_store import load_saved
 from sybline.storage.cold.cold_file import ColdFile, ColdName, verify_records
 from sybline.storage.errors import BadSnapshot, CorruptData, LogRangeError, reading
 from sybline.storage.files import File, Files, ReadableFiles
-from sybline.storage.generation import Recovered, recover_generation
+from sybline.storage.generation import RecoveredGeneration, recover_generation
 from sybline.storage.identity import FileOwner
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
 from sybline.storage.log.segment import Segment
@@ -218,10 +218,10 @@ def describe_snapshot(
     return SnapshotHeader(checkpoint.index, checkpoint.term, tuple(rows), base, seed), partial
 
 
-class Verified:
+class VerifiedGeneration:
     """A received generation that is verified, durable and ready for writing."""
 
-    def __init__(self, recovered: Recovered, tail: File, state: SavedState) -> None:
+    def __init__(self, recovered: RecoveredGeneration, tail: File, state: SavedState) -> None:
         self.recovered = recovered
         self.tail = tail
         self.state = state
@@ -229,7 +229,7 @@ class Verified:
 
 def recover_snapshot(
     files: ReadableFiles, path: Path, owner: FileOwner, *, index: int, term: int, own: Container[str] = ()
-) -> Recovered:
+) -> RecoveredGeneration:
     """Verify the files of a snapshot, except the records in cold files, and change nothing.
 
     `own` names the files that the receiver has added. Their damage is listed in the result, because it is not new.
@@ -259,7 +259,7 @@ def verify_received(
     term: int,
     verified: Container[ColdName] = (),
     own: Container[str] = (),
-) -> Verified:
+) -> VerifiedGeneration:
     """Make the files of a snapshot durable, verify every record, and open them as a generation.
 
     `verified` names the files that have passed `verify_cold`. For `own`, see `recover_snapshot`.
@@ -287,4 +287,4 @@ def verify_received(
         undo.callback(state.close)
         tail = adopt_tail(files, recovered.index.tail)
         undo.pop_all()
-    return Verified(recovered, tail, state)
+    return VerifiedGeneration(recovered, tail, state)

@@ -201,7 +201,7 @@ class StorageThreads:
                 spans.append(span)
             ready += 1
         if spans:
-            await asyncio.get_running_loop().run_in_executor(self._readers, self._journal.read_through, spans)
+            await asyncio.get_running_loop().run_in_executor(self._readers, self._journal.warm_page_cache, spans)
         return ready
 
     async def stop(self) -> None:

@@ -89,10 +89,10 @@ class GrpcCalls:
     def _handled_samples(self) -> Iterator[tuple[str, int]]:
         for method in self._methods.values():
             for code, count in method.handled.items():
-                yield f"{method.labels},{label_text(grpc_code=_old_name(code))}", count
+                yield f"{method.labels},{label_text(grpc_code=_legacy_code_name(code))}", count
 
 
-def _old_name(code: str) -> str:
+def _legacy_code_name(code: str) -> str:
     """Return a status code as the original Sybline spells it, such as InvalidArgument."""
     match code:
         case "OK":

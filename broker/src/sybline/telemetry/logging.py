@@ -90,16 +90,16 @@ def _processors(member: int | None) -> list[Processor]:
 
 def redact_secrets(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
     """Replace the values of fields that are named like secrets or message bodies."""
-    return {name: _shown(name, value) for name, value in event.items()}
+    return {name: _redact_value(name, value) for name, value in event.items()}
 
 
 def _order_fields(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
     return {**{name: event[name] for name in _FIRST if name in event}, **event}
 
 
-def _shown(name: str, value: object) -> object:
+def _redact_value(name: str, value: object) -> object:
     if isinstance(value, Mapping):
-        return {str(key): _shown(str(key), inner) for key, inner in value.items()}
+        return {str(key): _redact_value(str(key), inner) for key, inner in value.items()}
     if isinstance(value, bool | int | float | None) or not _is_secret(name):
         return value
     return WITHHELD

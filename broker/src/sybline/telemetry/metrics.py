@@ -170,7 +170,7 @@ class Metrics:
         """Include the health of the session store in every scrape."""
         self._session_store_is_up = is_up
 
-    def name_grpc_engine(self, name: str, library_version: str) -> None:
+    def set_grpc_engine(self, name: str, library_version: str) -> None:
         """Include the gRPC engine in every scrape."""
         self._grpc_engine = label_text(engine=name, version=library_version)
 

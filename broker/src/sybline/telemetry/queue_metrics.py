@@ -21,7 +21,7 @@ from sybline.state_machine.queues.enqueue.overflow import SKIPPED
 from sybline.state_machine.queues.enqueue.publishing import WITHOUT_ROOM
 from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.queues.removal import CYCLE, QUEUE_EXPIRED, UNROUTABLE
-from sybline.state_machine.reads.flow import HOLDING_OPTIONS, count_backlog, find_holding_option
+from sybline.state_machine.reads.flow import HOLDING_OPTIONS, count_backlog, find_throttling_option
 from sybline.state_machine.reads.state import QueueStats
 from sybline.state_machine.replies import Reason
 from sybline.state_machine.vhosts.names import QueueKey, queue_key
@@ -161,11 +161,11 @@ class QueueTable:
         """
         shown, others = _split_by_series_limit(queues, vhosts)
         rows = [(queue_labels(queue.name, vhosts[queue.vhost]), queue) for queue in shown]
-        counters = self._others.count(shown, others, self._keep_deleted(rows, deleted, now_ms))
+        counters = self._others.count(shown, others, self._retain_deleted_counters(rows, deleted, now_ms))
         removed = {labels: _expected_removals(each) | each.counters.removed for labels, each in rows}
         removed |= {labels: reasons for labels, (_, reasons) in self._deleted.items()}
         removed[_OTHER_LABELS] = _NO_REMOVALS | counters.removed  # It never vanishes, as temporary queues come and go.
-        fills = [sample for labels, queue in rows for sample in _fill_samples(labels, [queue])]
+        fills = [sample for labels, queue in rows for sample in _fill_ratio_samples(labels, [queue])]
         consumers = [(labels, self._consumers_of(queue)) for labels, queue in rows]
         backlogs = [(labels, count_backlog(queue)) for labels, queue in rows]
         held = [sample for labels, queue in rows for sample in _held_samples(labels, [queue], now_ms)]
@@ -174,7 +174,7 @@ class QueueTable:
             held += _held_samples(_OTHER_LABELS, others, now_ms)
             consumers.append((_OTHER_LABELS, sum(map(self._consumers_of, others))))
             rows.append((_OTHER_LABELS, _sum(others, counters)))
-            fills += _fill_samples(_OTHER_LABELS, others)
+            fills += _fill_ratio_samples(_OTHER_LABELS, others)
         parts = [write_family(_MESSAGES, _state_samples(rows)), write_family(_PUSH_CONSUMERS, consumers)]
         parts += [write_family(_BACKLOG, backlogs), write_family(_HELD, held)]
         for family, value_of in _PLAIN:
@@ -193,7 +193,9 @@ class QueueTable:
     def _consumers_of(self, queue: QueueStats) -> int:
         return self.count_consumers(queue_key(queue.vhost, queue.name))
 
-    def _keep_deleted(self, rows: _Rows, deleted: Mapping[int, QueueCounters], now_ms: int) -> dict[int, QueueCounters]:
+    def _retain_deleted_counters(
+        self, rows: _Rows, deleted: Mapping[int, QueueCounters], now_ms: int
+    ) -> dict[int, QueueCounters]:
         """Keep deleted queues' removal counts under their own labels if possible, and return the other counters."""
         names, self._labels = self._labels, {queue.number: labels for labels, queue in rows}
         taken, others = set(self._labels.values()), {}
@@ -223,7 +225,7 @@ def _state_samples(rows: _Rows) -> Iterator[tuple[str, int]]:
 
 def _held_samples(labels: str, queues: Iterable[QueueStats], now_ms: int) -> Iterator[tuple[str, int]]:
     throttled = [queue for queue in queues if queue.throttle is not None]
-    holding = [find_holding_option(queue, now_ms) for queue in throttled]
+    holding = [find_throttling_option(queue, now_ms) for queue in throttled]
     for name in HOLDING_OPTIONS if throttled else ():
         if any(getattr(queue.options, name) for queue in throttled):
             yield f"{labels},{label_text(by=name)}", holding.count(name)
@@ -257,7 +259,7 @@ def _age_s(at_ms: int | None, now_ms: int) -> float:
     return 0.0 if at_ms is None else max(0, now_ms - at_ms) / 1000
 
 
-def _fill_samples(labels: str, queues: Iterable[QueueStats]) -> Iterator[tuple[str, float]]:
+def _fill_ratio_samples(labels: str, queues: Iterable[QueueStats]) -> Iterator[tuple[str, float]]:
     """Yield the queues' highest usage-to-limit ratios. A limit that no queue sets gets no sample."""
     highest: dict[tuple[str, str], float] = {}
     for queue in queues:

@@ -17,7 +17,7 @@ from sybline.auth.tokens import hash_token, new_consumer
 from sybline.client.calls import Call, Channel
 from sybline.clock import SystemClock
 from sybline.delivery.dead_letter_keys import supply_routing_keys
-from sybline.replication.lone_log import LoneLog
+from sybline.replication.lone_log import InMemoryLog
 from sybline.service.context import InvalidSetting
 from sybline.service.in_memory import FOREVER_MS, FixedSettings, build_in_memory_context
 from sybline.service.member import MemberServices
@@ -44,7 +44,7 @@ class MemoryMember(Channel):
 
     def __init__(self, vhost: str = "") -> None:
         clock = SystemClock()
-        self._log = log = LoneLog(clock)
+        self._log = log = InMemoryLog(clock)
         self._hasher = PasswordHasher(cost_n=2)
         api_context = build_in_memory_context(log, clock, self._hasher, _NoSettings())
         services = MemberServices(api_context)

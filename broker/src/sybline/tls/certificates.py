@@ -89,9 +89,9 @@ def check_validity(info: CertificateInfo, now_s: float, path: Path) -> None:
         TlsFileError: the certificate is not valid at `now_s`.
     """
     if now_s < info.not_before_s:
-        raise TlsFileError(f"{path}: the certificate is not valid before {_show(info.not_before_s)}")
+        raise TlsFileError(f"{path}: the certificate is not valid before {_format_time(info.not_before_s)}")
     if now_s > info.not_after_s:
-        raise TlsFileError(f"{path}: the certificate expired on {_show(info.not_after_s)}")
+        raise TlsFileError(f"{path}: the certificate expired on {_format_time(info.not_after_s)}")
 
 
 def check_can_sign(certificate: x509.Certificate, path: Path) -> None:
@@ -190,5 +190,5 @@ def _show_serial(number: int) -> str:
     return digits.zfill(len(digits) + len(digits) % 2)
 
 
-def _show(seconds: float) -> str:
+def _format_time(seconds: float) -> str:
     return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="seconds")

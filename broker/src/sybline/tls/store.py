@@ -21,7 +21,7 @@ class TlsStore:
         self._paths = files
         self._usage = usage
         self._clock = clock
-        self._watched = WatchedFiles(self._read, self._build, self._refused)
+        self._watched = WatchedFiles(self._read, self._build, self._record_rejection)
         self._warned_s = float("-inf")
 
     @property
@@ -78,7 +78,7 @@ class TlsStore:
     def _build(self, pem: Pem) -> Material:
         return build_material(self._paths, pem, self._usage, now_s=self._clock.wall_ms() / 1000)
 
-    def _refused(self, error: InvalidContentError) -> None:
+    def _record_rejection(self, error: InvalidContentError) -> None:
         kept = self.material.certificate.serial
         log.error("tls_material_refused", usage=self.name, reason=str(error), kept_serial=kept)
 

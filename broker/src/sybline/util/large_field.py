@@ -14,7 +14,7 @@ _VARINT, _FIXED64, _DELIMITED, _FIXED32 = 0, 1, 2, 5  # protobuf's wire types
 _FIXED_BYTES: Final = {_FIXED64: 8, _FIXED32: 4}
 
 
-class Decoded(NamedTuple, Generic[_M]):
+class DecodedMessage(NamedTuple, Generic[_M]):
     """A decoded message and the location of its large field, which the message itself may lack."""
 
     message: _M
@@ -37,7 +37,7 @@ class LargeField(Generic[_M]):
         head = self._tag + encode_varint(size) if size else b""
         return b"".join([message.SerializeToString(), head, *parts])
 
-    def decode(self, data: bytes) -> Decoded[_M]:
+    def decode(self, data: bytes) -> DecodedMessage[_M]:
         """Return a message and its field.
 
         Raises:
@@ -47,9 +47,9 @@ class LargeField(Generic[_M]):
         if found is None:
             message = self._kind.FromString(data)
             content: bytes = getattr(message, self._name)
-            return Decoded(message, content, 0, len(content))
+            return DecodedMessage(message, content, 0, len(content))
         begin, start, end = found
-        return Decoded(self._kind.FromString(data[:begin] + data[end:]), data, start, end)
+        return DecodedMessage(self._kind.FromString(data[:begin] + data[end:]), data, start, end)
 
     def _find(self, data: bytes) -> tuple[int, int, int] | None:
         """Return the offsets of the field's tag, content and end, or None if protobuf must parse the message."""

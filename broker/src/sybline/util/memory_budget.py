@@ -89,7 +89,7 @@ class MemoryBudget:
         return self._scale(LARGE_BUFFER_BYTES, _GRPC_SLICE_BYTES)
 
     @property
-    def hashes_at_once(self) -> int:
+    def max_concurrent_hashes(self) -> int:
         """Return how many passwords are hashed concurrently."""
         return min(limits.PASSWORD_HASHES_AT_ONCE, max(1, self.spare_bytes // _SPARE_BYTES_PER_HASH))
 

@@ -101,17 +101,17 @@ def anonymous_bytes() -> int:
 def usable_bytes() -> int:
     """Return the memory limit of this process: the machine's memory, or a lower cgroup limit."""
     physical = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
-    return min([physical, *group_limits(_OWN_GROUPS, _GROUPS)])
+    return min([physical, *cgroup_memory_limits(_OWN_GROUPS, _GROUPS)])
 
 
-def group_limits(own_groups: Path, root: Path) -> list[int]:
+def cgroup_memory_limits(own_groups: Path, root: Path) -> list[int]:
     """Return the memory limits of the control groups that a process is in, outer ones included.
 
     `own_groups` has lines like `0::/a/b` (second version) or `4:memory:/a/b` (first), paths below `root`; inside a
     container the path may be one of the host, and the container's own group stands at the root.
     """
     found = []
-    for directory in _group_directories(own_groups, root):
+    for directory in _cgroup_directories(own_groups, root):
         for name in _LIMIT_FILES:
             try:
                 text = (directory / name).read_text().strip()
@@ -122,7 +122,7 @@ def group_limits(own_groups: Path, root: Path) -> list[int]:
     return found
 
 
-def _group_directories(own_groups: Path, root: Path) -> list[Path]:
+def _cgroup_directories(own_groups: Path, root: Path) -> list[Path]:
     try:
         lines = own_groups.read_text().splitlines()
     except OSError:

@@ -59,7 +59,7 @@ def explain_encoding(content: bytes) -> str:
     return f"not UTF-8{found}"
 
 
-def explain_space(text: str, *, language: str = "YAML") -> str:
+def explain_invisible_character(text: str, *, language: str = "YAML") -> str:
     """Return a hint about the first invisible character that `language` does not treat as whitespace, or ""."""
     for character in text:
         if character not in " \r\n" and (character.isspace() or unicodedata.category(character) == "Cf"):
@@ -68,7 +68,7 @@ def explain_space(text: str, *, language: str = "YAML") -> str:
     return ""
 
 
-def explain_space_near(content: bytes, line: int) -> str:
+def explain_invisible_character_near(content: bytes, line: int) -> str:
     """Return a hint about an invisible character on a parse error's line or the one before, ignoring comments."""
     lines = content.decode("utf-8-sig").splitlines()[max(0, line - 1) : line + 1]
-    return explain_space("\n".join(each.partition(" #")[0] for each in lines))
+    return explain_invisible_character("\n".join(each.partition(" #")[0] for each in lines))

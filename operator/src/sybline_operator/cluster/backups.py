@@ -12,7 +12,7 @@ from http import HTTPStatus
 from typing import Final
 
 from sybline_operator.cluster.backup_requests import Requests
-from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_ours, is_object_error, refusal
+from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_if_owned, is_object_error, refusal
 from sybline_operator.cluster.jobs import JobSeen, component_of, observe_job
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.crash_points import reach
@@ -143,7 +143,7 @@ class Backups:
 
     def _delete_schedule(self, component: str) -> None:
         try:
-            delete_ours(self._api, self._wanted, *CRON_JOB, self._names.cron_job(component))
+            delete_if_owned(self._api, self._wanted, *CRON_JOB, self._names.cron_job(component))
         except ApiError as error:
             if error.status != HTTPStatus.FORBIDDEN:  # An operator that may not manage CronJobs has created none.
                 raise

@@ -53,7 +53,7 @@ class BrokerAdmin(Protocol):
 
     def update(self, member: int, address: str, expected_version: int) -> None: ...
 
-    def take_messages(self, expected_version: int) -> None: ...
+    def enable_publishes(self, expected_version: int) -> None: ...
 
     def transfer_leadership(self, target: int) -> None: ...
 
@@ -136,7 +136,7 @@ class GrpcAdmin:
             "UpdateMember", admin_pb2.UpdateMemberRequest(id=member, address=address, expected_version=expected_version)
         )
 
-    def take_messages(self, expected_version: int) -> None:
+    def enable_publishes(self, expected_version: int) -> None:
         """Let a new cluster accept publishes with its current voters, or raise AdminError."""
         self._call("TakeMessages", admin_pb2.TakeMessagesRequest(expected_version=expected_version))
 

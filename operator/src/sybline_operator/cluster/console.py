@@ -5,7 +5,7 @@ from http import HTTPStatus
 from typing import Final
 
 from sybline_operator import limits
-from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_ours, is_object_error
+from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_if_owned, is_object_error
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.cluster.pod_trouble import pod_trouble
 from sybline_operator.json_object import Json
@@ -36,12 +36,12 @@ def reconcile_console(api: KubernetesApi, wanted: Wanted, now: str) -> Condition
             _delete_if_selector_differs(api, wanted)
             apply_if_changed(api, wanted.names, console.deployment(wanted))
         else:
-            delete_ours(api, wanted, *console.DEPLOYMENT, name)
-            delete_ours(api, wanted, *console.SERVICE, name)
+            delete_if_owned(api, wanted, *console.DEPLOYMENT, name)
+            delete_if_owned(api, wanted, *console.SERVICE, name)
         if asked.enabled and asked.ingress.host:
             apply_if_changed(api, wanted.names, console.ingress(wanted))
         else:
-            delete_ours(api, wanted, *console.INGRESS, name)
+            delete_if_owned(api, wanted, *console.INGRESS, name)
     except ApiError as error:
         if not asked.enabled and error.status == HTTPStatus.FORBIDDEN:
             return _NOT_ASKED  # An operator that may not manage Deployments has created none.
@@ -100,4 +100,4 @@ def _delete_if_selector_differs(api: KubernetesApi, wanted: Wanted) -> None:
     """Delete a Deployment of release 0.2.0, whose pods have the members' label. A selector is immutable."""
     found = api.get(*console.DEPLOYMENT, wanted.names.namespace, wanted.names.console)
     if found is not None and found["spec"]["selector"] != {"matchLabels": wanted.names.console_selector}:
-        delete_ours(api, wanted, *console.DEPLOYMENT, wanted.names.console)
+        delete_if_owned(api, wanted, *console.DEPLOYMENT, wanted.names.console)

@@ -8,7 +8,7 @@ from http import HTTPStatus
 from sybline_operator.cluster import recovery_record
 from sybline_operator.cluster.broker_admin import BrokerAdmin
 from sybline_operator.cluster.claims import resize_patch
-from sybline_operator.cluster.idempotent_apply import delete_ours
+from sybline_operator.cluster.idempotent_apply import delete_if_owned
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.crash_points import reach
 from sybline_operator.json_object import Json
@@ -65,13 +65,13 @@ def _dispatch_step(step: Step, api: KubernetesApi, admin: BrokerAdmin | None, wa
             api.apply(configuration.seed_config_map(wanted, voters_awaited=majority(wanted.spec.replicas)))
             return f"{names.pod(0)} may bootstrap the cluster"
         case WithdrawFounding():
-            delete_ours(api, wanted, "v1", "ConfigMap", names.seed_config_map)
+            delete_if_owned(api, wanted, "v1", "ConfigMap", names.seed_config_map)
             return "No pod may bootstrap the cluster now, because existing disks may belong to one"
         case RenewBlankDisk(victim):
             _delete_with_disk(api, names.namespace, victim)
             return f"Replacing {victim.pod} and its empty disk, so that the new pod bootstraps the cluster"
         case RecordFounding():
-            delete_ours(api, wanted, "v1", "ConfigMap", names.seed_config_map)
+            delete_if_owned(api, wanted, "v1", "ConfigMap", names.seed_config_map)
             return (
                 "The cluster is bootstrapped"
                 if seen.has_seed
@@ -207,7 +207,7 @@ def _change_members(
             admin.update(step.id, address, step.expected_version)
             return f"Restored the address {address} of {step.pod} (member {step.id})"
         case TakeMessages():
-            admin.take_messages(step.expected_version)
+            admin.enable_publishes(step.expected_version)
             return "The cluster accepts publishes with its current voters"
         case HandOver():
             admin.transfer_leadership(step.target)

@@ -15,7 +15,7 @@ from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.common import Wanted
 from sybline_operator.resource.sessions import SecretValue
-from sybline_operator.resource.spec import needed_values
+from sybline_operator.resource.spec import required_secret_values
 
 
 class _KeySet(msgspec.Struct):
@@ -28,7 +28,7 @@ def unusable_values(api: KubernetesApi, wanted: Wanted) -> Iterator[str]:
     Raises:
         ApiError: the API server does not respond.
     """
-    needed = list(needed_values(wanted.spec))
+    needed = list(required_secret_values(wanted.spec))
     names = dict.fromkeys(value.secret for value in needed)
     secrets = {name: api.get("v1", "Secret", wanted.names.namespace, name) for name in names}
     found: dict[str, bytes] = {}  # by setting

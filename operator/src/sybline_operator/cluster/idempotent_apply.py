@@ -68,7 +68,7 @@ def apply_if_changed(api: KubernetesApi, names: Names, body: Json) -> None:
             what = f"apply {body['kind']} {about['name']}"
             raise ApiError(what, HTTPStatus.UNPROCESSABLE_ENTITY, "it exists already and belongs to another owner")
         has_intent = found["metadata"].get("annotations", {}).get(HASH_ANNOTATION) == intent
-        if has_intent and (_covers(found, body) or _differs_only_by_webhooks(api, whole, found)):
+        if has_intent and (_contains_fields(found, body) or _differs_only_by_webhooks(api, whole, found)):
             return
     try:
         api.apply(whole)
@@ -82,7 +82,7 @@ def apply_if_changed(api: KubernetesApi, names: Names, body: Json) -> None:
         api.apply(whole)
 
 
-def delete_ours(api: KubernetesApi, wanted: Wanted, api_version: str, kind: str, name: str) -> None:
+def delete_if_owned(api: KubernetesApi, wanted: Wanted, api_version: str, kind: str, name: str) -> None:
     """Delete an object that is no longer needed, unless it belongs to another owner.
 
     Raises:
@@ -94,7 +94,7 @@ def delete_ours(api: KubernetesApi, wanted: Wanted, api_version: str, kind: str,
         api.delete(*key, uid=found["metadata"]["uid"])
 
 
-def keep_from_pruning(api: KubernetesApi, names: Names, secret: str) -> None:
+def protect_from_pruning(api: KubernetesApi, names: Names, secret: str) -> None:
     """Remove the instance label from a Secret that an earlier operator generated; see `Names.labels`.
 
     A Secret that a user created, and that a tool tracks by that label, lacks the other labels.
@@ -118,10 +118,10 @@ def _differs_only_by_webhooks(api: KubernetesApi, body: Json, found: Json) -> bo
         if not is_object_error(error):
             raise
         return False  # The apply reports the error, or repairs its cause.
-    return bool(preview["spec"] == found["spec"] and _covers(found["metadata"], body["metadata"]))
+    return bool(preview["spec"] == found["spec"] and _contains_fields(found["metadata"], body["metadata"]))
 
 
-def _covers(found: Any, wanted: Any) -> bool:
+def _contains_fields(found: Any, wanted: Any) -> bool:
     """Return whether `found` has all fields of `wanted`. The API server adds defaults."""
     if isinstance(wanted, dict):
         return isinstance(found, dict) and all(_has_field(found, key, value) for key, value in wanted.items())
@@ -129,7 +129,7 @@ def _covers(found: Any, wanted: Any) -> bool:
         return (
             isinstance(found, list)
             and len(found) == len(wanted)
-            and all(_covers(f, w) for f, w in zip(found, wanted, strict=True))
+            and all(_contains_fields(f, w) for f, w in zip(found, wanted, strict=True))
         )
     return bool(found == wanted)
 
@@ -137,4 +137,4 @@ def _covers(found: Any, wanted: Any) -> bool:
 def _has_field(found: Json, key: str, value: Any) -> bool:
     if key not in found:  # the API server drops empty values; an empty selector selects everything
         return value == [] or (key == "matchLabels" and value == {})
-    return _covers(found[key], value) and (key not in _EXACT or _covers(value, found[key]))
+    return _contains_fields(found[key], value) and (key not in _EXACT or _contains_fields(value, found[key]))

@@ -3,7 +3,7 @@
 from http import HTTPStatus
 from typing import Final
 
-from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_ours, is_object_error
+from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_if_owned, is_object_error
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.manifests.common import Wanted
 from sybline_operator.manifests.monitoring import API_VERSION, KIND, pod_monitor
@@ -25,7 +25,7 @@ def reconcile_pod_monitor(api: KubernetesApi, wanted: Wanted, seen: Observed) ->
     """
     try:
         if not wanted.spec.monitoring.pod_monitor:
-            delete_ours(api, wanted, API_VERSION, KIND, wanted.names.pod_monitor)
+            delete_if_owned(api, wanted, API_VERSION, KIND, wanted.names.pod_monitor)
             return Condition(CONDITION, False, "NotAsked", "spec.monitoring.podMonitor is false")
         apply_if_changed(api, wanted.names, pod_monitor(wanted))
     except ApiError as error:

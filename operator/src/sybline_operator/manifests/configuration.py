@@ -89,7 +89,7 @@ def drain_s(wanted: Wanted) -> float:
 
 def restart_settings(wanted: Wanted) -> Json:
     """Return the settings that members read only at startup."""
-    return _part(broker_settings(wanted), live=False)
+    return _select_settings(broker_settings(wanted), live=False)
 
 
 def settings_file(wanted: Wanted, *, starting_with: Json | None, present: str) -> str:
@@ -100,7 +100,7 @@ def settings_file(wanted: Wanted, *, starting_with: Json | None, present: str) -
     `present` file are kept.
     """
     restart = {key: value for key, value in _startup_settings(wanted, starting_with).items() if key not in _LISTENERS}
-    for live in (_part(broker_settings(wanted), live=True), _part(_read(present), live=True)):
+    for live in (_select_settings(broker_settings(wanted), live=True), _select_settings(_read(present), live=True)):
         tree = _merged(restart, live)
         if _is_usable(tree):
             return yaml.safe_dump(tree, sort_keys=True)
@@ -111,7 +111,7 @@ def _startup_settings(wanted: Wanted, starting_with: Json | None) -> Json:
     return restart_settings(wanted) if starting_with is None else starting_with
 
 
-def _part(settings: Mapping[str, Any], *, live: bool) -> Json:
+def _select_settings(settings: Mapping[str, Any], *, live: bool) -> Json:
     part: Json = {}
     for section, keys in settings.items():
         if not isinstance(keys, Mapping):

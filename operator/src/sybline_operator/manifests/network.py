@@ -116,7 +116,7 @@ def _service(wanted: Wanted, name: str, service: Service, ports: list[Json], *, 
             "ipFamilyPolicy": service.ip_family_policy or "SingleStack",
             "selector": wanted.names.selector if is_open else {**wanted.names.selector, **CLOSED},
             **({"externalTrafficPolicy": policy} if (policy := service.external_traffic_policy) else {}),
-            **({"loadBalancerSourceRanges": [_range(each) for each in ranges]} if ranges else {}),
+            **({"loadBalancerSourceRanges": [_normalize_network(each) for each in ranges]} if ranges else {}),
             "ports": ports,
         },
     }
@@ -240,10 +240,10 @@ def _normalize_cidr(peer: Json) -> Json:
     block = peer.get("ipBlock")
     if not block:
         return peer
-    left_out = [_range(each) for each in block.get("except", ())]
-    strict = {"cidr": _range(block["cidr"]), **({"except": left_out} if left_out else {})}
+    left_out = [_normalize_network(each) for each in block.get("except", ())]
+    strict = {"cidr": _normalize_network(block["cidr"]), **({"except": left_out} if left_out else {})}
     return {**peer, "ipBlock": strict}
 
 
-def _range(text: str) -> str:
+def _normalize_network(text: str) -> str:
     return str(ip_network(text, strict=False))

@@ -206,7 +206,7 @@ def _pod(wanted: Wanted) -> Json:
             {"name": "seed", "configMap": {"name": names.seed_config_map, "optional": True}},
             _recovery_volume(names),
             {"name": TMP, "emptyDir": {}},
-            *(volume for _, volume in _given_volumes(wanted)),
+            *(volume for _, volume in _optional_volumes(wanted)),
             *spec.pod_template.volumes,
         ],
     }
@@ -287,7 +287,7 @@ def _container(wanted: Wanted) -> Json:
             {"name": TMP, "mountPath": "/tmp"},  # noqa: S108 - an emptyDir of the pod
             *(
                 {"name": volume["name"], "mountPath": directory, "readOnly": True}
-                for directory, volume in _given_volumes(wanted)
+                for directory, volume in _optional_volumes(wanted)
             ),
         ],
     }
@@ -339,7 +339,7 @@ def _startup_probe(wanted: Wanted) -> Json:
     return {"exec": {"command": command}, "periodSeconds": 2, "timeoutSeconds": ATTEMPT_S, "failureThreshold": 6}
 
 
-def _given_volumes(wanted: Wanted) -> Iterator[tuple[str, Json]]:
+def _optional_volumes(wanted: Wanted) -> Iterator[tuple[str, Json]]:
     """Yield the directories that only some specs need, each with its volume.
 
     Each is a whole directory, because files mounted by `subPath` are never updated.

@@ -58,7 +58,7 @@ def expansion_blocker(size: str, seen: Observed) -> str:
 
 def waited_for(size: str, seen: Observed) -> str:
     """Describe the first volume that is still being expanded, or return "" if there is none."""
-    for claim in _in_use(seen):
+    for claim in _claims_in_use(seen):
         if claim.capacity_bytes < bytes_of(size) <= claim.requested_bytes:
             return f"{claim.name} grows to {size}" + (claim.resizing and f", {claim.resizing}")
     return ""
@@ -72,16 +72,16 @@ def template_size(size: str, seen: Observed) -> str:
     """
     if seen.workload is not None:
         return seen.workload.storage_size
-    sizes = [claim.capacity_bytes or claim.requested_bytes for claim in _in_use(seen)]
+    sizes = [claim.capacity_bytes or claim.requested_bytes for claim in _claims_in_use(seen)]
     smallest = min(sizes, default=bytes_of(size))
     return str(smallest) if smallest < bytes_of(size) else size
 
 
 def _undersized_claims(size: str, seen: Observed) -> list[ClaimSeen]:
-    return [claim for claim in _in_use(seen) if claim.requested_bytes < bytes_of(size)]
+    return [claim for claim in _claims_in_use(seen) if claim.requested_bytes < bytes_of(size)]
 
 
-def _in_use(seen: Observed) -> list[ClaimSeen]:
+def _claims_in_use(seen: Observed) -> list[ClaimSeen]:
     """Return the disks of present and desired pods by ordinal. Disks that scaling down left are not included."""
     if seen.workload is None and not seen.retained_pods:  # all pods were deleted, and all come back
         return [claim for claim in seen.claims.values() if claim.is_growable]

@@ -43,7 +43,7 @@ def nominal_tolerance(members: int) -> int:
 
 def tolerance(seen: Observed) -> Tolerance:
     """Return how many failures the cluster tolerates now, counting only healthy voters and undeleted disks."""
-    fit = [voter for voter in seen.voters if voter.is_fit]
+    fit = [voter for voter in seen.voters if voter.is_healthy_and_caught_up]
     lasting = sum(not seen.is_claim_deleting(voter.name) for voter in fit)
     needed = majority(len(seen.voters))
     return Tolerance(_tolerated_nodes(fit, needed, seen), max(0, lasting - needed))
@@ -142,5 +142,6 @@ def _count_hidden_unhealthy(membership: MembershipSeen, seen: Observed) -> int:
     """Count the unhealthy or lagging voters that Kubernetes misses, because their pods are ready or absent."""
     ready = {pod.name for pod in seen.pods if pod.ready}
     return sum(
-        (voter.name in ready or voter not in seen.own_members) and not voter.is_fit for voter in membership.voters
+        (voter.name in ready or voter not in seen.own_members) and not voter.is_healthy_and_caught_up
+        for voter in membership.voters
     )

@@ -137,7 +137,7 @@ class MemberSeen:
         return self.lag_entries and 1 << (self.lag_entries.bit_length() - 1)
 
     @property
-    def is_fit(self) -> bool:
+    def is_healthy_and_caught_up(self) -> bool:
         """Return whether the member is healthy and caught up, so that it counts toward a quorum."""
         return self.healthy and self.caught_up
 
@@ -321,7 +321,7 @@ class Observed:
         status = self.statuses.get(name)
         return status if status is not None and status.id == member else None
 
-    def has_another_claim(self, member: int, name: str) -> bool:
+    def has_replaced_claim(self, member: int, name: str) -> bool:
         """Return whether the claim differs from the recorded one, so that the disk is new or a copy."""
         claim, known = self.claims.get(self.names.claim_of(name)), self.recorded.get(member)
         if claim is None or known is None or not known.claim_uid:

@@ -20,11 +20,11 @@ from sybline_operator.planning.repair import repair_pods
 from sybline_operator.planning.rolling import (
     announce_restart,
     await_pods,
+    plan_wait_for_pod,
     record_template,
-    renew_learner,
+    restart_lagging_learner,
     roll,
     transfer_leadership,
-    waits_for_pod,
 )
 from sybline_operator.planning.steps import (
     AddMember,
@@ -165,12 +165,12 @@ def _replace_lost_disks(goal: Goal, seen: Observed, membership: MembershipSeen) 
         if member.leads:
             text = f"{member.name} leads, although its pod has another disk"
             return Plan(waiting=text, refusal=Refusal.LEADER_WITHOUT_DISK)
-        why = f"its pod has another disk, {_why_other_disk(seen, member)}"
+        why = f"its pod has another disk, {_explain_disk_change(seen, member)}"
         return Plan(RemoveMember(member.id, member.name, membership.version, why))
     return None
 
 
-def _replace_copies(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
+def _replace_restored_members(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
     """Remove a member whose disk may be an older copy; it joins again as a learner.
 
     The copy may lack votes and entries that the member acknowledged, so the member must not vote until it has caught
@@ -182,17 +182,17 @@ def _replace_copies(goal: Goal, seen: Observed, membership: MembershipSeen) -> P
     if _grow(goal, seen, membership) is not None:
         return None
     for member in sorted(membership.members, key=lambda each: each.leads):
-        if _has_copy(member, seen):
+        if _has_restored_disk(member, seen):
             return _remove(member, membership, _COPY)
     return None
 
 
-def _has_copy(member: MemberSeen, seen: Observed) -> bool:
+def _has_restored_disk(member: MemberSeen, seen: Observed) -> bool:
     is_its_own = seen.own_status(member.id, member.name) is not None
-    return is_its_own and seen.has_another_claim(member.id, member.name)
+    return is_its_own and seen.has_replaced_claim(member.id, member.name)
 
 
-def _why_other_disk(seen: Observed, member: MemberSeen) -> str:
+def _explain_disk_change(seen: Observed, member: MemberSeen) -> str:
     """Return why a member has another disk, as far as its claim shows it."""
     claim = seen.claims.get(seen.names.claim_of(member.name))
     known = seen.recorded.get(member.id)
@@ -220,15 +220,15 @@ def _promote(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | N
     if not learners:
         return None
     if len(membership.voters) == 1 and goal.replicas > 2:
-        learners.sort(key=lambda learner: learner.is_fit)
+        learners.sort(key=lambda learner: learner.is_healthy_and_caught_up)
     member = learners[0]
-    if _has_copy(member, seen):
+    if _has_restored_disk(member, seen):
         return _remove(member, membership, _COPY)
-    if member.is_fit:
+    if member.is_healthy_and_caught_up:
         return Plan(PromoteMember(member.id, member.name, membership.version))
     if not member.healthy:
         return _await_learner(member, seen)
-    if (sooner := renew_learner(member, goal, seen)) is not None:
+    if (sooner := restart_lagging_learner(member, goal, seen)) is not None:
         return sooner
     lag = "unknown" if member.rough_lag is None else member.rough_lag
     return Plan(waiting=f"{member.name} catches up, lag {lag}")
@@ -245,7 +245,7 @@ def _learners(goal: Goal, seen: Observed) -> list[MemberSeen]:
 
 def _await_learner(learner: MemberSeen, seen: Observed) -> Plan:
     text = f"{learner.name} must catch up, but the leader cannot reach it"
-    return waits_for_pod(text, seen.pod_named(learner.name))
+    return plan_wait_for_pod(text, seen.pod_named(learner.name))
 
 
 def _await_learners(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
@@ -277,8 +277,8 @@ def _shrink(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | No
         if (ordinal := seen.names.ordinal(member.name)) is not None and ordinal >= goal.replicas
     ]
     if surplus:
-        _, member = min(surplus, key=lambda pair: (pair[1].is_fit, -pair[0]))
-        if member.voter and member.is_fit and len(membership.voters) <= goal.replicas:
+        _, member = min(surplus, key=lambda pair: (pair[1].is_healthy_and_caught_up, -pair[0]))
+        if member.voter and member.is_healthy_and_caught_up and len(membership.voters) <= goal.replicas:
             return None  # its copy is needed until the members that will stay have joined
         return _remove_permanently(member, goal, seen, membership)
     if goal.delete_claims:
@@ -315,7 +315,7 @@ def _remove(member: MemberSeen, membership: MembershipSeen, why: str) -> Plan:
     if member.leads:
         return transfer_leadership(member, membership, f"{member.name} will leave")
     rest = [other for other in membership.voters if other.id != member.id]
-    unfit = [other.name for other in rest if not other.is_fit]
+    unfit = [other.name for other in rest if not other.is_healthy_and_caught_up]
     if 2 * len(unfit) >= len(rest):  # the broker would reject it, too
         text = (
             f"{member.name} cannot leave: too few of the {len(rest)} members that stay would be healthy and caught up; "
@@ -377,7 +377,7 @@ def _await_new_pod(name: str, seen: Observed) -> Plan:
     pod, workload = seen.pod_named(name), seen.workload
     assert workload is not None
     if pod is not None and (pod.trouble or pod.stuck_s < limits.START_S):
-        return waits_for_pod(f"{name} starts", pod)
+        return plan_wait_for_pod(f"{name} starts", pod)
     if pod is None and not workload.is_generation_observed:
         return Plan(waiting=f"{name} starts")
     # The controller creates all pods at once, so a missing pod was rejected, for example by a quota.
@@ -415,7 +415,7 @@ _RULES: tuple[_Rule, ...] = (
     _replace_lost_disks,
     _promote,
     _add_before_removing,
-    _replace_copies,
+    _replace_restored_members,
     _shrink_or_roll,
     _grow_or_roll,
     record_template,

@@ -6,9 +6,9 @@ A step's event has the name of the step. A refusal is the reason of a condition,
 from enum import StrEnum
 from typing import Final, get_args
 
-from sybline_operator.planning.steps import Act, Step
+from sybline_operator.planning.steps import CertificateStep, Step
 
-STEPS: Final = frozenset(step.__name__ for step in get_args(Step)) | frozenset(Act)
+STEPS: Final = frozenset(step.__name__ for step in get_args(Step)) | frozenset(CertificateStep)
 
 
 class Refusal(StrEnum):

@@ -84,7 +84,7 @@ def assess(seen: Observed) -> Loss | None:
     is_offered = not prospect and seen.recovery.without_quorum_s >= limits.RECOVERY_OFFERED_AFTER_S
     if is_offered:
         prospect = f"to recover from {survivors[0].pod} alone, see status.recovery"
-        if _others_differ(survivors[0], absent, seen):
+        if _absent_use_other_template(survivors[0], absent, seen):
             prospect = f"these run another pod template: undo the last change of the spec; or, {prospect}"
     parts = (_describe_voters(len(voters), absent, seen), prospect)
     return Loss(
@@ -96,7 +96,7 @@ def assess(seen: Observed) -> Loss | None:
     )
 
 
-def _others_differ(survivor: Survivor, absent: Iterable[ConfiguredSeen], seen: Observed) -> bool:
+def _absent_use_other_template(survivor: Survivor, absent: Iterable[ConfiguredSeen], seen: Observed) -> bool:
     """Return whether a missing member's pod runs with another template, which may be its only problem."""
     own = seen.pod_named(survivor.pod)
     others = (seen.pod_named(member.name) for member in absent)

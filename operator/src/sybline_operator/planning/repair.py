@@ -14,7 +14,7 @@ def repair_pods(goal: Goal, seen: Observed) -> Plan | None:
         return Plan(SetReplicas(replicas_needed(goal, seen), "the StatefulSet is gone"))
     if seen.workload.deleting:
         return Plan(waiting="the StatefulSet is being deleted")
-    if seen.membership is None and seen.workload.replicas < (known := _pods_known(goal, seen)):
+    if seen.membership is None and seen.workload.replicas < (known := _replicas_for_known_members(goal, seen)):
         return Plan(SetReplicas(known, "pods of members are missing"))
     applied = seen.workload.template_hash
     may_write = applied != goal.template_hash and goal.may_repair
@@ -65,7 +65,7 @@ def _is_stuck(pod: PodSeen, goal: Goal, seen: Observed) -> bool:
         return True
     if seen.membership is None:
         if len(seen.recorded) <= 2:
-            return is_late and not _waits_for_another(pod, seen)
+            return is_late and not _waits_for_stopped_peer(pod, seen)
         return is_late and _are_partitioned(goal, seen)
     members = seen.membership.named(pod.name)
     if not pod.trouble and _makes_progress(pod, members, seen):
@@ -81,7 +81,7 @@ def _makes_progress(pod: PodSeen, members: Sequence[MemberSeen], seen: Observed)
     return any(member.healthy and not member.caught_up for member in members)
 
 
-def _waits_for_another(pod: PodSeen, seen: Observed) -> bool:
+def _waits_for_stopped_peer(pod: PodSeen, seen: Observed) -> bool:
     """Return whether a member responds and only waits for its peer, whose pod is not running."""
     others = [each.name for each in seen.recorded.values() if each.name != pod.name]
     running = {each.name for each in seen.pods if each.running and not each.trouble}
@@ -109,13 +109,13 @@ def _are_partitioned(goal: Goal, seen: Observed) -> bool:
     return len(running) > 1 and 2 * have_it <= len(seen.recorded) and not serves
 
 
-def _pods_known(goal: Goal, seen: Observed) -> int:
+def _replicas_for_known_members(goal: Goal, seen: Observed) -> int:
     """Return the replica count that covers all members recorded by the last reconcile or reported by a member."""
     names = [each.name for each in seen.recorded.values()]
     for status in seen.statuses.values():
         if seen.bootstrapped_uid and status.cluster_uid == seen.bootstrapped_uid and not status.removed:
             names += [member.name for member in status.configured]
-    known = _pods_up_to(names, seen)
+    known = _replicas_covering(names, seen)
     if seen.bootstrapped_uid and not known:  # such as a restored cluster that never had a leader
         return replicas_needed(goal, seen)
     return known
@@ -131,10 +131,10 @@ def replicas_needed(goal: Goal, seen: Observed) -> int:
             *(pod.name for pod in seen.pods),
             *(seen.names.pod_of(claim) for claim in seen.claims),  # any disk may be needed for a quorum
         ]
-    return max(goal.replicas, _pods_up_to(names, seen), 1)
+    return max(goal.replicas, _replicas_covering(names, seen), 1)
 
 
-def _pods_up_to(names: Iterable[str], seen: Observed) -> int:
+def _replicas_covering(names: Iterable[str], seen: Observed) -> int:
     """Return the size of a StatefulSet that includes all of these pods."""
     ordinals = (seen.names.ordinal(name) for name in names)
     return max((ordinal + 1 for ordinal in ordinals if ordinal is not None), default=0)

@@ -26,7 +26,7 @@ def roll(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
     for pod in seen.retained_pods:
         # Do not wait for a new pod without a node. One that has a node shows whether the template works.
         if not pod.ready and pod not in unready and (pod.node or membership.named(pod.name)):
-            return waits_for_pod(f"{pod.name} is not ready", pod)
+            return plan_wait_for_pod(f"{pod.name} is not ready", pod)
     if not unready and (cut_off := _await_session_store(seen, workload.template_hash)):
         return cut_off
     highest_first = sorted(unready or outdated, key=lambda pod: -pod.ordinal)
@@ -49,7 +49,7 @@ def _restart_next(outdated: list[PodSeen], seen: Observed, membership: Membershi
     members = {member.name: member for member in membership.members}
     followers = [pod for pod in outdated if not (m := members.get(pod.name)) or not m.leads]
     # Restart a member that lags first: it blocks the others, and the change may help it.
-    followers.sort(key=lambda pod: (m := members.get(pod.name)) is not None and m.is_fit)
+    followers.sort(key=lambda pod: (m := members.get(pod.name)) is not None and m.is_healthy_and_caught_up)
     pod = (followers or outdated)[0]
     member = members.get(pod.name)
     if seen.would_lose_needed_disk(pod.name):
@@ -69,7 +69,7 @@ def _restart_next(outdated: list[PodSeen], seen: Observed, membership: Membershi
     return Plan(restart)
 
 
-def renew_learner(learner: MemberSeen, goal: Goal, seen: Observed) -> Plan | None:
+def restart_lagging_learner(learner: MemberSeen, goal: Goal, seen: Observed) -> Plan | None:
     """Restart a learner that keeps lagging, because the new template may give it more CPU. It does not vote."""
     pod, workload = seen.pod_named(learner.name), seen.workload
     assert workload is not None
@@ -111,7 +111,7 @@ def announce_restart(goal: Goal, seen: Observed, membership: MembershipSeen) -> 
     return Plan(refusal=Refusal.RESTART_WAITS)
 
 
-def waits_for_pod(what: str, pod: PodSeen | None) -> Plan:
+def plan_wait_for_pod(what: str, pod: PodSeen | None) -> Plan:
     """Wait for a pod, and report why it does not start."""
     if pod is None or not pod.trouble:
         return Plan(waiting=what)
@@ -120,7 +120,7 @@ def waits_for_pod(what: str, pod: PodSeen | None) -> Plan:
 
 def transfer_leadership(member: MemberSeen, membership: MembershipSeen, why: str) -> Plan:
     """Transfer leadership to a healthy voter that has caught up."""
-    fit = [m for m in membership.voters if m.id != member.id and m.is_fit]
+    fit = [m for m in membership.voters if m.id != member.id and m.is_healthy_and_caught_up]
     if not fit:
         text = f"no other member is healthy and caught up, so none can lead instead of {member.name}"
         return Plan(waiting=text, refusal=Refusal.NOBODY_TO_LEAD)

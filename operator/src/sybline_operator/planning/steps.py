@@ -197,7 +197,7 @@ Step: TypeAlias = (
 )
 
 
-class Act(StrEnum):
+class CertificateStep(StrEnum):
     """The steps of certificate management. The values are the reasons of their events."""
 
     MAKE_CA = "CACreated"

@@ -53,7 +53,7 @@ def troubles(seen: Observed, replicas: int, *, may_share_nodes: bool = False) ->
         *_resource_alarms(seen),
         *([] if may_share_nodes else _nodes_shared(seen)),
     ]
-    return found or list(_fewer_voters(seen, replicas))
+    return found or list(_report_too_few_voters(seen, replicas))
 
 
 def _urgency(trouble: Trouble) -> tuple[bool, bool]:
@@ -61,7 +61,7 @@ def _urgency(trouble: Trouble) -> tuple[bool, bool]:
     return trouble.reason in DegradedReason, trouble.reason is Refusal.POD_CANNOT_START
 
 
-def workload_gone(seen: Observed) -> list[Trouble]:
+def report_missing_stateful_set(seen: Observed) -> list[Trouble]:
     """Report a missing StatefulSet, for example if the operator was paused while it replaced the StatefulSet."""
     if seen.workload is not None or not seen.bootstrapped_uid or seen.foreign_object:
         return []
@@ -78,7 +78,7 @@ def _disks_deleted(seen: Observed, replicas: int) -> Iterator[Trouble]:
     if seen.membership is None:
         advice = "do not delete the pod; to change its image, use kubectl set image"
     for pod in seen.pods:
-        if _must_stay(pod.name, seen):
+        if _holds_needed_disk(pod.name, seen):
             text = (
                 f"the claim {seen.names.claim_of(pod.name)} was deleted: the disk will be deleted when {pod.name} "
                 f"ends, and too few other disks may have its messages; {advice}"
@@ -87,7 +87,7 @@ def _disks_deleted(seen: Observed, replicas: int) -> Iterator[Trouble]:
     yield from _most_disks_deleted(seen) or _spare_disks_deleted(seen)
 
 
-def _must_stay(pod: str, seen: Observed) -> bool:
+def _holds_needed_disk(pod: str, seen: Observed) -> bool:
     """Return whether the cluster needs the disk that is deleted with a pod. A recovery wants fenced disks deleted."""
     record = seen.recovery.record
     is_fenced = record is not None and pod in {victim.pod for victim in record.fence}
@@ -111,7 +111,7 @@ def _spare_disks_deleted(seen: Observed) -> Iterator[Trouble]:
     """Yield the deleted claims whose disks other members can replace. The user may want to save the disk first."""
     for voter in seen.voters:
         name = voter.name
-        if not seen.is_claim_deleting(name) or _must_stay(name, seen):
+        if not seen.is_claim_deleting(name) or _holds_needed_disk(name, seen):
             continue
         text = (
             f"the claim {seen.names.claim_of(name)} was deleted: the disk will be deleted when {name} ends, and the "
@@ -125,12 +125,12 @@ def _publishes_rejected(seen: Observed) -> Iterator[Trouble]:
     """Yield why members reject publishes."""
     said = {status.publishes_refused_because for status in seen.statuses.values()} - {""}
     for text in sorted(said):
-        yield Trouble(Refusal.PUBLISHES_REFUSED, f"publishes are rejected: {_with_name(text, seen)}")
+        yield Trouble(Refusal.PUBLISHES_REFUSED, f"publishes are rejected: {_replace_id_with_name(text, seen)}")
 
 
 def _resource_alarms(seen: Observed) -> Iterator[Trouble]:
     """Yield the members that have a resource alarm, unless the reason for rejected publishes names it already."""
-    said = [_with_name(status.publishes_refused_because, seen) for status in seen.statuses.values()]
+    said = [_replace_id_with_name(status.publishes_refused_because, seen) for status in seen.statuses.values()]
     for pod, status in seen.statuses.items():
         is_named = len(status.alarms) == 1 and any(text.endswith(f" {pod}") for text in said)
         if status.alarms and not is_named:
@@ -156,7 +156,7 @@ def _nodes_shared(seen: Observed) -> Iterator[Trouble]:
     yield Trouble(Refusal.NODE_SHARED, text)
 
 
-def _fewer_voters(seen: Observed, replicas: int) -> Iterator[Trouble]:
+def _report_too_few_voters(seen: Observed, replicas: int) -> Iterator[Trouble]:
     """Report a lower failure tolerance than `replicas` promises. Call it only if no other problem explains that."""
     if seen.membership is None or tolerance(seen).disks >= nominal_tolerance(replicas):
         return
@@ -199,7 +199,7 @@ def _too_old_for_amqp(seen: Observed) -> Iterator[Trouble]:
         yield Trouble(Refusal.MEMBERS_TOO_OLD, text)
 
 
-def _with_name(text: str, seen: Observed) -> str:
+def _replace_id_with_name(text: str, seen: Observed) -> str:
     """Replace the member's id at the end of a text by its name."""
     head, _, number = text.rpartition(" member ")
     name = next((member.name for member in seen.members if str(member.id) == number), "")
@@ -214,7 +214,7 @@ def _pod_problems(seen: Observed, replicas: int) -> Iterator[Trouble]:
         if pod is None:
             found.setdefault(_explain_missing_pod(ordinal, seen), []).append(seen.names.pod(ordinal))
         elif not pod.ready:
-            known = trouble_of(pod, seen) or Trouble(DegradedReason.PODS_MISSING, "not ready")
+            known = diagnose_pod(pod, seen) or Trouble(DegradedReason.PODS_MISSING, "not ready")
             found.setdefault(known, []).append(pod.name)
     for known, pods in found.items():
         yield Trouble(known.reason, f"{', '.join(pods)}: {known.text}")
@@ -242,16 +242,16 @@ def _explain_missing_pod(ordinal: int, seen: Observed) -> Trouble:
     return Trouble(DegradedReason.PODS_MISSING, "no pod")
 
 
-def trouble_of(pod: PodSeen, seen: Observed) -> Trouble | None:
+def diagnose_pod(pod: PodSeen, seen: Observed) -> Trouble | None:
     """Return why a pod is not ready and what an administrator can do, or None if the reason is not known."""
     if pod.ready:
         return None
     if not pod.trouble:
-        return _never_ready(pod, seen)
+        return _explain_never_ready(pod, seen)
     if pod.is_lost:
         advice = (
             "do not delete the pod: its claim was deleted, so the disk would be deleted, too"
-            if _must_stay(pod.name, seen)
+            if _holds_needed_disk(pod.name, seen)
             else f"check whether that node is off; {_advise_on_claim(pod, seen, by_force=True)}"
         )
         return Trouble(Refusal.NODE_LOST, f"{pod.trouble}; {advice}")
@@ -331,7 +331,7 @@ def _advise_on_claim(pod: PodSeen, seen: Observed, *, by_force: bool = False) ->
     return f"only if {disk} is lost for good, delete the claim {claim}, then the pod {pod.name}{how}"
 
 
-def _never_ready(pod: PodSeen, seen: Observed) -> Trouble | None:
+def _explain_never_ready(pod: PodSeen, seen: Observed) -> Trouble | None:
     """Return why a pod is not ready long after its creation, if Kubernetes gives no reason."""
     if pod.terminating or pod.stuck_s < limits.START_S:
         return None

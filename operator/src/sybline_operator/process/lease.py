@@ -69,9 +69,9 @@ class Lease:
     def try_once(self) -> bool:
         """Acquire or renew the Lease and return whether it is held. A failed request changes nothing."""
         with self._turn:
-            return not self._is_released and self._try()
+            return not self._is_released and self._acquire_or_renew()
 
-    def _try(self) -> bool:
+    def _acquire_or_renew(self) -> bool:
         sent_s = _now_s()
         try:
             taken, self.is_forbidden = self._take(sent_s), False

@@ -26,7 +26,7 @@ from sybline_operator.process.lease import Candidate, Lease, acquire, keep
 from sybline_operator.process.probes import serve
 from sybline_operator.process.reconcile_queue import ReconcileQueue
 from sybline_operator.process.scaler import serve_scaler
-from sybline_operator.process.silence import SilenceDetector
+from sybline_operator.process.silence import ReachabilityMonitor
 from sybline_operator.process.topology import TopologyController
 from sybline_operator.reconcile import Context, reconcile
 from sybline_operator.topology.brokers import Brokers
@@ -80,7 +80,7 @@ class _Process:
         )
         may_act = (lambda: None) if self._lease is None else self._lease.check
         self.api = KubernetesApi(client, before_write=may_act, on_response=self.metrics.count_request)
-        self._silence = SilenceDetector()
+        self._silence = ReachabilityMonitor()
         self._context = Context(
             api=self.api,
             default_image=settings.default_image,

@@ -16,7 +16,7 @@ Address = tuple[str, int]  # host, port
 _NONE: Final[frozenset[Address]] = frozenset()
 
 
-class SilenceDetector:
+class ReachabilityMonitor:
     """Probes members over TCP. It belongs to an event loop; only `follow` may be called from other threads."""
 
     def __init__(self) -> None:

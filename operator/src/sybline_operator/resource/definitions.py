@@ -73,7 +73,7 @@ def _column(name: str, path: str, kind: str = "string", *, is_wide: bool = False
     return {"name": name, "type": kind, "jsonPath": path, **({"priority": 1} if is_wide else {})}
 
 
-def _unchanged(name: str, default: str, message: str) -> Rule:
+def _immutable_field_rule(name: str, default: str, message: str) -> Rule:
     """Return the rule for an immutable field of the spec.
 
     A default that is spelled out or removed does not count as a change.
@@ -89,15 +89,15 @@ _ON_DELETE_COLUMN: Final = _column("On delete", ".spec.onDelete", is_wide=True)
 _MESSAGE_COLUMN: Final = _column("Message", f"{_READY}.message", is_wide=True)
 # CEL cannot read the resource's namespace, so the operator copies it into the status.
 _IF_NAMESPACE: Final = "has(oldSelf.status) && has(oldSelf.status.ownNamespace) ? oldSelf.status.ownNamespace"
-_SAME_NAMESPACE: Final = _unchanged("cluster.__namespace__", f"{_IF_NAMESPACE} : ''", "").rule
+_SAME_NAMESPACE: Final = _immutable_field_rule("cluster.__namespace__", f"{_IF_NAMESPACE} : ''", "").rule
 _SAME_CLUSTER: Final = Rule(
     f"self.spec.cluster.name == oldSelf.spec.cluster.name && {_SAME_NAMESPACE}",
     "the cluster cannot be changed; delete the resource and apply it again",
 )
 _UNDONE: Final = "Changes that are made in the broker by hand are undone."
 _VHOST_COLUMN: Final = _column("Vhost", ".spec.vhost", is_wide=True)
-_SAME_VHOST: Final = _unchanged("vhost", "''", "the virtual host cannot be changed; create another resource")
-_SAME_NAME: Final = _unchanged("name", "self.metadata.name", "it cannot be renamed; create another resource")
+_SAME_VHOST: Final = _immutable_field_rule("vhost", "''", "the virtual host cannot be changed; create another resource")
+_SAME_NAME: Final = _immutable_field_rule("name", "self.metadata.name", "it cannot be renamed; create another resource")
 
 
 def _claimed_kind(
@@ -194,7 +194,9 @@ _KINDS: Final = (
         rules=(
             _SAME_CLUSTER,
             _SAME_VHOST,
-            _unchanged("name", "self.metadata.name", "a queue cannot be renamed; create another SyblineQueue"),
+            _immutable_field_rule(
+                "name", "self.metadata.name", "a queue cannot be renamed; create another SyblineQueue"
+            ),
         ),
     ),
     _Kind(
@@ -214,7 +216,7 @@ _KINDS: Final = (
         rules=(
             _SAME_CLUSTER,
             _SAME_VHOST,
-            _unchanged(
+            _immutable_field_rule(
                 "username",
                 f"{_IF_NAMESPACE} + '.' + self.metadata.name : ''",
                 "a user cannot be renamed; create another SyblineUser",

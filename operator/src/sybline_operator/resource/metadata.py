@@ -66,7 +66,7 @@ class SecretMetadata(Metadata):
 def check_metadata(where: str, given: Metadata) -> Iterator[str]:
     """Yield the keys and values that Kubernetes would reject, or that belong to the operator or to Kubernetes."""
     for section, entries in (("labels", given.labels), ("annotations", given.annotations)):
-        yield from pod_rules.own_names(f"{where}.{section}", entries)
+        yield from pod_rules.check_reserved_names(f"{where}.{section}", entries)
         for key in entries:
             if not _KEY.fullmatch(key):
                 yield (

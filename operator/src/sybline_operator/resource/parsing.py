@@ -150,9 +150,9 @@ def check_references(spec: ClusterSpec, names: Names) -> None:
     """
     extra = spec.pod_template
     problems = [
-        *pod_rules.own_objects("spec.podTemplate.volumes", extra.volumes, names),
-        *pod_rules.own_objects("spec.podTemplate.containers", extra.containers, names),
-        *pod_rules.own_objects("spec.jobTemplate.env", spec.job_template.env, names),
+        *pod_rules.check_member_object_references("spec.podTemplate.volumes", extra.volumes, names),
+        *pod_rules.check_member_object_references("spec.podTemplate.containers", extra.containers, names),
+        *pod_rules.check_member_object_references("spec.jobTemplate.env", spec.job_template.env, names),
     ]
     named = [("spec.tls.secretName", spec.tls.secret_name)]
     if spec.definitions is not None:
@@ -169,7 +169,7 @@ def check_references(spec: ClusterSpec, names: Names) -> None:
         raise SpecError(tuple(problems))
 
 
-def watched_part(raw: Mapping[str, Any]) -> ClusterSpec:
+def parse_observable_spec(raw: Mapping[str, Any]) -> ClusterSpec:
     """Return the part of a rejected spec that is needed to observe the cluster without changing it.
 
     Raises:
@@ -249,7 +249,7 @@ def _check_service(where: str, service: Service) -> Iterator[str]:
     if service.load_balancer_source_ranges and service.type != "LoadBalancer":
         yield f"{where}.loadBalancerSourceRanges: only for the type LoadBalancer"
     yield from _check_ranges(f"{where}.loadBalancerSourceRanges", service.load_balancer_source_ranges)
-    yield from pod_rules.own_names(f"{where}.annotations", service.annotations)
+    yield from pod_rules.check_reserved_names(f"{where}.annotations", service.annotations)
 
 
 def _check_external_service(spec: ClusterSpec) -> Iterator[str]:
@@ -336,8 +336,8 @@ def _check_additions(spec: ClusterSpec) -> Iterator[str]:
     """Yield problems with the user's additions to the operator's objects."""
     extra = spec.pod_template
     yield from check_metadata("spec.commonMetadata", spec.common_metadata)
-    yield from pod_rules.own_names("spec.monitoring.labels", spec.monitoring.labels)
-    yield from pod_rules.own_names("spec.podTemplate.labels", extra.labels)
+    yield from pod_rules.check_reserved_names("spec.monitoring.labels", spec.monitoring.labels)
+    yield from pod_rules.check_reserved_names("spec.podTemplate.labels", extra.labels)
     yield from pod_rules.annotations("spec.podTemplate.annotations", extra.annotations)
     yield from pod_rules.variables("spec.podTemplate.env", extra.env)
     # These two names are reserved only when in use, because older specs may have volumes of the same names.

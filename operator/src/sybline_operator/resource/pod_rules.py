@@ -29,7 +29,7 @@ _RUN_BY_KUBELET: Final = ("livenessProbe", "readinessProbe", "startupProbe", "li
 CAPABILITIES: Final = frozenset({"NET_BIND_SERVICE"})
 
 
-def own_names(where: str, keys: Mapping[str, str]) -> Iterator[str]:
+def check_reserved_names(where: str, keys: Mapping[str, str]) -> Iterator[str]:
     """Yield an error for each label or annotation with a reserved name."""
     for key in keys:
         if key.startswith(OWN_PREFIX):
@@ -38,7 +38,7 @@ def own_names(where: str, keys: Mapping[str, str]) -> Iterator[str]:
 
 def annotations(where: str, keys: Mapping[str, str]) -> Iterator[str]:
     """Yield the errors in pod annotations."""
-    yield from own_names(where, keys)
+    yield from check_reserved_names(where, keys)
     for key, value in keys.items():
         if key.startswith(APPARMOR_PREFIX) and value == "unconfined":
             yield f"{where}.{key}: it would loosen the restrictions of the broker"
@@ -82,11 +82,11 @@ def containers(where: str, found: Sequence[Json], own: Set[str] = OWN_VOLUMES) -
             yield f"{here}: securityContext.{right} would give it more privileges than the broker has"
 
 
-def own_objects(where: str, found: Any, names: Names) -> Iterator[str]:
+def check_member_object_references(where: str, found: Any, names: Names) -> Iterator[str]:
     """Yield references to the Secrets and the disks of members, which only the broker's container may use."""
     if isinstance(found, list):
         for each in found:
-            yield from own_objects(where, each, names)
+            yield from check_member_object_references(where, each, names)
     if not isinstance(found, dict):
         return
     for key, value in found.items():
@@ -104,7 +104,7 @@ def own_objects(where: str, found: Any, names: Names) -> Iterator[str]:
             is_claim = value.get("kind") == "PersistentVolumeClaim"
             if is_claim and names.ordinal_of_claim(source) is not None:
                 yield f"{here}: the claim {source} is a member's disk, which may not be copied"
-        yield from own_objects(here, value, names)
+        yield from check_member_object_references(here, value, names)
 
 
 def _hosts(found: Any) -> Iterator[str]:

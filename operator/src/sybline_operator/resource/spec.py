@@ -37,7 +37,7 @@ _IPV6: Final = (
 HostOrAddress = Annotated[ObjectName, Schema(pattern=f"^({HOST_NAME}|{_IPV6})$")]
 
 
-def _in_sections(config: Any) -> Any:
+def _group_by_section(config: Any) -> Any:
     """Return the settings by section, without nulls. The broker also accepts keys such as `log.level`."""
     if not isinstance(config, dict):
         return config
@@ -447,7 +447,7 @@ class ClusterSpec(Part):
         shape=Resources,
     )
     storage: Storage = field("Persistent volume of each member.", Storage(), stored_default={})
-    config: Annotated[Json, BeforeValidator(_in_sections)] = field(
+    config: Annotated[Json, BeforeValidator(_group_by_section)] = field(
         "Broker configuration (docs/configuration.md), except for the settings that the operator manages.", {}
     )
     definitions: Definitions | None = field(
@@ -575,7 +575,7 @@ class ClusterSpec(Part):
         }
 
 
-def needed_values(spec: ClusterSpec) -> Iterator[SecretValue]:
+def required_secret_values(spec: ClusterSpec) -> Iterator[SecretValue]:
     """Yield the values from user-provided Secrets that members need in order to start."""
     if (pepper := spec.pepper_secret_ref) is not None:
         yield SecretValue("spec.pepperSecretRef", pepper.name, pepper.key)

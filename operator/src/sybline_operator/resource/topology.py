@@ -269,7 +269,7 @@ def _read_option(option: QueueField, value: Any, where: str) -> Any:
     return value
 
 
-def in_spec_terms(error: Exception | str) -> str:
+def with_spec_field_names(error: Exception | str) -> str:
     """Return a broker error about queue options, reworded with the field names of a SyblineQueue."""
     text = str(error)
     for key, option in QUEUE_OPTIONS.items():

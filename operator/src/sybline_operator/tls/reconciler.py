@@ -16,7 +16,7 @@ from sybline.tls.files import TlsFileError
 from sybline_operator import limits
 from sybline_operator.cluster.broker_admin import GrpcAdmin
 from sybline_operator.cluster.broker_session import Credentials
-from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_ours, is_object_error
+from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_if_owned, is_object_error
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.crash_points import reach
 from sybline_operator.event_recorder import EventRecorder
@@ -25,11 +25,11 @@ from sybline_operator.manifests import certificates
 from sybline_operator.manifests.common import Wanted, is_ours
 from sybline_operator.planning.observation import Observed
 from sybline_operator.planning.reasons import Refusal
-from sybline_operator.planning.steps import Act
+from sybline_operator.planning.steps import CertificateStep
 from sybline_operator.status import Condition
 from sybline_operator.tls.material import CA_KEY, Ca, Material, read_authorities, read_material
 from sybline_operator.tls.members import Probe, probing_context
-from sybline_operator.tls.replacement import Composed, MemberTls, Replacement, plan_replacement
+from sybline_operator.tls.replacement import MemberTls, MountedMaterial, Replacement, plan_replacement
 from sybline_operator.tls.sources import Given, Source, SourceUnusable, put
 
 CONDITION: Final = "TLSReady"
@@ -84,7 +84,7 @@ class CertificateReconciler:
         self._before = before
         self._may_write = may_write
         self._found: Json | None = None  # the Secret that pods mount, as it was read
-        self._composed: Composed | None = None
+        self._composed: MountedMaterial | None = None
         self._given: Given | _SourceFailure = _SourceFailure(Refusal.CERTIFICATE_MISSING, "not checked yet")
 
     def prepare(self) -> None:
@@ -97,7 +97,7 @@ class CertificateReconciler:
             text = f"the Secret {names.tls_secret} exists already and was not created by this operator"
             self._given = _SourceFailure(Refusal.CERTIFICATE_REFUSED, text)
             return
-        self._composed = _read_composed(self._found)
+        self._composed = _read_mounted_material(self._found)
         applied = self._composed.material if self._composed is not None else None
         source = Source(self._api, self._wanted, self._recorder, now=self._now)
         try:
@@ -178,7 +178,7 @@ class CertificateReconciler:
             return plan, "" if error.status == HTTPStatus.CONFLICT else str(error)
         return plan, ""
 
-    def _write(self, act: Act, composed: Composed, left_out: Mapping[str, str]) -> None:
+    def _write(self, act: CertificateStep, composed: MountedMaterial, left_out: Mapping[str, str]) -> None:
         """Publish the CAs for clients, then write the Secret. Clients must trust a certificate before members use it.
 
         Raises:
@@ -205,15 +205,15 @@ class CertificateReconciler:
         except TlsFileError:
             return frozenset()
 
-    def _publish(self, composed: Composed) -> None:
+    def _publish(self, composed: MountedMaterial) -> None:
         apply_if_changed(self._api, self._wanted.names, certificates.client_ca(self._wanted, composed.material.bundle))
 
-    def _reencode(self, composed: Composed) -> None:
+    def _reencode(self, composed: MountedMaterial) -> None:
         """Rewrite the Secret if its PEM is not normalised, because earlier operators copied a user's Secret."""
         stored = self._found["data"] if self._found is not None else {}
         data = composed.material.to_data()
         if any(stored.get(key) != value for key, value in data.items()):
-            self._write(Act.REPLACE, composed, {})
+            self._write(CertificateStep.REPLACE, composed, {})
 
     def _adopt(self) -> None:
         """Adopt the Secrets that an earlier resource of this name orphaned, so that they are deleted with this one."""
@@ -230,7 +230,7 @@ class CertificateReconciler:
         """Delete our Certificate for cert-manager when the spec names another source."""
         names = self._wanted.names
         if self._wanted.spec.tls.mode != "CertManager" and self._may_write:
-            delete_ours(
+            delete_if_owned(
                 self._api,
                 self._wanted,
                 certificates.CERTIFICATE_API,
@@ -327,7 +327,7 @@ def _is_gone(name: str, seen: Observed) -> bool:
     return pod is None or not pod.running or (pod.terminating and membership is not None)
 
 
-def _read_composed(found: Json | None) -> Composed | None:
+def _read_mounted_material(found: Json | None) -> MountedMaterial | None:
     """Return the TLS material that pods mount, or None if it is missing or invalid and must be rebuilt."""
     if found is None:
         return None
@@ -337,21 +337,21 @@ def _read_composed(found: Json | None) -> Composed | None:
     except ValueError:
         trusted_since_s = 0.0  # the annotation was removed; "now" at each pass would never become old
     try:
-        return Composed(read_material(found.get("data", {})), trusted_since_s)
+        return MountedMaterial(read_material(found.get("data", {})), trusted_since_s)
     except TlsFileError:
         return None
 
 
-def _describe(act: Act, composed: Composed, left_out: Mapping[str, str]) -> str:
+def _describe(act: CertificateStep, composed: MountedMaterial, left_out: Mapping[str, str]) -> str:
     material = composed.material
     certificate = f"the certificate {material.leaf.serial}, valid until {material.leaf.not_after}"
     trusted = ", ".join(sorted(ca.mark.serial for ca in material.authorities))
     named = ", ".join(f"{name} ({why})" for name, why in left_out.items())
     without = f"; not waited for: {named}" if named else ""
     match act:
-        case Act.EXTEND:
+        case CertificateStep.EXTEND:
             return f"Members and clients begin to trust the CAs {trusted}"
-        case Act.REDUCE:
+        case CertificateStep.REDUCE:
             return f"Members serve {certificate}; from now on only the CAs {trusted} are trusted{without}"
         case _:
             return f"Members get {certificate}{without}"

@@ -20,14 +20,14 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from sybline_operator import limits
-from sybline_operator.planning.steps import Act
+from sybline_operator.planning.steps import CertificateStep
 from sybline_operator.tls.material import CertificateId, Material
 
 TRUSTED_AUTHORITIES_MAX: Final = 16  # Members report no more than this in their metrics.
 
 
 @dataclass(frozen=True, slots=True)
-class Composed:
+class MountedMaterial:
     """The material that every pod mounts."""
 
     material: Material
@@ -49,8 +49,8 @@ class MemberTls:
 class Replacement:
     """The next step, or the reason to wait. Both are empty once all running members serve the source's material."""
 
-    act: Act | None = None
-    composed: Composed | None = None  # the material to write with `act`
+    act: CertificateStep | None = None
+    composed: MountedMaterial | None = None  # the material to write with `act`
     waiting: str = ""
     behind: Mapping[str, str] = field(default_factory=dict)  # Why each member is behind; with `act`, those skipped.
 
@@ -61,7 +61,7 @@ class Replacement:
 
 def plan_replacement(
     source: Material,
-    composed: Composed | None,
+    composed: MountedMaterial | None,
     members: Mapping[str, MemberTls],
     *,
     now_s: float,
@@ -69,23 +69,23 @@ def plan_replacement(
 ) -> Replacement:
     """Return the next step towards the source's material. `members` are all that may serve now or soon."""
     if composed is None:
-        return Replacement(Act.ISSUE, Composed(source, now_s))
+        return Replacement(CertificateStep.ISSUE, MountedMaterial(source, now_s))
     current = composed.material
     missing = source.authorities - current.authorities
     if current.certificate == source.certificate:  # with its intermediates
         if missing:
-            return _extend(source, composed, now_s)
+            return _extend_trust(source, composed, now_s)
         return _finish(source, composed, members, now_s - clients_follow_s)
     # The certificate has expired and no client accepts it, so replacing it at once breaks nothing.
     if not _is_still_valid(current, now_s):
         both = source.trusting(source.authorities | current.authorities)
-        return Replacement(Act.REPLACE, Composed(both, now_s))
+        return Replacement(CertificateStep.REPLACE, MountedMaterial(both, now_s))
     if missing:
-        return _extend(source, composed, now_s)
+        return _extend_trust(source, composed, now_s)
     renewed = source.trusting(current.authorities)
     # Every client that trusts the current certificate also trusts this one.
     if current.anchors <= renewed.anchors:
-        return Replacement(Act.REPLACE, Composed(renewed, composed.trusted_since_s))
+        return Replacement(CertificateStep.REPLACE, MountedMaterial(renewed, composed.trusted_since_s))
     return _switch_ca(source, composed, members, now_s=now_s, early_s=now_s - clients_follow_s)
 
 
@@ -99,7 +99,7 @@ def _expires_s(material: Material) -> float:
     return min(material.leaf.not_after_s, last_ca_s)
 
 
-def _extend(source: Material, composed: Composed, now_s: float) -> Replacement:
+def _extend_trust(source: Material, composed: MountedMaterial, now_s: float) -> Replacement:
     current = composed.material
     # Expired CAs are useless. Other CAs may stay for long, while a member does not respond.
     kept = {ca for ca in current.authorities if now_s < ca.mark.not_after_s}
@@ -109,11 +109,11 @@ def _extend(source: Material, composed: Composed, now_s: float) -> Replacement:
             waiting=f"until an earlier replacement ends: otherwise members would trust {len(trusted)} CAs, and the "
             f"limit is {TRUSTED_AUTHORITIES_MAX}"
         )
-    return Replacement(Act.EXTEND, Composed(current.trusting(trusted), now_s))
+    return Replacement(CertificateStep.EXTEND, MountedMaterial(current.trusting(trusted), now_s))
 
 
 def _switch_ca(
-    source: Material, composed: Composed, members: Mapping[str, MemberTls], *, now_s: float, early_s: float
+    source: Material, composed: MountedMaterial, members: Mapping[str, MemberTls], *, now_s: float, early_s: float
 ) -> Replacement:
     """Wait until members and clients trust the new CA, then use its certificate."""
     wanted = frozenset(ca.mark for ca in source.anchors)
@@ -124,10 +124,10 @@ def _switch_ca(
     if composed.trusted_since_s > early_s:
         return Replacement(waiting="until clients had time to trust the new CA")
     replaced = source.trusting(composed.material.authorities)
-    return Replacement(Act.REPLACE, Composed(replaced, now_s), behind=behind)
+    return Replacement(CertificateStep.REPLACE, MountedMaterial(replaced, now_s), behind=behind)
 
 
-def _expires_soon(composed: Composed, now_s: float) -> bool:
+def _expires_soon(composed: MountedMaterial, now_s: float) -> bool:
     """Return whether the current certificate expires soon; a short-lived one does after half its lifetime."""
     ends_s = _expires_s(composed.material)
     return ends_s - now_s <= min(limits.TLS_EXPIRING_S, (ends_s - composed.trusted_since_s) / 2)
@@ -139,7 +139,9 @@ def _has_quorum(members: Mapping[str, MemberTls], behind: Mapping[str, str]) -> 
     return 2 * len(voters - behind.keys()) > len(voters)
 
 
-def _finish(source: Material, composed: Composed, members: Mapping[str, MemberTls], early_s: float) -> Replacement:
+def _finish(
+    source: Material, composed: MountedMaterial, members: Mapping[str, MemberTls], early_s: float
+) -> Replacement:
     """Wait until all members serve the certificate, drop the other CAs, and wait until all members dropped them."""
     shown = frozenset((source.leaf,))
     behind = _outdated_members(members, lambda seen: seen.shown == shown, "presents another certificate")
@@ -149,7 +151,7 @@ def _finish(source: Material, composed: Composed, members: Mapping[str, MemberTl
         if behind and composed.trusted_since_s > early_s:
             # A container that starts in an existing pod may still find the files from before.
             return Replacement(waiting="until containers that start find the new certificate")
-        return Replacement(Act.REDUCE, Composed(source, composed.trusted_since_s), behind=behind)
+        return Replacement(CertificateStep.REDUCE, MountedMaterial(source, composed.trusted_since_s), behind=behind)
     wanted = frozenset(ca.mark for ca in source.authorities)
     behind = _outdated_members(members, lambda seen: seen.trusted == wanted, "trusts other CAs, too")
     awaited = _members_to_await(members, behind)

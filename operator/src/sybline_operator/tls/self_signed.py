@@ -84,7 +84,7 @@ def make_material(authority: Authority, terms: CertificateParameters, now: datet
 
 
 @dataclass(frozen=True, slots=True)
-class Due:
+class DueRenewals:
     """Whether the CA and the certificate are due for renewal."""
 
     authority: bool
@@ -99,7 +99,7 @@ def find_due_renewals(
     *,
     may_rotate: bool,
     is_asked: bool,
-) -> Due:
+) -> DueRenewals:
     """Return the parts that are due for renewal. A new CA always needs a new certificate.
 
     `may_rotate` means that no rotation is in progress, and `is_asked` that the user has requested a new CA.
@@ -111,11 +111,11 @@ def find_due_renewals(
     is_ending = left <= terms.renew_before
     is_long = left > terms.duration  # the spec was changed to a shorter time
     if now >= ca_ends:
-        return Due(authority=True, leaf=True)
+        return DueRenewals(authority=True, leaf=True)
     if may_rotate and (is_asked or ((is_ending or not fits) and ca_ends < now + terms.duration)):
-        return Due(authority=True, leaf=True)
+        return DueRenewals(authority=True, leaf=True)
     lasts_longer = min(now + terms.duration, ca_ends) - now > left  # otherwise a new certificate would not help
-    return Due(authority=False, leaf=not fits or is_long or (is_ending and lasts_longer))
+    return DueRenewals(authority=False, leaf=not fits or is_long or (is_ending and lasts_longer))
 
 
 def _matches_spec(leaf: x509.Certificate, authority: Authority, terms: CertificateParameters) -> bool:

@@ -19,11 +19,11 @@ from sybline_operator.json_object import Json
 from sybline_operator.manifests import certificates
 from sybline_operator.manifests.common import Wanted, is_ours
 from sybline_operator.planning.reasons import Refusal
-from sybline_operator.planning.steps import Act
+from sybline_operator.planning.steps import CertificateStep
 from sybline_operator.tls import self_signed
 from sybline_operator.tls.checking import check_usable
 from sybline_operator.tls.material import Material, certificate_id, read_material
-from sybline_operator.tls.self_signed import CertificateParameters, Due
+from sybline_operator.tls.self_signed import CertificateParameters, DueRenewals
 
 
 class SourceUnusable(Exception):
@@ -129,7 +129,7 @@ class Source:
         issued, kept = _read_issued(issued_found), ""
         if may_write:
             asked = self._wanted.spec.tls.rotate_ca
-            due = Due(authority=True, leaf=True)
+            due = DueRenewals(authority=True, leaf=True)
             if authority is not None:
                 find_due_renewals = partial(
                     self_signed.find_due_renewals,
@@ -141,7 +141,7 @@ class Source:
                 )
                 due = find_due_renewals(may_rotate=issued is not None and issued.is_same(applied))
                 if due.authority and ca_found is not None and not is_ours(ca_found, names):
-                    due, kept = find_due_renewals(may_rotate=False), _not_ours(names.ca_secret)
+                    due, kept = find_due_renewals(may_rotate=False), _describe_foreign_secret(names.ca_secret)
             if authority is None or due.authority:
                 authority, request = self._new_authority(terms, ca_found, asked), asked
             if due.leaf:
@@ -168,11 +168,13 @@ class Source:
             self._check_ours(found, self._wanted.names.ca_secret)
         made = self_signed.make_authority(terms, self._now)
         data = self_signed.authority_data(made)
-        reach(f"before-{Act.MAKE_CA}")
+        reach(f"before-{CertificateStep.MAKE_CA}")
         put(self._api, certificates.ca_secret(self._wanted, data, request=request), found)
-        reach(f"after-{Act.MAKE_CA}")
+        reach(f"after-{CertificateStep.MAKE_CA}")
         mark = certificate_id(made.certificate)
-        self._recorder.record_step(Act.MAKE_CA, f"Created the CA {mark.serial}, valid until {mark.not_after}")
+        self._recorder.record_step(
+            CertificateStep.MAKE_CA, f"Created the CA {mark.serial}, valid until {mark.not_after}"
+        )
         return made
 
     def _new_leaf(self, authority: Authority, terms: CertificateParameters, found: Json | None) -> Material:
@@ -189,7 +191,7 @@ class Source:
     def _check_ours(self, found: Json, name: str) -> None:
         """Fail instead of overwriting a Secret that the operator did not create, because its key would be lost."""
         if not is_ours(found, self._wanted.names):
-            raise SourceUnusable(Refusal.CERTIFICATE_REFUSED, _not_ours(name))
+            raise SourceUnusable(Refusal.CERTIFICATE_REFUSED, _describe_foreign_secret(name))
 
     def _parameters(self) -> CertificateParameters:
         tls, names = self._wanted.spec.tls, self._wanted.names
@@ -224,7 +226,7 @@ def _read_issued(found: Json | None) -> Material | None:
         return None
 
 
-def _not_ours(name: str) -> str:
+def _describe_foreign_secret(name: str) -> str:
     return f"the Secret {name} was not created by this operator and is not overwritten: replace or remove it"
 
 

@@ -214,11 +214,17 @@ class Topology:
 
     def owned(self) -> dict[Owned, accounts_pb2.Owner]:
         """Return the objects that resources own."""
-        found = [("", user.name, user.owner) for user in self.users.values() if _is_of(user.owner, USER_KIND)]
+        found = [
+            ("", user.name, user.owner) for user in self.users.values() if _is_owner_of_kind(user.owner, USER_KIND)
+        ]
         for name, vhost in self.vhosts.items():
             queues = (each for each in vhost.queues.values() if not each.dead_letters_of)
-            found += [(name, each.name, each.owner) for each in queues if _is_of(each.owner, QUEUE_KIND)]
-            found += [(name, claim, owner) for claim, owner in vhost.claims.items() if _is_of(owner, *CLAIMED_KINDS)]
+            found += [(name, each.name, each.owner) for each in queues if _is_owner_of_kind(each.owner, QUEUE_KIND)]
+            found += [
+                (name, claim, owner)
+                for claim, owner in vhost.claims.items()
+                if _is_owner_of_kind(owner, *CLAIMED_KINDS)
+            ]
         return {Owned(owner.name, vhost, key): owner for vhost, key, owner in found}
 
     def locate(self, resource: Resource) -> Owned:
@@ -229,7 +235,7 @@ class Topology:
         owned = resource.owned
         return owned._replace(vhost=self.resolve(owned.vhost) if owned.vhost in self.vhosts else "")
 
-    def spellings(self, owned: Owned) -> list[Owned]:
+    def equivalent_references(self, owned: Owned) -> list[Owned]:
         """Return the equivalent references to an object: the default virtual host may be named or omitted."""
         return [owned] if owned.vhost else [owned, owned._replace(vhost=default_vhost(self.cluster))]
 
@@ -278,7 +284,7 @@ def _too_old(release: str) -> str:
     return f"every member must run Sybline {release} or newer; see status.stateVersionHeldBackBecause of the cluster"
 
 
-def _is_of(owner: accounts_pb2.Owner, *kinds: str) -> bool:
+def _is_owner_of_kind(owner: accounts_pb2.Owner, *kinds: str) -> bool:
     return namespace_of(owner.name) is not None and owner.name.partition(" ")[0] in kinds
 
 

@@ -11,7 +11,7 @@ from sybline.role_names import ROLE_PREFIX
 from sybline.v1 import queues_pb2 as pb
 from sybline_operator.crash_points import reach
 from sybline_operator.json_object import Json
-from sybline_operator.resource.topology import QUEUE_OPTIONS, QueueSpec, Scope, in_spec_terms, read_options
+from sybline_operator.resource.topology import QUEUE_OPTIONS, QueueSpec, Scope, read_options, with_spec_field_names
 from sybline_operator.topology.backlog import count_backlog
 from sybline_operator.topology.brokers import Rejected
 from sybline_operator.topology.observed import Outcome, Topology, Vhost
@@ -66,7 +66,7 @@ def plan_queue(topology: Topology, vhost: Vhost, resource: Resource) -> list[Cha
         raise NotReady(Reason.CONFLICT, f"{name} is an exclusive or auto-delete queue, which belongs to its consumers")
     topology.check_owner(resource, found.owner.name if found else "")
     changes = _plan(topology.definitions(vhost), resource)
-    _check_listed(topology, vhost, resource)
+    _check_access_lists(topology, vhost, resource)
     return changes
 
 
@@ -154,12 +154,12 @@ def _warn(vhost: Vhost, resource: Resource, outcome: Outcome) -> None:
         *find_warnings(options, has_exchange=has_exchange, has_route=has_route),
         *warn_of_arguments(typed | fields.to_keys()),
     )
-    warnings, known = [*map(in_spec_terms, found)], resource.status.get("warnings", ())
+    warnings, known = [*map(with_spec_field_names, found)], resource.status.get("warnings", ())
     outcome.status["warnings"] = warnings or None
     outcome.events += (("Warning", "OptionWarning", each) for each in warnings if each not in known)
 
 
-def _check_listed(topology: Topology, vhost: Vhost, resource: Resource) -> None:
+def _check_access_lists(topology: Topology, vhost: Vhost, resource: Resource) -> None:
     """Reject unknown names in access lists first, because the broker would leave the new queue unrestricted."""
     has = topology.definitions(vhost).queues.get(resource.target, {})
     known = {
@@ -179,7 +179,7 @@ def _plan(current: Definitions, resource: Resource) -> list[Change]:
         letters_options = read_options(spec.dead_letter_queue, "spec.deadLetterQueue")
         check_combination(options, dead_letters=spec.dead_letters)
     except ValueError as error:
-        raise NotReady(Reason.INVALID_SPEC, in_spec_terms(error)) from error
+        raise NotReady(Reason.INVALID_SPEC, with_spec_field_names(error)) from error
     has = current.queues.get(name, {})
     if has and bool(has.get("dead_letters")) != spec.dead_letters:
         text = f"spec.deadLetters must be {str(not spec.dead_letters).lower()}, as for the existing queue {name}"
@@ -200,7 +200,7 @@ def _plan(current: Definitions, resource: Resource) -> list[Change]:
     try:
         return list(change_queues(current, Definitions(wanted, {}, {}, {})))
     except InvalidDefinitions as error:
-        raise NotReady(Reason.INVALID_SPEC, in_spec_terms(error)) from error
+        raise NotReady(Reason.INVALID_SPEC, with_spec_field_names(error)) from error
 
 
 def _pick_keys(definition: Definition, *keys: str) -> Definition:

@@ -113,7 +113,7 @@ class _Reconcile:
             self._topology = Topology(cluster, self._brokers.connect(cluster))
         except NotReady as error:
             return self._report_unavailable(ClusterUnavailable(error.reason, str(error)))
-        owned = {each for found in self._find_owned() for each in self._topology.spellings(found)}
+        owned = {each for found in self._find_owned() for each in self._topology.equivalent_references(found)}
         resources = self._list({namespace_of(each.owner) or "" for each in owned})
         self._topology.existing = set(map(self._topology.locate, resources))
         self._topology.listed_namespaces = self._listed
@@ -421,7 +421,9 @@ class _Reconcile:
 
     def _final_policy(self, owned: Owned) -> OnDelete | None:
         """Return the `onDelete` of the deleted resource, unless two deletions of the same object contradict."""
-        found = {self._index.final_policy(self._key, each) for each in self._topology.spellings(owned)} - {None}
+        found = {self._index.final_policy(self._key, each) for each in self._topology.equivalent_references(owned)} - {
+            None
+        }
         return found.pop() if len(found) == 1 else None
 
     def _collect(self, owned: Owned, owner: accounts_pb2.Owner, resources: list[Resource]) -> None:

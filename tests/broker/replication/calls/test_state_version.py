@@ -7,7 +7,7 @@ import pytest
 from sybline.errors import MembersTooOld
 from sybline.replication.calls.codec import encode_request
 from sybline.replication.calls.machine_state import MachineState
-from sybline.replication.calls.state_version import CHECK_INTERVAL_S, StateVersion, held_back_because
+from sybline.replication.calls.state_version import CHECK_INTERVAL_S, StateVersion, upgrade_blocker
 from sybline.replication.counters import Counters
 from sybline.state_machine import versions
 from sybline.state_machine.commands import Command, RaiseVersion
@@ -53,13 +53,13 @@ def test_disconnected_member_blocks_the_version_upgrade() -> None:
     case = Case()
     case.members.heard_ages_s = {2: math.inf}
     assert case.version.to_raise(0.0) is None
-    assert held_back_because(case.members.membership()) == "member 2 (m2) is not connected"
+    assert upgrade_blocker(case.members.membership()) == "member 2 (m2) is not connected"
 
 
 def test_only_the_leader_is_reported_as_too_old_if_it_runs_release_0_1() -> None:
     case = Case()
     case.members.known_versions = {1: 0, 2: 0, 3: 0}
-    assert held_back_because(case.members.membership()) == "member 1 (m1) runs an earlier version of Sybline"
+    assert upgrade_blocker(case.members.membership()) == "member 1 (m1) runs an earlier version of Sybline"
 
 
 async def test_call_needing_a_later_version_is_rejected_and_lists_the_old_members() -> None:

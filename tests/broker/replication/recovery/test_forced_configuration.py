@@ -192,7 +192,7 @@ def test_interrupted_recovery_can_be_rerun_with_the_same_survivor(disk: Disk) ->
     disk.member(1, entries=50, configuration=five)
     less = disk.member(2, entries=9, configuration=five)
     journal = disk.journal(1)
-    journal.begin_another_cluster(UID + 1)
+    journal.switch_to_new_cluster(UID + 1)
     journal.close()
     outlook = compare([disk.read_survivor(1), less])
     assert outlook.best.member == 1

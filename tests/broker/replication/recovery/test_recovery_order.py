@@ -17,7 +17,13 @@ from sybline.membership.configuration import (
     without,
 )
 from sybline.replication.recovery.inspection import Survivor, read_survivor
-from sybline.replication.recovery.recovery_order import BadOrder, RecoveryOrder, apply_order_file, carry_out, load_order
+from sybline.replication.recovery.recovery_order import (
+    InvalidRecoveryOrder,
+    RecoveryOrder,
+    apply_order_file,
+    execute_order,
+    load_order,
+)
 from sybline.storage.errors import CorruptData
 from sybline.storage.journal import COMMAND, CONFIGURATION, Entry, Journal, JournalOptions
 from tests.simulation.disk import Crashed, SimulatedDisk
@@ -48,13 +54,13 @@ def open_journal(files: SimulatedDisk, member: int | None) -> Journal:
 
 
 def follow(files: SimulatedDisk, order: RecoveryOrder = ORDER) -> Survivor:
-    carry_out(order, files, DATA, options=OPTIONS)
+    execute_order(order, files, DATA, options=OPTIONS)
     return read_survivor(files, DATA)
 
 
 def reasons(files: SimulatedDisk, order: RecoveryOrder) -> list[str]:
     with capture_logs() as logs:
-        assert carry_out(order, files, DATA, options=OPTIONS) is None
+        assert execute_order(order, files, DATA, options=OPTIONS) is None
     assert [each["event"] for each in logs] == ["recovery_order_ignored"]
     return [each["reason"] for each in logs]
 
@@ -123,7 +129,7 @@ def test_damaged_disk_fails_startup() -> None:
     path = DATA / "group-0" / "VOTE"
     files.poke(path, bytes(len(files.peek(path))))
     with pytest.raises(CorruptData, match="both copies of the term and vote are damaged"):
-        carry_out(ORDER, files, DATA, options=OPTIONS)
+        execute_order(ORDER, files, DATA, options=OPTIONS)
 
 
 @pytest.mark.slow
@@ -134,7 +140,7 @@ def test_interrupted_recovery_finishes_at_the_next_startup(power: bool) -> None:
         files = stored(seed=crash_at)
         files.crash_at = files.steps + crash_at
         try:
-            carry_out(ORDER, files, DATA, options=OPTIONS)
+            execute_order(ORDER, files, DATA, options=OPTIONS)
         except Crashed:
             pass
         else:
@@ -185,7 +191,7 @@ def test_recovery_file_is_parsed_from_json(tmp_path: Path) -> None:
 )
 def test_invalid_recovery_file_is_logged_and_ignored(tmp_path: Path, content: Any) -> None:
     path, files = written(tmp_path, content), stored()
-    with pytest.raises(BadOrder, match=str(path)):
+    with pytest.raises(InvalidRecoveryOrder, match=str(path)):
         load_order(path)
     steps = files.steps
     with capture_logs() as logs:

@@ -163,7 +163,7 @@ def test_connection_fields_require_state_version_3(replicas: Replicas) -> None:
         (DeleteQueue(root, "q"), DeleteQueue(root, "q", if_empty=True)),
         (DeclareQueue(root, "q", "q", 1, 1, False), DeclareQueue(root, "q", "q", 1, 1, False, declaration=b"x")),
     ):
-        assert (versions.needed_by(before), versions.needed_by(now)) == (versions.FIRST, 3)
+        assert (versions.required_state_version(before), versions.required_state_version(now)) == (versions.FIRST, 3)
 
 
 # --- exclusive queues ---

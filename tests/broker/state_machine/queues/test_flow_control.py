@@ -101,7 +101,7 @@ def test_flow_control_options_require_the_new_state_version() -> None:
         c.ConfigureQueue(caller, "q", 10, -1, 0, QueueFeatures(rate_burst=1)),
         c.PutPolicy(caller, c.Policy("p", "", '{"paused": false}')),
     ):
-        assert versions.needed_by(command) == 6
+        assert versions.required_state_version(command) == 6
 
 
 @pytest.mark.parametrize(

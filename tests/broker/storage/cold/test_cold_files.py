@@ -19,7 +19,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.commands import DeliveryOptions, EnqueueFrame, EnqueueRun, RaiseVersion
 from sybline.state_machine.metadata.labels import Label, LabelRows
 from sybline.state_machine.queues.live_bodies import LiveRuns
-from sybline.storage.cold.cold_file import Needs
+from sybline.storage.cold.cold_file import LiveMessages
 from sybline.storage.cold.cold_store import JOIN_FILES
 from sybline.storage.cold.rewrite import Rewrite
 from sybline.storage.file_check import check_file
@@ -274,7 +274,7 @@ def test_checking_a_file_that_is_being_rewritten_loses_no_message(monkeypatch: p
         for file in broker.journal.cold.tier:
             if file.needs is not None and not file.needs.is_dead:
                 needed = file.needs.record_bytes
-                file.needs = Needs(file.needs.as_of, *nothing, needed, is_counted_only=True)
+                file.needs = LiveMessages(file.needs.as_of, *nothing, needed, is_counted_only=True)
         write(rewrite, *where)
         rewritten += 1
 

@@ -167,7 +167,7 @@ def test_live_messages_keep_labels_and_empty_bodies_differ_from_removed_ones(
 @pytest.mark.parametrize(("by_stream", "version"), [(False, 1), (True, 2)])
 def test_compacted_entry_needs_no_newer_version_than_the_original(by_stream: bool, version: int) -> None:
     thinned = codec.thin(published([("a", b"1"), ("b", b"2"), ("c", b"3")], by_stream=by_stream), [(1, 2)])
-    assert versions.needed_by(codec.decode_command(thinned)) <= version
+    assert versions.required_state_version(codec.decode_command(thinned)) <= version
 
 
 def test_fully_live_entry_is_unchanged() -> None:

@@ -19,7 +19,7 @@ from sybline.service.audit import audit_password_hashes
 from sybline.service.call import Call
 from sybline.service.consumers import member_names
 from sybline.service.context import ApiContext
-from sybline.service.error_mapping import rejection_error, unknown_user_named
+from sybline.service.error_mapping import rejection_error, unknown_role_user_error
 from sybline.service.errors import call_error
 from sybline.service.gate import Gate, require_token
 from sybline.service.validation import check_role_document, check_user_name, invalid
@@ -66,7 +66,7 @@ class AccountAdministration:
     # --- the caller ---
     async def who_am_i(self, call: Call, request: pb.WhoAmIRequest) -> bytes:
         """Return the caller's name, roles and permissions, and when its token expires."""
-        verdicts = await self._check_own(call, request.checks) if request.checks else []
+        verdicts = await self._check_own_access(call, request.checks) if request.checks else []
         vhost, caller = await self._gate.read_vhost(call), call.caller
         user = vhost.user(caller.user)
         assert user is not None, "it has a session"
@@ -85,7 +85,7 @@ class AccountAdministration:
             **show_permissions(user.permissions),
         ).SerializeToString()
 
-    async def _check_own(self, call: Call, checks: Sequence[pb.CheckAccessRequest]) -> list[bool]:
+    async def _check_own_access(self, call: Call, checks: Sequence[pb.CheckAccessRequest]) -> list[bool]:
         if len(checks) > _CHECKS_MAX or any(each.username for each in checks):
             raise invalid("checks", "give at most {} checks, and none with a username", _CHECKS_MAX)
         await self._gate.catch_up(call)
@@ -115,7 +115,7 @@ class AccountAdministration:
             self._gate.check(call, Perform(Action.LIST_ACCOUNTS))
         vhost = self._machine().vhost(call.caller.vhost)
         if (found := vhost.user(user)) is None:
-            raise unknown_user_named(user)
+            raise unknown_role_user_error(user)
         return explain_verdict(found, question, vhost.decide(user, question)).SerializeToString()
 
     # --- users ---

@@ -158,7 +158,7 @@ def _read(snapshot: PinnedSnapshot, request: pb.ReadSnapshotRequest) -> bytes:
 
 
 def _check_pinned(snapshot: PinnedSnapshot) -> None:
-    if reason := snapshot.why_lost():
+    if reason := snapshot.invalidation_reason():
         raise _snapshot_lost_error(reason)
 
 

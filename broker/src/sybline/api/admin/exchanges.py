@@ -104,7 +104,7 @@ class ExchangeAdministration:
             check_exchange_name(request.exchange, field="exchange")
         if request.queue:
             check_queue_name(request.queue, field="queue")
-        size, after = read_page_size(request.page_size), _read_token(request.page_token)
+        size, after = read_page_size(request.page_size), _decode_page_token(request.page_token)
         vhost = await self._gate.read_vhost(call)
         user = call.caller.user
         is_managed = cache(lambda name: vhost.may(user, See("bindings", name)))
@@ -115,7 +115,7 @@ class ExchangeAdministration:
             if is_managed(each.exchange) or (is_managed if each.to_exchange else is_seen)(each.destination)
         )
         page = list(islice(visible, size + 1))
-        following = _write_token(page[size - 1]) if len(page) > size else ""
+        following = _encode_page_token(page[size - 1]) if len(page) > size else ""
         shown = (_show_binding(each, arguments) for each in page[:size] for arguments in vhost.binding_arguments(each))
         return pb.ListBindingsResponse(bindings=shown, next_page_token=following).SerializeToString()
 
@@ -207,7 +207,7 @@ def _read_record(request: pb.CreateExchangeRequest) -> ExchangeRecord:
         kind = kind_from_proto(request.kind)
     except ValueError as error:
         raise invalid("kind", str(error)) from error
-    hashed, others = _read_hashed(request, kind), read_json_object(request.arguments, field="arguments")
+    hashed, others = _read_hash_source(request, kind), read_json_object(request.arguments, field="arguments")
     durable = request.durable if request.HasField("durable") else None
     record = ExchangeRecord(kind, request.alternate, hashed, durable, request.delayed, others)
     if record.is_plain and not request.auto_delete:
@@ -221,7 +221,7 @@ def _read_record(request: pb.CreateExchangeRequest) -> ExchangeRecord:
     return record
 
 
-def _read_hashed(request: pb.CreateExchangeRequest, kind: ExchangeKind) -> dict[str, str]:
+def _read_hash_source(request: pb.CreateExchangeRequest, kind: ExchangeKind) -> dict[str, str]:
     """Return the header or property that an exchange hashes instead of the routing key."""
     given = {HASH_HEADER: request.hash_header, HASH_PROPERTY: request.hash_property}
     if not any(given.values()):
@@ -278,13 +278,13 @@ def _show_binding(binding: Binding, arguments: bytes) -> pb.Binding:
     )
 
 
-def _write_token(last: Binding) -> str:
+def _encode_page_token(last: Binding) -> str:
     """Encode a page token. Release 0.3.0 accepts only commas as separators. No name contains a line feed."""
     fields = last.exchange, last.routing_key, last.destination, str(int(last.to_exchange))
     return ("\n" if any("," in each for each in fields) else ",").join(fields)
 
 
-def _read_token(token: str) -> Binding:
+def _decode_page_token(token: str) -> Binding:
     match token.split("\n" if "\n" in token else ","):
         case [""]:
             return _BEFORE_ALL

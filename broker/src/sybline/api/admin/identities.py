@@ -74,7 +74,7 @@ class IdentityMethods:
             response.ignored.extend((*claimed.used, *claimed.ignored, *(each.value for each in claimed.roles)))
         elif claimed is not None:
             response.scopes.extend(claimed.used)
-            response.ignored.extend((*claimed.ignored, *self._gate.identities.list_missing(claimed)))
+            response.ignored.extend((*claimed.ignored, *self._gate.identities.list_unresolved_groups(claimed)))
 
 
 def show_identity(identity: ClientIdentity) -> pb.Identity:

@@ -9,7 +9,7 @@ from sybline.membership.configuration import Configuration, MemberInfo
 from sybline.membership.integrity import Integrity
 from sybline.membership.problems import describe_problems
 from sybline.replication.calls.peer_clocks import describe_skew
-from sybline.replication.calls.state_version import held_back_because
+from sybline.replication.calls.state_version import upgrade_blocker
 from sybline.replication.calls.stop_verdict import StopReason, Verdict, is_caught_up, is_healthy
 from sybline.replication.interface import Membership
 from sybline.v1 import admin_pb2 as admin
@@ -54,7 +54,7 @@ def show_membership(view: Membership, heard_s: float, *, is_confirmed: bool) -> 
         age_ms=_to_ms(view.view_age_s),
         members=_show_views(view, heard_s),
         state_version=view.state_version,
-        state_version_held_back_because=held_back_because(view),
+        state_version_held_back_because=upgrade_blocker(view),
         clock_warning=describe_skew(view),
     )
 

@@ -37,8 +37,8 @@ from sybline.service.error_mapping import (
     change_error,
     foreign_member,
     not_a_voter,
-    not_transferred,
     too_old,
+    transfer_failed_error,
     unknown_member,
     unreachable,
 )
@@ -219,7 +219,7 @@ class Members:
             deadline_s=call.remaining_s() * limits.SHARE_OF_DEADLINE, target=target
         )
         if not is_moved:
-            raise not_transferred(view.leader or 0)
+            raise transfer_failed_error(view.leader or 0)
         after = await self._ask_leader(call)
         return admin.TransferLeadershipResponse(leader=after.leader or 0).SerializeToString()
 

@@ -23,7 +23,7 @@ from sybline.state_machine.commands import PositionRange, Purge, Redrive
 from sybline.state_machine.metadata.labels import Label
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import Perform
-from sybline.state_machine.queues.peeking import BLOCKED, DELAYED, LEASED, PARKED, READY, SCHEDULED, Peeked
+from sybline.state_machine.queues.peeking import BLOCKED, DELAYED, LEASED, PARKED, READY, SCHEDULED, PeekedMessage
 from sybline.state_machine.replies import Delivery, Moved, Reason, Rejected
 from sybline.state_machine.vhosts.names import QueueKey, name_of
 from sybline.v1 import queues_pb2 as pb
@@ -92,13 +92,15 @@ class MessageAdministration:
             response.next = page[len(response.messages) - 1].key
         return response.SerializeToString()
 
-    async def _read(self, call: Call, queue: QueueKey, page: Sequence[Peeked]) -> dict[int, tuple[bytes, bytes, Label]]:
+    async def _read(
+        self, call: Call, queue: QueueKey, page: Sequence[PeekedMessage]
+    ) -> dict[int, tuple[bytes, bytes, Label]]:
         """Return bodies, headers and labels by id, skipping messages that have left the queue in the meantime."""
         deliveries = [Delivery(each.position, 1, each.size_bytes, each.failures, each.acquired_count) for each in page]
         read = self._bodies.read(queue, deliveries, within_s=call.remaining_s())
         return {row.position: (bytes(row.bodies), row.headers, row.label) async for each in read for row in each.rows}
 
-    def _show(self, peeked: Peeked, body: bytes, headers: bytes, label: Label) -> pb.StoredMessage:
+    def _show(self, peeked: PeekedMessage, body: bytes, headers: bytes, label: Label) -> pb.StoredMessage:
         return pb.StoredMessage(
             id=peeked.position,
             state=_STATES[peeked.state],
@@ -157,7 +159,7 @@ class MessageAdministration:
     async def _redrive_many(self, call: Call, command: Redrive, count: int, reason: str) -> int:
         """Move `count` messages, or all if it is 0, using `command` as a template. Return the number moved."""
         await self._gate.catch_up(call)
-        before = self._machine().moved_before(command)
+        before = self._machine().count_already_moved(command)
         if isinstance(before, Rejected):
             raise rejection_error(before)
         source = self._machine().queue(command.caller.key(command.queue))
@@ -208,7 +210,7 @@ class MessageAdministration:
         return _ranges(found), after if scanned == _SCANNED_AT_ONCE else 0
 
 
-def _fit_to_response(found: Sequence[Peeked], body_bytes_max: int) -> Sequence[Peeked]:
+def _fit_to_response(found: Sequence[PeekedMessage], body_bytes_max: int) -> Sequence[PeekedMessage]:
     """Return the leading messages whose truncated bodies fit into one response, but at least one."""
     left = _BODIES_BYTES_MAX
     for number, each in enumerate(found):

@@ -36,7 +36,7 @@ from sybline.state_machine.declared.stored_options import StoredOptions
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import DeclareReplyQueue
 from sybline.state_machine.permissions.privileges import LIST_EVERYTHING, See
-from sybline.state_machine.reads.flow import count_backlog, find_holding_option
+from sybline.state_machine.reads.flow import count_backlog, find_throttling_option
 from sybline.state_machine.reads.state import QueueStats
 from sybline.state_machine.replies import Rejected
 from sybline.state_machine.vhosts.names import QueueKey
@@ -105,7 +105,7 @@ class QueueAdministration:
             shown.owner.name, shown.owner.data = owner.name, owner.data
         return shown
 
-    def _warn(self, call: Call, name: str) -> list[str]:
+    def _list_option_warnings(self, call: Call, name: str) -> list[str]:
         """Return the warnings about the options of a queue."""
         machine = self._machine()
         vhost = machine.vhost(call.caller.vhost)
@@ -132,7 +132,7 @@ class QueueAdministration:
         """Create a queue with any options, or check that it has them (Q-3)."""
         await self._declare(call, request, _read_request(request, read_requested(request.options)))
         return pb.DeclareQueueResponse(
-            queue=self._describe_queue(call, request.name), warnings=self._warn(call, request.name)
+            queue=self._describe_queue(call, request.name), warnings=self._list_option_warnings(call, request.name)
         ).SerializeToString()
 
     async def create_queue(self, call: Call, request: pb.CreateQueueRequest) -> bytes:
@@ -142,13 +142,13 @@ class QueueAdministration:
 
     async def define_queue(self, call: Call, request: pb.DefineQueueRequest) -> bytes:
         """Create a queue with a type and arguments, or replace its definition."""
-        _check_given(request, "definition")
+        _require_field(request, "definition")
         if request.replace:
             await self._redefine(call, request)
         else:
             await self._declare(call, request, read_definition(request))
         return pb.DefineQueueResponse(
-            queue=self._describe_queue(call, request.name), warnings=self._warn(call, request.name)
+            queue=self._describe_queue(call, request.name), warnings=self._list_option_warnings(call, request.name)
         ).SerializeToString()
 
     async def _redefine(self, call: Call, request: pb.DefineQueueRequest) -> None:
@@ -198,7 +198,7 @@ class QueueAdministration:
         await self._gate.catch_up(call)
         with translate_option_errors():
             await self._declarations(call).update(request.name, requested)
-        queue, warnings = self._describe_queue(call, request.name), self._warn(call, request.name)
+        queue, warnings = self._describe_queue(call, request.name), self._list_option_warnings(call, request.name)
         if requested.paused is False and (source := queue.option_sources.get("paused")):
             warnings.append(f"it is still paused by its {source}; remove the key paused there")
         return pb.ConfigureQueueResponse(queue=queue, warnings=warnings).SerializeToString()
@@ -206,7 +206,7 @@ class QueueAdministration:
     async def update_queue(self, call: Call, request: pb.UpdateQueueRequest) -> bytes:
         """Change the limits of a queue (Q-9)."""
         check_queue_name(request.name, field="name")
-        _check_given(request, "limits")
+        _require_field(request, "limits")
         options = read_limits(request.limits).with_defaults(self._settings.queue_defaults())
         await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
         explicit = tuple(each.name for each in LIMITS if each.name in request.explicit)
@@ -243,16 +243,16 @@ class QueueAdministration:
     async def set_queue_access(self, call: Call, request: pb.SetQueueAccessRequest) -> bytes:
         """Replace the access list of a queue (A-5)."""
         check_queue_name(request.name, field="name")
-        _check_given(request, "access")
+        _require_field(request, "access")
         producers = _check_entries(request.access.producers, field="access.producers")
         consumers = _check_entries(request.access.consumers, field="access.consumers")
         await self._gate.admit(call, Action.MANAGE_QUEUE_ACCESS)
         await self._gate.catch_up(call)
-        self._check_known(call.caller.key(request.name), (*producers, *consumers))
+        self._check_users_and_roles_exist(call.caller.key(request.name), (*producers, *consumers))
         await self._gate.execute(call, SetQueueAccess(call.caller, request.name, producers, consumers))
         return b""
 
-    def _check_known(self, queue: QueueKey, entries: Iterable[str]) -> None:
+    def _check_users_and_roles_exist(self, queue: QueueKey, entries: Iterable[str]) -> None:
         """Reject new entries that name no user or role, because a typo would silently lock a user out.
 
         Names that are on the list may stay, because their users or roles may have been deleted since.
@@ -323,7 +323,7 @@ def _show_flow(stats: QueueStats, now_ms: int) -> pb.FlowStatus | None:
     if stats.throttle is None:
         return None
     return pb.FlowStatus(
-        held_by=find_holding_option(stats, now_ms),
+        held_by=find_throttling_option(stats, now_ms),
         backlog=count_backlog(stats),
         paused_ms=_age_ms(stats.throttle.paused_at_ms, now_ms),
         warnings=warn_of_pause(QueueOptions.from_features(stats.options), stats.expiring),
@@ -346,7 +346,7 @@ def _age_ms(at_ms: int | None, now_ms: int) -> int:
     return 0 if at_ms is None else max(1, now_ms - at_ms)
 
 
-def _check_given(request: Message, field: str) -> None:
+def _require_field(request: Message, field: str) -> None:
     """Reject a change without its new value, so that a forgotten field cannot remove a limit or a restriction."""
     if not request.HasField(field):
         raise invalid(field, f"{field} is required")

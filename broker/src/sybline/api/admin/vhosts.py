@@ -6,7 +6,7 @@ from sybline.api.admin.removals import encode_removal
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.gate import Gate
-from sybline.service.validation import check_known_fields, check_notes, invalid
+from sybline.service.validation import check_known_fields, check_metadata_size, invalid
 from sybline.service.vhosts import VhostOperations
 from sybline.state_machine.commands import Policy, SetClaim, VhostSettings
 from sybline.state_machine.permissions.privileges import SEE_POLICIES
@@ -96,8 +96,8 @@ class VhostAdministration:
         """Compare and set the owner of a name (M-7)."""
         if not request.name:
             raise invalid("name", "the name of a claim cannot be empty")
-        check_notes((request.name,), what="name", field="name")
-        check_notes((request.expected_owner,), what="expected_owner", field="expected_owner")
+        check_metadata_size((request.name,), what="name", field="name")
+        check_metadata_size((request.expected_owner,), what="expected_owner", field="expected_owner")
         owner = read_owner(request.owner)
         await self._gate.admit_to(call, ManageAllQueues())
         await self._gate.execute(call, SetClaim(call.caller, request.name, owner, request.expected_owner))

@@ -55,15 +55,17 @@ class AckMethods:
     async def _nack(self, call: Call, queue: str, ids: Sequence[bytes], action: Action) -> bytes:
         await self._gate.admit(call, action, (queue,))
         named, is_batch = RequestedIds(ids, self._ids), action is Action.BATCH_ACK
-        others_poll = await self._others_poll(call, call.caller.key(queue))
-        reply = await self._gate.execute(call, Nack(call.caller, queue, named.ranges, is_batch, others_poll))
+        has_other_recent_poller = await self._has_other_pollers(call, call.caller.key(queue))
+        reply = await self._gate.execute(
+            call, Nack(call.caller, queue, named.ranges, is_batch, has_other_recent_poller)
+        )
         return _build_response(reply, named, is_batch=is_batch)
 
-    async def _others_poll(self, call: Call, queue: QueueKey) -> bool:
+    async def _has_other_pollers(self, call: Call, queue: QueueKey) -> bool:
         """Return whether, as far as the leader knows, another session polls the queue (N-6)."""
         consumer = call.caller.consumer
         if self._log.status().role == "leader":
-            return self._polls.others_poll(queue, consumer)
+            return self._polls.has_other_recent_poller(queue, consumer)
         return has_other_poller(await self._gate.catch_up(call, note=poll_query_note(queue, consumer)))
 
 
@@ -71,13 +73,13 @@ def _build_response(reply: AnyReply, named: RequestedIds, *, is_batch: bool) -> 
     assert isinstance(reply, AckResult)
     if not reply.failed:
         return OK_STATUS
-    first = _first_ids(reply.failed, named)
+    first = _first_failed_ids(reply.failed, named)
     if is_batch:
         raise batch_ack_error(reply.failed, first, named.count)
     raise ack_error(reply.failed[0].reason, first[0])
 
 
-def _first_ids(failed: Sequence[AckFailure], named: RequestedIds) -> list[str]:
+def _first_failed_ids(failed: Sequence[AckFailure], named: RequestedIds) -> list[str]:
     """Return the first few ids that failed."""
     ids: list[str] = []
     for failure in failed:

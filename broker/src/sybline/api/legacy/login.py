@@ -36,9 +36,11 @@ class SessionMethods:
         """Open a session. The response headers carry the user name and the token, and no other key (wire §3)."""
         identities = self._gate.identities
         if identities.is_token(request.password):
-            return await self._open_for(call, await identities.verify_token(call, request.password))
+            return await self._open_identity_session(call, await identities.verify_token(call, request.password))
         if read_flag(call.headers, CERTIFICATE_LOGIN_KEY):
-            return await self._open_for(call, await identities.verify_certificate(call, call.certificate()))
+            return await self._open_identity_session(
+                call, await identities.verify_certificate(call, call.certificate())
+            )
         check_credentials(request)
         is_in_log = read_flag(call.headers, IN_LOG_KEY)
         await self._gate.catch_up(call)  # The password may have just changed.
@@ -54,7 +56,7 @@ class SessionMethods:
                 return OK_STATUS
         raise invalid_login()
 
-    async def _open_for(self, call: Call, proof: Proof) -> bytes:
+    async def _open_identity_session(self, call: Call, proof: Proof) -> bytes:
         """Open or renew the session of a JWT or a certificate. Such sessions are stored in the log, never in Redis."""
         token, older = new_token(), call.headers.get(TOKEN_KEY)
         older_hash = _NO_TOKEN if older is None else hash_token(older)

@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Sequence
 
 from sybline import limits
-from sybline.api.convert import BatchReader, Content, content_digest, one_message, read_batch
+from sybline.api.convert import BatchReader, Content, content_digest, read_batch, read_single_message
 from sybline.api.dispatch import OK_STATUS
 from sybline.service.call import IDEMPOTENCY_KEY, Call
 from sybline.service.context import ApiContext
@@ -30,7 +30,7 @@ class PublishMethods:
     async def submit_message(self, call: Call, request: mq_pb2.MessageInfo) -> bytes:
         """Publish one message."""
         check_message(request, self._body_bytes_max)
-        return await self._publish(call, one_message(request), Action.SUBMIT_MESSAGE)
+        return await self._publish(call, read_single_message(request), Action.SUBMIT_MESSAGE)
 
     async def submit_batch(self, call: Call, request: mq_pb2.BatchMessages) -> bytes:
         """Publish a batch atomically. An empty batch succeeds and writes nothing (P-4)."""

@@ -30,7 +30,7 @@ from sybline.delivery.consumer import Consumer
 from sybline.delivery.multiplexer import resolve
 from sybline.delivery.resumption import Resumption
 from sybline.delivery.rows import Rows
-from sybline.delivery.streams.named_reader import StoringReader
+from sybline.delivery.streams.named_reader import OffsetStoringReader
 from sybline.delivery.streams.reader import StreamReader
 from sybline.errors import SyblineError
 from sybline.identities import RESUMABLE_KEY
@@ -153,7 +153,7 @@ class ConsumeStream:
         return None
 
     def _announce_session(self, first: pb.ConsumeRequest, consumer: Consumer) -> None:
-        holder = consumer.token if isinstance(consumer, StoringReader) else consumer.holder.consumer
+        holder = consumer.token if isinstance(consumer, OffsetStoringReader) else consumer.holder.consumer
         self._session = pb.ConsumerSession(id=write_session(first, self._call.caller, holder))
         self._is_resumable = self._is_keepalive_due = True
         if (kept := consumer.kept) is not None:
@@ -207,10 +207,10 @@ class ConsumeStream:
         while True:
             while self._consumer.unsettled_ranges >= CREDIT_MAX:
                 await self._reader.wait()
-            if not await read_each(self._call.context, self._take):
+            if not await read_each(self._call.context, self._on_raw_request):
                 return
 
-    def _take(self, raw: bytes) -> bool:
+    def _on_raw_request(self, raw: bytes) -> bool:
         self._handle_request(parse_request(raw))
         return self._consumer.unsettled_ranges < CREDIT_MAX
 

@@ -116,7 +116,7 @@ class PublishStream:
         while not self._is_read:
             if not self._has_room():
                 await self._reader.wait()
-            elif not await read_each(self._call.context, self._take):
+            elif not await read_each(self._call.context, self._on_raw_frame):
                 return
             elif self._work is not None:
                 await self._work
@@ -125,7 +125,7 @@ class PublishStream:
     def _has_room(self) -> bool:
         return len(self._frames) < self._frames_max and self._frames_bytes < self._frames_bytes_max
 
-    def _take(self, raw: bytes) -> bool:
+    def _on_raw_frame(self, raw: bytes) -> bool:
         if self._is_read:
             return False
         self._work = self._propose_large_frame(raw) if len(raw) > LARGE_BYTES else self._propose_frame(raw)
@@ -151,7 +151,7 @@ class PublishStream:
             raise invalid(
                 "frame", "frame of {} bytes exceeds the limit of {} bytes", len(raw), limits.MESSAGE_BYTES_MAX
             )
-        first, bodies = self._check_numbers(request), memoryview(data)[start:end]
+        first, bodies = self._check_producer_sequence(request), memoryview(data)[start:end]
         content = read_frame(request, bodies, first, self._call.caller, self._api_context.body_bytes_max)
         if len(content.command.headers.sets) > 1 and split_by_headers(self._api_context.machine(), request, content):
             content = read_frame(
@@ -161,7 +161,7 @@ class PublishStream:
         if frame.last > SEQUENCE_MAX:
             raise invalid("sequence", "sequence {} exceeds the limit of {}", frame.last, SEQUENCE_MAX)
         parts = None
-        if len(content.rows) == 1 or not self._needs_parts(content.command):
+        if len(content.rows) == 1 or not self._needs_split(content.command):
             self._publisher.publish(content.command, partial(self._on_outcome, frame))
         elif (blocker := self._publisher.find_blocker()) is not None:  # A frame is admitted as a whole.
             raise blocker
@@ -174,7 +174,7 @@ class PublishStream:
         self._frames_bytes += frame.bytes
         return parts
 
-    def _needs_parts(self, command: EnqueueFrame) -> bool:
+    def _needs_split(self, command: EnqueueFrame) -> bool:
         machine = self._api_context.machine()
         if machine.version < EnqueuePart.since:
             return False
@@ -215,7 +215,7 @@ class PublishStream:
         finally:
             self._on_outcome(frame, outcome)
 
-    def _check_numbers(self, request: pb.PublishRequest) -> int:
+    def _check_producer_sequence(self, request: pb.PublishRequest) -> int:
         """Validate the producer and sequence, and return the sequence number of the frame's first message."""
         if len(request.producer) > PRODUCER_BYTES_MAX:
             text = "producer of {} bytes exceeds the limit of {}"

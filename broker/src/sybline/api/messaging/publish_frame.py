@@ -141,7 +141,7 @@ def _read_single_message(
             return None
     if len(keys) != 1 or len(key := keys[0]) > limits.QUEUE_NAME_BYTES_MAX:
         return None
-    stored = _read_single_set(fields) if _HEADERS in fields or _NUMBERS in fields else b""
+    stored = _read_single_header_set(fields) if _HEADERS in fields or _NUMBERS in fields else b""
     if stored is None or size + len(stored) > body_bytes_max:
         return None
     rows, numbering = (EnqueueRun(0, 1, size),), (request.producer, first - 1, first)
@@ -154,7 +154,7 @@ def _read_single_message(
     return structs.replace(command, delivery_options=(DeliveryOptions(group=groups[0]),))
 
 
-def _read_single_set(fields: Mapping[object, Any]) -> bytes | None:
+def _read_single_header_set(fields: Mapping[object, Any]) -> bytes | None:
     """Return the headers of a frame's only message, or None if the column checks will reject them."""
     sets, numbers = fields.get(_HEADERS, ()), fields.get(_NUMBERS, (0,))
     if not (len(numbers) == 1 and numbers[0] < len(sets) <= limits.HEADER_SETS_MAX):

@@ -54,15 +54,15 @@ def _add_unstored(
     for key in keys:
         if key.refused.reason is not Reason.SKIPPED:
             why, stored[key.key_number] = rejection_error(key.refused), key.stored
-            ranges = _cut(proposed[key.key_number], key.stored, limits.BATCH_MESSAGES_MAX)
+            ranges = _slice_ranges(proposed[key.key_number], key.stored, limits.BATCH_MESSAGES_MAX)
             rejected += [RejectedMessages(*each, why) for each in ranges]
     for key in keys:
         if key.refused.reason is Reason.SKIPPED:
             stop = stored.get(key.key_number, limits.BATCH_MESSAGES_MAX)
-            skipped[key.refused.subject].extend(_join(_cut(proposed[key.key_number], key.stored, stop)))
+            skipped[key.refused.subject].extend(_join(_slice_ranges(proposed[key.key_number], key.stored, stop)))
 
 
-def _cut(ranges: Iterable[tuple[int, int]], start: int, stop: int) -> Iterator[tuple[int, int]]:
+def _slice_ranges(ranges: Iterable[tuple[int, int]], start: int, stop: int) -> Iterator[tuple[int, int]]:
     """Slice (first, count) ranges: yield the parts from message number `start` up to `stop`."""
     at = 0
     for first, count in ranges:

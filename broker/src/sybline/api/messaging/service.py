@@ -36,7 +36,7 @@ class StreamsService(grpc.GenericRpcHandler):
         self._long_calls = services.long_calls
         self._age_s = min(age_s, limits.STREAM_AGE_S_MAX)
         self._handlers = {
-            path: dispatcher.stream_handler(path, self._until_ended(build))
+            path: dispatcher.stream_handler(path, self._with_max_age(build))
             for path, build in (
                 (f"/{STREAMS_SERVICE_NAME}/Publish", PublishStream),
                 (f"/{STREAMS_SERVICE_NAME}/Consume", ConsumeStream),
@@ -47,7 +47,7 @@ class StreamsService(grpc.GenericRpcHandler):
         """Return the handler of a call, or None if it is for another service."""
         return self._handlers.get(handler_call_details.method)
 
-    def _until_ended(self, build: type[PublishStream | ConsumeStream]) -> Callable[[Call], Awaitable[None]]:
+    def _with_max_age(self, build: type[PublishStream | ConsumeStream]) -> Callable[[Call], Awaitable[None]]:
         async def served(call: Call) -> None:
             if self._long_calls.has_ended:
                 text = "this member is shutting down: open the streaming RPC on another one"

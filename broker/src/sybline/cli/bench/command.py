@@ -45,7 +45,7 @@ def add_to(commands: Any) -> None:
     _add_connections(parser, "producers")
     _add_in_flight(waiting)
     waiting.add_argument("--no-wait", action="store_true", help="do not wait for confirms; measures throughput only")
-    _add_end(parser)
+    _add_stop_conditions(parser)
     _add_rate(parser)
 
     parser = _add_action(actions, "consume", "publish a backlog, then measure consume throughput")
@@ -62,7 +62,7 @@ def add_to(commands: Any) -> None:
     _add_connections(parser, "producers")
     _add_in_flight(parser)
     _add_connections(parser, "consumers")
-    _add_end(parser)
+    _add_stop_conditions(parser)
     _add_rate(parser, default=500)
 
 
@@ -84,7 +84,7 @@ def _add_fleet(actions: Any) -> None:
         metavar="N",
         help="maximum unacked messages per consumer (default: %(default)s)",
     )
-    _add_end(parser)
+    _add_stop_conditions(parser)
     _add_rate(parser)
 
 
@@ -142,7 +142,7 @@ def _add_rate(parser: Any, *, default: int | None = None) -> None:
     )
 
 
-def _add_end(parser: Any) -> None:
+def _add_stop_conditions(parser: Any) -> None:
     end = parser.add_mutually_exclusive_group()
     end.add_argument("--seconds", type=seconds, metavar="S", help="how long to publish (default: 10)")
     end.add_argument("--count", type=whole_number(1, _MESSAGES_MAX), metavar="N", help="how many messages to publish")

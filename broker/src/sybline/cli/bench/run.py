@@ -146,7 +146,7 @@ class Bench:
                 await asyncio.gather(*map(self._publish, each, cycle(self._queues)))
         if arguments.consumers:
             self._wanted = self._taken
-            self._check_all()
+            self._finish_if_count_reached()
             try:
                 async with asyncio.timeout(_LAST_S if producers else None):
                     await self._has_all.wait()
@@ -207,9 +207,9 @@ class Bench:
                 if self._is_timed:
                     self._figures.latencies.add(_now_s() - _TIME.unpack_from(message.body)[0])
                 self._figures.count(len(message.body))
-                self._check_all()
+                self._finish_if_count_reached()
 
-    def _check_all(self) -> None:
+    def _finish_if_count_reached(self) -> None:
         if self._wanted is not None and self._figures.messages >= self._wanted:
             self._has_all.set()
 

@@ -62,7 +62,7 @@ def _add_backup(commands: Any) -> None:
 def _add_backup_options(parser: Any) -> None:
     _add_store(parser, "--to", "take")
     _add_key(parser)
-    _add_policy(parser)
+    _add_retention_options(parser)
     parser.add_argument("--pin", action="store_true", help="keep this backup until it is unpinned")
     parser.add_argument(
         "--rate",
@@ -91,11 +91,11 @@ def _add_actions(actions: Any) -> None:
 
     add("list", "list the backups in a store")
     verify = add("verify", "check a backup as a restore does, without writing it to a disk")
-    _add_choice(verify, "id of the backup, `latest` or `all`")
+    _add_backup_selection(verify, "id of the backup, `latest` or `all`")
     _add_key(verify)
     _add_result_file(verify)
     prune = add("prune", "delete expired backups and unused chunks")
-    _add_policy(prune)
+    _add_retention_options(prune)
     _add_source_cluster(prune)
     _add_key(prune)
     prune.add_argument("--dry-run", action="store_true", help="only print which backups would be deleted")
@@ -117,7 +117,7 @@ def _add_restore(commands: Any) -> None:
     )
     _add_store(parser, "--from", "restore")
     _add_key(parser)
-    _add_choice(parser, "id of the backup, or `latest`")
+    _add_backup_selection(parser, "id of the backup, or `latest`")
     parser.add_argument(
         "--voters",
         type=whole_number(1, limits.MEMBERS_MAX),
@@ -166,7 +166,7 @@ def _add_store(parser: Any, flag: str, action: str) -> None:
     parser.set_defaults(run=_run, action=action)
 
 
-def _add_choice(parser: Any, text: str) -> None:
+def _add_backup_selection(parser: Any, text: str) -> None:
     parser.add_argument(
         "--backup", type=parse_text, default="latest", metavar="ID", help=f"{text} (default: %(default)s)"
     )
@@ -183,7 +183,7 @@ def _add_key(parser: Any) -> None:
     parser.add_argument("--encryption-key-file", type=trim_path, metavar="FILE", help=text)
 
 
-def _add_policy(parser: Any) -> None:
+def _add_retention_options(parser: Any) -> None:
     parser.add_argument("--keep", type=whole_number(1), metavar="N", help="delete all but a cluster's newest N backups")
     text = "delete backups older than this, such as 30d; a backup stays if any --keep option keeps it"
     parser.add_argument("--keep-for", type=_parse_age, metavar="DURATION", help=text)

@@ -13,9 +13,9 @@ from typing import Any, Final
 from sybline import limits
 from sybline.backup import history
 from sybline.backup.encryption import load_key
-from sybline.backup.manifest import Listed, Manifest
+from sybline.backup.manifest import ListedBackup, Manifest
 from sybline.backup.repository import Repository, open_store
-from sybline.backup.retention import Pruned, Pruning, RetentionPolicy, pin
+from sybline.backup.retention import PruneResult, Pruning, RetentionPolicy, pin
 from sybline.backup.retries import RetryingStore
 from sybline.backup.store import BackupError
 from sybline.backup.verify import NotVerifiable, Verifier
@@ -62,7 +62,7 @@ def _open_repository(arguments: Namespace) -> Repository:
     return Repository(arguments.store, key)
 
 
-def _take(repository: Repository, arguments: Namespace) -> CommandResult:
+def _take_backup(repository: Repository, arguments: Namespace) -> CommandResult:
     from sybline.backup.take import BackupOptions, BackupRun
 
     policy = _read_policy(arguments)
@@ -94,7 +94,7 @@ def _take(repository: Repository, arguments: Namespace) -> CommandResult:
     return CommandResult(data, text + (f"; expired backups deleted: {taken.expired}" if taken.expired else ""))
 
 
-def _describe_remaining(listed: Sequence[Listed]) -> dict[str, Any]:
+def _describe_remaining(listed: Sequence[ListedBackup]) -> dict[str, Any]:
     """Return the log indexes of the oldest backups. An unlisted backup with an index up to `until` was deleted."""
     indexes = sorted(each.index for each in listed)[:_REMAINING_MAX]
     return {"indexes": indexes, "until": max(indexes, default=0)}
@@ -188,7 +188,7 @@ def _delete(repository: Repository, arguments: Namespace) -> CommandResult:
     return _describe_pruned([prunings[uid].delete(backups) for uid, backups in groups.items()])
 
 
-def _describe_pruned(results: Sequence[Pruned], *, is_dry_run: bool = False) -> CommandResult:
+def _describe_pruned(results: Sequence[PruneResult], *, is_dry_run: bool = False) -> CommandResult:
     deleted = [backup.id for each in results for backup in each.deleted]
     problems = [text for each in results for text in each.problems]
     freed_bytes = sum(each.freed_bytes for each in results)
@@ -292,7 +292,7 @@ def _write_result(arguments: Namespace, data: object) -> bool:
 
 
 _COMMANDS: Final = {
-    "take": _take,
+    "take": _take_backup,
     "list": _list,
     "verify": _verify,
     "prune": _prune,

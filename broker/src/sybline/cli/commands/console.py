@@ -95,7 +95,7 @@ def _load_sign_on(arguments: argparse.Namespace) -> "SignOnOptions | None":
             load_certificates(arguments.oidc_ca, None)
     except TlsFileError as error:
         raise UsageError(str(error)) from error
-    secret = _follow_secret(arguments.oidc_client_secret_file) if arguments.oidc_client_secret_file else str
+    secret = _build_secret_reader(arguments.oidc_client_secret_file) if arguments.oidc_client_secret_file else str
     scopes, token = tuple(arguments.oidc_scope or ()), arguments.oidc_token or "access"
     parameters = tuple(arguments.oidc_parameter or ())
     return SignOnOptions(
@@ -160,7 +160,7 @@ def _print_url(url: str) -> None:
     print(f"console: {url}", flush=True)
 
 
-def _follow_secret(path: Path) -> Callable[[], str]:
+def _build_secret_reader(path: Path) -> Callable[[], str]:
     """Return a function that returns the newest secret in a file."""
     secret = load_secret(path)
 

@@ -99,11 +99,11 @@ def _add_vhost(parser: Any) -> None:
 
 
 def _parse_export(where: str, raw: bytes, arguments: Any) -> Any:
-    from sybline.definitions.rabbitmq.export import read_export, read_export_as_released
+    from sybline.definitions.rabbitmq.export import read_export, read_export_with_legacy_selection
 
     if arguments.vhost is not None or arguments.all_vhosts:
         return read_export(where, raw, arguments.vhost)
-    return read_export_as_released(where, raw)
+    return read_export_with_legacy_selection(where, raw)
 
 
 def _read(arguments: Any) -> None:

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from sybline.cli.arguments import check_text, one_of
-from sybline.cli.command_groups import PREFIX, AddArguments, CommandGroup, argument, either, repeatable
-from sybline.cli.commands.removals import name_vhost, remove
+from sybline.cli.command_groups import PREFIX, AddArguments, CommandGroup, argument, mutually_exclusive, repeatable
+from sybline.cli.commands.removals import describe_current_vhost, remove
 from sybline.cli.connection import UsageError
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, as_dict, format_table, without_empty_columns
@@ -42,7 +42,7 @@ _BINDING: Final = (
         metavar="KEY",
         help="routing key, pattern or weight; fanout and headers need none",
     ),
-    either(
+    mutually_exclusive(
         argument("--queue", help="the queue that gets the messages"),
         argument("--to-exchange", metavar="EXCHANGE", help="the exchange that gets the messages"),
         required=True,
@@ -61,7 +61,7 @@ def _parse_field(text: str) -> tuple[str, object]:
         raise ArgumentTypeError(f"{text!r}: the value after := is not JSON: {error}") from error
 
 
-def _fields(flag: str, text: str) -> AddArguments:
+def _field_option(flag: str, text: str) -> AddArguments:
     more = "NAME:=JSON for a number, a boolean or null; repeatable"
     return repeatable(flag, dest="fields", type=_parse_field, metavar="NAME=TEXT", help=f"{text}; {more}")
 
@@ -128,7 +128,7 @@ async def _show(client: MemberClient, arguments: Namespace) -> CommandResult:
     _NAME,
     argument("--kind", required=True, **one_of(KINDS), help="how messages are matched with bindings"),
     _ALTERNATE,
-    either(
+    mutually_exclusive(
         argument("--hash-header", metavar="NAME", help="with consistent_hash: hash this header, not the routing key"),
         argument("--hash-property", **one_of(HASH_PROPERTIES), help="or hash this AMQP property"),
     ),
@@ -157,7 +157,7 @@ async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
     "update",
     "change or remove the alternate of an exchange",
     _NAME,
-    either(
+    mutually_exclusive(
         _ALTERNATE, argument("--no-alternate", action="store_true", help="remove the alternate exchange"), required=True
     ),
 )
@@ -182,7 +182,7 @@ def _read_alternate(arguments: Namespace) -> str:
 )
 async def _delete(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.DeleteExchangeRequest(name=arguments.name)
-    missing = f"exchange {request.name} does not exist in {name_vhost(client)}"
+    missing = f"exchange {request.name} does not exist in {describe_current_vhost(client)}"
     return await remove(
         client, "Exchanges.DeleteExchange", request, done=f"exchange {request.name} is deleted", missing=missing
     )
@@ -227,7 +227,7 @@ def _name_destination(binding: pb.Binding | pb.BindRequest | pb.UnbindRequest) -
     "bind",
     "bind a queue or an exchange to an exchange",
     *_BINDING,
-    _fields("--argument", "a header that a headers exchange matches, or x-match=any"),
+    _field_option("--argument", "a header that a headers exchange matches, or x-match=any"),
 )
 async def _bind(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.BindRequest(**_read_binding(arguments))
@@ -235,11 +235,14 @@ async def _bind(client: MemberClient, arguments: Namespace) -> CommandResult:
 
 
 @EXCHANGES.command(
-    "unbind", "remove a binding", *_BINDING, _fields("--argument", "only the binding with exactly these arguments")
+    "unbind",
+    "remove a binding",
+    *_BINDING,
+    _field_option("--argument", "only the binding with exactly these arguments"),
 )
 async def _unbind(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.UnbindRequest(**_read_binding(arguments))
-    missing = f"this binding does not exist in {name_vhost(client)}"
+    missing = f"this binding does not exist in {describe_current_vhost(client)}"
     return await remove(
         client, "Exchanges.Unbind", request, done=_describe_change(request, "is not bound to"), missing=missing
     )
@@ -267,7 +270,7 @@ def _describe_change(request: pb.BindRequest | pb.UnbindRequest, relation: str) 
     "show where a message would go, without publishing it",
     argument("name", metavar="EXCHANGE", help="'' is the default exchange, and amq.default that of AMQP"),
     argument("routing_key", nargs="?", default="", metavar="KEY", help="the routing key of the message"),
-    _fields("--header", "a header of the message"),
+    _field_option("--header", "a header of the message"),
 )
 async def _trace(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.TraceRouteRequest(

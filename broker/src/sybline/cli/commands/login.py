@@ -11,7 +11,7 @@ from sybline.cli.connection import (
     add_vhost_argument,
     load_new_login,
     load_saved_login,
-    name_profile,
+    select_profile_name,
 )
 from sybline.cli.profiles import Profile, read_profile, remove_profile, write_profile
 from sybline.cli.runner import add_client_arguments, run_client
@@ -79,7 +79,7 @@ def run_logout(arguments: argparse.Namespace) -> int:
 
 def _forget(arguments: argparse.Namespace) -> Access:
     """Delete a saved login, and return its connection parameters so that the session can be ended."""
-    name = name_profile(arguments)
+    name = select_profile_name(arguments)
     profile = read_profile(name, os.environ)
     if profile is None:
         raise UsageError(f"there is no login {name}")

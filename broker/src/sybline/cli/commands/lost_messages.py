@@ -40,7 +40,7 @@ async def _preview(client: MemberClient, arguments: Namespace) -> str | None:
     return _describe(listed) + "\n" if listed.queues else None
 
 
-async def _work(client: MemberClient, arguments: Namespace) -> CommandResult:
+async def _list_or_discard(client: MemberClient, arguments: Namespace) -> CommandResult:
     listed = arguments.confirmed if "confirmed" in arguments else await _list(client)
     if not arguments.discard:
         return CommandResult(listed, _describe(listed))
@@ -51,7 +51,7 @@ async def _work(client: MemberClient, arguments: Namespace) -> CommandResult:
 
 
 LOST_MESSAGES: Final = AdminCommand(
-    _work,
+    _list_or_discard,
     [argument("--discard", action="store_true", help="discard them, so that their queues can be read again")],
     in_vhost=False,
     confirm="Discard these messages? This cannot be undone.",

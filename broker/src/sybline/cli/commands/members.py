@@ -333,7 +333,7 @@ async def _promote(session: _Command) -> CommandResult:
     request = admin.PromoteMemberRequest(id=member, expected_version=await session.expected_version())
 
     def is_done(now: admin.Configuration) -> bool:
-        found = _with_id(now, member)
+        found = _find_by_id(now, member)
         return found is not None and found.role == admin.MEMBER_ROLE_VOTER
 
     configuration = await session.change("PromoteMember", request, is_done)
@@ -354,7 +354,7 @@ async def _remove(session: _Command) -> CommandResult:
     request = admin.RemoveMemberRequest(
         id=arguments.id, force=arguments.force, expected_version=await session.expected_version()
     )
-    configuration = await session.change("RemoveMember", request, lambda now: _with_id(now, arguments.id) is None)
+    configuration = await session.change("RemoveMember", request, lambda now: _find_by_id(now, arguments.id) is None)
     return _show_change(configuration, arguments.id)
 
 
@@ -372,7 +372,7 @@ async def _update(session: _Command) -> CommandResult:
     )
 
     def is_done(now: admin.Configuration) -> bool:
-        found = _with_id(now, arguments.id)
+        found = _find_by_id(now, arguments.id)
         return found is not None and found.address == arguments.address
 
     configuration = await session.change("UpdateMember", request, is_done)
@@ -407,10 +407,10 @@ async def _transfer_leadership(session: _Command) -> CommandResult:
 
 # --- helpers ---
 def _show_change(configuration: admin.Configuration, member: int) -> CommandResult:
-    return CommandResult(configuration, describe_change(configuration, _with_id(configuration, member), member))
+    return CommandResult(configuration, describe_change(configuration, _find_by_id(configuration, member), member))
 
 
-def _with_id(configuration: admin.Configuration, member: int) -> admin.Member | None:
+def _find_by_id(configuration: admin.Configuration, member: int) -> admin.Member | None:
     return next((each for each in configuration.members if each.id == member), None)
 
 

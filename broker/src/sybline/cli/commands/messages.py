@@ -8,7 +8,7 @@ from typing import Any, Final, cast
 
 from sybline import limits
 from sybline.cli.arguments import add_command, one_of, parse_text, signed_number, warn_of_missing_unit, whole_number
-from sybline.cli.commands.stream_flags import place
+from sybline.cli.commands.stream_flags import position_flag_kwargs
 from sybline.cli.connection import add_vhost_argument
 from sybline.cli.runner import add_client_arguments, run_client
 from sybline.client.access import Access
@@ -107,7 +107,7 @@ def add_to(commands: Any) -> None:
     consume.add_argument(
         "--count", type=whole_number(1), metavar="N", help="number of messages (default: until the queue is empty)"
     )
-    consume.add_argument("--from", dest="start", **place("where to start in a stream"))
+    consume.add_argument("--from", dest="start", **position_flag_kwargs("where to start in a stream"))
     consume.add_argument("--reader", metavar="NAME", help="in a stream, continue where this name has stopped")
     consume.add_argument(
         "--filter", action="append", metavar="VALUE", help="in a stream, only this x-stream-filter-value; repeatable"

@@ -34,11 +34,11 @@ def add_to(commands: Any) -> None:
     parser.add_argument("--timeout", type=seconds, default=60.0, metavar="S", help=text)
     add_output_arguments(parser, may_watch=False)
     for side in ("source", "target"):
-        _add_side(parser.add_argument_group(side), side)
+        _add_broker_arguments(parser.add_argument_group(side), side)
     parser.set_defaults(run=_run)
 
 
-def _add_side(group: Any, side: str) -> None:
+def _add_broker_arguments(group: Any, side: str) -> None:
     group.add_argument(side, metavar=side.upper(), help="the URL of its management API, as http://USER@HOST:15672")
     text = "its AMQP listener, as amqp://HOST:PORT or amqps://HOST:PORT (default: the port that the API reports)"
     group.add_argument(f"--{side}-amqp", metavar="URL", help=text)

@@ -21,7 +21,7 @@ from sybline.definitions.rabbitmq.management import ManagementApi
 from sybline.migration.connection import AmqpEndpoint
 from sybline.migration.queue_move import QueueReport
 from sybline.migration.recount import Recount
-from sybline.migration.vhost_move import FAILURES, Broker, MoveOptions, VhostMove, share_queues
+from sybline.migration.vhost_move import FAILURES, Broker, MoveOptions, VhostMove, assign_queues_to_workers
 from sybline.util.text import escape_controls, trim
 
 _PROGRESS_S: Final = 2.0
@@ -61,13 +61,13 @@ def _plan(arguments: Namespace) -> tuple[list[VhostMove], Recount]:
         raise UsageError(f"{source.api.where} has no queue that {source.api.user} may see")
     moves_idle = arguments.idle or not arguments.follow
     options = MoveOptions(arguments.timeout, {*arguments.queue}, arguments.target_vhost, arguments.follow, moves_idle)
-    limited = _find_limited(source) | (at_target := _find_limited(target))
+    limited = _find_vhosts_with_limits(source) | (at_target := _find_vhosts_with_limits(target))
     limited.update(arguments.vhost if arguments.target_vhost in at_target else ())
-    moves = [VhostMove(share, source, target, options) for share in share_queues(queues, limited)]
+    moves = [VhostMove(share, source, target, options) for share in assign_queues_to_workers(queues, limited)]
     return moves, Recount(source, arguments.vhost, arguments.queue)
 
 
-def _find_limited(broker: Broker) -> set[str]:
+def _find_vhosts_with_limits(broker: Broker) -> set[str]:
     with suppress(InvalidDefinitions):  # A user that may not read the limits can still move messages.
         return broker.api.fetch_limited_vhosts()
     return set()

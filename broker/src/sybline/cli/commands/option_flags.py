@@ -26,7 +26,9 @@ def add_option_flags(parser: Any, fields: Iterable[QueueField], *, is_change: bo
     group = parser.add_argument_group("queue options")
     for each in fields:
         default = "unchanged" if is_change else _describe_default(each)
-        group.add_argument(*each.flags, dest=each.name, help=f"{each.help} (default: {default})", **_value_of(each))
+        group.add_argument(
+            *each.flags, dest=each.name, help=f"{each.help} (default: {default})", **_value_parsing_kwargs(each)
+        )
         if is_change and isinstance(each, Name):  # No flag accepts an empty value.
             flag = each.flags[0].replace("--", "--no-", 1)
             group.add_argument(flag, dest=each.name, action="store_const", const="", help=f"remove {each.flags[0]}")
@@ -36,7 +38,7 @@ def _describe_default(field: QueueField) -> str:
     return f"the setting {field.setting_name}" if isinstance(field, Limit) else field.show(field.default) or "none"
 
 
-def _value_of(field: QueueField) -> dict[str, Any]:
+def _value_parsing_kwargs(field: QueueField) -> dict[str, Any]:
     """Return the arguments of `add_argument` that say how the value is written."""
     if isinstance(field, Duration):
         return {"type": partial(_parse_duration, field), "metavar": "DURATION"}

@@ -7,7 +7,7 @@ from typing import Final
 from sybline.cli.arguments import check_text, one_of, print_lines, signed_number
 from sybline.cli.command_groups import CommandGroup, argument
 from sybline.cli.commands.previews import DRY_RUN, dry_run, print_effects
-from sybline.cli.commands.removals import name_vhost, remove
+from sybline.cli.commands.removals import describe_current_vhost, remove
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, format_table
 from sybline.client.listing import list_all
@@ -30,7 +30,7 @@ _OPERATOR: Final = argument(
 )
 
 
-def _name_kind(*, is_operator: bool) -> str:
+def _policy_kind_label(*, is_operator: bool) -> str:
     return "operator policy" if is_operator else "policy"
 
 
@@ -85,7 +85,7 @@ async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
     wanted = _read_policy(arguments)
     for each in (await client.call_newer("Vhosts.ListPolicies", pb.ListPoliciesRequest())).policies:
         if (each.name, each.operator) == (wanted.name, wanted.operator) and _settings_of(each) != _settings_of(wanted):
-            named = f"{_name_kind(is_operator=each.operator)} {each.name}"
+            named = f"{_policy_kind_label(is_operator=each.operator)} {each.name}"
             raise CommandFailed(f"{named} exists with other settings; `sybline policies set` replaces it")
     return await _set(client, arguments)
 
@@ -100,7 +100,7 @@ async def _set(client: MemberClient, arguments: Namespace) -> CommandResult:
     await client.call_newer("Vhosts.PutPolicy", request)
     if json.loads(policy.definition).get("paused"):
         await _warn_of_pause(client, policy)
-    return CommandResult(policy, f"{_name_kind(is_operator=policy.operator)} {policy.name} is set")
+    return CommandResult(policy, f"{_policy_kind_label(is_operator=policy.operator)} {policy.name} is set")
 
 
 async def _warn_of_pause(client: MemberClient, policy: pb.Policy) -> None:
@@ -118,6 +118,6 @@ async def _delete(client: MemberClient, arguments: Namespace) -> CommandResult:
     if arguments.dry_run:
         return await dry_run(client, delete_policy=request)
     await print_effects(client, delete_policy=request)
-    named = f"{_name_kind(is_operator=request.operator)} {request.name}"
-    missing = f"{named} does not exist in {name_vhost(client)}"
+    named = f"{_policy_kind_label(is_operator=request.operator)} {request.name}"
+    missing = f"{named} does not exist in {describe_current_vhost(client)}"
     return await remove(client, "Vhosts.DeletePolicy", request, done=f"{named} is deleted", missing=missing)

@@ -13,7 +13,7 @@ from sybline.cli.output import (
     with_owners,
     without_empty_columns,
 )
-from sybline.console.troubles import describe_hold
+from sybline.console.troubles import describe_active_limit
 from sybline.queue_options import (
     FEATURE_FIELDS,
     FIELDS,
@@ -34,7 +34,7 @@ _BODY_CHARACTERS: Final = 60
 _Row = dict[str, str]  # cells by column
 
 
-def _count(number: int) -> str:
+def _format_nonzero(number: int) -> str:
     return f"{number:,}" if number else ""
 
 
@@ -57,10 +57,10 @@ def _queue_row(queue: pb.Queue) -> _Row:
         "OLDEST": format_duration(counts.oldest_ms) if counts.oldest_ms else "-",
         "CONSUMERS": "-" if queue.HasField("stream") else str(counts.consumers),  # The log has no readers.
         "RETAINED": f"{counts.retained:,}" if queue.HasField("stream") else "",
-        "SCHEDULED": _count(counts.scheduled),
-        "BLOCKED": _count(counts.blocked),
-        "PARKED": _count(counts.waiting),
-        "HELD BY": describe_hold(queue),
+        "SCHEDULED": _format_nonzero(counts.scheduled),
+        "BLOCKED": _format_nonzero(counts.blocked),
+        "PARKED": _format_nonzero(counts.waiting),
+        "HELD BY": describe_active_limit(queue),
         "OPTIONS": _describe_options(QueueOptions.effective_of(queue)),
         "POLICY": ", ".join(filter(None, (queue.policy, queue.operator_policy))),
         "TYPE": queue.definition.type,
@@ -86,10 +86,10 @@ def describe_queue(queue: pb.Queue) -> str:
         ("access", describe_access(queue.access)),
         ("ready", f"{counts.ready:,}{blocked}"),
         ("unacked", f"{counts.leased:,} by {format_count(counts.consumers, 'consumer')}"),
-        ("scheduled", _count(counts.scheduled)),
-        ("dead letters held", _count(counts.dead_letters)),
-        ("delayed", _count(counts.delayed)),
-        ("parked", _count(counts.waiting)),
+        ("scheduled", _format_nonzero(counts.scheduled)),
+        ("dead letters held", _format_nonzero(counts.dead_letters)),
+        ("delayed", _format_nonzero(counts.delayed)),
+        ("parked", _format_nonzero(counts.waiting)),
         ("oldest", format_duration(counts.oldest_ms) if counts.oldest_ms else ""),
         ("totals", f"{totals.published:,} published, {totals.acked:,} acked, {totals.returned:,} nacked"),
         ("redriven", f"{totals.redriven:,}" if totals.redriven else ""),
@@ -108,7 +108,7 @@ def _stream_rows(queue: pb.Queue) -> Iterator[tuple[str, str]]:
     if counts.retained:
         yield "offsets", f"{stream.first_offset} to {stream.next_offset - 1}"
         yield "since", datetime.fromtimestamp(stream.first_ms // 1000, UTC).isoformat()
-    yield "trimmed", _count(stream.first_offset)
+    yield "trimmed", _format_nonzero(stream.first_offset)
     yield "named readers", str(stream.readers)
 
 
@@ -192,7 +192,7 @@ def _message_row(queue: str, message: pb.StoredMessage, now_ms: int) -> _Row:
         "REASON": _describe_deaths(message),
         "DUE": _time_until(message.ready_at_ms, now_ms),
         "EXPIRES": _time_until(message.expires_at_ms, now_ms),
-        "PRIORITY": _count(message.priority),
+        "PRIORITY": _format_nonzero(message.priority),
         "GROUP": message.group,
         "EXCHANGE": destination.exchange,
         "KEY": destination.routing_key if has_own_key else "",

@@ -21,8 +21,8 @@ from sybline.cli.commands.queue_texts import (
     list_messages_table,
     list_queues_table,
 )
-from sybline.cli.commands.removals import name_vhost, remove
-from sybline.cli.commands.stream_flags import place
+from sybline.cli.commands.removals import describe_current_vhost, remove
+from sybline.cli.commands.stream_flags import position_flag_kwargs
 from sybline.cli.commands.stream_reading import replay
 from sybline.cli.connection import UsageError
 from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
@@ -202,7 +202,7 @@ async def _preview_deletion(client: MemberClient, arguments: Namespace) -> str:
 )
 async def _delete(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.DeleteQueueRequest(name=arguments.name)
-    missing = f"queue {request.name} does not exist in {name_vhost(client)}"
+    missing = f"queue {request.name} does not exist in {describe_current_vhost(client)}"
     return await remove(client, "Queues.DeleteQueue", request, done=f"queue {request.name} is deleted", missing=missing)
 
 
@@ -217,7 +217,7 @@ async def _bind(client: MemberClient, arguments: Namespace) -> CommandResult:
 async def _unbind(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.UnbindQueueRequest(name=arguments.name, routing_key=arguments.routing_key)
     done = f"queue {request.name} no longer receives what is published to {request.routing_key}"
-    missing = f"queue {request.name} has no routing key {request.routing_key} in {name_vhost(client)}"
+    missing = f"queue {request.name} has no routing key {request.routing_key} in {describe_current_vhost(client)}"
     return await remove(client, "Queues.UnbindQueue", request, done=done, missing=missing)
 
 
@@ -238,7 +238,7 @@ async def _unbind(client: MemberClient, arguments: Namespace) -> CommandResult:
         metavar="ID",
         help="show only the unacked messages of this session; see `sybline sessions list`",
     ),
-    argument("--from", dest="start", **place("where to start in a stream")),
+    argument("--from", dest="start", **position_flag_kwargs("where to start in a stream")),
 )
 async def _peek(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.PeekMessagesRequest(
@@ -345,8 +345,8 @@ QUEUES.command(
     "add a range of a stream's messages to a queue",
     argument("name", metavar="STREAM"),
     argument("target", metavar="QUEUE"),
-    argument("--from", dest="start", required=True, **place("the start of the range")),
-    argument("--until", **place("its end, which is not included, and is next by default")),
+    argument("--from", dest="start", required=True, **position_flag_kwargs("the start of the range")),
+    argument("--until", **position_flag_kwargs("its end, which is not included, and is next by default")),
     examples="Here --timeout applies to each batch of 1,000 messages. An empty range is an error.\n",
 )(replay)
 

@@ -4,8 +4,8 @@ from argparse import Namespace
 from typing import Final
 
 from sybline.cli.command_groups import CommandGroup, argument
-from sybline.cli.commands.removals import name_vhost, remove
-from sybline.cli.commands.stream_flags import place
+from sybline.cli.commands.removals import describe_current_vhost, remove
+from sybline.cli.commands.stream_flags import position_flag_kwargs
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, format_duration, format_table
 from sybline.v1 import queues_pb2 as pb
@@ -44,7 +44,7 @@ async def _list(client: MemberClient, arguments: Namespace) -> CommandResult:
     "store the offset of a reader before it first runs; an existing reader keeps its offset",
     _STREAM,
     _READER,
-    argument("--from", dest="start", required=True, **place("where it starts")),
+    argument("--from", dest="start", required=True, **position_flag_kwargs("where it starts")),
 )
 async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
     listed = await client.call_newer("Queues.ListReaders", pb.ListReadersRequest(name=arguments.name))
@@ -62,7 +62,7 @@ async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
     "move the stored offset of a reader",
     _STREAM,
     _READER,
-    argument("--to", required=True, **place("where it continues")),
+    argument("--to", required=True, **position_flag_kwargs("where it continues")),
 )
 async def _reset(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.ResetReaderRequest(name=arguments.name, reader=arguments.reader, start=arguments.to)
@@ -76,5 +76,5 @@ async def _reset(client: MemberClient, arguments: Namespace) -> CommandResult:
 async def _delete(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.DeleteReaderRequest(name=arguments.name, reader=arguments.reader)
     done = f"reader {request.reader} is deleted"
-    missing = f"stream {request.name} has no reader {request.reader} in {name_vhost(client)}"
+    missing = f"stream {request.name} has no reader {request.reader} in {describe_current_vhost(client)}"
     return await remove(client, "Queues.DeleteReader", request, done=done, missing=missing)

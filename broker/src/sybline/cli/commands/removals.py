@@ -17,6 +17,6 @@ async def remove(client: MemberClient, method: str, request: Any, *, done: str, 
     return CommandResult(response, f"{missing}; {effect}")
 
 
-def name_vhost(client: MemberClient) -> str:
+def describe_current_vhost(client: MemberClient) -> str:
     """Return the virtual host's name for a not-found message, because a forgotten --vhost is the usual cause."""
     return f"virtual host {client.access.vhost}" if client.access.vhost else "the default virtual host"

@@ -82,7 +82,7 @@ async def _show_role(client: MemberClient, arguments: Namespace) -> CommandResul
     return CommandResult(role, "\n".join(format_table(rows)))
 
 
-def _read_rights(arguments: Namespace) -> list[pb.Right]:
+def _read_permissions(arguments: Namespace) -> list[pb.Right]:
     rights: dict[str, pb.Right] = {}
     for verdict in ("allow", "deny"):
         for action, entity in getattr(arguments, verdict):
@@ -101,14 +101,14 @@ _DEFINITION: Final = (_ROLE, _permissions("allow"), _permissions("deny"))
 @ROLES.command("create", "create a role; succeeds if it exists with the same permissions", *_DEFINITION)
 async def _create_role(client: MemberClient, arguments: Namespace) -> CommandResult:
     role = await find_role(client, arguments.name)
-    if role is not None and _by_action(role.rights) != _by_action(_read_rights(arguments)):
+    if role is not None and _by_action(role.rights) != _by_action(_read_permissions(arguments)):
         raise CommandFailed(f"role {role.name} exists with other permissions; `sybline roles put` replaces them")
     return await _put_role(client, arguments)
 
 
 @ROLES.command("put", "create a role, or replace its permissions", *_DEFINITION)
 async def _put_role(client: MemberClient, arguments: Namespace) -> CommandResult:
-    request = pb.PutRoleRequest(name=arguments.name, rights=_read_rights(arguments))
+    request = pb.PutRoleRequest(name=arguments.name, rights=_read_permissions(arguments))
     response = await client.call_with_retries("Accounts.PutRole", request)
     return CommandResult(response, f"role {arguments.name}: {_describe(request.rights)}")
 

@@ -86,10 +86,10 @@ def _read_new_password(arguments: Namespace) -> None:
             raise UsageError("--without-password cannot be combined with --new-password-file")
         arguments.new_password = ""
         return
-    arguments.new_password = _ask_twice(arguments.name) if path is None else load_secret(path)
+    arguments.new_password = _prompt_and_confirm_password(arguments.name) if path is None else load_secret(path)
 
 
-def _ask_twice(name: str) -> str:
+def _prompt_and_confirm_password(name: str) -> str:
     if not sys.stdin or not sys.stdin.isatty():
         raise UsageError(f"no new password for {name}: give --new-password-file")
     new = ask_password(f"new password of {name}: ")
@@ -132,7 +132,7 @@ async def _list_users(client: MemberClient, arguments: Namespace) -> CommandResu
 )
 async def _create_user(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Create a user with its roles. The permissions of --producer and --consumer go into a role of its own."""
-    own = await _make_own_role(client, arguments) if arguments.publish or arguments.consume else ()
+    own = await _create_personal_role(client, arguments) if arguments.publish or arguments.consume else ()
     request = pb.CreateUserRequest(
         username=arguments.name,
         password=arguments.new_password,
@@ -157,7 +157,7 @@ async def _create_user(client: MemberClient, arguments: Namespace) -> CommandRes
 async def _allow_user(client: MemberClient, arguments: Namespace) -> CommandResult:
     if not (arguments.publish or arguments.consume):
         raise CommandFailed("nothing to allow: give --producer or --consumer")
-    role = await _name_own_role(client, arguments.name)
+    role = await _personal_role_name(client, arguments.name)
     found = await find_role(client, role)
     if found is not None and not found.users and role != own_role(arguments.name):
         found = None  # A deleted virtual host of this name may have left it.
@@ -172,19 +172,19 @@ async def _find_user(client: MemberClient, name: str) -> pb.User | None:
     return next((user for user in listed.users if user.name == name), None)
 
 
-async def _make_own_role(client: MemberClient, arguments: Namespace) -> tuple[str]:
+async def _create_personal_role(client: MemberClient, arguments: Namespace) -> tuple[str]:
     """Create the personal role of a user that does not exist yet, and return its name.
 
     An earlier user of this name may have left a role. Its permissions are replaced.
     """
     if await _find_user(client, arguments.name) is not None:
         raise CommandFailed(f"user {arguments.name} exists; `sybline users allow` adds permissions")
-    role = await _name_own_role(client, arguments.name)
+    role = await _personal_role_name(client, arguments.name)
     await _allow(client, arguments, role, None)
     return (role,)
 
 
-async def _name_own_role(client: MemberClient, user: str) -> str:
+async def _personal_role_name(client: MemberClient, user: str) -> str:
     """Return the name of a user's personal role. Roles are global, so the name differs for each virtual host."""
     name = client.access.vhost
     if name == USUAL_DEFAULT_VHOST and not (await client.call("Accounts.WhoAmI", pb.WhoAmIRequest())).vhost:
@@ -381,7 +381,7 @@ async def _enable(client: MemberClient, arguments: Namespace) -> CommandResult:
     argument("--target", default="", metavar="NAME", help="destination of a binding, or target of a redrive"),
     argument("--amqp", action="store_true", help="ask about a client of AMQP (default: one of gRPC or REST)"),
 )
-async def _may(client: MemberClient, arguments: Namespace) -> CommandResult:
+async def _check_permission(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.CheckAccessRequest(
         username=arguments.name,
         action=arguments.what,

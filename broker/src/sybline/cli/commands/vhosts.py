@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from sybline.cli.arguments import one_of, whole_number
-from sybline.cli.command_groups import AddArguments, CommandGroup, argument, either
+from sybline.cli.command_groups import AddArguments, CommandGroup, argument, mutually_exclusive
 from sybline.cli.commands.removals import remove
 from sybline.cli.connection import UsageError
 from sybline.cli.member_client import CommandFailed, MemberClient
@@ -55,7 +55,7 @@ def _flags(*, is_change: bool) -> list[AddArguments]:
     for name, (flag, options) in _SETTINGS.items():
         given = argument(flag, dest=name, **options)
         removed = argument(f"--no-{flag[2:]}", dest=name, action="store_const", const=_REMOVED, help=f"remove {flag}")
-        flags.append(either(given, removed) if is_change else given)
+        flags.append(mutually_exclusive(given, removed) if is_change else given)
     return flags
 
 

@@ -104,7 +104,7 @@ def plan_cluster(options: DevOptions, environment: Mapping[str, str]) -> list[Me
         if options.with_tls:
             _issue_certificates(options)
         if is_new:
-            _note_member_count(options)
+            _save_member_count(options)
     except FileExistsError as error:
         raise DevError(f"{options.directory} is not a directory") from error
     except OSError as error:
@@ -256,7 +256,7 @@ def _provide_password(options: DevOptions, *, chosen: str, is_new: bool) -> None
         )
 
 
-def _note_member_count(options: DevOptions) -> None:
+def _save_member_count(options: DevOptions) -> None:
     path = _metadata_path(options)
     unfinished = path.with_suffix(".tmp")
     unfinished.write_text(json.dumps({"members": options.members}) + "\n")

@@ -30,7 +30,7 @@ TAIL_CHARACTERS_MAX = 300
 _COMMAND = (sys.executable, "-P", "-m", "sybline", "serve", "--stop-with-stdin")
 
 
-class MemberEnded(Exception):
+class MemberExited(Exception):
     """A member exited unexpectedly. The cause has already been reported."""
 
 
@@ -214,7 +214,7 @@ class Fleet:
                 return
             if not (member.is_running or self.restarts):
                 await self._watches[member.plan.id]  # which reports how it ended
-                raise MemberEnded(f"member {member.plan.id} exited before it was ready")
+                raise MemberExited(f"member {member.plan.id} exited before it was ready")
             await asyncio.sleep(READY_POLL_S)
 
     async def _watch(self, member: RunningMember) -> None:

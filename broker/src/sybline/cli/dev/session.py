@@ -26,7 +26,7 @@ from sybline.cli.dev.cluster import (
 )
 from sybline.cli.dev.demo import DemoFailed, DemoRejected, show
 from sybline.cli.dev.guest import GUEST, GuestError, marker_path, reconcile_guest
-from sybline.cli.dev.processes import Fleet, MemberEnded
+from sybline.cli.dev.processes import Fleet, MemberExited
 from sybline.cli.runner import INTERRUPTED_STATUS
 from sybline.client.access import Access, load_certificates
 from sybline.config import load_settings
@@ -118,14 +118,14 @@ class _Run:
             await self._fleet.start()
             await self._fleet.wait_ready()
             if not self._fleet.members:
-                raise MemberEnded("no member is left: all were removed from the cluster")
+                raise MemberExited("no member is left: all were removed from the cluster")
             # Set only now, because otherwise a member that cannot start would be started again and again.
             self._fleet.restarts = self._restart
             await self._reconcile_guest()
             if self._with_demo:
-                await self._show()
+                await self._run_demo()
             amqp = self._amqp_url()
-        except (MemberEnded, TimeoutError, DemoFailed, GuestError) as error:
+        except (MemberExited, TimeoutError, DemoFailed, GuestError) as error:
             _print_error(str(error))
             return 1
         except OSError as error:
@@ -149,7 +149,7 @@ class _Run:
                 raise
             _print_error(f"{error}; run `sybline users delete {GUEST}`, and remove {self._guest_marker}")
 
-    async def _show(self) -> None:
+    async def _run_demo(self) -> None:
         """Run the demo. The cluster keeps running if it rejects the demo, for example after a password change."""
         password = self._password_file.read_text().strip()
         try:
@@ -222,11 +222,11 @@ class _Run:
                 "",
                 f"Or from a program, with {sys.executable}:",
                 "",
-                self._as_program(first.grpc_address, ca),  # not indented, so that it can be pasted into a file
+                self._example_program(first.grpc_address, ca),  # not indented, so that it can be pasted into a file
             ]
         )
 
-    def _as_program(self, address: str, ca: Path | None) -> str:
+    def _example_program(self, address: str, ca: Path | None) -> str:
         """Return a program that publishes and consumes on this cluster."""
         trust = f", ca={str(ca)!r}" if ca else ""
         return _PROGRAM.format(address=address, user=ADMIN, password_file=str(self._password_file), trust=trust)
@@ -246,11 +246,11 @@ async def serving_console(addresses: Sequence[str], ca: Path | None, host: str, 
     """
     access = Access(tuple(addresses), "", "", tls=None if ca is None else load_certificates(ca, None))
     try:
-        serving, url = await _begin(access, host, port)
+        serving, url = await _start_console(access, host, port)
     except OSError as error:
         if error.errno not in _TAKEN:
             raise
-        serving, url = await _begin(access, host, 0)
+        serving, url = await _start_console(access, host, 0)
     try:
         yield url.replace(ALL_INTERFACES, _HOST)
     finally:
@@ -258,7 +258,7 @@ async def serving_console(addresses: Sequence[str], ca: Path | None, host: str, 
         await asyncio.wait({serving})
 
 
-async def _begin(access: Access, host: str, port: int) -> tuple[asyncio.Task[None], str]:
+async def _start_console(access: Access, host: str, port: int) -> tuple[asyncio.Task[None], str]:
     url = asyncio.get_running_loop().create_future()
     serving = asyncio.create_task(serve(access, f"{host}:{port}", is_secure=False, say=url.set_result))
     await asyncio.wait({serving, url}, return_when=asyncio.FIRST_COMPLETED)

@@ -115,7 +115,7 @@ def read_original_names(environment: Mapping[str, str], *, with_redis: bool) -> 
     return reading
 
 
-def implied_by(original: Reading) -> Reading:
+def settings_implied_by(original: Reading) -> Reading:
     """Return `member.bootstrap` if a legacy variable sets the member id, which makes it an initial member."""
     number = original.given.get("member.id")
     return Reading() if number is None else Reading({"member.bootstrap": Given(number.name, "true")})

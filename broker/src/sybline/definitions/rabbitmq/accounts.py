@@ -18,7 +18,12 @@ from msgspec import structs
 
 from sybline.auth.password_hash_text import write_password_hash
 from sybline.auth.rabbitmq_hashes import read_exported_hash
-from sybline.auth.rabbitmq_permissions import SHARED_ROLE_PREFIX, RoleConverter, build_shared_role, may_hide_topics
+from sybline.auth.rabbitmq_permissions import (
+    SHARED_ROLE_PREFIX,
+    RoleConverter,
+    build_shared_role,
+    may_embed_topic_permissions,
+)
 from sybline.definitions.file import decode_password, read_password_file
 from sybline.definitions.model import EXPRESSIONS, VHOSTS_SINCE, Definition, Definitions, InvalidDefinitions
 from sybline.definitions.rabbitmq.export import (
@@ -111,13 +116,13 @@ class RabbitAccounts:
         for name, user in sorted(self._exported.items()):
             try:
                 if self._evaluates and _SUBJECT.match(name) and not (user.password or user.password_hash):
-                    self._add_subject(user)
+                    self._add_certificate_user(user)
                 else:
                     self._add(user)
             except InvalidDefinitions as error:
                 self.omissions.append(Omission(f"user {name}", str(error)))
 
-    def _add_subject(self, user: RabbitUser) -> None:
+    def _add_certificate_user(self, user: RabbitUser) -> None:
         """Add a user named by a certificate subject.
 
         That is not a valid user name, so it is bound to a user with another name.
@@ -138,7 +143,7 @@ class RabbitAccounts:
 
     def _add(self, user: RabbitUser, *, needs_password: bool = True) -> None:
         name, has, tags = user.name, self._current.users.get(user.name), split_tags(user.tags)
-        permissions, earlier = self._permissions.get(name, {}), self._find_earlier(name)
+        permissions, earlier = self._permissions.get(name, {}), self._find_existing_permissions(name)
         topics = self._topics.get(name, {}) if self._evaluates else {}
         notes = [note for key, note in earlier.items() if key not in permissions]
         is_global = (self._has_tags and MONITORING in tags) or (self._evaluates and ADMINISTRATOR in tags)
@@ -166,7 +171,7 @@ class RabbitAccounts:
     def _note(self, user: str, key: str, *reasons: str) -> None:
         self.omissions += (Omission(f"user {user}", each, is_partial=True).in_vhost(key) for each in reasons)
 
-    def _find_earlier(self, name: str) -> dict[str, str]:
+    def _find_existing_permissions(self, name: str) -> dict[str, str]:
         """Return the virtual hosts where a user already has RabbitMQ-style permissions, each with a removal hint."""
         found = {}
         for key, vhost in self._vhosts.items():
@@ -202,32 +207,38 @@ class RabbitAccounts:
                 topic = {
                     side: value.replace("{vhost}", escape_name(vhost.export.name)) for side, value in topic.items()
                 }
-            usable = {each.exchange: self._keep_usable(name, key, topic, each.exchange)}
+            usable = {each.exchange: self._replace_invalid_patterns(name, key, topic, each.exchange)}
             access["topic_permissions"] = access.get("topic_permissions", {}) | usable
         if (permission := self._permissions.get(name, {}).get(key)) is None:
             return access
         translated = [
             role for role in access["roles"] if role in self._current.expressions or _is_imported(role, name, key)
         ]
-        for role in (role for role in translated if self._hides_topics(role, access)):
+        for role in (role for role in translated if self._may_embed_topic_permissions(role, access)):
             remedy = "import RabbitMQ's own export, or run `sybline users clear-permissions` first"
             self._note(
                 name, key, f"it keeps the role {role}, which has topic permissions that the file lacks; {remedy}"
             )
             return access
-        expressions = self._keep_usable(name, key, {side: getattr(permission, side) for side in EXPRESSIONS})
+        expressions = self._replace_invalid_patterns(
+            name, key, {side: getattr(permission, side) for side in EXPRESSIONS}
+        )
         return access | {
             "roles": [role for role in access["roles"] if role not in translated],
             "permissions": expressions,
         }
 
-    def _hides_topics(self, role: str, access: Definition) -> bool:
+    def _may_embed_topic_permissions(self, role: str, access: Definition) -> bool:
         if role.startswith(SHARED_ROLE_PREFIX) or (expressions := self._current.expressions.get(role)) is None:
             return False
         permissions = _to_permissions(self._current.roles[role])
-        return may_hide_topics(permissions, Expressions(**expressions), (), access.get("topic_permissions", ()))
+        return may_embed_topic_permissions(
+            permissions, Expressions(**expressions), (), access.get("topic_permissions", ())
+        )
 
-    def _keep_usable(self, name: str, key: str, expressions: Definition, exchange: str | None = None) -> Definition:
+    def _replace_invalid_patterns(
+        self, name: str, key: str, expressions: Definition, exchange: str | None = None
+    ) -> Definition:
         """Replace each expression that members would reject by one that allows nothing, and report it."""
         usable = dict(expressions)
         for side, expression in expressions.items():
@@ -280,7 +291,7 @@ class RabbitAccounts:
 
     def _add_role(self, key: str, permission: RabbitPermission) -> list[str]:
         """Add the role of a user in a virtual host, and return its name, unless it would be empty or too large."""
-        vhost, role = self._vhosts[key], _name_role(permission.user, key)
+        vhost, role = self._vhosts[key], _imported_role_name(permission.user, key)
         expressions = Expressions(permission.configure, permission.write, permission.read)
         converted = RoleConverter(
             expressions,
@@ -315,13 +326,13 @@ def _to_permissions(rights: Definition) -> tuple[Permission, ...]:
     )
 
 
-def _name_role(user: str, vhost: str) -> str:
+def _imported_role_name(user: str, vhost: str) -> str:
     """Return a role name that is unique to this user and virtual host."""
     return f"rabbitmq/{quote(vhost, safe='')}/{user}" if vhost else f"rabbitmq.{user}"
 
 
 def _is_imported(role: str, user: str, vhost: str) -> bool:
-    return role == _name_role(user, vhost) or bool(vhost and role.startswith(SHARED_ROLE_PREFIX))
+    return role == _imported_role_name(user, vhost) or bool(vhost and role.startswith(SHARED_ROLE_PREFIX))
 
 
 def _find_shared_role(expressions: Expressions, rights: Definition) -> str | None:

@@ -45,7 +45,7 @@ def convert(export: RabbitExport, current: Definitions, logins: Logins) -> Conve
         InvalidDefinitions: the cluster can have only one virtual host, and it is unclear which one to import.
     """
     has_vhosts = current.state_version >= VHOSTS_SINCE
-    export = export if has_vhosts else export.choose_one()
+    export = export if has_vhosts else export.select_single_vhost()
     vhosts: dict[str, ConvertedVhost] = {}  # The default one has the empty name.
     entries: dict[str, Definitions] = {}
     omissions: list[Omission] = []

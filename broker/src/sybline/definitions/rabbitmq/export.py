@@ -168,17 +168,17 @@ class RabbitExport:
     omissions: list[Omission]  # the rest of the file
     is_selected: bool  # One virtual host was asked for.
 
-    def find_used(self) -> list[RabbitVhost]:
+    def find_used_vhosts(self) -> list[RabbitVhost]:
         """Return the virtual hosts that have queues, or all if none has."""
         return [each for each in self.vhosts if each.queues] or self.vhosts
 
-    def choose_one(self) -> "RabbitExport":
+    def select_single_vhost(self) -> "RabbitExport":
         """Return the export with only `/`, or else with the only virtual host that has queues.
 
         Raises:
             InvalidDefinitions: it has neither.
         """
-        candidates = self.find_used()
+        candidates = self.find_used_vhosts()
         chosen = candidates if len(candidates) == 1 else [each for each in candidates if each.name == _DEFAULT_VHOST]
         reason = "members of an earlier release have one virtual host; upgrade them, and import again"
         if not chosen:
@@ -222,10 +222,10 @@ def read_export(where: str, raw: bytes, vhost: str | None) -> RabbitExport:
     return reader.export
 
 
-def read_export_as_released(where: str, raw: bytes) -> RabbitExport:
+def read_export_with_legacy_selection(where: str, raw: bytes) -> RabbitExport:
     """Like `read_export`, but as in release 0.3.0: if only one virtual host is used and it is not `/`, select it."""
     export = read_export(where, raw, None)
-    used = [each.name for each in export.find_used()]
+    used = [each.name for each in export.find_used_vhosts()]
     return read_export(where, raw, used[0]) if len(used) == 1 and used[0] not in ("", _DEFAULT_VHOST) else export
 
 

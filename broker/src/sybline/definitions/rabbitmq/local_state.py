@@ -21,7 +21,7 @@ from sybline.state_machine.queues.routing.exchanges import Binding
 from sybline.state_machine.reads.vhost import VhostReads
 
 
-def read_named(machine: StateMachine, vhost: int, part: RabbitVhost) -> Definitions:
+def read_referenced_objects(machine: StateMachine, vhost: int, part: RabbitVhost) -> Definitions:
     """Return the existing queues, exchanges and bindings that a part of an export names.
 
     Policies are omitted, to be replaced.

@@ -237,7 +237,7 @@ class ManagementApi:
     def _get(self, path: str) -> bytes:
         where = self.where + path.partition("?")[0]
         try:
-            status, body = self._exchange(path)
+            status, body = self._send_request(path)
         except (OSError, http.client.HTTPException, UnicodeError) as error:
             cause = getattr(error, "strerror", None) or (
                 f"no response within {self._timeout_s:g} s; --timeout allows more time"
@@ -250,7 +250,7 @@ class ManagementApi:
         check_size(where, body)
         return body
 
-    def _exchange(self, path: str) -> tuple[int, bytes]:
+    def _send_request(self, path: str) -> tuple[int, bytes]:
         connection = (
             http.client.HTTPConnection(self.host, self._port, timeout=self._timeout_s)
             if self._tls is None

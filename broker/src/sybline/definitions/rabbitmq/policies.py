@@ -41,7 +41,7 @@ def _explain_unknown(key: str) -> str:
     return f"{key} is left out: it has no meaning in Sybline; check whether your programs rely on it"
 
 
-class _Exported(NamedTuple):
+class _ExportedPolicy(NamedTuple):
     """A policy as RabbitMQ matches it."""
 
     policy: RabbitPolicy
@@ -57,7 +57,7 @@ class RabbitPolicies:
         self.omissions: dict[Omission, None] = {}
         self.count = 0  # of those in the export that the cluster has afterwards
         self._current = current
-        self._exported: dict[str, list[_Exported]] = {section: [] for section in POLICY_SECTIONS}
+        self._exported: dict[str, list[_ExportedPolicy]] = {section: [] for section in POLICY_SECTIONS}
         self._afterwards = Policies()
         self._imported = Policies()  # As in the export, even if the cluster has changed them since.
         self._names = sorted({each.name for each in vhost.queues + vhost.exchanges})
@@ -76,7 +76,7 @@ class RabbitPolicies:
         except ValueError as error:
             yield Omission(item, f"its pattern is not usable: {error}; rewrite it in the export", fault="invalid")
             return
-        exported = _Exported(policy, pattern, policy_keys.list_kinds(policy.apply_to, policy.definition))
+        exported = _ExportedPolicy(policy, pattern, policy_keys.list_kinds(policy.apply_to, policy.definition))
         self._exported[section].append(exported)
         try:
             if definition or not policy.definition:
@@ -89,7 +89,7 @@ class RabbitPolicies:
         for key in (key for key in policy.definition if key not in definition):
             yield Omission(item, _explain_unknown(key), is_imported, "invalid")
 
-    def _define(self, section: str, exported: _Exported, policy: Definition) -> Iterator[str]:
+    def _define(self, section: str, exported: _ExportedPolicy, policy: Definition) -> Iterator[str]:
         """Add a policy unless the cluster has it, and yield notes."""
         current, name = self._current, exported.policy.name
         if current.state_version < VHOSTS_SINCE:
@@ -115,14 +115,14 @@ class RabbitPolicies:
         self._imported.put(compiled)
 
     def _narrow(
-        self, section: str, exported: _Exported, policy: Definition, foreign: list[str]
+        self, section: str, exported: _ExportedPolicy, policy: Definition, foreign: list[str]
     ) -> CompiledPolicy | None:
         """Narrow a pattern to exclude some queues.
 
         If there are too many, list the names that it matches in the export instead.
         """
-        excluding = f"^(?!(?:{_list_names(foreign)})$).*(?:{policy['pattern']})"
-        for pattern in (excluding, f"^(?:{_list_names(filter(exported.pattern.matches, self._names))})$"):
+        excluding = f"^(?!(?:{_names_to_pattern(foreign)})$).*(?:{policy['pattern']})"
+        for pattern in (excluding, f"^(?:{_names_to_pattern(filter(exported.pattern.matches, self._names))})$"):
             with suppress(InvalidDefinitions):
                 return self._check(section, exported.policy.name, policy | {"pattern": pattern})
         return None
@@ -189,7 +189,7 @@ def _compile_stored(section: str, name: str, policy: Definition) -> CompiledPoli
         return _compile(section, name, policy, VHOSTS_SINCE)
 
 
-def _list_names(names: Iterable[str]) -> str:
+def _names_to_pattern(names: Iterable[str]) -> str:
     return "|".join(re.sub(r"[][\\.^$*+?(){}|]", r"\\\g<0>", name) for name in names)
 
 

@@ -28,7 +28,7 @@ _UPGRADE: Final = (
 )
 
 
-def _derive(queue: Definition, policy: Mapping[str, Any] | None = None) -> dict[str, Any]:
+def _effective_options(queue: Definition, policy: Mapping[str, Any] | None = None) -> dict[str, Any]:
     return derive_options(read_queue_request(queue).define(QueueOptions()), policy or {})
 
 
@@ -58,7 +58,7 @@ class ConvertedQueue:
         if queue.auto_delete:
             self.entry["auto_delete"] = True
             self.notes.append("it is auto-delete, but collects messages until its first consumer has come and gone")
-        self.options = _derive(self.entry)
+        self.options = _effective_options(self.entry)
         self._exported_policy = policies.find_in_rabbitmq(queue.name, self.kind)
 
     def _declare(self, vhost: RabbitVhost) -> Definition:
@@ -91,10 +91,10 @@ class ConvertedQueue:
         if "type" not in self.entry:
             return self.entry
         self.notes.append(_UPGRADE)
-        expected = _derive(self.entry, self._exported_policy)
+        expected = _effective_options(self.entry, self._exported_policy)
         declared = queue_options(self.entry["arguments"]).specified()  # Programs repeat these.
         own = self.options | {name: expected[name] for name in _TYPE_OPTIONS}
-        applied = _derive(_to_entry(own), self._policies.find_effective(self._queue.name, TYPES[""].kind))
+        applied = _effective_options(_to_entry(own), self._policies.find_effective(self._queue.name, TYPES[""].kind))
         own |= {name: value for name, value in expected.items() if value != applied[name] and name not in declared}
         return QueueOptions(**own).to_keys()
 
@@ -110,9 +110,9 @@ class ConvertedQueue:
             return self._restore_arguments(has)
         if (repaired := self._restore_type(has)) is None:
             return None
-        before = _derive(has, self._policies.find_effective(self._queue.name, TYPES[""].kind))
-        after = _derive(repaired, self._policies.find_effective(self._queue.name, self.kind))
-        if risky := [name for name in before if _may_lose_more(name, before[name], after[name])]:
+        before = _effective_options(has, self._policies.find_effective(self._queue.name, TYPES[""].kind))
+        after = _effective_options(repaired, self._policies.find_effective(self._queue.name, self.kind))
+        if risky := [name for name in before if _may_lose_more_messages(name, before[name], after[name])]:
             changes = "; ".join(f"{name}: {before[name] or 'none'} -> {after[name] or 'none'}" for name in risky)
             raise ValueError(
                 f"it is not repaired, because its policies could then make it lose messages ({changes}); "
@@ -132,12 +132,15 @@ class ConvertedQueue:
 
         Keep other options.
         """
-        entry, options, name = self.entry | {"defaults": {}}, _derive(has), self._queue.name
+        entry, options, name = self.entry | {"defaults": {}}, _effective_options(has), self._queue.name
         if self.kind == "quorum" and options.items() >= _QUORUM_DEFAULTS.items():
             entry["defaults"] = _QUORUM_DEFAULTS
         # The values of a policy that the cluster lacks must stay.
         policies = self._policies.find_effective(name, self.kind), self._policies.find_imported(name, self.kind)
-        implied = [_derive(entry | {"defaults": {}}), *(_derive(entry, each) for each in ({}, *policies))]
+        implied = [
+            _effective_options(entry | {"defaults": {}}),
+            *(_effective_options(entry, each) for each in ({}, *policies)),
+        ]
         kept = {name: value for name, value in options.items() if all(value != each[name] for each in implied)}
         # It gave no queue a length limit with `reject`. With a type, such a queue could begin to drop messages.
         rejects = options["overflow"] == "reject" and options["max_messages"] != limits.QUEUE_NUMBER_MAX
@@ -150,11 +153,11 @@ class ConvertedQueue:
         """Return how an existing queue differs from this one, or "" if it does not."""
         if has_types or self.kind == STREAM:
             return _show_differences(_describe(has), _describe(self.entry))
-        differences = _show_differences(_derive(has), _derive(self.entry | {"defaults": {}}))
-        return differences and _show_differences(_derive(has), _derive(self.without_type()))
+        differences = _show_differences(_effective_options(has), _effective_options(self.entry | {"defaults": {}}))
+        return differences and _show_differences(_effective_options(has), _effective_options(self.without_type()))
 
 
-def _may_lose_more(option: str, before: Any, after: Any) -> bool:
+def _may_lose_more_messages(option: str, before: Any, after: Any) -> bool:
     if before == after:
         return False
     if option in ("max_messages", "max_bytes", "max_attempts", "message_ttl_ms", "expires_ms"):
@@ -170,7 +173,7 @@ def _list_arguments(queue: Definition) -> dict[str, Any]:
 
 def _describe(queue: Definition) -> dict[str, Any]:
     """Return the declared values, without the default delivery limit, which only the import command adds."""
-    options = _derive(queue) | ({"max_attempts": 0} if queue.get("defaults") == _QUORUM_DEFAULTS else {})
+    options = _effective_options(queue) | ({"max_attempts": 0} if queue.get("defaults") == _QUORUM_DEFAULTS else {})
     return {"type": queue.get("type"), **options, **_list_arguments(queue)}
 
 

@@ -56,12 +56,12 @@ def assess(export: RabbitExport, converted: Conversion, traffic: Traffic | None)
         for name in names
     ]
     counts = {"vhosts": len(converted.queues), "queues": len(queues), **converted.counts, "users": len(wanted.users)}
-    omissions = [*converted.omissions, *(_omit_traffic(converted, traffic) if traffic else ())]
+    omissions = [*converted.omissions, *(_list_traffic_omissions(converted, traffic) if traffic else ())]
     risks = [risk for vhost in export.vhosts for risk in find_risks(vhost, traffic.queues if traffic else ())]
     return Readiness(counts, queues, omissions, risks)
 
 
-def _omit_traffic(converted: Conversion, traffic: Traffic) -> Iterator[Omission]:
+def _list_traffic_omissions(converted: Conversion, traffic: Traffic) -> Iterator[Omission]:
     imported = {vhost: {*names} for vhost, names in converted.queues.items()}
     for queue in traffic.queues:
         if queue.messages and queue.vhost in imported and queue.name not in imported[queue.vhost]:

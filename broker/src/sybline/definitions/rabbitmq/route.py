@@ -29,7 +29,7 @@ from sybline.definitions.rabbitmq.export import (
     RabbitUser,
     RabbitVhost,
 )
-from sybline.definitions.rabbitmq.local_state import read_named
+from sybline.definitions.rabbitmq.local_state import read_referenced_objects
 from sybline.definitions.rabbitmq.omissions import Omission
 from sybline.definitions.rabbitmq.topology import RabbitTopology
 from sybline.definitions.routes import call_as
@@ -183,7 +183,7 @@ class _Import:
             await self._call(change.method, change.request, vhost=change.vhost)
 
     async def _add(self, scope: ManagementRequest, part: RabbitVhost, batched: dict[str, Change] | None) -> None:
-        current = read_named(scope.machine, scope.call.caller.vhost, part)
+        current = read_referenced_objects(scope.machine, scope.call.caller.vhost, part)
         topology = RabbitTopology(part, current, is_in_member=True)
         self._report(each.in_vhost(scope.vhost) for each in topology.omissions)
         vhost = "" if scope.vhost == scope.api_context.default_vhost else scope.vhost

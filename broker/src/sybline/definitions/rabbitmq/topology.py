@@ -28,7 +28,7 @@ from sybline.state_machine.declared.arguments import STREAM
 from sybline.state_machine.declared.binding_arguments import write_arguments
 from sybline.state_machine.declared.policy_keys import ALTERNATE, EXCHANGE
 from sybline.state_machine.queues.routing import matching, topics
-from sybline.state_machine.versions import Stored, needed_by
+from sybline.state_machine.versions import Stored, required_state_version
 
 _DURABLE: Final = "it is transient in RabbitMQ and durable here; delete it when you no longer need it"
 
@@ -42,7 +42,7 @@ class _MissingError(ValueError):
 
 
 class _Names(Stored, frozen=True):
-    """A wrapper for names and keys, so that `needed_by` can find the state version that they require."""
+    """A wrapper for names and keys, so that `required_state_version` can find the state version that they require."""
 
     names: tuple[str, ...]
 
@@ -110,7 +110,7 @@ class RabbitTopology:
         self.omissions.append(Omission(item, reason, is_partial=True))
 
     def _check_supported(self, *names: str | None) -> None:
-        if needed_by(_Names(tuple(filter(None, names)))) > self._current.state_version:
+        if required_state_version(_Names(tuple(filter(None, names)))) > self._current.state_version:
             raise ValueError(
                 "members of an earlier release reject a name or key that is `*`, has a comma, or begins or ends with a "
                 "space; upgrade them, and import again"

@@ -30,7 +30,7 @@ _RELEASE_ATTEMPTS: Final = 20_000  # They take about a day.
 _NACKED_MAX: Final = 10_000  # With this many messages that wait for their redelivery, it reads no further.
 
 
-class StoringReader(StreamReader):
+class OffsetStoringReader(StreamReader):
     """A named reader.
 
     Nacked messages are redelivered, and the stored offset stops at them until they are acked or rejected.

@@ -53,7 +53,7 @@ def send_message(wire: Wire, peer: int, message: Message) -> bool:
     return wire.is_connected(peer) and wire.send(peer, *encode_parts(message))
 
 
-def overload_of(leader: int, obstacle: int) -> Overloaded | None:
+def overload_error_for(leader: int, obstacle: int) -> Overloaded | None:
     """Return the error for the caller of a rejected command, or None if the leader may accept a retry soon."""
     if obstacle == Obstacle.DISK_FULL:
         return DiskFull(leader)
@@ -228,7 +228,7 @@ class LeaderRoute:
         """
         leader = self.leader
         if leader == self._node.member:
-            self._intake.propose(payload, partial(self._rejected_here, rejected))
+            self._intake.propose(payload, partial(self._on_local_rejection, rejected))
             return True
         if leader is None or not self._wire.is_connected(leader) or self._is_buffer_full(leader, len(payload)):
             return False
@@ -280,9 +280,9 @@ class LeaderRoute:
         self._pending, self._pending_bytes = [], 0
         self._group_commit.end()
 
-    def _rejected_here(self, rejected: Callable[[Overloaded | None], None], obstacle: Obstacle) -> None:
+    def _on_local_rejection(self, rejected: Callable[[Overloaded | None], None], obstacle: Obstacle) -> None:
         self._counters.proposals_rejected += 1
-        rejected(overload_of(self._node.member, obstacle))
+        rejected(overload_error_for(self._node.member, obstacle))
 
     def _is_buffer_full(self, leader: int, size_bytes: int) -> bool:
         """Return whether the send buffer is full. The transport closes a connection with too many unsent bytes."""

@@ -26,7 +26,7 @@ Replied = Callable[[int, int, AnyReply], None]  # (origin, sequence, reply)
 
 
 @contextmanager
-def _known_format() -> Iterator[None]:
+def _stop_on_unknown_format() -> Iterator[None]:
     """Stop the member if this version cannot read a checkpoint."""
     try:
         yield
@@ -40,7 +40,7 @@ def check_stored_state(root: bytes) -> None:
     Raises:
         FailStop: a later version of Sybline has written it.
     """
-    with _known_format():
+    with _stop_on_unknown_format():
         check_readable(root)
 
 
@@ -101,7 +101,9 @@ class MachineState(ReplicatedState):
         except UnknownFormat as error:
             raise FailStop(f"entry {index} cannot be read by this version: {error}") from error
         if isinstance(command, RaiseVersion) and command.version > versions.KNOWN:
-            raise FailStop(f"entry {index} cannot be read by this version: {versions.too_old(command.version)}")
+            raise FailStop(
+                f"entry {index} cannot be read by this version: {versions.unsupported_version_message(command.version)}"
+            )
         origin, sequence = header.origin, header.sequence
         meta = Meta(index, term, header.now_ms, origin, sequence, header.answered_below)
         if type(command) is ChangeBatch:
@@ -143,7 +145,7 @@ class MachineState(ReplicatedState):
         Raises:
             FailStop: this version does not know the format of the checkpoint.
         """
-        with _known_format():
+        with _stop_on_unknown_format():
             reader = PageReader(saved.page, is_kept=saved.is_kept, read_later=self._read_page)
             self.machine = self._factory.load_checkpoint(saved.root, reader)
             self._saved_version = self.machine.version

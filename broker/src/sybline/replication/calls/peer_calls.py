@@ -11,7 +11,7 @@ from functools import partial
 from sybline import limits
 from sybline.replication.calls.administration import Administration, LeaderCalls
 from sybline.replication.calls.codec import UnknownFormat
-from sybline.replication.calls.leader_route import Intake, LeaderRoute, Wire, overload_of, send_message
+from sybline.replication.calls.leader_route import Intake, LeaderRoute, Wire, overload_error_for, send_message
 from sybline.replication.calls.peer_clocks import PeerClocks
 from sybline.replication.calls.proposals import Proposals
 from sybline.replication.calls.reads import Reads
@@ -85,7 +85,7 @@ class PeerCalls:
     def leader_changed(self, leader: int | None) -> None:
         """Record a new leader, or None if there is none. The next turn acts on it."""
         self._route.follow(leader)
-        self._move_route()
+        self._update_leader_route()
 
     def begin_turn(self, now_s: float) -> None:
         """Submit all due commands and reads, so that they are part of this turn's tick."""
@@ -102,7 +102,7 @@ class PeerCalls:
         if self._route.leader != self._node.member:
             self._route.send_commands(now_s, callers=len(self._proposals))
 
-    def _move_route(self) -> None:
+    def _update_leader_route(self) -> None:
         self._route_moved = True
         self._wake()
 
@@ -112,7 +112,7 @@ class PeerCalls:
         with self._edge:
             self._peer_clocks.report_to(peer)  # before any vote
             self._node.peer_connected(peer)
-            self._peer_moved(peer)
+            self._on_peer_connection_changed(peer)
 
     def disconnected(self, peer: int) -> None:
         """The connection to a peer is lost. Messages that were sent on it get no response."""
@@ -120,11 +120,11 @@ class PeerCalls:
             self._node.peer_disconnected(peer)
             self._leader_calls.disconnected(peer)
             self._peer_clocks.forget(peer)
-            self._peer_moved(peer)
+            self._on_peer_connection_changed(peer)
 
-    def _peer_moved(self, peer: int) -> None:
+    def _on_peer_connection_changed(self, peer: int) -> None:
         if peer == self._route.leader:
-            self._move_route()
+            self._update_leader_route()
         self._wake()
 
     def frame(self, peer: int, kind: int, body: bytes | memoryview) -> None:
@@ -161,9 +161,9 @@ class PeerCalls:
                 self._node.group_commit.end_linger()
             case ProposeRejected():
                 if message.origin == self._proposals.origin:
-                    self._proposals.rejected(message.sequence, overload_of(peer, message.obstacle))
+                    self._proposals.rejected(message.sequence, overload_error_for(peer, message.obstacle))
             case ReadIndexRequest():
-                self._confirm_for(peer, message)
+                self._confirm_peer_read(peer, message)
             case ReadIndexReply():
                 self._reads.on_response(message.request, message.index or None, message.response)
             case LeaderCall():
@@ -188,14 +188,14 @@ class PeerCalls:
         return True
 
     # --- reads of other members ---
-    def _confirm_for(self, peer: int, asked: ReadIndexRequest) -> None:
+    def _confirm_peer_read(self, peer: int, asked: ReadIndexRequest) -> None:
         if self._confirming[peer] >= limits.FORWARDED_PER_PEER_MAX:
             send_message(self._wire, peer, ReadIndexReply(asked.request, 0, b""))
             return
         self._confirming[peer] += 1
-        self._node.read_index(partial(self._confirmed_for, peer, asked))
+        self._node.read_index(partial(self._on_peer_read_confirmed, peer, asked))
 
-    def _confirmed_for(self, peer: int, asked: ReadIndexRequest, index: int | None) -> None:
+    def _on_peer_read_confirmed(self, peer: int, asked: ReadIndexRequest, index: int | None) -> None:
         self._confirming[peer] -= 1
         response = self._route.serve_note(asked.note, index)
         send_message(self._wire, peer, ReadIndexReply(asked.request, index or 0, response))

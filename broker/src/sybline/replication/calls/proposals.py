@@ -134,7 +134,7 @@ class Proposals:
             raise NoLeader(self._excluded_because)
         now_s = self._clock.monotonic_s()
         sequence = self._next_sequence
-        payload = encode_request(self.origin, sequence, self._answered_below(), command, self._log_now_ms())
+        payload = encode_request(self.origin, sequence, self._lowest_pending_sequence(), command, self._log_now_ms())
         waiter = _Waiter(payload, future, now_s, now_s + deadline_s)
         self._admit(waiter)
         self._next_sequence = sequence + 1
@@ -227,7 +227,7 @@ class Proposals:
             raise Overloaded("pending proposals of this member")
         self._pending_bytes += waiter.size_bytes
 
-    def _answered_below(self) -> int:
+    def _lowest_pending_sequence(self) -> int:
         """Return the lowest sequence number that still awaits a reply, or the next one if none does."""
         lowest, waiters = self._lowest, self._waiters
         while lowest < self._next_sequence and lowest not in waiters:

@@ -54,10 +54,10 @@ class StateVersion:
         Raises:
             MembersTooOld: some members do not support this version. Nothing was done.
         """
-        needed = versions.needed_by(command)
+        needed = versions.required_state_version(command)
         ends_s = self._clock.monotonic_s() + min(deadline_s / 2, RAISED_S)
         while self._state.machine.version < needed:
-            if hold := _describe_hold(self._membership(), needed):
+            if hold := _describe_upgrade_blocker(self._membership(), needed):
                 raise MembersTooOld(hold)
             behind = [member for member in self._membership().members if member.known_state_version < needed]
             is_certain = any(member.connected for member in behind)
@@ -66,17 +66,19 @@ class StateVersion:
             await asyncio.sleep(_WAIT_POLL_S)
 
 
-def held_back_because(view: Membership) -> str:
+def upgrade_blocker(view: Membership) -> str:
     """Return what blocks a version upgrade, or "" if the state has the newest version known here."""
     if view.state_version >= versions.KNOWN:
         return ""
     behind = [member for member in view.members if member.known_state_version <= view.state_version]
     # A leader of release 0.1.0 reports no version for any member, including itself.
     silent = [member for member in behind if member.info.id == view.leader and not member.known_state_version]
-    return ", ".join(filter(None, (_describe_hold(view, view.state_version + 1), _describe(silent or behind))))
+    return ", ".join(
+        filter(None, (_describe_upgrade_blocker(view, view.state_version + 1), _describe(silent or behind)))
+    )
 
 
-def _describe_hold(view: Membership, needed: int) -> str:
+def _describe_upgrade_blocker(view: Membership, needed: int) -> str:
     held_at = view.max_state_version
     return f"the setting member.max_state_version is {held_at}" if held_at and held_at < needed else ""
 

@@ -11,13 +11,13 @@ from sybline.storage.checkpoints.checkpoint_store import load_saved
 from sybline.storage.cold.cold_store import ColdTier
 from sybline.storage.errors import REPAIR_ADVICE, CorruptData
 from sybline.storage.files import ReadableFiles
-from sybline.storage.generation import Recovered
+from sybline.storage.generation import RecoveredGeneration
 from sybline.storage.identity import FileOwner
 from sybline.storage.log.segment_reader import SegmentReader
 
 
 def check_stored_bodies(
-    files: ReadableFiles, path: Path, owner: FileOwner, recovered: Recovered, *, reads_entries: bool
+    files: ReadableFiles, path: Path, owner: FileOwner, recovered: RecoveredGeneration, *, reads_entries: bool
 ) -> None:
     """Check that a generation has every body that its checkpoint needs. This loads the state into memory.
 

@@ -82,7 +82,7 @@ class PeerConnection(asyncio.BufferedProtocol):
         self.peer: int | None = None  # set by the handshake
         self.closed = asyncio.Event()
         self._is_aborted = False
-        self._received_something = True  # since the last call of `count_silence`
+        self._received_something = True  # since the last call of `count_silent_checks`
         self._silent_checks = 0
 
     @property
@@ -120,7 +120,7 @@ class PeerConnection(asyncio.BufferedProtocol):
                     break
                 transport.write(part)
 
-    def count_silence(self) -> int:
+    def count_silent_checks(self) -> int:
         """Return for how many consecutive checks, including this one, nothing has arrived."""
         self._silent_checks = 0 if self._received_something else self._silent_checks + 1
         self._received_something = False
@@ -153,7 +153,7 @@ class PeerConnection(asyncio.BufferedProtocol):
         except HandshakeRejected as error:
             self._reject(error)
         else:
-            self._send_opening(self.handshake.first_frames())
+            self._send_handshake_frames(self.handshake.first_frames())
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
@@ -197,7 +197,7 @@ class PeerConnection(asyncio.BufferedProtocol):
             self._reset_buffer()
 
     def _continue_handshake(self, kind: int, body: memoryview) -> None:
-        self._send_opening(self.handshake.received(kind, bytes(body)))
+        self._send_handshake_frames(self.handshake.received(kind, bytes(body)))
         if self.handshake.is_done:
             self.peer = self.handshake.peer
             self._frame_bytes_max = limits.FRAME_BYTES_MAX
@@ -237,13 +237,13 @@ class PeerConnection(asyncio.BufferedProtocol):
         if reason:
             raise HandshakeRejected(reason)
 
-    def _send_opening(self, frames: list[tuple[HandshakeKind, bytes]]) -> None:
+    def _send_handshake_frames(self, frames: list[tuple[HandshakeKind, bytes]]) -> None:
         for kind, body in frames:
             self.queue(kind, body)
         self.flush()
 
     def _reject(self, error: HandshakeRejected) -> None:
-        self._send_opening(error.frames)
+        self._send_handshake_frames(error.frames)
         self._owner.rejected(self, error)
         self.close()
 

@@ -444,6 +444,6 @@ class PeerTransport:
             await asyncio.sleep(CHECK_INTERVAL_S)
             for peer, connection in list(self._live.items()):
                 self.send(peer, KEEPALIVE_KIND, b"")
-                if connection.count_silence() > SILENT_CHECKS_MAX:
+                if connection.count_silent_checks() > SILENT_CHECKS_MAX:
                     log.warning("peer_silent", peer=peer, checks=SILENT_CHECKS_MAX)
                     connection.abort()

@@ -108,7 +108,7 @@ class Checkpointing:
     def _first_retained(self, index: int) -> int | None:
         """Return the oldest entry that a checkpoint keeps for a lagging follower beyond normal retention, if any."""
         journal = self._core.journal
-        floor = journal.margin_floor(index)
+        floor = journal.first_index_to_retain(index)
         lagging = (each for each in self._replicator.progress.values() if journal.first <= each.first_needed < floor)
         return min((each.first_needed for each in lagging if self._may_retain_for(each)), default=None)
 
@@ -135,7 +135,11 @@ class Checkpointing:
         capture = self._state.begin_capture(journal.checkpoints.next_page)
         configuration = self._core.configuration_at(index)
         job = self._job = journal.begin_checkpoint(
-            index, capture, live=self._has_live, configuration=configuration, keep_from=self._first_retained(index)
+            index,
+            capture,
+            live=self._has_live_bodies,
+            configuration=configuration,
+            keep_from=self._first_retained(index),
         )
         self._write_slice(job)
 
@@ -162,7 +166,7 @@ class Checkpointing:
             self.applied(*self._begun_after)
             self._not_before_s = self._core.now_s() + RETRY_S
 
-    def _has_live(self, first: int, end: int) -> bool:
+    def _has_live_bodies(self, first: int, end: int) -> bool:
         """Return whether the state needs a body of the entries `first` to before `end`."""
         try:
             return self._state.needs_body(first * limits.BATCH_MESSAGES_MAX, end * limits.BATCH_MESSAGES_MAX)

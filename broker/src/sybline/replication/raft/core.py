@@ -91,13 +91,13 @@ class RaftCore(LibraryNode):
         self.now_s = clock.monotonic_s
         self.rng = rng
         self.timing = timing
-        self.configurations = _recovered(journal)
+        self.configurations = _load_configurations(journal)
         self.was_member = member in journal.first_configuration.ids or self.configurations.includes(member)
         self.voters: frozenset[int] = frozenset()  # this and the next four follow the effective configuration
         self.is_member = self.is_voter = False  # whether this member is in it, and whether it votes
         self.voting_peers: tuple[int, ...] = ()
         self.others: tuple[int, ...] = ()
-        self._follow_configuration()
+        self._apply_configuration()
         self.wants_snapshot = False  # from `RaftNode.demand_snapshot` until a full snapshot has replaced all files
         self.is_state_diverged = False  # it wants one because its state differs from the majority's
         self._sync_thread = sync_thread
@@ -162,7 +162,7 @@ class RaftCore(LibraryNode):
         """Return the configuration as of an entry, encoded for the checkpoint of that entry."""
         return encode_configuration(self.configurations.at(index))
 
-    def _follow_configuration(self) -> None:
+    def _apply_configuration(self) -> None:
         """Derive voters and peers from the effective configuration."""
         configuration = self.configurations.current
         self.voters = configuration.voters
@@ -183,14 +183,14 @@ class RaftCore(LibraryNode):
         for entry in entries:
             if entry.kind == CONFIGURATION:
                 self.configurations.append(entry.index, _decode(entry))
-                self._follow_configuration()
+                self._apply_configuration()
 
     def cut(self, index: int) -> None:
         """Truncate the log from `index` on. The latest configuration before it becomes effective again."""
         self.journal.truncate_from(index)
         if self.configurations.index >= index:
             self.configurations.truncate_from(index)
-            self._follow_configuration()
+            self._apply_configuration()
 
     def set_commit(self, index: int) -> None:
         """Set the commit index. The journal remembers it across restarts, so that a diverged log is detected."""
@@ -204,8 +204,8 @@ class RaftCore(LibraryNode):
 
     def reload_configurations(self) -> None:
         """Read the configurations again, because a snapshot has replaced the log."""
-        self.configurations = _recovered(self.journal)
-        self._follow_configuration()
+        self.configurations = _load_configurations(self.journal)
+        self._apply_configuration()
 
     # --- durability ---
     @property
@@ -309,7 +309,7 @@ class RaftCore(LibraryNode):
             self._file_thread.start(guarded, done)
 
 
-def _recovered(journal: Journal) -> ConfigurationHistory:
+def _load_configurations(journal: Journal) -> ConfigurationHistory:
     """Return the configurations of a journal that was just opened, or replaced by a snapshot."""
     base, base_index = journal.first_configuration, journal.checkpoint_index
     if base_index:

@@ -46,7 +46,7 @@ class Elections:
 
     # --- whether this member may ask for votes ---
     @property
-    def takes_part(self) -> bool:
+    def is_participating(self) -> bool:
         """Return whether this member participates in Raft.
 
         It does not while its disk is empty and may have been wiped.
@@ -63,7 +63,7 @@ class Elections:
         """Return whether the configuration allows this member to become the leader."""
         if self.floor != NO_ENTRY:
             return False
-        if not self.takes_part or self._is_reported_removed:
+        if not self.is_participating or self._is_reported_removed:
             return False
         return self._core.is_voter or self._is_removal_uncommitted or self._must_campaign_as_learner
 
@@ -118,7 +118,7 @@ class Elections:
             self._extend_for_slow_disk()
 
     # --- timers ---
-    def _postpone(self, now_s: float) -> None:
+    def _reset_election_deadline(self, now_s: float) -> None:
         self._timeout_s = self._core.election_timeout_s()
         self.deadline_s = now_s + self._timeout_s
 
@@ -127,7 +127,7 @@ class Elections:
         if now_s < self._fast_retry_until_s:
             self.deadline_s = now_s + self._core.rng.uniform(*self._core.timing.fast_retry_s)
         else:
-            self._postpone(now_s)
+            self._reset_election_deadline(now_s)
 
     def _extend_for_slow_disk(self) -> None:
         """Extend the election deadline, so that the other members have time to persist their votes.
@@ -142,7 +142,7 @@ class Elections:
         """Return the age of the leader's last message, or inf if none has arrived or the connection has closed."""
         return self._core.now_s() - self._leader_heard_s
 
-    def hears_leader(self, now_s: float) -> bool:
+    def has_recent_leader_contact(self, now_s: float) -> bool:
         """Return whether this member is the leader, or has heard from the leader within one election timeout."""
         return self._core.role_number == LEADER or now_s - self._leader_heard_s < self._core.timing.election_s
 
@@ -168,12 +168,12 @@ class Elections:
         if leader is not None or was != FOLLOWER:
             core.set_leader(leader)
         self._prevotes = None
-        self._postpone(core.now_s())
+        self._reset_election_deadline(core.now_s())
         core.set_role(FOLLOWER)
         if was == LEADER:
             self._leadership.end()
 
-    def hear_leader(self, peer: int, now_s: float) -> None:
+    def record_leader_contact(self, peer: int, now_s: float) -> None:
         """Follow the leader of this term, from which a message has arrived."""
         core = self._core
         if core.role_number == LEADER or core.leader not in (None, peer):
@@ -195,7 +195,7 @@ class Elections:
         if now_s - self._leader_heard_s >= core.timing.election_s:
             core.set_leader(None)
         if is_withdrawn or not self.may_campaign:
-            self._postpone(now_s)
+            self._reset_election_deadline(now_s)
         elif core.voting_peers:
             self.ask_for_prevotes(now_s)
         else:
@@ -245,7 +245,7 @@ class Elections:
         """Respond whether this member would vote for a candidate."""
         core = self._core
         is_complete = self._is_log_up_to_date(message, now_s)
-        granted = message.term > core.term and not self.hears_leader(now_s) and is_complete
+        granted = message.term > core.term and not self.has_recent_leader_contact(now_s) and is_complete
         core.post(peer, PreVoteReply(message.term, granted, core.term))
 
     def on_pre_vote_reply(self, peer: int, message: PreVoteReply, now_s: float) -> None:
@@ -266,7 +266,7 @@ class Elections:
     def on_request_vote(self, peer: int, message: RequestVote, now_s: float) -> None:
         """Grant or deny a candidate's request for a vote."""
         core = self._core
-        if self.hears_leader(now_s) and not message.transfer:
+        if self.has_recent_leader_contact(now_s) and not message.transfer:
             return  # leader stickiness: do not even adopt the term
         is_complete = self._is_log_up_to_date(message, now_s)
         if message.term > core.term:  # one write for the term and the vote
@@ -280,7 +280,7 @@ class Elections:
         if granted:
             if core.voted_for is None:
                 core.store_term(core.term, peer)
-            self._postpone(core.now_s())
+            self._reset_election_deadline(core.now_s())
             self._extend_for_slow_disk()
         core.post(peer, VoteReply(core.term, granted))
 

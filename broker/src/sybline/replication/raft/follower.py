@@ -71,7 +71,7 @@ class Follower:
         if message.term < core.term:
             self._reject_old_term(peer, message.round)
             return
-        self._hear_leader(peer, message.term, now_s)
+        self._record_leader_contact(peer, message.term, now_s)
         divergence.check_append(core.journal, peer, message)
         if message.entries and core.journal.is_full and not core.journal.can_store(message.entries):
             message = self._decline_entries(message, now_s)
@@ -90,10 +90,10 @@ class Follower:
             log.warning("entries_postponed", first=message.prev + 1, reason="the disk is full")
         return structs.replace(message, entries=())
 
-    def _hear_leader(self, peer: int, term: int, now_s: float) -> None:
+    def _record_leader_contact(self, peer: int, term: int, now_s: float) -> None:
         if term > self._core.term:
             self._elections.follow(term, None)
-        self._elections.hear_leader(peer, now_s)
+        self._elections.record_leader_contact(peer, now_s)
 
     def _reject_old_term(self, peer: int, round_: int) -> None:
         self._core.post(peer, AppendReply(self._core.term, ok=False, prev=0, match=0, hint=0, round=round_))
@@ -146,7 +146,7 @@ class Follower:
         if message.term < self._core.term:
             self._reject_old_term(peer, message.round)
             return
-        self._hear_leader(peer, message.term, now_s)
+        self._record_leader_contact(peer, message.term, now_s)
         self.leader_commit = max(self.leader_commit, message.commit)
         self._offer_base(peer, message.round)
 
@@ -162,10 +162,10 @@ class Follower:
         if message.term < core.term:
             self._reject_old_term(peer, message.round)
             return None
-        self._hear_leader(peer, message.term, now_s)
+        self._record_leader_contact(peer, message.term, now_s)
         divergence.check_snapshot(core.journal, peer, message)
         self.leader_commit = max(self.leader_commit, message.index)  # a snapshot has committed entries only
-        if message.index <= core.commit_index and not self._meets_demand(message.index):
+        if message.index <= core.commit_index and not self._satisfies_snapshot_request(message.index):
             self._drop_installation()  # the state never moves backwards
             core.send_when_synced(peer, self._chunk_reply(message, 0, message.index))
             return None
@@ -182,7 +182,7 @@ class Follower:
         self.is_verifying = True
         return ReceivedSnapshot(peer, installation, message)
 
-    def _meets_demand(self, index: int) -> bool:
+    def _satisfies_snapshot_request(self, index: int) -> bool:
         """Return whether this member has requested a snapshot, and one at `index` covers all acknowledged entries."""
         return self._core.wants_snapshot and index >= self._core.journal.last
 
@@ -286,7 +286,7 @@ class Follower:
         Return False if the log has caught up meanwhile.
         """
         core = self._core
-        is_forced = installation.base == NO_ENTRY and self._meets_demand(installation.index)
+        is_forced = installation.base == NO_ENTRY and self._satisfies_snapshot_request(installation.index)
         if installation.index <= core.commit_index and not is_forced:
             self._drop_installation()
             return False

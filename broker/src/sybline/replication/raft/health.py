@@ -88,7 +88,7 @@ class MemberHealth:
         return self._reports[member][0] if member in self._reports else HealthReport()
 
     @property
-    def unready_because(self) -> str:
+    def unready_reason(self) -> str:
         """Return why clients should use another member, or "". A slow disk counts only if peers are faster."""
         is_usable = not (self.is_withdrawn or self.disk.current_wait_s >= limits.DISK_HUNG_S)
         problems = self.report_of(self._core.member).problems
@@ -142,11 +142,11 @@ class MemberHealth:
         wait_s = self.disk.wait_s if self.is_withdrawn else self.disk.current_wait_s
         if wait_s < limits.DISK_STALLED_S:
             return []
-        faster = [peer for peer in core.voting_peers if FASTER_FACTOR * self._wait_of(peer) < wait_s]
+        faster = [peer for peer in core.voting_peers if FASTER_FACTOR * self._disk_latency_of(peer) < wait_s]
         is_hung = self.disk.current_wait_s >= limits.DISK_HUNG_S
-        return sorted(faster, key=self._wait_of) if is_hung or core.is_quorum(faster) else []
+        return sorted(faster, key=self._disk_latency_of) if is_hung or core.is_quorum(faster) else []
 
-    def _wait_of(self, peer: int) -> float:
+    def _disk_latency_of(self, peer: int) -> float:
         """Return how long a peer waits for its disk, or inf if it cannot be relied on."""
         if peer in self._connected and not self._supports_reports(peer):
             return limits.DISK_HUNG_S / FASTER_FACTOR  # A disk of an earlier release beats only one that hangs.

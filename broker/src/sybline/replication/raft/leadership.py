@@ -98,7 +98,7 @@ class Leadership:
         return self._core.is_configuration_committed and self._core.commit_index >= self._no_op
 
     @property
-    def has_heard_all(self) -> bool:
+    def have_all_followers_reported(self) -> bool:
         """Return whether all followers have reported their match index, or have had enough time to do so."""
         had_time = self._core.now_s() - self._won_s >= self._core.timing.election_s
         return had_time or all(self._replicator.progress[peer].match for peer in self._core.others)
@@ -110,7 +110,7 @@ class Leadership:
         index = core.journal.last + 1
         self._change = _PendingChange(index, configuration, done)
         core.append([Entry(index, core.term, CONFIGURATION, encode_configuration(configuration))])
-        self._replicator.follow_members()
+        self._replicator.sync_followers_with_configuration()
 
     def complete_change(self) -> None:
         """Notify the caller of the pending configuration change, if it is committed."""
@@ -123,7 +123,7 @@ class Leadership:
     def on_append_reply(self, peer: int, message: AppendReply, now_s: float) -> None:
         """Record a follower's response to an append. The next `advance` counts it."""
         if self._replicator.on_append_reply(peer, message, now_s) and self._transfer is not None:
-            self._push_transfer(peer)
+            self._send_timeout_now_if_caught_up(peer)
 
     def _durable_index(self) -> int:
         """Return the last entry that a majority has on disk."""
@@ -185,15 +185,15 @@ class Leadership:
         if target not in peers:
             return False
         self._transfer = (target, core.now_s() + core.timing.election_s)
-        self._push_transfer(target)
+        self._send_timeout_now_if_caught_up(target)
         return True
 
-    def end_late_transfer(self, now_s: float) -> None:
+    def abort_overdue_transfer(self, now_s: float) -> None:
         """Abort a transfer that has timed out, and accept proposals again."""
         if self._transfer is not None and now_s > self._transfer[1]:
             self._transfer = None
 
-    def _push_transfer(self, peer: int) -> None:
+    def _send_timeout_now_if_caught_up(self, peer: int) -> None:
         """Send TimeoutNow to the target once it has the whole log."""
         is_target = self._transfer is not None and self._transfer[0] == peer
         if is_target and self._replicator.progress[peer].match == self._core.journal.last:

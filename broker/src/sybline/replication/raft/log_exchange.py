@@ -128,7 +128,7 @@ class LogExchange:
     def wanted(self, now_s: float) -> EntryRun | None:
         """Return the next entries to fetch for a more up-to-date log, unless a leader is replicating to this member."""
         journal = self._core.journal
-        if self._elections.hears_leader(now_s) or not (journal.has_room and journal.cluster_uid):
+        if self._elections.has_recent_leader_contact(now_s) or not (journal.has_room and journal.cluster_uid):
             return None
         own = journal.runs()
         best = best_log(EntryId(journal.term(journal.committed), journal.committed), [*own, *self.all_runs()])

@@ -89,7 +89,9 @@ class LogRecovery:
 
     def defers(self, leader: int, message: RaftMessage, now_s: float) -> bool:
         """Return whether to ignore a leader for now, because it would send entries that can be salvaged locally."""
-        if not isinstance(message, Append | BaseRequest | SnapshotChunk) or self._elections.hears_leader(now_s):
+        if not isinstance(message, Append | BaseRequest | SnapshotChunk) or self._elections.has_recent_leader_contact(
+            now_s
+        ):
             return False
         awaits_report = self._supports_reports(leader) and leader not in self.exchange.reports
         return awaits_report or self.exchange.wanted(now_s) is not None
@@ -108,7 +110,7 @@ class LogRecovery:
         self.exchange.expire(now_s)
         if self._elections.floor != NO_ENTRY:
             self._lower_floor_if_all_reported()
-            self._approach_floor(now_s)
+            self._recover_to_vote_floor(now_s)
         elif not self.exchange.reports:  # no peer is recovering either
             self.exchange.retry_unreadable()
             if self._salvage.generations and self._is_ready() and self._core.journal.damage.allows_snapshots:
@@ -119,7 +121,7 @@ class LogRecovery:
                 return
         self.due_s = now_s + min(self.exchange.fetch(now_s), self._core.timing.heartbeat_s)
 
-    def _approach_floor(self, now_s: float) -> None:
+    def _recover_to_vote_floor(self, now_s: float) -> None:
         core, journal, floor = self._core, self._core.journal, self._elections.floor
         if (journal.term(journal.durable), journal.durable) >= floor or now_s >= self._floor_expires_s:
             self._finish()
@@ -159,7 +161,7 @@ class LogRecovery:
         newest = max(self._core.configuration, self.last_known, *reported, key=lambda each: each.version)
         return newest.voters - {self._core.member} or newest.learners - {self._core.member}
 
-    def _best_reported(self) -> EntryId | None:
+    def _best_reported_log_end(self) -> EntryId | None:
         """Return the end of the best log that any member can assemble, or None if confirmed data would be lost."""
         reports, runs = [self.exchange.own_report(), *self.exchange.reports.values()], self.exchange.all_runs()
         best = max(best_log(report.base, runs)[-1].end for report in reports)
@@ -170,7 +172,7 @@ class LogRecovery:
         # Entries that are still to be fetched may add voters.
         if not self._witnesses <= self.exchange.reports.keys() or self.exchange.wanted(self._core.now_s()):
             return
-        if self._witnesses and (best := self._best_reported()) is not None and best < self._elections.floor:
+        if self._witnesses and (best := self._best_reported_log_end()) is not None and best < self._elections.floor:
             log.info("vote_floor_lowered", term=best.term, index=best.log_index, reason="no member has more")
             self._elections.floor = best
 
@@ -183,7 +185,7 @@ class LogRecovery:
             return "the entries or the snapshot that it is copying"
         if silent := sorted(self._witnesses - self.exchange.reports.keys()):
             return f"a leader, or these members, which may have the entries that it has lost: {silent}"
-        if self._best_reported() is None:
+        if self._best_reported_log_end() is None:
             return (
                 "manual recovery: no member has a good copy of some committed entries; "
                 "stop all and run `sybline recover`"

@@ -56,7 +56,7 @@ class MemberChanges:
         leadership, before = self._leadership, self._core.configuration
         if not leadership.quorum_confirmed:
             raise NoLeader("this member is not the leader, or cannot reach a quorum")
-        if not leadership.has_heard_all:
+        if not leadership.have_all_followers_reported:
             raise NoLeader("this member has just become the leader and has not heard from all followers yet")
         if not self._may_begin:
             raise ChangeRejected(
@@ -80,7 +80,7 @@ class MemberChanges:
                 if problems := self._health.report_of(change.id).problems:
                     text = f"member {change.id} is unhealthy: {describe_problems(problems)}"
                     raise ChangeRejected(ChangeReason.NOT_CAUGHT_UP, text)
-                lag_entries, heard_age_s = self._lag_and_silence(change.id)
+                lag_entries, heard_age_s = self._lag_and_response_age(change.id)
                 quorums.check_promotion(change.id, lag_entries=lag_entries, heard_age_s=heard_age_s, heard_s=heard_s)
             case Remove() if change.id == core.member and not force:
                 text = f"member {change.id} is the leader: transfer leadership first"
@@ -98,13 +98,13 @@ class MemberChanges:
         """
         reports = (self._health.report_of(each).integrity for each in after.voters)
         is_up = (
-            self._lag_and_silence(member)[1] <= self._core.timing.election_s
+            self._lag_and_response_age(member)[1] <= self._core.timing.election_s
             if member in self._core.voting_peers
             else False
         )
         return is_up and all(each and each.damaged_files for each in reports)
 
-    def _lag_and_silence(self, peer: int) -> tuple[int, float]:
+    def _lag_and_response_age(self, peer: int) -> tuple[int, float]:
         """Return a follower's lag in entries, and the seconds since it last responded (inf if it has not yet)."""
         progress = self._replicator.progress[peer]
         heard_age_s = progress.heard_age_s(self._core.now_s()) if progress.match else math.inf
@@ -115,7 +115,7 @@ class MemberChanges:
         core, heard_s = self._core, self._core.timing.election_s
         fit = {core.member} if core.own_lag_entries <= limits.CAUGHT_UP_LAG_ENTRIES_MAX else set()
         for peer in self._replicator.progress:
-            lag_entries, heard_age_s = self._lag_and_silence(peer)
+            lag_entries, heard_age_s = self._lag_and_response_age(peer)
             if quorums.is_fit(lag_entries=lag_entries, heard_age_s=heard_age_s, heard_s=heard_s):
                 fit.add(peer)
         return {member for member in fit if not self._health.report_of(member).problems}

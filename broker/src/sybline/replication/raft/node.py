@@ -261,7 +261,7 @@ class RaftNode(RaftCore):
         if self.role_number == LEADER and self.journal.durable != durable and self.leadership.advance():
             self.replicator.replicate(now_s)
         if not (is_steady := self._is_steady()):
-            self._follow_changes()
+            self._handle_committed_changes()
         if self.applied_index < self.commit_index:
             self._apply()
         self.leadership.serve_reads()
@@ -279,11 +279,11 @@ class RaftNode(RaftCore):
     def _check_leadership(self, now_s: float) -> None:
         """Step down if no majority responds, and abort a leadership transfer that has timed out."""
         if self.replicator.quorum_heard_s > now_s - self.timing.election_max_s - self.disk_allowance_s:
-            self.leadership.end_late_transfer(now_s)
+            self.leadership.abort_overdue_transfer(now_s)
         else:
             self.elections.follow(self.term, None)
 
-    def _follow_changes(self) -> None:
+    def _handle_committed_changes(self) -> None:
         """After a commit, complete a membership change, store the cluster UID, form the cluster, or step down."""
         self.leadership.complete_change()
         self.elections.note_cluster()
@@ -295,7 +295,7 @@ class RaftNode(RaftCore):
     def on_message(self, peer: int, message: RaftMessage) -> None:
         """Dispatch a message to the part that handles it."""
         now_s = self.now_s()
-        if not self.elections.takes_part or (
+        if not self.elections.is_participating or (
             self.recovery.is_recovering and self.recovery.defers(peer, message, now_s)
         ):
             return

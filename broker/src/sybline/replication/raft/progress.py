@@ -114,7 +114,7 @@ class Progress:
         while self.in_flight and self.in_flight[0][0] <= self.match:
             self.in_flight_bytes -= self.in_flight.popleft()[1]
 
-    def sent_large(self, size_bytes: int, now_s: float) -> None:
+    def record_large_send(self, size_bytes: int, now_s: float) -> None:
         """Estimate when a large entry will have arrived. Earlier retransmissions would congest the connection."""
         self.large_until_s = now_s + size_bytes / limits.LARGE_ENTRY_BYTES_PER_S
 
@@ -129,7 +129,7 @@ class Progress:
         self.in_flight.clear()
         self.in_flight_bytes = 0
 
-    def abort_demand(self, now_s: float, reason: str) -> None:
+    def abort_snapshot_request(self, now_s: float, reason: str) -> None:
         """Resume sending entries, because the snapshot that the follower requested cannot be installed now."""
         log.warning("demanded_snapshot_failed", reason=reason)
         self.demand_served_s = now_s

@@ -121,7 +121,7 @@ class Replicator:
         """Return the removed members that do not know of their removal yet."""
         return frozenset(self._removals)
 
-    def follow_members(self) -> None:
+    def sync_followers_with_configuration(self) -> None:
         """Update the followers to match the effective configuration, keeping removed members for a grace period."""
         core = self._core
         now_s, others = core.now_s(), frozenset(core.others)
@@ -248,7 +248,7 @@ class Replicator:
             return
         size_bytes = sum([len(entry.payload) for entry in entries])
         if size_bytes > limits.APPEND_BYTES_MAX:
-            progress.sent_large(size_bytes, now_s)
+            progress.record_large_send(size_bytes, now_s)
         if progress.mode is Mode.REPLICATE:
             progress.sent(entries[-1].index, size_bytes, now_s)
 
@@ -367,7 +367,9 @@ class Replicator:
             if message.match >= transfer.snapshot.index:
                 progress.probe(now_s)
             elif message.pause_ms or transfer.acked < acked:
-                progress.abort_demand(now_s, f"member {peer} has no room for the snapshot, or has discarded it")
+                progress.abort_snapshot_request(
+                    now_s, f"member {peer} has no room for the snapshot, or has discarded it"
+                )
         elif progress.match >= transfer.snapshot.index or progress.match + 1 >= journal.first:
             progress.probe(now_s)
         elif is_rejected:

@@ -89,13 +89,13 @@ class SnapshotDemands:
             return
         if core.is_state_diverged or not self._leadership.is_ready or self._leadership.is_transferring:
             return
-        if not core.journal.damage.count and self._can_spare(peer, now_s):
+        if not core.journal.damage.count and self._has_quorum_without(peer, now_s):
             log.warning("demanded_snapshot_begun", member=peer)
             progress.install(None, now_s)
             progress.demanded_index, progress.demand_served_s = progress.next - 1, now_s
             self.due_s = now_s
 
-    def _can_spare(self, peer: int, now_s: float) -> bool:
+    def _has_quorum_without(self, peer: int, now_s: float) -> bool:
         core = self._core
         if core.journal.bytes_total <= BLOCKING_BYTES_MAX or not core.is_quorum(core.voters - {peer}):
             return True  # With two voters, no better moment comes.
@@ -105,8 +105,8 @@ class SnapshotDemands:
         core = self._core
         is_committed = core.commit_index >= progress.demanded_index
         if core.journal.damage.count:
-            progress.abort_demand(now_s, "the leader must repair its own files first")
+            progress.abort_snapshot_request(now_s, "the leader must repair its own files first")
         elif now_s - progress.demand_served_s > (CHECKPOINT_WAIT_S if is_committed else core.timing.election_max_s):
-            progress.abort_demand(now_s, "the leader has no checkpoint of the follower's last entry")
+            progress.abort_snapshot_request(now_s, "the leader has no checkpoint of the follower's last entry")
         elif core.applied_index >= progress.demanded_index:
             self._checkpointing.request(progress.demanded_index)

@@ -17,7 +17,7 @@ from sybline import limits
 from sybline.errors import DataDamaged
 from sybline.replication.interface import ReplicatedState
 from sybline.replication.raft.core import RaftCore
-from sybline.storage.cold.cold_file import ColdFile, Needs
+from sybline.storage.cold.cold_file import ColdFile, LiveMessages
 from sybline.storage.cold.cold_store import RECORD_COST_BYTES, ColdStore
 from sybline.util.binary import KEYS, NUMBERS
 
@@ -84,7 +84,7 @@ class Upkeep:
         """Run the next step of the live-message scan, and the next file job, if they are due."""
         now_s = self._core.now_s()
         if now_s >= self._survey_due_s:
-            self._survey_some(now_s)
+            self._advance_survey(now_s)
             ended_s = self._core.now_s()
             self._survey_due_s = ended_s + max(SURVEY_STEP_S, SURVEY_RESTS * (ended_s - now_s))
         if not self._is_working and now_s >= self._work_due_s:
@@ -92,11 +92,11 @@ class Upkeep:
 
     # ------------------------------------------------------------------ the survey
 
-    def _survey_some(self, now_s: float) -> None:
+    def _advance_survey(self, now_s: float) -> None:
         """Scan the next slice of the cold files for live messages."""
         self._is_costly_turn = not self._is_costly_turn
         if (self._line or self._costly_survey) and (self._is_costly_turn or not self._next_survey(now_s)):
-            self._survey_costly()
+            self._advance_slow_survey()
             return
         left = limits.SURVEY_RUNS
         for _ in range(limits.SURVEY_FILES):
@@ -117,7 +117,7 @@ class Upkeep:
             self._costly[file.path] = True
             self._line.insert(0 if file.needs is None else len(self._line), file)
 
-    def _survey_costly(self) -> None:
+    def _advance_slow_survey(self) -> None:
         if (survey := self._costly_survey) is None:
             survey = self._costly_survey = _Survey(self._line.popleft())
             self._costly[survey.file.path] = False  # A round that begins meanwhile lines it up again.
@@ -184,9 +184,9 @@ class Upkeep:
         file, applied, needed = survey.file, self._core.applied_index, survey.record_bytes
         if survey.positions and not self._store.is_movable(file, needed):
             nothing = array(KEYS), array(NUMBERS)
-            file.needs = Needs(applied, *nothing, needed, is_counted_only=True)
+            file.needs = LiveMessages(applied, *nothing, needed, is_counted_only=True)
         else:
-            file.needs = Needs(applied, survey.positions, survey.counts, needed)
+            file.needs = LiveMessages(applied, survey.positions, survey.counts, needed)
 
     # ------------------------------------------------------------------ file work
 

@@ -15,7 +15,7 @@ from sybline.storage.data_directory import DataDirectory
 from sybline.storage.files import Files
 from sybline.storage.journal import NO_OP, Entry, Journal
 from sybline.storage.log.runs import EntryRun, best_log, merged
-from sybline.storage.salvage.remains import Remains
+from sybline.storage.salvage.remains import SalvagedGeneration
 from sybline.storage.salvage.startup import read_remains
 from sybline.storage.salvage.store import Salvage
 
@@ -63,7 +63,7 @@ def write_joined_log(files: Files, journal: Journal, chosen: Survivor, survivors
                     journal.sync()
 
 
-def _entries(run: EntryRun, sources: Sequence[Remains]) -> Iterator[Entry]:
+def _entries(run: EntryRun, sources: Sequence[SalvagedGeneration]) -> Iterator[Entry]:
     """Yield each entry of a run from the first source that has it, or else as a no-op."""
     no_ops = (Entry(index, run.term, NO_OP, b"") for index in range(run.first, run.last + 1))
     copies = merge(*(source.entries(run) for source in sources), no_ops, key=lambda entry: entry.index)

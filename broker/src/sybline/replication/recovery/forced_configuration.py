@@ -142,7 +142,7 @@ def make_sole_voter(
     )
     with contextlib.closing(journal):
         uid = files.random32() << 31 | files.random32() | 1  # never 0
-        journal.begin_another_cluster(uid)
+        journal.switch_to_new_cluster(uid)
         if any(each.damage for each in survivors):
             journal.set_vote(max(each.term for each in survivors) + 1, None)
             write_joined_log(files, journal, chosen, survivors)

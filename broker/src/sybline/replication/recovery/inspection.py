@@ -28,7 +28,7 @@ from sybline.storage.log.segment import Segment
 from sybline.storage.log.segment_reader import SegmentReader
 from sybline.storage.salvage.last_write import LastWrite, classify_tail
 from sybline.storage.salvage.startup import read_remains
-from sybline.storage.salvage.store import Salvage, floor_of, newest_configuration
+from sybline.storage.salvage.store import Salvage, newest_configuration, vote_floor_of
 from sybline.storage.vote import load_vote
 
 
@@ -121,7 +121,7 @@ def _damaged_survivor(place: DataDirectory, salvage: Salvage, damage: str) -> Su
         runs=tuple(runs),
         committed=max(remains.committed, salvage.committed),
         damage=damage,
-        floor=max(salvage.floor, floor_of(remains, vote.term)),
+        floor=max(salvage.floor, vote_floor_of(remains, vote.term)),
     )
 
 

@@ -28,7 +28,7 @@ log = structlog.get_logger(__name__)
 _Positive = Annotated[int, Meta(ge=1)]
 
 
-class BadOrder(Exception):
+class InvalidRecoveryOrder(Exception):
     """The file does not contain a valid recovery request; the text says why."""
 
 
@@ -55,13 +55,13 @@ def load_order(path: Path) -> RecoveryOrder | None:
     except FileNotFoundError:
         return None
     except OSError as error:
-        raise BadOrder(f"{path}: cannot be read: {error.strerror}") from error
+        raise InvalidRecoveryOrder(f"{path}: cannot be read: {error.strerror}") from error
     if len(content) > limits.RECOVERY_FILE_BYTES_MAX:
-        raise BadOrder(f"{path}: larger than {limits.RECOVERY_FILE_BYTES_MAX} bytes")
+        raise InvalidRecoveryOrder(f"{path}: larger than {limits.RECOVERY_FILE_BYTES_MAX} bytes")
     try:
         return msgspec.convert(parse_json(content), RecoveryOrder)
     except (DocumentError, msgspec.ValidationError) as error:
-        raise BadOrder(f"{path}: {error}") from error
+        raise InvalidRecoveryOrder(f"{path}: {error}") from error
 
 
 def apply_order_file(path: Path, files: Files, directory: Path, *, options: JournalOptions) -> None:
@@ -74,14 +74,16 @@ def apply_order_file(path: Path, files: Files, directory: Path, *, options: Jour
     """
     try:
         order = load_order(path)
-    except BadOrder as error:
+    except InvalidRecoveryOrder as error:
         log.warning("recovery_order_unreadable", reason=str(error))
         return
     if order is not None:
-        carry_out(order, files, directory, options=options)
+        execute_order(order, files, directory, options=options)
 
 
-def carry_out(order: RecoveryOrder, files: Files, directory: Path, *, options: JournalOptions) -> Configuration | None:
+def execute_order(
+    order: RecoveryOrder, files: Files, directory: Path, *, options: JournalOptions
+) -> Configuration | None:
     """Make a member the only one of a new cluster. Return None if the request is for another disk or state.
 
     Raises:

@@ -70,7 +70,7 @@ class Actor(ABC):
         if (rejected := self.machine().decide(self.login, operation)) is not None:
             raise self.error(rejected)
 
-    def check_not_foreign(self, queue: str) -> None:
+    def check_exclusive_owner(self, queue: str) -> None:
         """Check in the local state that a queue is not exclusive to another client."""
         if self.machine().is_foreign_queue(self.login.key(queue), self.login):
             raise self.error(Rejected(Reason.QUEUE_LOCKED, queue))

@@ -12,21 +12,21 @@ from sybline.state_machine.replies import Reason, Rejected
 _MISSING: Final = (Reason.QUEUE_NOT_FOUND, Reason.BIND_QUEUE_NOT_FOUND, Reason.EXCHANGE_NOT_FOUND)
 
 
-def _store(client: Actor, arguments: FieldTable) -> bytes | None:
+def _encode_arguments(client: Actor, arguments: FieldTable) -> bytes | None:
     """Return the stored form of arguments, or None while the cluster cannot store them."""
     return write_arguments(arguments) if client.machine().version >= AddBinding.fields_since["arguments"] else None
 
 
 async def add_binding(client: Actor, binding: Binding, arguments: FieldTable) -> None:
     """Add a binding to a named exchange. One that exists in the local state writes nothing to the log."""
-    command = AddBinding(client.login, *binding, _store(client, arguments) or b"")
+    command = AddBinding(client.login, *binding, _encode_arguments(client, arguments) or b"")
     if not client.vhost().is_bound(command):
         await client.execute(command)
 
 
 async def remove_binding(client: Actor, binding: Binding, arguments: FieldTable) -> None:
     """Remove a binding to a named exchange, if it exists with these arguments."""
-    await propose_removal(client, RemoveBinding(client.login, *binding, _store(client, arguments)))
+    await propose_removal(client, RemoveBinding(client.login, *binding, _encode_arguments(client, arguments)))
 
 
 async def propose_removal(client: Actor, command: Unbind | RemoveBinding) -> None:

@@ -12,7 +12,7 @@ from sybline.service.amqp_model.names import check_not_default, check_not_reserv
 from sybline.service.exchange_records import ExchangeRecord
 from sybline.service.validation import check_binding_key, check_exchange_name
 from sybline.state_machine import commands
-from sybline.state_machine.accounts.expressions import needs_of, needs_to_bind, needs_to_forward
+from sybline.state_machine.accounts.expressions import permissions_to_bind, permissions_to_forward, required_permissions
 from sybline.state_machine.declared import arguments
 from sybline.state_machine.declared.declarations import read_declaration
 from sybline.state_machine.permissions.actions import Action
@@ -36,7 +36,7 @@ async def declare_exchange(client: Actor, method: methods.ExchangeDeclare) -> me
         await client.catch_up()
         client.check(DeclarePassively("exchange", name))
         if not method.passive:
-            client.check(SendMethod(Action.CREATE_QUEUE, needs_of(Action.CREATE_QUEUE, name)))
+            client.check(SendMethod(Action.CREATE_QUEUE, required_permissions(Action.CREATE_QUEUE, name)))
         found = _ROUTING_KEYS if name == ROUTING_KEYS_ALIAS else client.vhost().declared_exchange(name)
         if found is not None or method.passive:
             if found is None:
@@ -46,7 +46,7 @@ async def declare_exchange(client: Actor, method: methods.ExchangeDeclare) -> me
             return methods.ExchangeDeclareOk()
         check_not_reserved("exchange", name)
         if isinstance(alternate := method.arguments.get("alternate-exchange"), str):
-            client.check(SendMethod(Action.CREATE_QUEUE, needs_to_forward(name, alternate)))
+            client.check(SendMethod(Action.CREATE_QUEUE, permissions_to_forward(name, alternate)))
         reply = await client.propose(_build_declaration(client, method))
         if reply == Done():
             return methods.ExchangeDeclareOk()
@@ -105,7 +105,7 @@ def _compare(client: Actor, found: DeclaredExchange, method: methods.ExchangeDec
     check_equivalent(client.describe("exchange", method.exchange), received, current)
 
 
-def _check_named(*names: str) -> None:
+def _reject_default_exchanges(*names: str) -> None:
     """Reject the default exchange and the one for Sybline's routing keys, because only queues can be bound to them."""
     check_text(*names)
     check_not_default(*names)
@@ -117,7 +117,7 @@ def _check_named(*names: str) -> None:
 async def delete_exchange(client: Actor, method: methods.ExchangeDelete) -> methods.ExchangeDeleteOk:
     """Delete an exchange, if it exists."""
     name = method.exchange
-    _check_named(name)
+    _reject_default_exchanges(name)
     check_not_reserved("exchange", name)
     if method.if_unused:
         await client.catch_up()
@@ -129,7 +129,7 @@ async def delete_exchange(client: Actor, method: methods.ExchangeDelete) -> meth
 
 
 def _read_binding(method: methods.ExchangeBind | methods.ExchangeUnbind) -> Binding:
-    _check_named(method.source, method.destination)
+    _reject_default_exchanges(method.source, method.destination)
     check_text(method.routing_key)
     check_binding_key(method.routing_key, field="routing_key")
     return Binding(method.source, method.routing_key, method.destination, to_exchange=True)
@@ -140,7 +140,7 @@ async def bind_exchange(client: Actor, method: methods.ExchangeBind) -> methods.
     binding = _read_binding(method)
     await client.catch_up()
     client.check(DeclarePassively("exchange", binding.destination))
-    needs = needs_to_bind(binding.exchange, binding.destination)
+    needs = permissions_to_bind(binding.exchange, binding.destination)
     client.check(SendMethod(Action.ADD_ROUTING_KEY, needs, (method.source, method.routing_key)))
     await add_binding(client, binding, method.arguments)
     return methods.ExchangeBindOk()

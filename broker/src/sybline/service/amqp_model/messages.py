@@ -21,7 +21,7 @@ from sybline.amqp_codec.properties import (
     join_properties,
     split_properties,
 )
-from sybline.auth.claims import account_named
+from sybline.auth.claims import token_account_name
 from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.service.amqp_model.actor import Actor
 from sybline.service.amqp_model.errors import precondition_failed
@@ -44,7 +44,7 @@ _DELAY_NAME: Final = encode_name(DELAY)
 
 
 # --- publishing ---
-def check_copies(state_version: int, headers: FieldTable) -> bool:
+def check_cc_headers(state_version: int, headers: FieldTable) -> bool:
     """Validate the headers CC and BCC, and return whether they take part in routing (R-13)."""
     if state_version < versions.COPY_HEADERS:
         if any(map(headers.get, COPY_HEADERS)):
@@ -66,7 +66,7 @@ def check_user_id(values: dict[str, bytes], client: Actor) -> bool:
     user = client.login.account
     if "user-id" not in values or (claimed := values["user-id"].decode(errors="replace")) == user:
         return False
-    if account_named(claimed) == user and client.machine().credential(claimed) is None:
+    if token_account_name(claimed) == user and client.machine().credential(claimed) is None:
         return False  # As in RabbitMQ, a token's own name is valid, but it must not pass for a stored user.
     if client.machine().decide(client.login, IMPERSONATE):
         raise precondition_failed(f"user_id property set to {quote(claimed)} but authenticated user was '{user}'")

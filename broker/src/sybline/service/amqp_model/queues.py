@@ -22,7 +22,7 @@ from sybline.service.amqp_model.names import (
 from sybline.service.declarations import compare_arguments
 from sybline.service.validation import check_binding_key, check_queue_name, check_routing_key
 from sybline.state_machine import commands
-from sybline.state_machine.accounts.expressions import needs_of, needs_to_bind, needs_to_forward
+from sybline.state_machine.accounts.expressions import permissions_to_bind, permissions_to_forward, required_permissions
 from sybline.state_machine.declared import arguments
 from sybline.state_machine.declared.queue_requests import QueueRequest
 from sybline.state_machine.permissions.actions import Action
@@ -126,15 +126,15 @@ class QueueMethods:
         client = self._client
         if queue is None:
             raise client.error(Rejected(Reason.QUEUE_NOT_FOUND, name))
-        client.check_not_foreign(name)
+        client.check_exclusive_owner(name)
         if not method.passive:
             self._compare(queue, method)
         await client.queue_declarations().note_use(queue)
 
     def _check_expressions(self, name: str, method: methods.QueueDeclare, *, is_new: bool) -> None:
-        needs = needs_of(Action.CREATE_QUEUE, name)
+        needs = required_permissions(Action.CREATE_QUEUE, name)
         if is_new and isinstance(exchange := method.arguments.get("x-dead-letter-exchange"), str):
-            needs += needs_to_forward(name, exchange)
+            needs += permissions_to_forward(name, exchange)
         self._client.check(SendMethod(Action.CREATE_QUEUE, needs))
 
     def _compare(self, queue: QueueStats, method: methods.QueueDeclare) -> None:
@@ -165,8 +165,10 @@ class QueueMethods:
         queue = self._find(name)
         self._client.check(DeclarePassively("queue", name))
         source = key if exchange == ROUTING_KEYS_ALIAS else exchange
-        client.check(SendMethod(Action.ADD_ROUTING_KEY, needs_to_bind(source, name), (stored_exchange(exchange), key)))
-        client.check_not_foreign(name)
+        client.check(
+            SendMethod(Action.ADD_ROUTING_KEY, permissions_to_bind(source, name), (stored_exchange(exchange), key))
+        )
+        client.check_exclusive_owner(name)
         if exchange != ROUTING_KEYS_ALIAS:
             await add_binding(client, binding, method.arguments)
         elif queue is None or key not in queue.keys:
@@ -176,7 +178,7 @@ class QueueMethods:
     async def unbind(self, method: methods.QueueUnbind) -> methods.QueueUnbindOk:
         client, binding = self._client, self._read_binding(method)
         exchange, key, name, _ = binding
-        await self._check_own(Action.DELETE_ROUTING_KEY, name)
+        await self._check_may_modify(Action.DELETE_ROUTING_KEY, name)
         if exchange == ROUTING_KEYS_ALIAS:
             await propose_removal(client, commands.Unbind(client.login, name, key))
         else:
@@ -184,23 +186,23 @@ class QueueMethods:
         return methods.QueueUnbindOk()
 
     # --- purge and delete ---
-    async def _check_own(self, action: Action, name: str) -> int:
+    async def _check_may_modify(self, action: Action, name: str) -> int:
         """Catch up, check that the client may change the queue, and return the number of its consumers."""
         consumers = await self._count_consumers(name)
         self._client.check(Perform(action, (name,)))
-        self._client.check_not_foreign(name)
+        self._client.check_exclusive_owner(name)
         return consumers
 
     async def purge(self, method: methods.QueuePurge) -> methods.QueuePurgeOk:
         name = self.resolve(method.queue)
-        await self._check_own(Action.PURGE_QUEUE, name)
+        await self._check_may_modify(Action.PURGE_QUEUE, name)
         reply = await self._client.execute(commands.Purge(self._client.login, name))
         assert isinstance(reply, Moved)
         return methods.QueuePurgeOk(min(reply.count, limits.QUEUE_NUMBER_MAX))
 
     async def delete(self, method: methods.QueueDelete) -> methods.QueueDeleteOk:
         client, name = self._client, self.resolve(method.queue)
-        if await self._check_own(Action.DELETE_QUEUE, name) and method.if_unused:
+        if await self._check_may_modify(Action.DELETE_QUEUE, name) and method.if_unused:
             raise precondition_failed(f"{client.describe('queue', name)} in use")
         if (queue := self._find(name)) is not None:
             await client.execute(commands.DeleteQueue(client.login, name, method.if_empty))

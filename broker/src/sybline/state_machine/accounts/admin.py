@@ -358,7 +358,7 @@ def _authorise_assignment(state: State, command: AssignRole | UnassignRole, acti
 
 # --- deduplication (G-4) ---
 def _is_duplicate(state: State, caller: Caller, operation: Operation) -> bool:
-    return state.accounts.operations.did(caller.consumer, operation, state.now_ms)
+    return state.accounts.operations.was_performed(caller.consumer, operation, state.now_ms)
 
 
 def _remember(state: State, caller: Caller, operation: Operation) -> None:

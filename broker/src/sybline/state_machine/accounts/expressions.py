@@ -41,7 +41,7 @@ NO_PERMISSIONS: Final = VhostPermissions()
 
 
 # --- what operations need ---
-def needs_of(action: Action, name: str, *, is_first: bool = True) -> tuple[Need, ...]:
+def required_permissions(action: Action, name: str, *, is_first: bool = True) -> tuple[Need, ...]:
     """Return the permissions that an action requires on one entity, or () if no expression can allow it.
 
     After the queue, the entities of a redrive have its target, and those of a binding its routing keys.
@@ -59,19 +59,19 @@ def needs_of(action: Action, name: str, *, is_first: bool = True) -> tuple[Need,
     return ()
 
 
-def needs_to_publish(exchange: str) -> tuple[Need, ...]:
+def permissions_to_publish(exchange: str) -> tuple[Need, ...]:
     """Return the permissions required to publish."""
     return (("write", exchange or BY_QUEUE_NAME),)
 
 
-def needs_to_bind(source: str, destination: str) -> tuple[Need, ...]:
+def permissions_to_bind(source: str, destination: str) -> tuple[Need, ...]:
     """Return the permissions required to add or remove a binding."""
     return ("write", destination), ("read", source)
 
 
-def needs_to_forward(source: str, exchange: str) -> tuple[Need, ...]:
+def permissions_to_forward(source: str, exchange: str) -> tuple[Need, ...]:
     """Return the permissions required to set a dead-letter exchange or an alternate exchange."""
-    return ("read", source), *needs_to_publish(exchange)
+    return ("read", source), *permissions_to_publish(exchange)
 
 
 # --- matching ---

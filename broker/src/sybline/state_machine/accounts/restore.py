@@ -22,13 +22,13 @@ def decide_reset_access(state: State, meta: Meta, command: ResetAccess) -> Decis
         if command.password is not None and state.accounts.is_bootstrapped:
             _make_administrator(state, command.username, command.password, meta.index)
         if state.version >= OwnedUser.fields_since["is_held"]:
-            _hold_owned_users(state)
+            _disable_owned_users(state)
         return Done()
 
     return change
 
 
-def _hold_owned_users(state: State) -> None:
+def _disable_owned_users(state: State) -> None:
     """Disable controller-managed users, whose credentials may have been revoked since the backup (M-6)."""
     accounts, deny = state.accounts, state.accounts.role(roles.DENY)
     assert deny is not None

@@ -159,7 +159,7 @@ def check_readable(data: bytes) -> None:
         raise UnknownCheckpoint(str(error)) from error
     version = fields[_VERSION_AT] if len(fields) > _VERSION_AT else versions.FIRST
     if version > versions.KNOWN:
-        raise UnknownCheckpoint(versions.too_old(version))
+        raise UnknownCheckpoint(versions.unsupported_version_message(version))
     if fields[0] not in (FORMAT_OF_FIRST, FORMAT):
         raise UnknownCheckpoint(f"unsupported checkpoint format {fields[0]}; supported: {FORMAT_OF_FIRST} and {FORMAT}")
 
@@ -254,11 +254,11 @@ def _dump(state: State, expand: Expand, queues: object, vhosts: object) -> tuple
         queues,
         [part.dump(expand) for part in parts],
         # Omitted in version 1, so that release 0.1.0 dumps the same bytes.
-        *(_dump_later_parts(state, expand, vhosts) if state.version > versions.FIRST else ()),
+        *(_dump_versioned_parts(state, expand, vhosts) if state.version > versions.FIRST else ()),
     )
 
 
-def _dump_later_parts(state: State, expand: Expand, vhosts: object) -> tuple[object, ...]:
+def _dump_versioned_parts(state: State, expand: Expand, vhosts: object) -> tuple[object, ...]:
     second = state.version, state.producers.dump(expand), state.outside.dump(expand), state.settings.encode()
     if state.version < versions.DELIVERY_FEATURES:
         return second

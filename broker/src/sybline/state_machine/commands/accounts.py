@@ -22,7 +22,7 @@ class CreateUser(Command, frozen=True, tag=33):
     # The epoch at which the API found this to be the user's password (G-4), or 0 if it did not check.
     same_as_epoch: int = 0
 
-    def values_since(self) -> int:
+    def min_version_for_values(self) -> int:
         return versions.IMPORTED_HASHES if self.password.is_imported else FIRST
 
 

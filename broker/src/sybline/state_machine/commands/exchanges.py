@@ -21,7 +21,7 @@ class DeclareExchange(Command, frozen=True, tag=80):
     def new_names(self) -> tuple[str, ...]:
         return self.name, self.alternate
 
-    def values_since(self) -> int:
+    def min_version_for_values(self) -> int:
         return self.since if self.kind in FIRST_KINDS else versions.HEADERS_EXCHANGES
 
 

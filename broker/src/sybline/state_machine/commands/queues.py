@@ -15,7 +15,7 @@ def _dead_letter_names(features: QueueFeatures | None) -> tuple[str, ...]:
     return () if features is None else (features.dead_letter_exchange, features.dead_letter_routing_key)
 
 
-def _options_since(size: int, features: QueueFeatures | None, definition: QueueDefinition | None) -> int:
+def _min_version_for_options(size: int, features: QueueFeatures | None, definition: QueueDefinition | None) -> int:
     features = features or DEFAULT_FEATURES
     if features.controls_flow or (definition is not None and definition.has_flow_arguments):
         return versions.FLOW_CONTROL
@@ -47,8 +47,8 @@ class DeclareQueue(Command, frozen=True, tag=16):
     def new_names(self) -> tuple[str, ...]:
         return self.name, self.routing_key, *_dead_letter_names(self.features)
 
-    def values_since(self) -> int:
-        return _options_since(self.size, self.features, self.definition)
+    def min_version_for_values(self) -> int:
+        return _min_version_for_options(self.size, self.features, self.definition)
 
 
 class DeleteQueue(Command, frozen=True, tag=17):
@@ -125,8 +125,8 @@ class ConfigureQueue(Command, frozen=True, tag=23):
     def new_names(self) -> tuple[str, ...]:
         return _dead_letter_names(self.features)
 
-    def values_since(self) -> int:
-        return _options_since(self.size, self.features, self.definition)
+    def min_version_for_values(self) -> int:
+        return _min_version_for_options(self.size, self.features, self.definition)
 
 
 class SetQueueOwner(Command, frozen=True, tag=24):

@@ -54,7 +54,7 @@ class PutPolicy(Command, frozen=True, tag=114):
     policy: Policy
     since = 4
 
-    def values_since(self) -> int:
+    def min_version_for_values(self) -> int:
         return FIRST if FLOW_KEYS.keys().isdisjoint(parse_valid(self.policy.definition)) else FLOW_CONTROL
 
 

@@ -114,9 +114,9 @@ class QueueDefinition(Struct, frozen=True, kw_only=True, omit_defaults=True, for
         """Return a copy whose options without any policy equal `own`, adding as few explicit options as possible."""
         independent = {name: value for name, value in own.items() if name not in _DEPENDENT}
         dependent = {name: value for name, value in own.items() if name in _DEPENDENT}
-        return self._with_differing(independent)._with_differing(dependent)
+        return self._with_differing_options(independent)._with_differing_options(dependent)
 
-    def _with_differing(self, wanted: Options) -> "QueueDefinition":
+    def _with_differing_options(self, wanted: Options) -> "QueueDefinition":
         current = derive_options(self, {})
         return self.with_options({name: value for name, value in wanted.items() if value != current[name]})
 
@@ -132,7 +132,7 @@ def _list_sources(queue_type: str) -> tuple[_Source, ...]:
     return (
         # Source              Options                       It has a value if
         _lower_limits,        # lengths, attempts, TTLs     the policy has that limit; a lower stated one is kept
-        _stricter_flow,       # pause, rate, unacked limits the queue or the policy has that limit; both are kept
+        _stricter_flow_limits,       # pause, rate, unacked limits the queue or the policy has that limit; both are kept
         _policy_target,       # dead-letter exchange, key   the policy has a part that the queue does not state
         _rejecting_policy,    # overflow                    the policy's `reject-publish` meets the option `drop_oldest`
         _explicit_options,    # any                         the user has set the option
@@ -197,7 +197,7 @@ def _lower_limits(definition: QueueDefinition, policy: PolicyKeys, above: Option
     }
 
 
-def _stricter_flow(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
+def _stricter_flow_limits(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
     of_policy = read_flow_keys(policy)
     return of_policy and choose_stricter(definition.stated, of_policy)
 

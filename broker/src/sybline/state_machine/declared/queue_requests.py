@@ -66,7 +66,7 @@ class QueueRequest:
         return replace(translated, **flow) if flow else translated
 
     @property
-    def states_pause(self) -> bool:
+    def specifies_paused(self) -> bool:
         """Return whether the request specifies `paused`. If not, an existing queue keeps its value (F-14)."""
         return self.options.paused is not None or self.arguments.get("x-paused") is not None
 

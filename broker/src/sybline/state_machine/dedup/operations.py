@@ -53,7 +53,7 @@ class Operations(ExpiringTable[bytes, _Done]):
         if len(done) > limits.RETRY_OPERATIONS_MAX:
             del done[next(iter(done))]
 
-    def did(self, consumer: bytes, operation: Operation, now_ms: int) -> bool:
+    def was_performed(self, consumer: bytes, operation: Operation, now_ms: int) -> bool:
         """Return whether the session performed this operation within the retry window."""
         done_ms = (self.rows.get(consumer) or {}).get(operation)
         return done_ms is not None and done_ms + limits.RETRY_WINDOW_MS >= now_ms

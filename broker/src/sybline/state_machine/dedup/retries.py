@@ -39,7 +39,7 @@ class Outcome(IntEnum):
     DISCARDED = 2
 
 
-class Remembered(NamedTuple):
+class OutcomeRange(NamedTuple):
     """Part of a range of positions, and whether the session recently gave it the same outcome."""
 
     position: int
@@ -76,7 +76,7 @@ class _Ranges:
 
     def remember(self, start: int, end: int, now_ms: int) -> None:
         """Add a range. Ranges that it overlaps become part of it."""
-        for other in self._touching(start, end):
+        for other in self._overlapping_starts(start, end):
             other_end = self._remove(other)
             start, end = min(start, other), max(end, other_end)
         if self.by_start:
@@ -90,12 +90,12 @@ class _Ranges:
 
     def recent(self, start: int, end: int, now_ms: int) -> Iterator[tuple[int, int]]:
         """Yield the parts of [start, end) that are remembered, in order."""
-        for other in self._touching(start, end):
+        for other in self._overlapping_starts(start, end):
             other_end, time_ms = self.by_start[other]
             if time_ms + limits.RETRY_WINDOW_MS >= now_ms:
                 yield max(start, other), min(end, other_end)
 
-    def _touching(self, start: int, end: int) -> list[int]:
+    def _overlapping_starts(self, start: int, end: int) -> list[int]:
         first = max(bisect_right(self.starts, start) - 1, 0)
         stop = bisect_left(self.starts, end)
         return [other for other in self.starts[first:stop] if self.by_start[other][0] > start]
@@ -162,7 +162,7 @@ class RecentOutcomes(ExpiringTable[bytes, _Ranges]):
         ranges.trim(now_ms)
         self.rows.move_to_end(consumer, alone=len(ranges.starts) > _RANGES_PER_PAGE)
 
-    def cut(self, consumer: bytes, scope: int, position: int, count: int, now_ms: int) -> Iterator[Remembered]:
+    def cut(self, consumer: bytes, scope: int, position: int, count: int, now_ms: int) -> Iterator[OutcomeRange]:
         """Split a range into the parts that recently got this outcome from the session, and the others."""
         ranges = self.rows.get(consumer)
         at, end = position, position + count
@@ -171,11 +171,11 @@ class RecentOutcomes(ExpiringTable[bytes, _Ranges]):
             for known, known_end in ranges.recent(start, start + count, now_ms):
                 known, known_end = known & _POSITION_MASK, known_end & _POSITION_MASK
                 if at < known:
-                    yield Remembered(at, known - at, recent=False)
-                yield Remembered(known, known_end - known, recent=True)
+                    yield OutcomeRange(at, known - at, recent=False)
+                yield OutcomeRange(known, known_end - known, recent=True)
                 at = known_end
         if at < end:
-            yield Remembered(at, end - at, recent=False)
+            yield OutcomeRange(at, end - at, recent=False)
 
     def check_invariants(self) -> None:
         """Raise AssertionError if a table is inconsistent."""

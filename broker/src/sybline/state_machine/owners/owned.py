@@ -111,7 +111,7 @@ def decide_apply_user(state: State, meta: Meta, command: ApplyUser) -> Decision:
             state.outside.cut(user.name, state.now_ms)  # An earlier user of this name may have external sessions.
         if command.password is not None and state.ownership.is_held(user.name):
             _set_password(state, meta, user, structs.replace(command, grace_ms=0))
-            _enable_held(state, user)
+            _enable_restored_user(state, user)
         else:
             _set_password(state, meta, user, command)
         _set_roles(state, user, own, command.roles, command.caller.vhost)
@@ -189,7 +189,7 @@ def _set_password(state: State, meta: Meta, user: User, command: ApplyUser) -> N
     state.ownership.users.put(user.name, owned)
 
 
-def _enable_held(state: State, user: User) -> None:
+def _enable_restored_user(state: State, user: User) -> None:
     """Enable a restored user, and end the sessions that were opened with the password of the backup (M-6)."""
     state.ownership.end_hold(user.name)
     login.end_all(state, user.name)

@@ -165,7 +165,7 @@ def _build_repeat(node: Repeat, *, is_forward: bool) -> Iterator[_Step]:
         build = partial(next, repeat(build()))
     yield from (build() for _ in range(node.least))
     if node.most is not None:
-        yield partial(_follow_some, [build() for _ in range(node.most - node.least)])
+        yield partial(_follow_any_prefix, [build() for _ in range(node.most - node.least)])
     elif isinstance(node.body, Byte):
         yield partial(_next_bytes if is_forward else _previous_bytes, _to_table(node.body.members))
     else:
@@ -222,7 +222,7 @@ def _follow(steps: Sequence[_Step], at: int, subject: _Subject) -> int:
     return at
 
 
-def _follow_some(steps: Sequence[_Step], at: int, subject: _Subject) -> int:
+def _follow_any_prefix(steps: Sequence[_Step], at: int, subject: _Subject) -> int:
     reached = at
     for step in steps:
         if not (at := step(at, subject)):

@@ -8,7 +8,7 @@ from msgspec import Struct
 from sybline import limits
 from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine import versions
-from sybline.state_machine.accounts.expressions import matches, needs_of, needs_to_publish
+from sybline.state_machine.accounts.expressions import matches, permissions_to_publish, required_permissions
 from sybline.state_machine.metadata.header_values import read_copies
 from sybline.state_machine.permissions.actions import ANY, KEY_ACTIONS, Action
 from sybline.state_machine.permissions.subject import Subject, Verdict, destination_entity, forbidden
@@ -35,7 +35,7 @@ class Perform(Struct, gc=False):
         if action in who.grants.consuming and len(names) == 1 and matches(who.grants.consuming[action], names[0]):
             return None
         for number, name in enumerate(names):
-            rejected = who.check(action, name, needs_of(action, name, is_first=False) if number else None)
+            rejected = who.check(action, name, required_permissions(action, name, is_first=False) if number else None)
             if rejected and not _may_use_reply_queue(who, action, name):
                 return rejected
         return None if names else forbidden(action, "")
@@ -93,7 +93,7 @@ class Publish(Struct, gc=False):
             if not any(who.may(action, on=each) for each in guard.keys):
                 return forbidden(action, key)
         elif action not in who.grants or not who.grants[action].is_unlimited:
-            rejected = who.check(action, entity, needs_to_publish(exchange))
+            rejected = who.check(action, entity, permissions_to_publish(exchange))
             if rejected and not _may_use_reply_queue(who, action, entity):
                 return rejected
         if guard is not None:

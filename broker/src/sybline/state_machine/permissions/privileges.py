@@ -54,7 +54,7 @@ class See(Struct):
     name: str
 
     def check(self, who: Subject) -> Verdict:
-        if _lists_all(who) or who.may(*_MANAGING, *(_USING if self.kind == "queue" else ()), on=self.name):
+        if _may_list_all(who) or who.may(*_MANAGING, *(_USING if self.kind == "queue" else ()), on=self.name):
             return None
         rejected = forbidden(Action.PEEK_QUEUE if self.kind == "queue" else Action.CREATE_QUEUE, self.name)
         if self.kind != "exchange":
@@ -106,7 +106,7 @@ def _has_expressions(who: Subject) -> bool:
     return who.grants.expressions is not None and DENY not in (*who.user.roles, *who.user.roles_in(who.vhost.number))
 
 
-def _lists_all(who: Subject) -> bool:
+def _may_list_all(who: Subject) -> bool:
     return _is_monitor(who) or (_has_expressions(who) and not MANAGEMENT_TAGS.isdisjoint(who.grants.tags))
 
 
@@ -118,8 +118,8 @@ def _may_use_route(who: Subject, *tags: str) -> bool:
 HAVE_SESSION: Final = Privilege("", lambda _: True)
 LOG_IN: Final = Privilege("LogIn", lambda who: type(who.user) is not TokenUser or who.user.has_scopes or who.has_role)
 USE_MESSAGES: Final = Privilege("SubmitBatchedMessages", lambda who: who.may(*_MESSAGING))
-LIST_EVERYTHING: Final = Privilege("ListEverything", lambda who: who.may(Action.MANAGE_CLUSTER) or _lists_all(who))
-SEE_POLICIES: Final = Privilege("PeekQueue", lambda who: _lists_all(who) or who.may(*_IN_VHOST))
+LIST_EVERYTHING: Final = Privilege("ListEverything", lambda who: who.may(Action.MANAGE_CLUSTER) or _may_list_all(who))
+SEE_POLICIES: Final = Privilege("PeekQueue", lambda who: _may_list_all(who) or who.may(*_IN_VHOST))
 SEE_CLUSTER: Final = Privilege("ManageCluster", lambda who: _is_monitor(who) or who.may(Action.MANAGE_CLUSTER))
 SEE_CLIENTS: Final = Privilege("ListAccounts", lambda who: _is_monitor(who) or who.may(Action.LIST_ACCOUNTS))
 IMPERSONATE: Final = Privilege("Impersonate", lambda who: IMPERSONATOR in who.grants.tags)

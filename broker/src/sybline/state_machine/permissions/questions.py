@@ -7,7 +7,7 @@ from typing import Final
 from msgspec import Struct, structs
 
 from sybline.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
-from sybline.state_machine.accounts.expressions import needs_of, needs_to_bind
+from sybline.state_machine.accounts.expressions import permissions_to_bind, required_permissions
 from sybline.state_machine.commands import Caller, DeclareQueue
 from sybline.state_machine.permissions import privileges
 from sybline.state_machine.permissions.actions import KEY_ACTIONS, Action
@@ -58,7 +58,7 @@ class Question(Struct):
                 yield Perform(Action.BATCH_ACK, (name,))
         elif action is Action.CREATE_QUEUE:
             if self.amqp:
-                yield from (_declare_passively(vhost, name), SendMethod(action, needs_of(action, name)))
+                yield from (_declare_passively(vhost, name), SendMethod(action, required_permissions(action, name)))
             if name not in vhost.queues and vhost.exchanges.find(name) is None:
                 yield DefineQueue(DeclareQueue(Caller("", b""), name, name, 0, 0, dead_letter=False))
             elif not self.amqp:
@@ -72,7 +72,7 @@ class Question(Struct):
         target, queue = self.target, vhost.queues.get(self.target)
         if self.amqp and target and action is Action.ADD_ROUTING_KEY:
             yield _declare_passively(vhost, target)
-            yield SendMethod(action, needs_to_bind(exchange or key, target), (exchange, key))
+            yield SendMethod(action, permissions_to_bind(exchange or key, target), (exchange, key))
             has_key = not exchange and queue is not None and key in queue.keys
             if has_key or Binding(exchange, key, target, queue is None) in vhost.exchanges.bindings:
                 return

@@ -8,7 +8,7 @@ from msgspec import UNSET, Struct, UnsetType
 from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.role_names import ROLE_PREFIX
 from sybline.state_machine import versions
-from sybline.state_machine.accounts.expressions import NOTHING, Need, matches, needs_of
+from sybline.state_machine.accounts.expressions import NOTHING, Need, matches, required_permissions
 from sybline.state_machine.accounts.grants import Grants
 from sybline.state_machine.accounts.roles import DENY, ROOT, Rule
 from sybline.state_machine.accounts.users import TokenUser, User
@@ -62,7 +62,9 @@ class Subject(Struct, gc=False):
         if expressions is None:
             # Members of earlier releases name no entity for NAMED_ACTIONS, and all members must reply alike.
             return by_roles or forbidden(action, "" if grant is None and action in NAMED_ACTIONS else name)
-        if (ceiling := self.grants.ceiling(action)) is None or not (needs := needs or needs_of(action, name)):
+        if (ceiling := self.grants.ceiling(action)) is None or not (
+            needs := needs or required_permissions(action, name)
+        ):
             return forbidden(action, name)
         for access, needed in needs:
             if not matches(getattr(expressions, access), needed):
@@ -71,10 +73,12 @@ class Subject(Struct, gc=False):
 
     def may(self, *actions: Action, on: str = "") -> bool:
         """Return whether any of the actions is allowed on a name, or on at least one name if it is ""."""
-        return any(self.check(each, on) is None if on else self._may_somewhere(each) for each in actions)
+        return any(self.check(each, on) is None if on else self._may_on_some_name(each) for each in actions)
 
-    def _may_somewhere(self, action: Action) -> bool:
-        sides = [getattr(self.grants.expressions, access, "") or NOTHING for access, _ in needs_of(action, "")]
+    def _may_on_some_name(self, action: Action) -> bool:
+        sides = [
+            getattr(self.grants.expressions, access, "") or NOTHING for access, _ in required_permissions(action, "")
+        ]
         return action in self.grants or bool(sides and NOTHING not in sides and self.grants.ceiling(action))
 
     @property

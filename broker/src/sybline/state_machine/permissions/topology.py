@@ -12,7 +12,12 @@ from msgspec import Struct
 from sybline import limits
 from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine import versions
-from sybline.state_machine.accounts.expressions import Need, needs_of, needs_to_bind, needs_to_forward
+from sybline.state_machine.accounts.expressions import (
+    Need,
+    permissions_to_bind,
+    permissions_to_forward,
+    required_permissions,
+)
 from sybline.state_machine.accounts.grants import Grant
 from sybline.state_machine.accounts.users import TokenUser
 from sybline.state_machine.commands import AddBinding, ConfigureQueue, DeclareQueue, RemoveBinding
@@ -44,7 +49,7 @@ class DefineQueue(Struct):
             rejected = rejected or who.check(_CREATE, name + limits.DEAD_LETTER_SUFFIX)
         # CreateQueue implies the first binding, but must not get around a deny that names the key.
         may_bind = who.role_allows(_BIND, key) or (who.role_allows(_CREATE, key) and not who.role_denies(_BIND, key))
-        needs = needs_of(_CREATE, name) if key == name else needs_to_bind(key, name)
+        needs = required_permissions(_CREATE, name) if key == name else permissions_to_bind(key, name)
         rejected = rejected or who.check(_BIND, key, needs, None if may_bind else forbidden(_BIND, key))
         is_plain = (
             features is not None and features.exclusive and not (features.routes_dead_letters or command.dead_letter)
@@ -100,7 +105,7 @@ def _check_forwarding(who: Subject, source: str, exchange: str, by_roles: Verdic
     # Messages may keep any key, and a key of the default exchange may name any queue. So no deny may be in reach.
     if not all(each and each.covers(destination_entity(exchange, "")) for each in map(who.grants.ceiling, KEY_ACTIONS)):
         return by_roles
-    return who.check(_CREATE, source, needs_to_forward(source, exchange), by_roles)
+    return who.check(_CREATE, source, permissions_to_forward(source, exchange), by_roles)
 
 
 def _check_target(who: Subject, exchange: str, key: str) -> Verdict:
@@ -131,7 +136,7 @@ class ChangeBinding(Struct):
     def check(self, who: Subject) -> Verdict:
         action, entity = self.action, destination_entity(self.exchange, self.key)
         names = (entity,) if self.destination is None else (self.destination, entity)
-        needs = needs_to_bind(self.exchange, names[0])[-len(names) :]
+        needs = permissions_to_bind(self.exchange, names[0])[-len(names) :]
         return (
             who.check(action, names[0], needs, self._check_grant(who, who.grants.get(action), names))
             or self._check_grant(who, who.grants.ceiling(action), names)

@@ -127,12 +127,12 @@ def _format_value(value: int | str) -> str | int:
 def _create(state: State, command: DeclareQueue, declared: Declared) -> AnyReply:
     vhost = state.vhost_of(command.caller)
     queue = state.add_queue(vhost.number, command.name, declared, dead_letter_of="")
-    flow_control.follow_options(state, queue, DEFAULT_FEATURES)
+    flow_control.apply_flow_options(state, queue, DEFAULT_FEATURES)
     subscriptions.track(state, queue, command.caller)
     if command.dead_letter:
         _attach_dead_letter_queue(state, queue)
     vhost.routing.bind(command.routing_key, queue)
-    options.follow_policies(state, queue, is_new=True)
+    options.apply_matching_policies(state, queue, is_new=True)
     return Done()
 
 
@@ -241,7 +241,7 @@ def decide_purge(state: State, meta: Meta, command: Purge) -> Decision:
     if command.positions and state.version >= versions.PURGE_IN_ANY_STATE:
         return lambda: _purge_by_ids(state, queue, command)
     if command.positions:
-        return lambda: _purge_some(state, queue, command.positions)
+        return lambda: _purge_positions(state, queue, command.positions)
     stay = 0 if command.include_leased else queue.leased.messages
     if queue.total == stay:
         return Moved(0)
@@ -269,7 +269,7 @@ def _purge_by_ids(state: State, queue: Queue, command: Purge) -> AnyReply:
     return Moved(removed)
 
 
-def _purge_some(state: State, queue: Queue, positions: Sequence[PositionRange]) -> AnyReply:
+def _purge_positions(state: State, queue: Queue, positions: Sequence[PositionRange]) -> AnyReply:
     removed = 0
     for span in peeking.waiting_at(queue, positions):
         queue.take(span)

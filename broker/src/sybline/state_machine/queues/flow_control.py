@@ -16,7 +16,7 @@ from sybline.state_machine.state import State
 SWEPT_PER_TICK_MAX: Final = 1_000  # Rows of marks. Each takes up to 20 us.
 
 
-def follow_options(state: State, queue: Queue, before: QueueFeatures) -> None:
+def apply_flow_options(state: State, queue: Queue, before: QueueFeatures) -> None:
     """Apply a queue's new flow-control options. Ticks apply a changed group limit to the existing groups."""
     queue.changes()
     options = queue.options

@@ -41,7 +41,7 @@ class LiveRuns(NamedTuple):
     retained: tuple[int, int] = (0, 0)
 
 
-class _Found:
+class _LiveRunCollector:
     """The live runs found so far, complete up to the position `end`, which is lowered if there are too many."""
 
     __slots__ = ("budget", "end", "left", "parts")
@@ -70,7 +70,7 @@ def live_bodies(state: State, start: int, end: int, runs_max: int) -> LiveRuns:
 
     If they need more than about `runs_max` runs, the result covers only a non-empty prefix of the range.
     """
-    found = _Found(end, runs_max)
+    found = _LiveRunCollector(end, runs_max)
     queues = [queue for queue in state.queues.values() if queue.total and queue.last_key >= start]
     for queue in queues:
         if queue.history is None or queue.marked is not None:  # A stream has no other list than its schedule.
@@ -92,7 +92,7 @@ def needs_body(state: State, start: int, end: int) -> bool:
             segments = [] if queue.history is None else list(queue.history.overlapping(start, end))
             if any(each.summary.lowest >= start for each in segments):  # This needs no disk.
                 return True
-            found = _Found(end, 1)
+            found = _LiveRunCollector(end, 1)
             _scan_queue(queue, start, found)
             if queue.history is not None:
                 _merge_streams([(queue.history, segments)], start, found)
@@ -101,7 +101,7 @@ def needs_body(state: State, start: int, end: int) -> bool:
     return False
 
 
-def _scan_queue(queue: Queue, start: int, found: _Found) -> None:
+def _scan_queue(queue: Queue, start: int, found: _LiveRunCollector) -> None:
     """Add the messages of each list of a queue. A moved message's position comes from its move record."""
     is_moved = queue.moves.is_moved if len(queue.moves) else None
     if len(queue.moves) < queue.total:  # else all were moved in, as to most dead-letter queues
@@ -122,7 +122,9 @@ def _scan_queue(queue: Queue, start: int, found: _Found) -> None:
         found.add([(position, 1, queue.bytes // queue.total) for position in positions])
 
 
-def _merge_streams(streams: list[tuple[StreamHistory, list[IndexSegment]]], start: int, found: _Found) -> None:
+def _merge_streams(
+    streams: list[tuple[StreamHistory, list[IndexSegment]]], start: int, found: _LiveRunCollector
+) -> None:
     """Add the retained messages of all streams as one list.
 
     A heap is slow with many streams, so it only chooses the parts, and one sort orders their runs. They
@@ -167,7 +169,7 @@ def _estimate_retained(segments: list[IndexSegment], start: int, end: int) -> tu
     return runs, body_bytes
 
 
-def _fresh_rows(runs: Runs, start: int, found: _Found, is_moved: _IsMoved | None) -> list[_Row]:
+def _fresh_rows(runs: Runs, start: int, found: _LiveRunCollector, is_moved: _IsMoved | None) -> list[_Row]:
     rows: list[_Row] = []
     for columns in runs.columns_between(start, found.end):
         rows += zip(*columns, strict=True)
@@ -178,7 +180,7 @@ def _fresh_rows(runs: Runs, start: int, found: _Found, is_moved: _IsMoved | None
     return rows
 
 
-def _scheduled_rows(schedule: Timetable, start: int, found: _Found) -> list[_Row]:
+def _scheduled_rows(schedule: Timetable, start: int, found: _LiveRunCollector) -> list[_Row]:
     rows: list[_Row] = []
     for keys, counts, _, sizes, _ in schedule.columns_between(start, found.end):
         rows += zip(keys, counts, sizes, strict=True)
@@ -187,7 +189,7 @@ def _scheduled_rows(schedule: Timetable, start: int, found: _Found) -> list[_Row
     return rows[: found.runs_max + 1]
 
 
-def _span_rows(spans: Iterator[MessageRange], found: _Found, is_moved: _IsMoved | None) -> list[_Row]:
+def _span_rows(spans: Iterator[MessageRange], found: _LiveRunCollector, is_moved: _IsMoved | None) -> list[_Row]:
     rows = ((span.key, span.count, span.size_bytes) for span in spans if is_moved is None or not is_moved(span.key))
     return list(islice(rows, found.runs_max + 1))
 

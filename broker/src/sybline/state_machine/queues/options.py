@@ -43,7 +43,7 @@ def refresh(state: State, queue: Queue) -> None:
     _set(state, queue, queue.declared, queue.policies, _NOBODY)
 
 
-def follow_policies(state: State, queue: Queue, *, is_new: bool = False) -> int:
+def apply_matching_policies(state: State, queue: Queue, *, is_new: bool = False) -> int:
     """Apply the policies that currently match a queue, and return the cost in matching steps."""
     declared = upgrade(state, queue.declared)
     matched, steps = match_policies(state.vhosts[queue.vhost].policies, queue, declared)
@@ -105,7 +105,7 @@ def _set(
         retention.update_grace_period(state, queue, features)
         before = queue.options
         queue.set_options(features)
-        flow_control.follow_options(state, queue, before)
+        flow_control.apply_flow_options(state, queue, before)
         subscriptions.track(state, queue, caller, grace_ms=grace_ms)
         dead_letters.reroute(state, queue)
     state.timers.trims.arm(queue)

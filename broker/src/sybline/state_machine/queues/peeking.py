@@ -21,7 +21,7 @@ SCHEDULED = "scheduled"
 BLOCKED = "blocked"
 
 
-class Peeked(Struct, frozen=True):
+class PeekedMessage(Struct, frozen=True):
     """One message as a listing shows it."""
 
     key: int  # The order key in the queue.
@@ -37,7 +37,7 @@ class Peeked(Struct, frozen=True):
     expires_at_ms: int = 0  # The wall time at which it expires, or 0.
 
 
-def peek(queue: Queue, calendar: Calendar, after: int, holder: bytes = b"") -> Iterator[Peeked]:
+def peek(queue: Queue, calendar: Calendar, after: int, holder: bytes = b"") -> Iterator[PeekedMessage]:
     """Yield the messages with a key above `after`. The queue must not change meanwhile.
 
     With `holder`, only the messages that this consumer leases are yielded.
@@ -47,7 +47,7 @@ def peek(queue: Queue, calendar: Calendar, after: int, holder: bytes = b"") -> I
         for key in range(max(span.key, after + 1), span.end):
             moved = queue.moves.get(key)
             expiry = None if queue.marked is None else queue.marked.expiries.at(key)
-            yield Peeked(
+            yield PeekedMessage(
                 key,
                 key if moved is None else moved.position,
                 READY if state == BLOCKED and queue.has_free_slot(key) else state,

@@ -144,7 +144,7 @@ class AccountReads:
         """Return whether the caller's session created this user within the retry window (G-4)."""
         operation = (Action.CREATE_USER.value, username)
         operations = self._state.accounts.operations
-        return operations.did(caller.consumer, operation, self._state.now_ms)
+        return operations.was_performed(caller.consumer, operation, self._state.now_ms)
 
     def roles(self) -> Iterator[ListedRole]:
         """Yield all roles, the built-in ones first."""

@@ -8,7 +8,7 @@ HOLDING_OPTIONS: Final = ("paused", "max_unacked", "rate_limit", "group_max_unac
 _SCALING_MS: Final = 60_000  # A new worker should get a message within about this time.
 
 
-def find_holding_option(queue: QueueStats, now_ms: int) -> str:
+def find_throttling_option(queue: QueueStats, now_ms: int) -> str:
     """Return which of HOLDING_OPTIONS is throttling deliveries at this log time, or "" if none is."""
     options, deliverable = queue.options, queue.ready - queue.blocked
     if options.paused:

@@ -24,7 +24,7 @@ from sybline.state_machine.queues.enqueue import publishing
 from sybline.state_machine.queues.leases import leasing, subscriptions
 from sybline.state_machine.queues.leases.upcoming import upcoming
 from sybline.state_machine.queues.live_bodies import LiveRuns
-from sybline.state_machine.queues.peeking import Peeked
+from sybline.state_machine.queues.peeking import PeekedMessage
 from sybline.state_machine.queues.queue import Queue, QueueCounters
 from sybline.state_machine.queues.routing import destinations
 from sybline.state_machine.queues.structures.moves import COPY
@@ -284,11 +284,11 @@ class StateReads:
     def redrives_by_id(self, queue: QueueKey) -> bool:
         """Return whether a queue can be redriven, but only by the ids of its dead letters (D-7)."""
         found = self._state.queues.get(queue)
-        return found is not None and redrive.is_behind_exchange(self._state, found)
+        return found is not None and redrive.has_exchange_routed_dead_letters(self._state, found)
 
-    def moved_before(self, command: Redrive) -> Moved | Rejected:
+    def count_already_moved(self, command: Redrive) -> Moved | Rejected:
         """Return how many messages earlier commands with the same idempotency key have moved (D-7)."""
-        return redrive.moved_before(self._state, command)
+        return redrive.count_already_moved(self._state, command)
 
     def vhost(self, number: int) -> VhostReads:
         """Return a read-only view of a virtual host, which is empty if the virtual host does not exist."""
@@ -365,14 +365,14 @@ class StateReads:
         found = self._state.queues.get(queue)
         return None if found is None else _stats(found)
 
-    def peek(self, queue: QueueKey, after: int, holder: bytes = b"") -> Iterator[Peeked]:
+    def peek(self, queue: QueueKey, after: int, holder: bytes = b"") -> Iterator[PeekedMessage]:
         """Yield the messages of an existing queue whose key is above `after`. Consume them before the next await.
 
         With `holder`, only the messages that this consumer leases are yielded.
         """
         return peeking.peek(self._state.queues[queue], self._state.calendar, after, holder)
 
-    def peek_one(self, queue: QueueKey, position: int, holder: bytes = b"") -> Iterator[Peeked]:
+    def peek_one(self, queue: QueueKey, position: int, holder: bytes = b"") -> Iterator[PeekedMessage]:
         """Like `peek`, but yield only the message with this position, if the queue has it."""
         after = self._state.queues[queue].moves.key_of(position) - 1
         return (each for each in islice(self.peek(queue, after, holder), 1) if each.position == position)

@@ -51,7 +51,7 @@ class SubscriptionReads:
         found = self._state.queues.get(queue)
         return () if found is None or found.subscribers is None else found.subscribers.by_consumer.keys()
 
-    def has_sole_consumer(self, queue: QueueKey) -> bool:
+    def has_exclusive_consumer(self, queue: QueueKey) -> bool:
         """Return whether a queue has an exclusive consumer (F-13)."""
         found = self._state.queues.get(queue)
         return found is not None and found.subscribers is not None and found.subscribers.has_exclusive
@@ -83,7 +83,7 @@ class SubscriptionReads:
 
     def lock_holder(self, queue: QueueKey) -> bytes:
         """Return the session of the connection or consumer that holds a queue exclusively, or b"" (F-11, F-13)."""
-        sole = next(iter(self.subscribed_consumers(queue))) if self.has_sole_consumer(queue) else b""
+        sole = next(iter(self.subscribed_consumers(queue))) if self.has_exclusive_consumer(queue) else b""
         return self.owning_connection(queue) or sole
 
     def locked_queues(self, process: bytes) -> list[QueueKey]:

@@ -186,7 +186,7 @@ class StreamHistory:
             for at, offset in zip(places, offsets, strict=True)
         ]
 
-    def count_outside(self, retention: Retention, now_ms: int) -> int:
+    def count_beyond_retention(self, retention: Retention, now_ms: int) -> int:
         """Return how many messages a retention would delete at this timer time."""
         size = 0
         for summary in (each.summary for each in reversed(self.segments)):

@@ -113,7 +113,7 @@ class StreamView:
         if (grace := self._history.grace) is None:
             return None
         timer_ms = now_ms + self._state.calendar.timer_offset_ms
-        return PendingDeletion(self._history.count_outside(self._retention, timer_ms), grace.since_ms)
+        return PendingDeletion(self._history.count_beyond_retention(self._retention, timer_ms), grace.since_ms)
 
 
 class StreamReads:
@@ -169,7 +169,7 @@ class StreamReads:
 
     def has_streams_to_hold(self, *, is_held: bool) -> bool:
         """Return whether `HoldStreams` would change anything."""
-        return bool(rules.list_to_hold(self._state, is_held=is_held))
+        return bool(rules.list_streams_to_hold(self._state, is_held=is_held))
 
     # --- repairs ---
     def missing_index_pages(self, stored: Container[int]) -> list[IndexPage]:

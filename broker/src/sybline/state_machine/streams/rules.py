@@ -236,7 +236,7 @@ def decide_trim_stream(state: State, meta: Meta, command: TrimStream) -> Decisio
         end_grace_period(state, stream)
         if state.is_expiry_suspended:
             return Moved(0)
-        return Moved(history.count_outside(history.retention_of(stream.options), state.timer_ms))
+        return Moved(history.count_beyond_retention(history.retention_of(stream.options), state.timer_ms))
 
     return change
 
@@ -261,7 +261,7 @@ def decide_end_grace_periods(state: State, meta: Meta, command: EndGracePeriods)
 
 
 # --- low disk space ---
-def list_to_hold(state: State, *, is_held: bool) -> list[Queue]:
+def list_streams_to_hold(state: State, *, is_held: bool) -> list[Queue]:
     """Return the streams that `HoldStreams` would change."""
     if is_held:
         return [each for each in state.streams.values() if may_grow(state, each)]
@@ -270,7 +270,7 @@ def list_to_hold(state: State, *, is_held: bool) -> list[Queue]:
 
 def decide_hold_streams(state: State, meta: Meta, command: HoldStreams) -> Decision:
     """Decide to lower the limits of growing streams to their present size, or to restore them."""
-    streams = list_to_hold(state, is_held=command.is_held)[:_HELD_PER_COMMAND_MAX]
+    streams = list_streams_to_hold(state, is_held=command.is_held)[:_HELD_PER_COMMAND_MAX]
 
     def change() -> AnyReply:
         for stream in streams:

@@ -62,7 +62,9 @@ class ExpiryReads:
             return []
         now_ms, counts = self._state.calendar.wall_to_timer(wall_ms), {}
         if queue.history is not None:
-            counts["retention"] = queue.history.count_outside(queue.history.retention_of(queue.options), now_ms)
+            counts["retention"] = queue.history.count_beyond_retention(
+                queue.history.retention_of(queue.options), now_ms
+            )
         elif queue.marked is not None and queue.marked.expiries.first_due(now_ms) is not None:
             chunks = queue.marked.expiries.columns_between(0, END)
             counts["TTL"] = sum(sum(compress(sizes, map(now_ms.__ge__, times_ms))) for _, sizes, times_ms in chunks)

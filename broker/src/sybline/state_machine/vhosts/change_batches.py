@@ -59,12 +59,12 @@ def apply_batch(state: State, meta: Meta, batch: ChangeBatch, execute: Execute) 
             break
     if any(map(_is_policy, batch.commands[:made])):
         vhost = state.vhost_of(batch.caller)
-        policy_admin.follow_changed_policies(state, vhost)
-        for _ in range(shares.part_of(_POLICY_SLICES_MAX, vhost.max_share or 100)):
+        policy_admin.apply_changed_policies(state, vhost)
+        for _ in range(shares.percent_of(_POLICY_SLICES_MAX, vhost.max_share or 100)):
             if not vhost.stale_queues:
                 break
             yield
-            policy_admin.match_some(state, vhost)
+            policy_admin.refresh_stale_batch(state, vhost)
     return Moved(made)
 
 

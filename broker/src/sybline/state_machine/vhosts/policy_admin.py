@@ -60,16 +60,16 @@ def _change(state: State, vhost: Vhost, mutation: Callable[..., None]) -> Decisi
         mutation(is_deferred=state.defers_policies)
         vhost.exchanges.clear_cache()
         if not state.defers_policies:
-            follow_changed_policies(state, vhost)
+            apply_changed_policies(state, vhost)
         return Done()
 
     return change
 
 
-def follow_changed_policies(state: State, vhost: Vhost) -> None:
+def apply_changed_policies(state: State, vhost: Vhost) -> None:
     """Apply changed policies to a first batch of a virtual host's queues, and mark the rest as stale."""
     _mark_stale(state, vhost)
-    match_some(state, vhost)
+    refresh_stale_batch(state, vhost)
 
 
 def _mark_stale(state: State, vhost: Vhost) -> None:
@@ -90,14 +90,14 @@ def mark_all_stale(state: State) -> None:
 def match_stale_queues(state: State) -> None:
     """Apply changed policies to some queues of the next virtual host. This is part of a tick."""
     if numbers := [each for each in sorted(state.busy_vhosts) if not state.vhosts[each].is_deleted]:
-        match_some(state, state.vhosts[numbers[state.index % len(numbers)]])
+        refresh_stale_batch(state, state.vhosts[numbers[state.index % len(numbers)]])
 
 
-def match_some(state: State, vhost: Vhost) -> None:
+def refresh_stale_batch(state: State, vhost: Vhost) -> None:
     """Apply the current policies to a bounded number of stale queues."""
     steps = STEPS_PER_ENTRY_MAX
     while vhost.stale_queues and steps > 0:
         queue = state.numbers.get(vhost.stale_queues.pop())
-        steps -= 1 if queue is None else options.follow_policies(state, queue)
+        steps -= 1 if queue is None else options.apply_matching_policies(state, queue)
     if not vhost.stale_queues:
         state.busy_vhosts.remove(vhost.number)

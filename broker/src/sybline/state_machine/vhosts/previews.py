@@ -57,7 +57,7 @@ class ChangePreview:
         """Estimate how many messages exceed the limits. For the byte limit, this assumes messages of equal size."""
         config, features = stored
         if queue.history is not None:
-            return queue.history.count_outside(queue.history.retention_of(features), self._timer_ms)
+            return queue.history.count_beyond_retention(queue.history.retention_of(features), self._timer_ms)
         if features.overflow != "drop_oldest":
             return 0
         fitting = config.max_bytes * queue.total // queue.bytes if config.max_bytes and queue.bytes else config.size

@@ -16,14 +16,14 @@ from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.vhost import Vhost
 
 
-def part_of(most: int, percent: int) -> int:
+def percent_of(most: int, percent: int) -> int:
     """Return a percentage of a maximum."""
     return most * percent // 100
 
 
 def fits_reserve(most: int, *, own: int, total: int) -> bool:
     """Return whether a virtual host fits into the reserve that remains once a maximum is reached."""
-    reserve = part_of(most, limits.RESERVE_PERCENT)
+    reserve = percent_of(most, limits.RESERVE_PERCENT)
     return own <= reserve and total <= most + reserve
 
 
@@ -34,9 +34,9 @@ def fits(most: int, *, own: int, total: int) -> bool:
 
 def check_share(what: str, most: int, max_share: int | None, own: int) -> Rejected | None:
     """Return a rejection if `own` exceeds the share of a virtual host."""
-    if max_share is None or own <= part_of(most, max_share):
+    if max_share is None or own <= percent_of(most, max_share):
         return None
-    return Rejected(Reason.LIMIT, f"{what} of the virtual host (max_share)", (part_of(most, max_share),))
+    return Rejected(Reason.LIMIT, f"{what} of the virtual host (max_share)", (percent_of(most, max_share),))
 
 
 class SharedCount(NamedTuple):

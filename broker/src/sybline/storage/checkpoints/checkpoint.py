@@ -23,7 +23,7 @@ from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.checkpoints.pages import Page
 from sybline.storage.checkpoints.page_files import PageFileInfo, page_file_name
 from sybline.storage.errors import CorruptData, ForeignData, check_format_version
-from sybline.storage.files import Files, ReadableFiles, number_in
+from sybline.storage.files import Files, ReadableFiles, parse_number_in_name
 from sybline.storage.identity import FileOwner
 from sybline.storage.log.log_index import EntryId
 
@@ -68,7 +68,7 @@ class SavedState:
         self.root = root
         self.page = page or _no_page
         self.pages = pages  # the numbers that the page files have
-        self.close = close or _nothing
+        self.close = close or _do_nothing
         self.is_kept = True  # the pages stay on disk, so the next capture may refer to their numbers
 
 
@@ -76,7 +76,7 @@ def _no_page(number: int) -> bytes:
     raise KeyError(number)
 
 
-def _nothing() -> None: ...
+def _do_nothing() -> None: ...
 
 
 MAGIC = b"SYBLCHKP"
@@ -139,7 +139,7 @@ def checkpoint_name(index: int) -> str:
 
 def parse_checkpoint_name(name: str) -> int | None:
     """Return the index in the name of a root file, or None if the name does not match."""
-    return number_in(name, PREFIX, checkpoint_name)
+    return parse_number_in_name(name, PREFIX, checkpoint_name)
 
 
 def write_root(files: Files, path: Path, owner: FileOwner, info: CheckpointInfo, state: bytes) -> CheckpointInfo:

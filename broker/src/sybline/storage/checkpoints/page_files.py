@@ -18,7 +18,7 @@ from zlib_ng.zlib_ng import crc32
 from sybline import limits
 from sybline.state_machine.checkpoints.pages import Page
 from sybline.storage.errors import CorruptData, reading
-from sybline.storage.files import Files, ReadableFile, ReadableFiles, number_in
+from sybline.storage.files import Files, ReadableFile, ReadableFiles, parse_number_in_name
 from sybline.storage.identity import FileOwner
 
 MAGIC = b"SYBLPAGE"
@@ -37,7 +37,7 @@ def page_file_name(number: int) -> str:
 
 def parse_page_file_name(name: str) -> int | None:
     """Return the number in the name of a page file, or None if the name does not match."""
-    return number_in(name, PREFIX, page_file_name)
+    return parse_number_in_name(name, PREFIX, page_file_name)
 
 
 @dataclass(frozen=True, slots=True)

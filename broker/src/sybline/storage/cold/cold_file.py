@@ -77,7 +77,7 @@ def parse_record_file_name(name: str) -> ColdName | None:
 
 
 @dataclass(frozen=True, slots=True)
-class Needs:
+class LiveMessages:
     """The live messages of a cold file, as of a log entry. This set can only shrink later."""
 
     as_of: int  # index of the last applied entry
@@ -106,7 +106,7 @@ class ColdFile:
     has_sidecar: bool
     allocated: int  # size on disk
     weight: int  # `record_bytes` when it was rewritten; the size of the file if it never was
-    needs: Needs | None = None  # as of the last survey
+    needs: LiveMessages | None = None  # as of the last survey
     is_complete: bool = False  # The scrubber has found every needed body in its entries.
 
     @property

@@ -15,7 +15,7 @@ from typing import Final
 
 import structlog
 
-from sybline.storage.cold.cold_file import SIDECAR_SUFFIX, ColdFile, ColdName, Needs, parse_record_file_name
+from sybline.storage.cold.cold_file import SIDECAR_SUFFIX, ColdFile, ColdName, LiveMessages, parse_record_file_name
 from sybline.storage.cold.rewrite import Rewrite, Thin, write_cold, write_sidecar_if_room
 from sybline.storage.damage import Damage
 from sybline.storage.files import Files
@@ -241,7 +241,7 @@ class ColdStore:
         if not paths:
             return None
         self._to_remove = [path for path in self._to_remove if self._is_pinned(path.name)]
-        return Work(lambda: self._remove(paths), _nothing)
+        return Work(lambda: self._remove(paths), _do_nothing)
 
     def _remove(self, paths: list[Path]) -> None:
         for path in paths:
@@ -399,13 +399,13 @@ def _is_mostly_dead(file: ColdFile) -> bool:
     return file.needs is not None and file.needs.record_bytes < file.weight * REWRITE_SHARE
 
 
-def _merge_needs(found: list[Needs]) -> Needs:
+def _merge_needs(found: list[LiveMessages]) -> LiveMessages:
     positions, counts = array(KEYS), array(NUMBERS)
     for needs in found:
         positions += needs.positions
         counts += needs.counts
     as_of = max(needs.as_of for needs in found)
-    return Needs(as_of, positions, counts, sum(needs.record_bytes for needs in found))
+    return LiveMessages(as_of, positions, counts, sum(needs.record_bytes for needs in found))
 
 
-def _nothing() -> None: ...
+def _do_nothing() -> None: ...

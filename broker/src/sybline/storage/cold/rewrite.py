@@ -16,7 +16,7 @@ from sybline.storage.cold.cold_file import (
     COLD_HEADER_BYTES,
     ColdFile,
     ColdName,
-    Needs,
+    LiveMessages,
     encode_cold_header,
     scan_rewritten,
     write_sidecar,
@@ -39,7 +39,7 @@ class Rewrite:
 
     name: ColdName
     seed: int
-    sources: list[tuple[ColdFile, Needs]]
+    sources: list[tuple[ColdFile, LiveMessages]]
     thin: Thin
     compress: bool
     result: ColdFile | None = None

@@ -11,7 +11,7 @@ from pathlib import Path
 from zlib_ng.zlib_ng import crc32
 
 from sybline.storage.errors import CorruptData, ForeignData, check_format_version
-from sybline.storage.files import ReadableFile, number_in
+from sybline.storage.files import ReadableFile, parse_number_in_name
 
 MAGIC = b"SYBLLOG\n"
 FORMAT_VERSION = 1
@@ -90,7 +90,7 @@ def segment_name(sequence: int) -> str:
 
 def parse_segment_name(name: str) -> int | None:
     """Return the sequence number in the name of a segment, or None if the name does not match."""
-    return number_in(name, PREFIX, segment_name)
+    return parse_number_in_name(name, PREFIX, segment_name)
 
 
 def load_header(file: ReadableFile, path: Path, *, cluster: bytes, group: int) -> SegmentHeader:

@@ -47,7 +47,7 @@ def joined(spans: Iterable[Span]) -> list[Span]:
     return found
 
 
-def read_through(files: Files, spans: Iterable[Span]) -> None:
+def warm_page_cache(files: Files, spans: Iterable[Span]) -> None:
     """Read parts of files and discard the bytes.
 
     Any thread: it opens the files itself, so no other thread closes them.

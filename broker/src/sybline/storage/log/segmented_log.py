@@ -99,8 +99,8 @@ class SegmentedLog(ABC):
             tail,
             sequence=self._index.tail.header.sequence,
             segment_bytes=self._options.segment_bytes,
-            announce=self._announce_segment,
-            named=self._segment_named,
+            announce=self._prepare_segment_number,
+            named=self._persist_segment_number,
         )
         self._writer.prepare_reserve(path)
 
@@ -110,14 +110,14 @@ class SegmentedLog(ABC):
         """Return the current term of this member. No entry may have a later one."""
 
     @abstractmethod
-    def _announce_segment(self, sequence: int) -> None:
+    def _prepare_segment_number(self, sequence: int) -> None:
         """Preallocate the record of the next segment's number, so that persisting it later needs no disk space.
 
         Runs in the writer thread.
         """
 
     @abstractmethod
-    def _segment_named(self) -> None:
+    def _persist_segment_number(self) -> None:
         """Persist the new segment's number, now that the segment exists. Runs in the writer thread."""
 
     def _check_usable(self) -> None:
@@ -428,7 +428,7 @@ class SegmentedLog(ABC):
 
     # ------------------------------------------------------------------ whole segments
 
-    def _repeat_in_new_segment(self, entries: Sequence[Entry]) -> None:
+    def _rewrite_in_new_segment(self, entries: Sequence[Entry]) -> None:
         """Write the last entries of the log again, durably, as the first ones of a new segment.
 
         This is atomic, because a segment gets its name after its first write is synced.
@@ -446,11 +446,11 @@ class SegmentedLog(ABC):
         self.begin_sync(starts=True)
         self.sync()
 
-    def _leading(self, floor: int) -> list[Segment]:
+    def _segments_before(self, floor: int) -> list[Segment]:
         """Return the leading segments that contain only entries below `floor`, never including the active one."""
         return self._index.segments[: self._index.droppable(floor)]
 
-    def _drop_leading(self, leading: Sequence[Segment]) -> None:
+    def _drop_first_segments(self, leading: Sequence[Segment]) -> None:
         """Remove segments from the beginning of the log. Their files stay."""
         assert self._index.segments[: len(leading)] == list(leading)
         del self._index.segments[: len(leading)]
@@ -458,9 +458,9 @@ class SegmentedLog(ABC):
 
     def bytes_before(self, index: int) -> int:
         """Return the size of the segments that have only entries before an index."""
-        return sum(segment.length for segment in self._leading(index))
+        return sum(segment.length for segment in self._segments_before(index))
 
-    def margin_floor(self, index: int) -> int:
+    def first_index_to_retain(self, index: int) -> int:
         """Return the first entry to keep for members that lag behind, within the limits of entries and bytes."""
         floor, kept = index - self._options.margin_entries, 0
         for segment in reversed(self._index.segments):

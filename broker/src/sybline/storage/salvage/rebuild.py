@@ -16,10 +16,12 @@ from sybline.storage.log.records import Entry, encode_entry
 from sybline.storage.log.runs import EntryRun, merged
 from sybline.storage.log.segment import Segment, SegmentHeader, segment_name
 from sybline.storage.log.segment_writer import create_segment
-from sybline.storage.salvage.remains import Remains
+from sybline.storage.salvage.remains import SalvagedGeneration
 
 
-def rebuild_generation(files: Files, path: Path, owner: FileOwner, remains: Remains, *, segment_bytes: int) -> int:
+def rebuild_generation(
+    files: Files, path: Path, owner: FileOwner, remains: SalvagedGeneration, *, segment_bytes: int
+) -> int:
     """Write the generation durably, and return the number of its only segment."""
     checkpoint, sequence = remains.checkpoint, 1
     files.make_directory(path)
@@ -51,7 +53,7 @@ def rebuild_generation(files: Files, path: Path, owner: FileOwner, remains: Rema
     return sequence
 
 
-def _shared_names(remains: Remains) -> Iterator[str]:
+def _shared_names(remains: SalvagedGeneration) -> Iterator[str]:
     """Yield the files that both generations use: page files, cold files and sidecars."""
     names, end = remains.names, remains.first_segment
     yield from (name for name, _ in remains.checkpoint.names()[1:] if name in names.checkpoints)
@@ -60,7 +62,7 @@ def _shared_names(remains: Remains) -> Iterator[str]:
     yield from (f"{name}{SIDECAR_SUFFIX}" for name in names.sidecars if name.last < end)
 
 
-def _committed_runs(remains: Remains) -> list[EntryRun]:
+def _committed_runs(remains: SalvagedGeneration) -> list[EntryRun]:
     """Return the runs that are certain to precede the checkpoint, in order."""
     checkpoint, runs = remains.checkpoint, merged(remains.runs)
     ends = {**dict(checkpoint.term_ends), checkpoint.term: checkpoint.index}
@@ -70,7 +72,9 @@ def _committed_runs(remains: Remains) -> list[EntryRun]:
     return [run._replace(last=min(run.last, ends[run.term])) for run in runs if run.term in ends]
 
 
-def _write_cold_files(files: Files, path: Path, owner: FileOwner, remains: Remains, file_bytes: int) -> list[ColdName]:
+def _write_cold_files(
+    files: Files, path: Path, owner: FileOwner, remains: SalvagedGeneration, file_bytes: int
+) -> list[ColdName]:
     """Copy the log's intact entries up to the checkpoint, and return the names of the new files."""
     entries: Iterator[Entry] = chain.from_iterable(map(remains.entries, _committed_runs(remains)))
     names: list[ColdName] = []

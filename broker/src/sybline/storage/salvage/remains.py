@@ -24,7 +24,7 @@ from sybline.storage.cold.opening import open_tier
 from sybline.storage.cold.salvage import TolerantFiles
 from sybline.storage.errors import CorruptData, ForeignData
 from sybline.storage.files import Files, ReadableFile, ReadableFiles
-from sybline.storage.generation import sort_names
+from sybline.storage.generation import classify_file_names
 from sybline.storage.identity import FileOwner
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
 from sybline.storage.log.records import (
@@ -78,7 +78,7 @@ class StoredRun:
         return index - self.first if 0 <= index - self.first < len(self.offsets) else None
 
 
-class Remains:
+class SalvagedGeneration:
     """The intact parts of one generation."""
 
     def __init__(
@@ -93,7 +93,7 @@ class Remains:
         self._files, self._owner = files, owner
         self.readable = TolerantFiles(files)
         self.path = path
-        self.names = sort_names(path, files.names(path) if files.exists(path) else [])
+        self.names = classify_file_names(path, files.names(path) if files.exists(path) else [])
         self.root = NO_CHECKPOINT  # if its root file is intact
         self.checkpoint = NO_CHECKPOINT  # if its state can be loaded too
         self.committed = 0  # the highest index that is known to be committed

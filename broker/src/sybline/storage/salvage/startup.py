@@ -25,8 +25,8 @@ from sybline.storage.log.log_index import EntryId
 from sybline.storage.log.runs import best_log
 from sybline.storage.salvage.last_write import LastWrite, classify_tail
 from sybline.storage.salvage.rebuild import rebuild_generation
-from sybline.storage.salvage.remains import LogEnd, Remains
-from sybline.storage.salvage.store import Salvage, floor_of, newest_configuration
+from sybline.storage.salvage.remains import LogEnd, SalvagedGeneration
+from sybline.storage.salvage.store import Salvage, newest_configuration, vote_floor_of
 from sybline.storage.vote import TermAndVote
 
 log = structlog.get_logger(__name__)
@@ -46,11 +46,11 @@ class OnDamage(Enum):
     FORCE = "force"  # Set it aside even then.
 
 
-def read_remains(place: DataDirectory, load_state: LoadState | None = None) -> tuple[Current, Remains]:
-    """Return the generation in use, and what is intact in it. See `Remains`."""
+def read_remains(place: DataDirectory, load_state: LoadState | None = None) -> tuple[Current, SalvagedGeneration]:
+    """Return the generation in use, and what is intact in it. See `SalvagedGeneration`."""
     current = _find_generation(place)
     path = place.generation(current.generation)
-    return current, Remains(
+    return current, SalvagedGeneration(
         place.files, path, place.identity.file_owner, last_segment=current.last_segment, load_state=load_state
     )
 
@@ -172,18 +172,18 @@ class Startup:
             )
         return contents
 
-    def _may_lack_entries(self, remains: Remains) -> bool:
+    def _may_lack_entries(self, remains: SalvagedGeneration) -> bool:
         """Return whether peers or a forced recovery can make up for lost entries."""
         configuration = newest_configuration(self._place, [*self._salvage.generations.values(), remains])
         return self._on_damage is OnDamage.FORCE or configuration.ids != (self._place.identity.member,)
 
-    def _rebuild(self, error: CorruptData, current: Current, remains: Remains) -> None:
+    def _rebuild(self, error: CorruptData, current: Current, remains: SalvagedGeneration) -> None:
         place, number, checkpoint = self._place, current.generation, remains.checkpoint
         check_vote(place, self._vote, remains.highest.term)
         if checkpoint.index:
             self._check_state(load_root(self._files, remains.path / checkpoint_name(checkpoint.index), self._owner)[1])
         floor = (
-            floor_of(remains, self._vote.term)
+            vote_floor_of(remains, self._vote.term)
             if self._may_lack_entries(remains)
             else self._floor_without_peers(error, remains)
         )
@@ -204,7 +204,7 @@ class Startup:
             kept_in=str(remains.path),
         )
 
-    def _floor_without_peers(self, error: CorruptData, remains: Remains) -> EntryId:
+    def _floor_without_peers(self, error: CorruptData, remains: SalvagedGeneration) -> EntryId:
         """Return the vote floor of a member without peers, whose own log must be complete after its checkpoint."""
         base = EntryId(remains.checkpoint.term, remains.checkpoint.index)
         reached = best_log(base, [*remains.runs, *self._salvage.runs])[-1].end
@@ -212,7 +212,7 @@ class Startup:
             raise CorruptData(error.path, error.offset, error.reason, ALONE_ADVICE) from error
         return reached
 
-    def _restore_first_configuration(self, remains: Remains) -> None:
+    def _restore_first_configuration(self, remains: SalvagedGeneration) -> None:
         """Replace a damaged `MEMBERS` if a checkpoint has superseded it."""
         try:
             self._place.load_first_configuration()
@@ -221,7 +221,7 @@ class Startup:
                 raise
             self._place.save_first_configuration(decode_configuration(remains.checkpoint.configuration))
 
-    def _build(self, number: int, remains: Remains) -> int:
+    def _build(self, number: int, remains: SalvagedGeneration) -> int:
         path = self._place.generation(number)
         sequence = rebuild_generation(self._files, path, self._owner, remains, segment_bytes=self._segment_bytes)
         try:

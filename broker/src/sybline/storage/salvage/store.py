@@ -17,7 +17,7 @@ from sybline.storage.generation import RECOVERING_NAME
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
 from sybline.storage.log.records import Entry
 from sybline.storage.log.runs import EntryRun, merged
-from sybline.storage.salvage.remains import LogEnd, Remains
+from sybline.storage.salvage.remains import LogEnd, SalvagedGeneration
 
 # The indexes of floors that lie above all entries of their term.
 UNCERTAIN_INDEX: Final = 10**18
@@ -25,14 +25,14 @@ LOST_INDEX: Final = 2 * 10**18
 _NAME: Final = re.compile(r"damaged-(\d+)-(\d+)-(\d+)")
 
 
-def floor_of(remains: Remains, current_term: int) -> EntryId:
+def vote_floor_of(remains: SalvagedGeneration, current_term: int) -> EntryId:
     """Return the highest entry that the owner of a damaged log may have acknowledged."""
     if remains.end is LogEnd.INTACT:
         return remains.highest
     return EntryId(current_term, LOST_INDEX if remains.end is LogEnd.LOST else UNCERTAIN_INDEX)
 
 
-def newest_configuration(place: DataDirectory, generations: Iterable[Remains]) -> Configuration:
+def newest_configuration(place: DataDirectory, generations: Iterable[SalvagedGeneration]) -> Configuration:
     """Return the newest configuration that can be found in a damaged directory."""
     found = [NO_MEMBERS, place.load_peers()]
     with contextlib.suppress(CorruptData):  # the start reports it
@@ -51,14 +51,16 @@ class Salvage:
     def __init__(self, place: DataDirectory) -> None:
         """Load the damaged generations that earlier startups have quarantined."""
         self._place = place
-        self.generations: dict[int, Remains] = {}
+        self.generations: dict[int, SalvagedGeneration] = {}
         self.floor = NO_ENTRY
         self.has_torn_write = False  # This start has dropped the end of the log.
         self.is_enabled = False  # whether the journal was opened by a member that recovers from damage
         for name in place.files.names(place.group):
             if found := _NAME.fullmatch(name):
                 number, term, index = map(int, found.groups())
-                self.generations[number] = Remains(place.files, place.group / name, place.identity.file_owner)
+                self.generations[number] = SalvagedGeneration(
+                    place.files, place.group / name, place.identity.file_owner
+                )
                 self.floor = max(self.floor, EntryId(term, index))
 
     @property
@@ -71,7 +73,7 @@ class Salvage:
         return max((remains.committed for remains in self.generations.values()), default=0)
 
     def entries(self, wanted: EntryRun) -> Iterator[Entry]:
-        """Yield consecutive entries from the beginning of a run, perhaps not all. See `Remains.entries`."""
+        """Yield consecutive entries from the beginning of a run, perhaps not all. See `SalvagedGeneration.entries`."""
         for remains in self.generations.values():
             for run in remains.runs:
                 if run.has(EntryId(wanted.term, wanted.first)):
@@ -91,7 +93,7 @@ class Salvage:
         """See `DataDirectory.save_peers`."""
         self._place.save_peers(configuration)
 
-    def set_aside(self, number: int, remains: Remains, floor: EntryId) -> None:
+    def set_aside(self, number: int, remains: SalvagedGeneration, floor: EntryId) -> None:
         """Quarantine a damaged generation, and persist its vote floor."""
         remains.rename(self._place.group / f"damaged-{number:010d}-{floor.term}-{floor.log_index}")
         self.generations[number] = remains

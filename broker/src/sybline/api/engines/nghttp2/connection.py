@@ -59,13 +59,13 @@ class Connection:
         self._pinged_s, self._ping_strikes, self._sent_at_ping = -math.inf, 0, 0
         self._held_ping, self._held_ping_slot = b"", 0
         self._is_leaving = False  # The client has been asked to reconnect.
-        self._set_timer("alive", limits.GRPC_HANDSHAKE_S, partial(self._end_handshake, 0.0))
+        self._set_timer("alive", limits.GRPC_HANDSHAKE_S, partial(self._on_handshake_timeout, 0.0))
 
-    def _end_handshake(self, granted_s: float) -> None:
+    def _on_handshake_timeout(self, granted_s: float) -> None:
         """Drop a client whose handshake has timed out, unless this member itself has delayed new clients."""
         delay_s = self.shared.lane.delay_s
         if delay_s > granted_s:
-            self._set_timer("alive", delay_s - granted_s, partial(self._end_handshake, delay_s))
+            self._set_timer("alive", delay_s - granted_s, partial(self._on_handshake_timeout, delay_s))
         else:
             self.wire.abort()
 

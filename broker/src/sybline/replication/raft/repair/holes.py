@@ -76,12 +76,12 @@ class HoleFiller:
                         fetched[index], size = entry, size + len(entry.payload) + ENTRY_COST_BYTES
                         del missing[index]
             end = min(wanted, default=entries.stop)
-            self._note_unfilled(needed, {index: runs for index, runs in missing.items() if index < end})
+            self._record_missing_bodies(needed, {index: runs for index, runs in missing.items() if index < end})
             if wanted:
                 return fetched, end
         return fetched, entries.stop
 
-    def _note_unfilled(self, needed: Bodies, missing: Bodies) -> None:
+    def _record_missing_bodies(self, needed: Bodies, missing: Bodies) -> None:
         """Record the bodies that are still missing, merged into ranges that contain no intact body."""
         self._failures += len(missing)
         continues = False  # The previous needed body is missing too.

@@ -82,7 +82,7 @@ class Repairs:
     def _run(self) -> Steps[None]:
         damage, store, pause_s = self._journal.damage, self._journal.cold, RETRY_S_MIN
         self.lost = LostData()
-        self._journal.keep_last_entry()
+        self._journal.cache_last_entry()
         with self._attempt():
             yield from self._audit()
         while True:
@@ -193,7 +193,7 @@ class Repairs:
             with self._attempt():
                 entries = journal.slice(applied, journal.last, journal.cold.segment_bytes)
                 if entries[-1].index == journal.last:
-                    journal.leave_segment(entries)
+                    journal.roll_segment(entries)
         for info in checkpoints.damaged_page_files():
             checkpoints.intact[info.number] = yield from in_thread(partial(checkpoints.find_intact, info))
         if 0 < journal.intact_from <= applied or checkpoints.intact:

@@ -153,10 +153,10 @@ def _plan(state: State, queue: Queue, key: int, size_bytes: int, dead_letter_inf
             return _Plan((ROUTES, each.number))
     if skippers and not takers:
         return _Plan((ROUTES, *[each.number for each in skippers[:_AWAITED_TARGETS_MAX]]))
-    return _Plan(_yields_to_lanes(state, queue, key, takers), tuple(takers), tuple(skippers))
+    return _Plan(_events_to_await_for_order(state, queue, key, takers), tuple(takers), tuple(skippers))
 
 
-def _yields_to_lanes(state: State, queue: Queue, key: int, takers: list[Queue]) -> Causes:
+def _events_to_await_for_order(state: State, queue: Queue, key: int, takers: list[Queue]) -> Causes:
     """Return the events that a movable dead letter must await, so that it does not overtake earlier ones (D-11)."""
     lanes = queue.parked.lanes
     if lanes is None or queue.parked.route_of(key) is not None:

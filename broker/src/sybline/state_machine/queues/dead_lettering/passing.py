@@ -38,7 +38,9 @@ def set_aside(state: State, queue: Queue, first: Parked, budget: int) -> int:
     queue.parked.set_aside(first, messages, route, tuple(each for each in causes if each != TICK))
     if TICK in causes and queue.parked.lanes is not None and not queue.parked.lanes.is_sweeping:
         queue.parked.wake(ROUTES)
-    return _charge(state, 1 + (messages - 1) // moving.PLANNED_PER_MOVE + moving.planning_cost(state, queue, span.key))
+    return _charge_move_budget(
+        state, 1 + (messages - 1) // moving.PLANNED_PER_MOVE + moving.planning_cost(state, queue, span.key)
+    )
 
 
 def retry(state: State, queue: Queue, budget: int) -> int:
@@ -60,7 +62,7 @@ def retry(state: State, queue: Queue, budget: int) -> int:
             queue.parked.add(Parked(queue.parked.take(span.key, span.count), first.reason))
         else:
             lanes.keep(route, tuple(dict.fromkeys((ROUTES, *causes))))
-        used += _charge(state, 1 + moving.planning_cost(state, queue, span.key))
+        used += _charge_move_budget(state, 1 + moving.planning_cost(state, queue, span.key))
     return used
 
 
@@ -69,10 +71,10 @@ def awaited_by_lanes(state: State, queue: Queue) -> Causes:
     if (lanes := queue.parked.lanes) is None:
         return ()
     causes = lanes.causes()
-    _charge(state, len(causes) // _LISTS_PER_MOVE)
+    _charge_move_budget(state, len(causes) // _LISTS_PER_MOVE)
     return (*causes, TICK) if lanes.is_due else causes
 
 
-def _charge(state: State, moves: int) -> int:
+def _charge_move_budget(state: State, moves: int) -> int:
     state.moved_dead_letters += moves
     return moves

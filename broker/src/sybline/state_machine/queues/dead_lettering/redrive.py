@@ -25,14 +25,14 @@ def decide_redrive(state: State, meta: Meta, command: Redrive) -> Decision:
     rejected = authorise(state, command.caller, Action.REDRIVE_QUEUE, queues)
     if rejected is not None:
         return rejected
-    before = moved_before(state, command)
+    before = count_already_moved(state, command)
     if isinstance(before, Rejected):
         return before
     named = state.vhost_of(command.caller).queues
     source = named.get(command.queue)
     if source is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
-    if not (source.dead_letter_of or (command.positions and is_behind_exchange(state, source))):
+    if not (source.dead_letter_of or (command.positions and has_exchange_routed_dead_letters(state, source))):
         # The first attempt has moved the last dead letter.
         is_retry = before.count and state.version >= versions.REDRIVE_BEHIND_EXCHANGES
         return before if is_retry else Rejected(Reason.NOT_DEAD_LETTER, source.name)
@@ -49,7 +49,7 @@ def decide_redrive(state: State, meta: Meta, command: Redrive) -> Decision:
 
     def change() -> AnyReply:
         if command.positions:
-            moved = _redrive_some(state, source, command, amount)
+            moved = _redrive_by_ids(state, source, command, amount)
         else:
             moved = _redrive(state, source, command.target, amount)
         on_space_freed(state, source)
@@ -62,7 +62,7 @@ def decide_redrive(state: State, meta: Meta, command: Redrive) -> Decision:
     return change
 
 
-def is_behind_exchange(state: State, queue: Queue) -> bool:
+def has_exchange_routed_dead_letters(state: State, queue: Queue) -> bool:
     """Return whether a regular queue holds dead letters routed to it by an exchange.
 
     They are interleaved with other messages, so a redrive must give their positions.
@@ -72,7 +72,7 @@ def is_behind_exchange(state: State, queue: Queue) -> bool:
     )
 
 
-def moved_before(state: State, command: Redrive) -> Moved | Rejected:
+def count_already_moved(state: State, command: Redrive) -> Moved | Rejected:
     """Return how many messages earlier commands with the same idempotency key have moved."""
     if not command.idempotency_key:
         return Moved(0)
@@ -88,7 +88,7 @@ def _digest(command: Redrive) -> bytes:
     return hashlib.sha256(f"redrive {command.queue} {command.target}".encode()).digest()
 
 
-def _redrive_some(state: State, source: Queue, command: Redrive, amount: int) -> int:
+def _redrive_by_ids(state: State, source: Queue, command: Redrive, amount: int) -> int:
     """Redrive up to `amount` of the selected dead letters, provided their targets exist and have room."""
     moved = 0
     for span in peeking.waiting_at(source, command.positions):

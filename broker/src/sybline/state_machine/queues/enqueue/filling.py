@@ -46,7 +46,7 @@ class _Prefixes:
 def _find_cut(state: State, prefixes: _Prefixes, loads: dict[Queue, Load]) -> tuple[int, Queue | None]:
     """Return a number of messages that all queues accept, and a queue that rejects the next one."""
 
-    def most_for(queue: Queue, too_many: int) -> int:
+    def max_accepted_by(queue: Queue, too_many: int) -> int:
         def rejects(messages: int) -> bool:
             return not overflow.accepts(state, queue, loads[queue] + prefixes.load(messages))
 
@@ -58,7 +58,7 @@ def _find_cut(state: State, prefixes: _Prefixes, loads: dict[Queue, Load]) -> tu
         checked = stored
         for queue, load in loads.items():
             if stored and not overflow.accepts(state, queue, load + added):
-                stored, full = most_for(queue, stored), queue
+                stored, full = max_accepted_by(queue, stored), queue
                 added = prefixes.load(stored)
     return stored, full
 

@@ -74,7 +74,7 @@ def decide_enqueue(state: State, meta: Meta, command: Enqueue) -> Decision:
         if queue.producers is not None and (rejected := decide(state, caller, EnterQueue(queue.name, action))):
             return rejected
     for queue, load in loads.items():
-        rejected = _no_room(state, queue, load)
+        rejected = _queue_full_rejection(state, queue, load)
         if rejected is not None:
             return _count_rejection(state, queue, load, rejected)
     rejected = _check_quota(vhost, sum([load.body_bytes for load in loads.values()]))
@@ -171,7 +171,7 @@ def _reject_keys(state: State, destinations: Destinations, parts: Sequence[Part]
             rejections[number] = rejection
         load = load_of(of_key)
         added = {queue: loads.get(queue, NO_LOAD) + load for queue in queues}
-        if any(_no_room(state, queue, each) for queue, each in added.items()):
+        if any(_queue_full_rejection(state, queue, each) for queue, each in added.items()):
             added = {queue: loads.get(queue, NO_LOAD) for queue in queues}
             if (rejection := fill(state, of_key, added)) is not None:
                 rejections[number] = rejection
@@ -302,7 +302,7 @@ def _loads(vhost: Vhost, command: Enqueue) -> dict[Queue, Load]:
     return loads
 
 
-def _no_room(state: State, queue: Queue, load: Load) -> Rejected | None:
+def _queue_full_rejection(state: State, queue: Queue, load: Load) -> Rejected | None:
     if overflow.accepts(state, queue, load):
         return None
     if queue.is_held:

@@ -72,7 +72,7 @@ def store(
             expires_ms = state.timer_ms + max(ttl_ms, limits.TTL_MS_MIN)
             queue.mark_tables().expiries.append(span.key, span.count, expires_ms)
             state.timers.expiries.arm(queue, expires_ms)
-    queue.count_in(span.key, span.count, span.size_bytes, own_sizes)
+    queue.account_for_added(span.key, span.count, span.size_bytes, own_sizes)
 
 
 def schedule_unmarked(state: State, queue: Queue, rows: Sequence[tuple[int, int, int, int]]) -> None:

@@ -57,20 +57,20 @@ class _Classification:
                 self.leased.append(span)
                 self._named.append((key + shift, stop - key))
             else:
-                self._miss(key + shift, stop - key, Reason.LEASE_LOST)
+                self._classify_unheld(key + shift, stop - key, Reason.LEASE_LOST)
             key = stop
 
     def _add_unleased(self, key: int, end: int, shift: int) -> None:
         while key < end:
             stop, span = self._queue.returned_part(key, end)
             if span is None or span.holder != self._consumer or span.avoid_until_ms:
-                self._miss(key + shift, stop - key, Reason.MESSAGE_NOT_FOUND)
+                self._classify_unheld(key + shift, stop - key, Reason.MESSAGE_NOT_FOUND)
             else:
                 self.former.append(span)
                 self._named.append((key + shift, stop - key))
             key = stop
 
-    def _miss(self, position: int, messages: int, reason: Reason) -> None:
+    def _classify_unheld(self, position: int, messages: int, reason: Reason) -> None:
         state = self._state
         for part in state.retries.cut(self._consumer, self._scope, position, messages, state.now_ms):
             if part.recent:

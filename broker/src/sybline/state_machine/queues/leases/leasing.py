@@ -314,7 +314,7 @@ def _grant_leases(state: State, queue: Queue, caller: Caller, plan: _Plan, lease
         queue.take(span)
         spans.append(_grant(queue, holding, span, caller.consumer, deadline_ms, state.now_ms))
     if plan.for_turns is not None:
-        taken = _take_in_turns(queue, plan.for_turns, caller.consumer, state.now_ms)
+        taken = _take_round_robin(queue, plan.for_turns, caller.consumer, state.now_ms)
         spans += [_grant(queue, holding, span, caller.consumer, deadline_ms, state.now_ms) for span in taken]
     if plan.fresh:
         _drop_fresh(queue, plan.fresh)
@@ -331,7 +331,7 @@ def _grant_leases(state: State, queue: Queue, caller: Caller, plan: _Plan, lease
     return Leased(tuple(_deliveries(queue, spans)))
 
 
-def _take_in_turns(queue: Queue, capacity: _Capacity, consumer: bytes, now_ms: int) -> Iterator[MessageRange]:
+def _take_round_robin(queue: Queue, capacity: _Capacity, consumer: bytes, now_ms: int) -> Iterator[MessageRange]:
     """Take messages by priority: requeued ones first, and then round-robin across groups (F-17)."""
     turns, skips_left = queue.turns, _SKIPPED_GROUPS_MAX
     assert turns is not None
@@ -352,13 +352,13 @@ def _take_in_turns(queue: Queue, capacity: _Capacity, consumer: bytes, now_ms: i
                     fresh.remove(span.key, span.count)
                     turns.end_ungrouped_turn(priority)
                     yield span
-            elif (taken := _take_from_line(queue, turns, top, ungrouped, capacity)) is not None:
+            elif (taken := _take_from_next_groups(queue, turns, top, ungrouped, capacity)) is not None:
                 yield taken
             elif not (skips_left := skips_left - 1):
                 return
 
 
-def _take_from_line(
+def _take_from_next_groups(
     queue: Queue, turns: GroupTurns, priority: int, before: int, capacity: _Capacity
 ) -> MessageRange | None:
     """Take messages from the next groups in round-robin order, up to the position `before`, within one range."""

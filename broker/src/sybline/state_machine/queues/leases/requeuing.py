@@ -94,18 +94,18 @@ def requeue_after(state: State, queue: Queue, span: MessageRange, delay_ms: int 
     key = span.key
     for overdue in () if queue.marked is None else queue.marked.overdue_between(span.key, span.end):
         if key < overdue.key:
-            _put_back(state, queue, _part(span, key, overdue.key), delay_ms)
+            _requeue_range(state, queue, _part(span, key, overdue.key), delay_ms)
         key = overdue.end
         discard(state, queue, _part(span, overdue.key, key), EXPIRED)
     if key < span.end:
-        _put_back(state, queue, span if key == span.key else _part(span, key, span.end), delay_ms)
+        _requeue_range(state, queue, span if key == span.key else _part(span, key, span.end), delay_ms)
 
 
 def _part(span: MessageRange, key: int, end: int) -> MessageRange:
     return structs.replace(span, key=key, count=end - key)
 
 
-def _put_back(state: State, queue: Queue, span: MessageRange, delay_ms: int) -> None:
+def _requeue_range(state: State, queue: Queue, span: MessageRange, delay_ms: int) -> None:
     if not delay_ms:
         queue.level_of(span.key).returned.add(span)
         state.waits.wake(queue.number)  # It may drop them to take a dead letter.
@@ -135,5 +135,5 @@ def _end_delays(state: State, queue: Queue, budget: int) -> int:
             return used
         queue.delayed.remove(span)
         span.deadline_ms = 0
-        _put_back(state, queue, span, 0)
+        _requeue_range(state, queue, span, 0)
     return budget

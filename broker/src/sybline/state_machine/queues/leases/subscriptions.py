@@ -213,10 +213,10 @@ def expire(state: State) -> None:
         consumers = sorted(state.subscribed_at.get(process, ()))
         if len(consumers) <= left and not state.sessions.connections_of(process):
             del state.subscribing[process]
-        left = _end_some(state, consumers, left)
+        left = _end_subscriptions(state, consumers, left)
     while left > 0 and (queue := state.timers.subscribers.first_due(now_ms)) is not None:
         if _subscribers(queue).line:
-            left = _end_some(state, _subscribers(queue).ended(now_ms), left)
+            left = _end_subscriptions(state, _subscribers(queue).ended(now_ms), left)
             continue
         left -= 1
         if state.is_expiry_suspended and queue.options.expires_ms:
@@ -240,7 +240,7 @@ def _is_in_use(state: State, queue: Queue) -> bool:
     return queue.has_dead_letter_target and (is_behind or queue.parked.messages > 0)
 
 
-def _end_some(state: State, consumers: list[bytes], budget: int) -> int:
+def _end_subscriptions(state: State, consumers: list[bytes], budget: int) -> int:
     """End subscriptions within the work budget, and return the remaining budget."""
     for consumer in consumers[:budget]:
         if consumer in state.subscribed:  # That of a dead-letter queue may have gone with the source queue.

@@ -31,7 +31,7 @@ _ALREADY = Done(changed=False)
 _COUNT_BEFORE_V4 = 1_000  # EXCHANGES_MAX and BINDINGS_PER_KEY_MAX in state version 3.
 
 
-def _done_after(mutation: Callable[[], None]) -> Decision:
+def _as_effect(mutation: Callable[[], None]) -> Decision:
     def change() -> AnyReply:
         mutation()
         return Done()
@@ -64,7 +64,7 @@ def decide_declare_exchange(state: State, _meta: Meta, command: DeclareExchange)
         counted = shares.EXCHANGES._replace(most=lambda: _count_max(state, limits.EXCHANGES_MAX))
         if (rejected := counted.check(state, command.caller)) is not None:
             return rejected
-        return _done_after(partial(exchanges.add, exchange))
+        return _as_effect(partial(exchanges.add, exchange))
     if command.alternate not in ("", existing.alternate):
         return Rejected(Reason.EXCHANGE_EXISTS, command.name, ("alternate", existing.alternate, command.alternate))
     return _ALREADY
@@ -81,7 +81,7 @@ def decide_configure_exchange(state: State, _meta: Meta, command: ConfigureExcha
         return Rejected(Reason.EXCHANGE_NOT_FOUND, command.name)
     if exchange.alternate == command.alternate:
         return _ALREADY
-    return _done_after(partial(exchanges.set_alternate, command.name, command.alternate))
+    return _as_effect(partial(exchanges.set_alternate, command.name, command.alternate))
 
 
 def decide_keep_exchange(state: State, _meta: Meta, command: KeepExchange) -> Decision:
@@ -91,7 +91,7 @@ def decide_keep_exchange(state: State, _meta: Meta, command: KeepExchange) -> De
     exchanges = state.vhost_of(command.caller).exchanges
     if command.name not in exchanges.named:
         return Rejected(Reason.EXCHANGE_NOT_FOUND, command.name)
-    return _done_after(partial(exchanges.keep, command.name, state.now_ms + limits.EXCHANGE_KEPT_MS))
+    return _as_effect(partial(exchanges.keep, command.name, state.now_ms + limits.EXCHANGE_KEPT_MS))
 
 
 def decide_delete_exchange(state: State, _meta: Meta, command: DeleteExchange) -> Decision:
@@ -102,7 +102,7 @@ def decide_delete_exchange(state: State, _meta: Meta, command: DeleteExchange) -
     exchanges = state.vhost_of(command.caller).exchanges
     if command.name not in exchanges.named:
         return _ALREADY
-    return _done_after(partial(exchanges.remove, command.name))
+    return _as_effect(partial(exchanges.remove, command.name))
 
 
 # --- bindings ---
@@ -137,12 +137,12 @@ def decide_add_binding(state: State, _meta: Meta, command: AddBinding) -> Decisi
         if len(known) >= limits.BINDING_VARIANTS_MAX:
             return Rejected(Reason.LIMIT, "bindings that differ only in arguments", (limits.BINDING_VARIANTS_MAX,))
         variants = (*known, command.arguments)
-        return shares.BINDINGS.check(state, command.caller) or _done_after(
+        return shares.BINDINGS.check(state, command.caller) or _as_effect(
             partial(exchanges.set_variants, binding, variants)
         )
     rejected = _check_limits(state, command.caller, exchange, binding.routing_key)
     variants = (command.arguments,) if state.version >= versions.BINDING_ARGUMENTS else UNKNOWN_ARGUMENTS
-    return rejected or _done_after(partial(exchanges.bind, binding, variants))
+    return rejected or _as_effect(partial(exchanges.bind, binding, variants))
 
 
 def _explain_invalid(exchange: Exchange, command: AddBinding) -> str:
@@ -182,5 +182,5 @@ def decide_remove_binding(state: State, _meta: Meta, command: RemoveBinding) -> 
         if removed not in known:
             return _ALREADY
         if left := tuple(each for each in known if each != removed):
-            return _done_after(partial(exchanges.set_variants, binding, left))
-    return _done_after(partial(exchanges.unbind, binding))
+            return _as_effect(partial(exchanges.set_variants, binding, left))
+    return _as_effect(partial(exchanges.unbind, binding))

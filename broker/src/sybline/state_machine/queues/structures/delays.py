@@ -101,8 +101,8 @@ class DelayedRanges(RangeSet):
         super()._open_chunk(number, first, chunk)
         self._arm(chunk)
 
-    def _halve(self, number: int) -> None:
-        super()._halve(number)
+    def _split_chunk(self, number: int) -> None:
+        super()._split_chunk(number)
         self._arm(self._chunks[number])
 
     def _arm(self, chunk: RangeChunk) -> None:

@@ -105,10 +105,10 @@ class KeyTable:
             for stored, column in zip(chunk.columns, columns, strict=True):
                 stored.extend(column[rest])
             self.messages += sum(columns[1][rest])
-            self._extended()
+            self._on_rows_appended()
             start = rest.stop
 
-    def _extended(self) -> None:
+    def _on_rows_appended(self) -> None:
         """Handle rows that were appended to the last chunk."""
 
     def _insert_chunk(self, number: int, columns: list[Any]) -> None:
@@ -232,7 +232,7 @@ class Timetable(KeyTable):
         if row[2] < self._chunks[-1].armed:
             self._arm(len(self._chunks) - 1, row[2])
 
-    def _extended(self) -> None:
+    def _on_rows_appended(self) -> None:
         if (time_ms := min(self._chunks[-1].columns[2])) < self._chunks[-1].armed:
             self._arm(len(self._chunks) - 1, time_ms)
 

@@ -66,7 +66,7 @@ class MarkTables:
         """Return how many rows `grouped` yields."""
         return sum(1 for _ in self.grouped(key, end))
 
-    def grouped_and_due(self) -> Iterator[tuple[int, int, int]]:
+    def grouped_unscheduled(self) -> Iterator[tuple[int, int, int]]:
         """Yield key, count and group of all messages that have a group and are not scheduled."""
         for keys, counts, _, _, groups, _ in self.marks.columns_between(0, END):
             scheduled = {key for each in self.schedule.columns_between(keys[0], keys[-1] + 1) for key in each[0]}

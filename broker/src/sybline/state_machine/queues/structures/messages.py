@@ -266,9 +266,9 @@ class QueueMessages(Paged):
     ) -> None:
         """Append unmarked messages. `own_sizes` has their sizes if `size_bytes` has the OWN_SIZES bit."""
         self.fresh.append(key, messages, size_bytes, min(now_ms // 1000, SECOND_MAX))
-        self.count_in(key, messages, size_bytes, own_sizes)
+        self.account_for_added(key, messages, size_bytes, own_sizes)
 
-    def count_in(self, key: int, messages: int, size_bytes: int, own_sizes: "array[int] | None") -> None:
+    def account_for_added(self, key: int, messages: int, size_bytes: int, own_sizes: "array[int] | None") -> None:
         """Account for messages that were added to a list with keys above all others."""
         if own_sizes is not None:
             self.own_sizes.add(key, own_sizes)
@@ -321,11 +321,11 @@ class QueueMessages(Paged):
                 new[number] = tables.groups.join(number, key, 1)
                 continue
             if new:
-                turns.line_up_new(new, priority)
+                turns.schedule_new_groups(new, priority)
                 new = {}
             self.update_turn(number, tables.groups.join(number, key, 1))
         if new:
-            turns.line_up_new(new, priority)
+            turns.schedule_new_groups(new, priority)
 
     # --- blocked ---
     def update_turn(self, number: int, group: MessageGroup) -> None:
@@ -333,7 +333,7 @@ class QueueMessages(Paged):
         turns = self.turns
         assert turns is not None
         if group.slots < turns.limit and group.blocked:
-            turns.line_up(number, group, self.max_priority and self.priority_of(group.key_at(group.slots)))
+            turns.schedule_group(number, group, self.max_priority and self.priority_of(group.key_at(group.slots)))
             return
         if group.ticket:
             turns.remove(group)
@@ -523,7 +523,7 @@ class QueueMessages(Paged):
         for span in tables.blocked if self.max_priority else ():
             self._index_blocked(tables, span)
         if self.orders_groups and tables.marks.messages:
-            tables.groups.load(tables.grouped_and_due(), tables.blocked.extents())
+            tables.groups.load(tables.grouped_unscheduled(), tables.blocked.extents())
             for key, messages in self.parked.spans.extents() if tables.groups else ():
                 for grouped in tables.grouped(key, key + messages):
                     tables.groups.leave(*grouped)

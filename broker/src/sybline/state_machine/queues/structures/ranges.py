@@ -246,10 +246,10 @@ class RangeSet:
             if number == len(self._chunks) or len(self._chunks[number].keys) >= self._chunk_ranges:
                 self._open_chunk(number, key, self._chunk_type())
             return number, 0
-        self._halve(number)
+        self._split_chunk(number)
         return self._place_for(key)
 
-    def _halve(self, number: int) -> None:
+    def _split_chunk(self, number: int) -> None:
         chunk = self._chunks[number]
         chunk.changes()
         rest = chunk.cut(len(chunk.keys) // 2)
@@ -274,7 +274,7 @@ class RangeSet:
             return False
         self._firsts[number] = chunk.keys[0]
         if len(chunk.keys) > self._chunk_ranges:
-            self._halve(number)
+            self._split_chunk(number)
         return is_left
 
     def replace(self, span: MessageRange) -> None:

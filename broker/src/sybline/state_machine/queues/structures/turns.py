@@ -55,7 +55,7 @@ class GroupTurns:
         self._issued += 1
         return self._issued * _PRIORITIES + priority
 
-    def line_up(self, number: int, group: MessageGroup, priority: int) -> None:
+    def schedule_group(self, number: int, group: MessageGroup, priority: int) -> None:
         """Append a group to the round-robin FIFO of a priority, unless it is already in it."""
         if group.ticket and group.ticket % _PRIORITIES != priority:
             self.remove(group)
@@ -64,8 +64,8 @@ class GroupTurns:
             self._line(priority).append(group.ticket, 1, number)
         self._count(group)
 
-    def line_up_new(self, groups: dict[int, MessageGroup], priority: int) -> None:
-        """Like `line_up`, for many unscheduled groups that have one message each."""
+    def schedule_new_groups(self, groups: dict[int, MessageGroup], priority: int) -> None:
+        """Like `schedule_group`, for many unscheduled groups that have one message each."""
         first = self._issue(priority)
         self._issued += len(groups) - 1
         tickets = range(first, first + len(groups) * _PRIORITIES, _PRIORITIES)
