@@ -47,7 +47,7 @@ def load_order(path: Path) -> RecoveryOrder | None:
     """Return the recovery request in a JSON file, or None if the file does not exist.
 
     Raises:
-        BadOrder: the file cannot be read, or does not contain an order.
+        InvalidRecoveryOrder: the file cannot be read, or does not contain an order.
     """
     try:
         with path.open("rb") as file:
