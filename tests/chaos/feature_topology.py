@@ -60,18 +60,24 @@ QUEUES = {
     "paused": QueuePlan(_BACKLOG, prefetch=1),
     "dead": QueuePlan(prefetch=50),
 }
+FLOW_CONTROLLED = ("rated", "fair", "paused")  # They need state version 6.
 CROWDED = "crowded"  # a fanout exchange
 CROWDED_QUEUES = ("drops", "skips")
 REQUESTS = "prices"
 TEMPORARY_OPTIONS = ({"exclusive": True}, {"auto_delete": True}, {"expires_ms": 2_000})
 
 
-async def declare(broker: sybline.Broker) -> None:
+def queue_plans(*, flow_control: bool) -> dict[str, QueuePlan]:
+    """Return the queues of a run with or without flow control."""
+    return {name: plan for name, plan in QUEUES.items() if flow_control or name not in FLOW_CONTROLLED}
+
+
+async def declare(broker: sybline.Broker, *, flow_control: bool = True) -> None:
     """Create all exchanges, queues and bindings."""
     for name in ("dead", "unrouted", "audit", CROWDED):
         await broker.create_exchange(name, "fanout")
     await broker.create_exchange(EVENTS, "topic", alternate="unrouted")
-    for name, plan in QUEUES.items():
+    for name, plan in queue_plans(flow_control=flow_control).items():
         await broker.create_queue(name, max_attempts=0, **plan.options)
     await broker.create_queue(REQUESTS, max_attempts=0)
     await broker.bind_exchange("audit", "#.paid.*", exchange=EVENTS)

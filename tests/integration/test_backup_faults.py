@@ -23,6 +23,8 @@ from tests.support.backups import Store, succeeded
 from tests.support.client import logged_in
 from tests.support.cluster import STEADY, Cluster
 from tests.support.faulty_s3 import CUT, FLIP, FaultyS3, flipped
+from tests.support.preloaded import SMALL_FILES
+from tests.support.waiting import wait_for
 
 pytestmark = pytest.mark.integration
 
@@ -97,12 +99,13 @@ async def test_a_damaged_member_is_not_backed_up(source: Cluster, store: Store) 
 async def test_incremental_backup_skips_old_files_so_their_damage_is_not_copied(
     own_cluster: MakeCluster, tmp_path: Path
 ) -> None:
-    cluster, store = own_cluster(members=1), Store(str(tmp_path / "store"))
-    await fill(cluster, BODIES[:2])
+    cluster, store = own_cluster(members=1, settings={SMALL_FILES: "1"}), Store(str(tmp_path / "store"))
+    await fill(cluster, BODIES)
+    [cold] = cluster[1].data_dir.rglob("log-0000000003")  # one live message, so compaction leaves it as it is
+    await wait_for(cold.with_suffix(".index").exists, what="the segment is cold")
     await store.backup(cluster)
-    pages = min(cluster[1].data_dir.rglob("pages-*"))
-    [chunk] = [each for each in (tmp_path / "store").glob("chunks/*/*") if each.read_bytes() == pages.read_bytes()]
-    with flipped_on_disk(pages, 50):
+    [chunk] = [each for each in (tmp_path / "store").glob("chunks/*/*") if each.read_bytes() == cold.read_bytes()]
+    with flipped_on_disk(cold, 1000):
         assert not (await store.backup(cluster)).get("warning")
         succeeded(await store.verify())
         chunk.unlink()

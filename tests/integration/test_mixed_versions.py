@@ -147,8 +147,8 @@ async def test_members_of_two_releases_agree_while_all_delivery_features_are_in_
         sybline.connect(cluster[2].address, **login) as publishing,
         sybline.connect(cluster[1].address, **login) as consuming,
     ):
-        await feature_topology.declare(publishing)
-        load = FeatureLoad(publishing, consuming, SEED)
+        await feature_topology.declare(publishing, flow_control=False)
+        load = FeatureLoad(publishing, consuming, SEED, flow_control=False)
         async with asyncio.TaskGroup() as workers:
             consumers = [workers.create_task(each) for each in load.consumers()]
             publishers = [workers.create_task(each) for each in load.publishers()]
