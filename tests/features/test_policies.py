@@ -138,7 +138,7 @@ async def test_consumer_timeout_policy_closes_channel_with_unacked_delivery(amqp
         ({"definition": {"overflow": "reject-publish-dlx"}}, "invalid key 'overflow'"),
         ({"definition": {"dead-letter-exchange": "a/b"}}, "must not contain '/'"),
         ({"definition": {}}, "at least one key"),
-        ({"definition": {"alternate-exchange": "x"}, "operator": True}, "an operator policy has message-ttl"),
+        ({"definition": {"alternate-exchange": "x"}, "operator": True}, "an operator policy supports message-ttl"),
         ({"definition": {"queue-mode": "lazy"}, "operator": True}, "'queue-mode' is not supported"),
         ({"pattern": r"(a)\1"}, "the pattern is not a valid regular expression: the escape"),
         ({"apply_to": "topics"}, "apply-to must be one of all, queues"),

@@ -105,7 +105,7 @@ async def test_a_person_signs_on_to_the_console_and_stays_until_logging_out(scen
         page = await open_page(browser, scene.console)
         sign_on, alert = page.get_by_role("button", name="Use single sign-on"), page.get_by_role("alert")
         await page.goto("?code=stolen&state=other")
-        await expect(alert).to_contain_text("has not begun the login")
+        await expect(alert).to_contain_text("was not started in this browser")
         await sign_on.click()
         await expect(alert).to_contain_text("Connection refused")
         async with scene.provider():

@@ -67,7 +67,7 @@ def test_oidc_settings_with_two_issuers_and_a_client_ca_are_passed_to_the_pods()
         ({"serviceAccounts": {**ON, "audience": "https://kubernetes.default.svc"}}, "spec.serviceAccounts.audience"),
         ({"tls": {"mode": "Disabled", "clientLogin": "DNS"}}, "spec.tls.clientLogin"),
         ({"console": {"oidc": {"clientId": "console"}}}, "spec.console.oidc needs"),
-        ({"oidc": OIDC, "console": {"oidc": {"clientId": "c", "parameters": {"state": "1"}}}}, "chooses state"),
+        ({"oidc": OIDC, "console": {"oidc": {"clientId": "c", "parameters": {"state": "1"}}}}, "state is reserved"),
         ({"oidc": OIDC | {"jwksUrl": "http://login.example"}}, "spec.oidc.jwksUrl"),
         ({"tls": CLIENT_CA}, "spec.tls.clientCASecretRef needs"),
     ],

@@ -299,7 +299,7 @@ async def test_an_administrator_gives_another_user_a_new_password(api: Api, clie
         await set_password("nobody", "new")
     with refused("INVALID_ARGUMENT", "password cannot be empty"):
         await set_password("ann", "")
-    with refused("INVALID_ARGUMENT", "ChangePassword, which asks for the old one"):
+    with refused("INVALID_ARGUMENT", "call ChangePassword with the old password"):
         await set_password(ADMIN, "stolen")
 
 

@@ -223,7 +223,7 @@ async def test_nacked_messages_count_as_failed_and_rejected_ones_are_not_redeliv
         (
             pb.ConsumeRequest(queue="q", done=pb.MessageRanges(ids=[limits.BATCH_MESSAGES_MAX - 1], counts=[2])),
             grpc.StatusCode.INVALID_ARGUMENT,
-            "no queue has 2 messages with ids from 1048575 on",
+            "invalid range of 2 messages starting at id 1048575: it crosses a batch boundary",
         ),
         (
             pb.ConsumeRequest(queue="q", returned=pb.MessageRanges(ids=[7]), return_delays_ms=[604_800_001]),
@@ -233,7 +233,7 @@ async def test_nacked_messages_count_as_failed_and_rejected_ones_are_not_redeliv
         (
             pb.ConsumeRequest(queue="q", returned=pb.MessageRanges(ids=[7]), return_delays_ms=[1, 1]),
             grpc.StatusCode.INVALID_ARGUMENT,
-            "1 ids and 2 delays differ in number",
+            "got 1 ids and 2 delays, but each id needs one delay",
         ),
     ],
 )

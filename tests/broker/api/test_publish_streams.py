@@ -86,13 +86,13 @@ async def test_resent_frame_is_stored_once(client: Client) -> None:
 @pytest.mark.parametrize(
     ("request_", "text"),
     [
-        (frame(2, b"x", counts=[1, 1]), "columns of 1, 1 and 2 rows differ in length or are empty"),
+        (frame(2, b"x", counts=[1, 1]), "frame columns differ in length or are empty: 1, 1 and 2 rows"),
         (frame(1, b"x", key_numbers=[1]), "there is no routing key of number 1"),
         (frame(1, b"x", counts=[2]), "bodies have 1 bytes, and the sizes add up to 2"),
-        (frame(1, b"x", counts=[0]), "a row must have messages"),
-        (frame(1), "columns of 0, 0 and 0 rows differ in length or are empty"),
+        (frame(1, b"x", counts=[0]), "each row's message count must be at least 1"),
+        (frame(1), "frame columns differ in length or are empty: 0, 0 and 0 rows"),
         (frame(1, b"x", header_numbers=[1]), "there are no headers at index 1"),
-        (frame(1, b"x", headers=[pb.Headers()], header_numbers=[0, 0]), "columns of 1 and 2 rows differ in length"),
+        (frame(1, b"x", headers=[pb.Headers()], header_numbers=[0, 0]), "frame columns differ in length: 1 and 2 rows"),
         (pb.PublishRequest(producer=b"p" * 65), "producer of 65 bytes exceeds the limit of 64"),
         (frame(2**64 - 1, b"x", b"y"), f"sequence {2**64} exceeds the limit of {2**63 - 1}"),
         (frame(1, b"x", key="k" * 256), "routing key of 256 characters exceeds the limit of 255 bytes"),

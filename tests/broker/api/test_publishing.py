@@ -155,7 +155,7 @@ async def test_retry_with_the_same_idempotency_key_is_stored_once(client: Client
 
 async def test_idempotency_key_reused_with_other_content_is_rejected(client: Client, queue: str) -> None:
     await client.publish(queue, b"a", idempotency_key="one")
-    with refused("ALREADY_EXISTS", "idempotency key 'one' was used for other content"):
+    with refused("ALREADY_EXISTS", "idempotency key 'one' was already used for different content"):
         await client.publish(queue, b"b", idempotency_key="one")
 
 
@@ -202,7 +202,7 @@ async def test_during_a_resource_alarm_a_duplicate_succeeds_and_writes_nothing(
     api.log.short = ResourceAlarm(2, Resource.DISK)
     before = len(api.log.proposed)
     await client.publish(queue, b"a", idempotency_key="one")
-    with refused("ALREADY_EXISTS", "idempotency key 'one' was used for other content"):
+    with refused("ALREADY_EXISTS", "idempotency key 'one' was already used for different content"):
         await client.publish(queue, b"b", idempotency_key="one")
     with refused("RESOURCE_EXHAUSTED", "disk is almost full"):
         await client.publish(queue, b"a", idempotency_key="two")
@@ -222,7 +222,7 @@ async def test_new_cluster_rejects_only_publishes_until_it_has_enough_voters(api
     api.log.configuration = structs.replace(whole, voters_awaited=4)
     await client.create_queue("q")
     for publish in (client.publish("q", b"a"), client.publish_batch([("q", b"a")])):
-        with refused("UNAVAILABLE", "this cluster is new, and takes messages once it has 4 voting members"):
+        with refused("UNAVAILABLE", "this cluster is new, and accepts messages once it has 4 voting members"):
             await publish
     assert published(api) == []
     frame = streams_pb2.PublishRequest(sequence=1, routing_keys=["q"], sizes=[1], bodies=b"a")

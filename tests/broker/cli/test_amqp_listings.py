@@ -135,7 +135,7 @@ async def test_an_exported_exchange_keeps_its_type_flags_and_arguments(api: Api,
     file.write_text(file.read_text().replace("durable: false", "durable: true"))
     assert "durable cannot change" in (await typed(f"definitions apply {file}"))[1]
     file.write_text("exchanges: {y: {kind: topic, arguments: {alternate-exchange: x}}}")
-    assert "a field of its own" in (await typed(f"definitions apply {file}"))[1]
+    assert "its own request field" in (await typed(f"definitions apply {file}"))[1]
 
 
 @pytest.mark.parametrize("is_internal", [False, True])

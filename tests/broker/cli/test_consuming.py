@@ -183,6 +183,9 @@ async def test_peek_is_rejected_with_a_token_because_its_session_outlives_the_co
             await until_second_fetch(api)
             process.terminate()
             _, told = await asyncio.wait_for(process.communicate(), HANG_S)
-        assert b"stay unacked in the session of the token; the next `sybline consume` with it gets them first" in told
+        assert (
+            b"stay unacked in the session of the token; the next `sybline consume` with that token gets them first"
+            in told
+        )
         fetched = await client.fetch("orders", repeated=True)
         assert [body for _, body in fetched] == MESSAGES[1:], "the session is still valid"

@@ -146,8 +146,8 @@ async def test_file_with_a_change_unsupported_by_some_members_changes_nothing(
     state.version = 1  # as while the members of a cluster are upgraded
     status, said = await typed(f"definitions apply {file}")
     assert (status, api.log.machine.credential("shop")) == (2, None)
-    assert "limits of queue orders: all members have to know this call first" in said
-    assert "`sybline members list` names those" in said
+    assert "limits of queue orders: this call needs all members to be upgraded" in said
+    assert "`sybline members list` shows which members" in said
     state.version = 3
     assert (await typed(f"definitions apply {file}"))[0] == 0
 

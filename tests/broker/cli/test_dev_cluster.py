@@ -169,7 +169,7 @@ def test_password_stays_in_the_data_directory_regardless_of_the_file_option(opti
     plan(replace(options, password_file=options.directory.parent / "later"))
     assert (options.directory.parent / "later").read_text() == "chosen\n"
     (options.directory.parent / "later").write_text("another\n")
-    with pytest.raises(DevError, match="later has another password than the data in"):
+    with pytest.raises(DevError, match="later does not match the password of the cluster in"):
         plan(replace(options, password_file=options.directory.parent / "later"))
     options.password_file.unlink()
     with pytest.raises(DevError, match="admin-password is missing"):

@@ -75,7 +75,7 @@ async def test_arguments_and_variables_override_named_logins(
     assert (await typed("whoami --profile boss"))[1].split()[:2] == ["user", ADMIN]
     assert await typed("whoami --profile bos") == (
         2,
-        "sybline: there is no login bos: run `sybline login --profile bos`; profiles: boss, default",
+        "sybline: there is no saved login bos: run `sybline login --profile bos`; profiles: boss, default",
     )
 
     def load(*arguments: str) -> Access:

@@ -115,7 +115,7 @@ async def test_change_is_validated_against_the_unchanged_options(api: Api, broke
     cases: list[tuple[str, dict[str, Any], str]] = [
         ("q", {"retry_delay_max_ms": 4_999}, "at least retry_delay_ms, which is 5s"),
         ("q", {"dead_letter_routing_key": "k"}, "has its own dead-letter queue"),
-        ("q", {"exclusive": True}, "the option 'exclusive' of queue 'q' is fixed"),
+        ("q", {"exclusive": True}, "the option 'exclusive' of queue 'q' is immutable"),
         ("q", {}, "at least one option"),
         ("q-dlq", {"expires_ms": 1_000}, "expires_ms cannot be set on a dead-letter queue"),
         ("q-dlq", {"max_attempts": 2}, "max_attempts cannot be set on a dead-letter queue"),

@@ -28,7 +28,7 @@ async def test_an_export_is_imported_once_and_its_users_work(api: Api, typed: Ty
             assert (await orders.receive()).body == b"one"
     again = json.loads((await typed(f"definitions import {WHOLE_BROKER} --output json"))[1])
     assert again["changes"] == []
-    assert not [each for each in again["omissions"] if "the cluster has" in each["reason"]]
+    assert not [each for each in again["omissions"] if "already exists" in each["reason"]]
     assert (await typed(f"definitions diff {WHOLE_BROKER}"))[0] == 0
 
 

@@ -27,7 +27,7 @@ async def test_vhost_update_keeps_unspecified_options(typed: Typed) -> None:
     await succeeds(typed, "vhosts create shop")
     assert await typed("vhosts create shop --max-queues 3") == (
         1,
-        "sybline: virtual host shop exists with another --max-queues; `sybline vhosts update` changes it",
+        "sybline: virtual host shop exists with a different --max-queues; `sybline vhosts update` changes it",
     )
     await succeeds(typed, "vhosts update shop --no-max-bytes --max-connections 0")
     await succeeds(typed, "queues create q --vhost shop")

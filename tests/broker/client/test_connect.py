@@ -124,7 +124,7 @@ def test_a_file_without_certificates_is_reported(tmp_path: Path) -> None:
 
 
 def test_client_certificate_without_tls_is_an_error() -> None:
-    with pytest.raises(ValueError, match="a certificate needs ca="):
+    with pytest.raises(ValueError, match="a client certificate needs TLS: pass ca="):
         sybline.connect("broker", password="x", certificate=("cert.pem", "key.pem"))
 
 

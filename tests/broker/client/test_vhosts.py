@@ -147,9 +147,9 @@ async def test_bindings_to_a_headers_exchange_differ_by_their_arguments(broker: 
 
 
 async def test_invalid_binding_arguments_are_reported(broker: sybline.Broker) -> None:
-    with pytest.raises(ValueError, match="default exchange has no arguments"):
+    with pytest.raises(ValueError, match="default exchange cannot have arguments"):
         await broker.bind("q", "key", arguments={"format": "pdf"})
-    with pytest.raises(TypeError, match="only the values of JSON"):
+    with pytest.raises(TypeError, match="must be JSON-serializable"):
         await broker.bind("q", exchange="amq.headers", arguments={"format": b"pdf"})
 
 

@@ -304,7 +304,7 @@ def test_a_member_that_joins_needs_the_shared_secret_or_tls() -> None:
         ({BODY: "1"}, f"{BODY}: '1' is not allowed; allowed: bytes from 1024 to 33554432"),
         ({BODY: "33MiB"}, f"{BODY}: '33MiB' is not allowed"),
         ({BODY: "1 MB"}, f"{BODY}: '1 MB' is not allowed"),
-        ({BODY: "32MiB"}, f"{BODY}: 33554432 is not allowed; allowed: what reaches 2 members within"),
+        ({BODY: "32MiB"}, f"{BODY}: 33554432 is not allowed; allowed: a size that can be sent to 2 members within"),
         (
             {BODY: "16MiB", MEMORY: "192MiB"},
             f"{BODY}: 16777216 is not allowed; allowed: at most 1/16 of {MEMORY}, 201326592",

@@ -177,7 +177,7 @@ async def test_an_administrator_without_a_role_in_a_virtual_host_can_neither_exp
         ("policies: {p: {pattern: a}}", "definition is missing"),
         ("policies: {p: {pattern: '(', definition: {expires: 5000}}}", "file: policy p: the pattern is not a valid"),
         ("vhosts: {a: {policies: {p: {pattern: a, definition: {ttl: 1}}}}}", "file: vhost a: policy p: the key 'ttl'"),
-        ("operator_policies: {p: {pattern: a, definition: {alternate-exchange: x}}}", "an operator policy has"),
+        ("operator_policies: {p: {pattern: a, definition: {alternate-exchange: x}}}", "an operator policy supports"),
         ("settings: {queues.deliveries: 1, queues.max_attempts: 2}", "queues.deliveries is the old name"),
         ("exchanges: {e: {kind: topic, hash_header: a}}", "only a consistent_hash exchange"),
     ],

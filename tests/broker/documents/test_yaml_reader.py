@@ -49,10 +49,10 @@ def test_valid_yaml_is_read(text: str, value: object) -> None:
         ('a: "hunter2\\UFFFFFFFF"', "line 1: not valid YAML"),
         ("\na: hunter2\x1b", "line 2: not valid YAML; there is a control character"),
         ("[hunter2]: 1", "line 1, column 1: a key must be a string"),
-        ("<<: hunter2", "line 1, column 1: '<<' merges"),
+        ("<<: hunter2", "line 1, column 1: the value of '<<' must be a mapping"),
         ("[" * 5000, "line 1, column 65: nested too deeply: more than 64 levels"),
         (BOMB, "line 15, column 18: more than 100000 values"),
-        (f"- &a {'x' * 20_000}\n" + "- *a\n" * 1000, "line 840, column 3: aliases repeat more than"),
+        (f"- &a {'x' * 20_000}\n" + "- *a\n" * 1000, "line 840, column 3: aliases expand to more than"),
     ],
     ids=lambda each: ascii(each[:30]),
 )

@@ -141,7 +141,7 @@ async def test_the_audience_of_the_api_server_is_never_accepted(tmp_path: Path) 
     async with serving_logins(tmp_path, service_accounts={"audience": "api"}) as site:
         await site.bind("worker", "PRODUCER")
         await site.expect(UNAVAILABLE, site.kubernetes.token(sub=WORKER, aud=["api"]))
-        assert "is that of the API server" in site.causes()
+        assert "must differ from the API server" in site.causes()
 
 
 @pytest.mark.slow

@@ -63,7 +63,7 @@ async def test_a_required_certificate_and_the_connection_limit_apply(api: Api) -
     [
         ("PUT", "/parameters/shovel/%2F/s", 501, "does not support PUT"),
         ("GET", "/extensions", 501, "does not support GET '/api/extensions'"),
-        ("POST", "/overview", 405, "takes only GET, HEAD"),
+        ("POST", "/overview", 405, "allows only the methods GET, HEAD"),
         ("GET", "/none", 404, "no route"),
         ("GET", "/queues/shop", 404, "no virtual host 'shop'"),
     ],

@@ -185,7 +185,7 @@ async def test_definitions_are_exported_and_applied_as_json(site: Site) -> None:
     ("sent", "status", "text"),
     [
         ({"queue": {}}, 400, "definitions line 1: 'queue' is unknown"),
-        ({"users": {"ann": {"password_file": "/etc/passwd"}}}, 400, "password_file names the file"),
+        ({"users": {"ann": {"password_file": "/etc/passwd"}}}, 400, "password_file is not supported"),
         ({"users": {ADMIN: {"roles": ["ROOT", "none"]}}}, 404, "role with name 'none' does not exist; nothing was"),
         ({"settings": {"queues.lease_s": 0}}, 400, "allowed: seconds from 0.1"),
     ],

@@ -92,7 +92,7 @@ EXPECTED: dict[Reason, tuple[str, tuple[str | int, ...], str, str]] = {
         "",
         (1, 2),
         "UNAVAILABLE",
-        "a frame of this producer is missing: open the streaming RPC again and send what is not confirmed",
+        "a frame of this producer is missing: reopen the streaming RPC and resend unconfirmed messages",
     ),
     Reason.SKIPPED: ("q", (), "RESOURCE_EXHAUSTED", "queue 'q' is full and has skipped the messages"),
     Reason.DELAY_TOO_LONG: ("", (7, 5), "INVALID_ARGUMENT", "deliver_at_ms must be at most 5 ms from now, not 7 ms"),
@@ -103,7 +103,12 @@ EXPECTED: dict[Reason, tuple[str, tuple[str | int, ...], str, str]] = {
         "batch is too large for one call: its messages of changing size or routing key make 100001 ranges "
         "in all queues, at most 100000 are allowed; send it in smaller batches",
     ),
-    Reason.IDEMPOTENCY_CONFLICT: ("key", (), "ALREADY_EXISTS", "idempotency key 'key' was used for other content"),
+    Reason.IDEMPOTENCY_CONFLICT: (
+        "key",
+        (),
+        "ALREADY_EXISTS",
+        "idempotency key 'key' was already used for different content",
+    ),
     Reason.MESSAGE_NOT_FOUND: (UUID, (), "NOT_FOUND", f"could not find item with id: {UUID}"),
     Reason.LEASE_LOST: (UUID, (), "FAILED_PRECONDITION", f"could not find item with id: {UUID}: lease lost"),
     Reason.USER_EXISTS: ("u", (), "ALREADY_EXISTS", "username already taken"),
@@ -119,7 +124,7 @@ EXPECTED: dict[Reason, tuple[str, tuple[str | int, ...], str, str]] = {
         "q",
         ("max_priority",),
         "FAILED_PRECONDITION",
-        "the option 'max_priority' of queue 'q' is fixed; to change it, create another queue",
+        "the option 'max_priority' of queue 'q' is immutable; to change it, create another queue",
     ),
     Reason.OPTIONS_CHANGED: ("q", (), "ABORTED", "other calls keep changing the options of queue 'q'; try again"),
     Reason.QUEUE_LOCKED: ("q", (), "FAILED_PRECONDITION", "queue 'q' is exclusive to another consumer"),
@@ -151,7 +156,7 @@ EXPECTED: dict[Reason, tuple[str, tuple[str | int, ...], str, str]] = {
         "q-dlq",
         ("q",),
         "FAILED_PRECONDITION",
-        "'q-dlq' is the dead-letter queue of 'q', and has its owner",
+        "'q-dlq' is the dead-letter queue of 'q', and inherits that queue's owner",
     ),
     Reason.QUEUE_NOT_EMPTY: ("q", (3,), "FAILED_PRECONDITION", "queue 'q' and its dead-letter queue hold 3 messages"),
     Reason.USER_PROTECTED: (
@@ -173,7 +178,7 @@ EXPECTED: dict[Reason, tuple[str, tuple[str | int, ...], str, str]] = {
         "x",
         (),
         "ABORTED",
-        "the routes of exchange 'x' have just begun to depend on headers; publish again",
+        "the routing of exchange 'x' changed during the publish, and now depends on headers; publish again",
     ),
     Reason.INTERNAL: ("KeyError", (), "INTERNAL", "internal error while applying the command: KeyError"),
 }
@@ -252,7 +257,7 @@ def test_a_denial_without_an_object_names_the_action_only() -> None:
 
 def test_unknown_producer_error_advises_restarting_the_sequence() -> None:
     error = rejection_error(Rejected(Reason.FRAME_MISSING, values=(0, 7)))
-    text = "this producer is forgotten: send what is not confirmed as another one, numbered from 1 on"
+    text = "unknown or expired producer: resend unconfirmed messages with a new producer id, from sequence 1"
     assert (error.code, error.text) == ("ABORTED", text)
 
 

@@ -192,7 +192,7 @@ def test_missing_log_or_generation_prevents_startup() -> None:
     with pytest.raises(CorruptData, match="the log is missing"):
         journal_on(moved)
     disk.rename(GENERATION, GENERATION.with_name("elsewhere"))
-    with pytest.raises(CorruptData, match="generation in use is missing"):
+    with pytest.raises(CorruptData, match="current log generation is missing"):
         journal_on(disk)
 
 

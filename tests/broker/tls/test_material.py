@@ -73,7 +73,7 @@ def test_certificate_outside_its_validity_period_is_rejected(
 def test_a_certificate_of_another_ca_is_rejected(tmp_path: Path, ca: Authority, usage: Usage) -> None:
     files = write_material(tmp_path, Authority().issue(), ca)
     assert reason(files, usage) == (
-        f"{files.certificate}: not accepted with the CA of {files.ca}: unable to get local issuer certificate"
+        f"{files.certificate}: failed verification against the CA in {files.ca}: unable to get local issuer certificate"
     )
 
 
@@ -97,7 +97,7 @@ def test_a_kind_of_key_that_grpc_cannot_use_is_rejected(tmp_path: Path, ca: Auth
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
     files = write_material(tmp_path, Pair(ca.issue().certificate, key), ca)
-    assert reason(files).startswith(f"{files.key}: a key of this kind cannot be used; P-256")
+    assert reason(files).startswith(f"{files.key}: unsupported key type or size; use P-256")
 
 
 @pytest.mark.parametrize("name", ["ca-cert.pem", "cert.pem", "key.pem"])

@@ -85,14 +85,14 @@ def test_valid_secret_is_accepted_unchanged() -> None:
         (lambda: {**data(issue(), CA), "tls.crt": "%"}, "tls.crt: is "),
         (lambda: data(issue(ends_s=-60.0), CA), "tls.crt: the certificate expired"),
         (lambda: data(issue(starts_s=DAY_S), CA), "tls.crt: the certificate is not valid before"),
-        (lambda: data(issue(), OTHER), "tls.crt: not accepted with the CA of ca.crt"),
+        (lambda: data(issue(), OTHER), "tls.crt: failed verification against the CA in ca.crt"),
         (
             lambda: data(issue(identity="sybline://shop.others/peer"), CA),
             "without the name URI:sybline://shop.orders/peer",
         ),
         (lambda: data(issue(hosts=(NAMES.client_host,)), CA), "lacks the names orders-0.orders-peers.shop.svc, "),
         (lambda: data(issue(hosts=(WILDCARD,)), CA), "lacks the names orders.shop.svc$"),
-        (lambda: data(issue(purposes=(ExtendedKeyUsageOID.SERVER_AUTH,)), CA), "tls.crt: not accepted"),
+        (lambda: data(issue(purposes=(ExtendedKeyUsageOID.SERVER_AUTH,)), CA), "tls.crt: failed verification"),
         (
             lambda: data(issue(), CA, *(Authority() for _ in range(SOURCE_AUTHORITIES_MAX))),
             "it has 9 CAs, but may have 8 at most",

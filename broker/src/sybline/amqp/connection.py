@@ -151,7 +151,9 @@ class AmqpConnection:
         if self._is_open and isinstance(method, methods.ConnectionBlocked | methods.ConnectionUnblocked):
             return  # A client that is itself a broker may report its own alarms.
         if type(method) is not self._expected:
-            raise AmqpError(ReplyCode.COMMAND_INVALID, f"{type(method).__name__} is not expected now")
+            raise AmqpError(
+                ReplyCode.COMMAND_INVALID, f"{type(method).__name__} is not expected in this connection state"
+            )
         self._expected = None
         if isinstance(method, methods.ConnectionTuneOk):
             self._tuning = handshake.read_tuning(method)

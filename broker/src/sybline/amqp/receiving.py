@@ -95,7 +95,7 @@ class ReceivingMethods:
     async def _open(self, queue: str, tag: str, method: methods.BasicConsume, timeout_ms: int | None) -> AmqpConsumer:
         client, key = self._client, self._client.login.key(queue)
         if not self._context.gate.consumers.counts.has_room(client.login.vhost, limits.AMQP_CONSUMERS_MAX):
-            text = f"this member has its limit of {limits.AMQP_CONSUMERS_MAX} consumers; connect to another one"
+            text = f"this member has reached its limit of {limits.AMQP_CONSUMERS_MAX} consumers; connect to another one"
             raise AmqpError(ReplyCode.RESOURCE_ERROR, text)
         await client.catch_up()
         self._check_access(queue)

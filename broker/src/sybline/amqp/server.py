@@ -167,7 +167,7 @@ class AmqpServer:
 
     def _admit(self, connection: AmqpConnection) -> None:
         if len(self._connections) >= self._capacity:
-            text = f"this member has its limit of {self._capacity} connections (amqp.max_connections)"
+            text = f"this member has reached its limit of {self._capacity} connections (amqp.max_connections)"
             raise AmqpError(ReplyCode.NOT_ALLOWED, text)
         self._logging_in.pop(connection, None)
         self._connections.add(connection)

@@ -24,7 +24,9 @@ def read_options(subject: str, method: methods.BasicConsume, prefetch: int) -> R
     if method.no_ack:
         raise AmqpError(ReplyCode.NOT_IMPLEMENTED, f"automatic acknowledgement not supported by stream {subject}")
     if method.exclusive:
-        raise precondition_failed(f"stream {subject} has no exclusive consumers; use the argument x-stream-reader")
+        raise precondition_failed(
+            f"stream {subject} does not support exclusive consumers; use the argument x-stream-reader"
+        )
     return options
 
 

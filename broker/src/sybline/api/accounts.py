@@ -167,7 +167,7 @@ class AccountMethods:
         for action in SET_PASSWORD_NEEDS:
             await self._gate.admit(call, action)
         if request.username == call.caller.user:  # A stolen session must not suffice to take over the account.
-            raise invalid("username", "your own password is changed with ChangePassword, which asks for the old one")
+            raise invalid("username", "to change your own password, call ChangePassword with the old password")
         await self._gate.catch_up(call)
         if self._credentials.of(request.username) is None:
             raise unknown_role_user_error(request.username)  # Fail before paying for a hash.

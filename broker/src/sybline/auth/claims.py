@@ -162,7 +162,7 @@ def _check_scope_limits(scopes: Sequence[Scope]) -> None:
     """Raise LoginRejectedError if the scopes' combined regular expressions could exceed a limit in any virtual host."""
     longest = fill_in_vhost(scopes, vhost := "v" * limits.VHOST_NAME_BYTES_MAX)
     if sum(len(each.vhost + each.name + each.key) for each in longest) > _SCOPE_CHARACTERS_MAX:
-        raise LoginRejectedError(f"the scopes exceed {_SCOPE_CHARACTERS_MAX} characters with their variables replaced")
+        raise LoginRejectedError(f"the scopes exceed {_SCOPE_CHARACTERS_MAX} characters after variable substitution")
     try:
         names, keys = list_widest_expressions(scopes, vhost)
         for each in names:

@@ -53,7 +53,7 @@ class CertificateReader:
         if any(uri in self.peer_identities or uri.startswith("sybline:") for uri in uris) or any(
             names[0] in each for each in own
         ):
-            raise LoginRejectedError(f"the certificate of {names[0]!a} belongs to a member")
+            raise LoginRejectedError(f"the certificate of {names[0]!a} belongs to a member, not a client")
         check_name(names[0], self.name_from)
         return VerifiedLogin(
             ClientIdentity(CERTIFICATES, names[0]), int(certificate.not_valid_after_utc.timestamp() * 1000)

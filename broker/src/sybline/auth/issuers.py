@@ -109,7 +109,7 @@ class TokenVerifier:
             raise LoginRejectedError(f"the issuer {show(claims.get('iss'))} is not {show(issuer.keys.issuer)}")
         if (claim := next((each for each in issuer.subject_claims if each in claims), None)) is None:
             expected = f"{'neither' if issuer.subject_claims[1:] else 'no'} {' nor '.join(issuer.subject_claims)}"
-            raise LoginRejectedError(f"the token has {expected}, but {show([*claims])}; see oidc.subject_claims")
+            raise LoginRejectedError(f"the token has {expected}, only {show([*claims])}; see oidc.subject_claims")
         if not isinstance(subject := claims[claim], str):
             raise LoginRejectedError(f"{claim} must be a string, not {show(subject)}")
         check_name(subject, claim)
@@ -136,7 +136,7 @@ def _parse(token: str) -> tuple[dict[str, Any], dict[str, Any]]:
 
 def _check_signature(token: str, header: Mapping[str, Any], cache: KeyCache) -> None:
     if not cache.issuer:
-        raise KeysUnavailableError(f"this member has no keys of {cache.name}: {cache.problem}")
+        raise KeysUnavailableError(f"this member has no signing keys for {cache.name}: {cache.problem}")
     algorithm, kid = header["alg"], header.get("kid")
     keys = [each.key for each in cache.keys if algorithm in each.algorithms and (not kid or each.kid in (kid, None))]
     if not keys:

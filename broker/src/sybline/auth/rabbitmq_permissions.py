@@ -69,7 +69,7 @@ def build_shared_role(expressions: Expressions) -> SharedRole:
             )
     converted = RoleConverter(expressions, (), queues=(), exchanges=PREDECLARED, internal=(), is_shared=True)
     if BY_QUEUE_NAME in translate(expressions.write)[0] and Action.SUBMIT_MESSAGE.value not in converted.rights:
-        raise ValueError(f"write must name the queues that the user publishes to, beside {BY_QUEUE_NAME}")
+        raise ValueError(f"the write pattern must match the destination queues as well as {BY_QUEUE_NAME}")
     permissions = (
         Permission(action, tuple(right["allow"]), tuple(right.get("deny", ())))
         for action, right in (converted.rights or _NO_RIGHTS).items()

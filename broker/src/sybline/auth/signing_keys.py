@@ -83,7 +83,7 @@ async def fetch_kubernetes_keys(
     if not isinstance(issuer, str):
         raise ProviderError(f"{base}: the discovery document names no issuer")
     if audience in (issuer, *(own if isinstance(own, list) else [own])):
-        raise ProviderError(f"service_accounts.audience {show(audience)} is that of the API server; choose another")
+        raise ProviderError(f"service_accounts.audience {show(audience)} must differ from the API server's audience")
     return issuer, await client.request(f"{base}/openid/v1/jwks", authorization=f"Bearer {token}")
 
 

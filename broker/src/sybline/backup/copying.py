@@ -79,7 +79,7 @@ class Uploads:
         for name, size in (chunk for file in files for chunk in file.chunks):
             if usable.get(name) != size:
                 key = f"{self._repository.store.location}/{self._repository.chunk_key(self._cluster_uid, name)}"
-                raise BackupError(f"{key} was lost during the backup, or is in an archive class")
+                raise BackupError(f"{key} was lost during the backup, or is in an archive storage class")
 
     def _list_usable(self) -> dict[str, int]:
         return {

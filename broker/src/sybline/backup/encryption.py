@@ -98,7 +98,7 @@ def load_key(path: Path) -> EncryptionKey:
         with path.open("rb") as file:
             raw = file.read(_KEY_FILE_BYTES_MAX + 1)
     except OSError as error:  # Without the name, which may be the key itself.
-        raise BackupError(f"cannot read the file of the encryption key: {error.strerror}") from None
+        raise BackupError(f"cannot read the encryption key file: {error.strerror}") from None
     try:
         material = "".join(decode_text(raw).split()).encode()
     except UnicodeDecodeError:

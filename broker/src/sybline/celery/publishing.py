@@ -122,7 +122,7 @@ class Publisher:
                     raise
                 self._too_old_until_s = monotonic() + TOO_OLD_S
         if to.exchange:
-            raise PublishError("the cluster has no exchanges yet", "MEMBERS_TOO_OLD")
+            raise PublishError("the cluster does not support exchanges yet", "MEMBERS_TOO_OLD")
         if options.keys() - {"delay"}:  # a worker delays the task itself
             log_once("Messages have no priority and do not expire in their queue until all members run release 0.3.0")
         return broker.publish(to.key, body)

@@ -316,7 +316,7 @@ def _find_defaults(arguments: argparse.Namespace) -> tuple[LocalMember | None, s
         profile = read_profile(name, os.environ)
         if profile is None:
             known = ", ".join(list_profiles(os.environ)) or "none"
-            raise UsageError(f"there is no login {name}: run `sybline login --profile {name}`; profiles: {known}")
+            raise UsageError(f"there is no saved login {name}: run `sybline login --profile {name}`; profiles: {known}")
     elif not arguments.server:
         # Variables alone do not override a URL: the image sets one, and Kubernetes adds some for a Service "sybline".
         has_member_file = "SYBLINE_CONFIG" in os.environ or OPERATOR_CONFIG.exists()

@@ -70,7 +70,7 @@ class Access:
         if not isinstance(self.vhost, str):
             raise TypeError(f"vhost must be a string, not {type(self.vhost).__name__}")
         if (size := len(self.vhost.encode())) > limits.VHOST_NAME_BYTES_MAX:
-            raise ValueError(f"the name of a virtual host has at most {limits.VHOST_NAME_BYTES_MAX} bytes, not {size}")
+            raise ValueError(f"a virtual host name must be at most {limits.VHOST_NAME_BYTES_MAX} bytes, not {size}")
 
     @property
     def renewed_file(self) -> Path | None:

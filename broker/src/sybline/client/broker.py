@@ -65,7 +65,7 @@ def connect(
     """
     has_tls = ca is not None or environment.has_ca()
     if certificate and not has_tls:
-        raise ValueError("a certificate needs ca=…, the CAs of the members' certificates: without it there is no TLS")
+        raise ValueError("a client certificate needs TLS: pass ca=…, the CAs that issued the members' certificates")
     given = _read_addresses(addresses, has_login=bool(username and password))
     if password and token_file:
         raise ValueError("pass either password or token_file, not both")

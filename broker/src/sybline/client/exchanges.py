@@ -72,12 +72,12 @@ def _write_arguments(arguments: BindingArguments | None) -> str | None:
     try:
         return json.dumps(dict(arguments), allow_nan=False) if arguments else ""
     except (TypeError, ValueError) as error:
-        raise TypeError(f"arguments must have only the values of JSON: {error}") from error
+        raise TypeError(f"arguments must be JSON-serializable: {error}") from error
 
 
 def _reject_arguments(arguments: BindingArguments | None) -> None:
     if arguments:
-        raise ValueError("a binding to the default exchange has no arguments: pass exchange=…")
+        raise ValueError("a binding to the default exchange cannot have arguments: pass exchange=…")
 
 
 class ExchangeMethods(ABC):

@@ -40,13 +40,13 @@ def encode_headers(headers: Headers) -> EncodedHeaders:
             else:
                 encoded.data[name] = value
         except UnicodeEncodeError as error:
-            raise _invalid(f"a header must be text: {name!a}") from error
+            raise _invalid(f"a header must be valid Unicode text: {name!a}") from error
         if not 0 < size <= limits.HEADER_NAME_BYTES_MAX:
-            raise _invalid(f"the name of a header has 1 to {limits.HEADER_NAME_BYTES_MAX} bytes, not {size}")
+            raise _invalid(f"a header name must be 1 to {limits.HEADER_NAME_BYTES_MAX} bytes, not {size}")
     size = encoded.ByteSize()
     if len(headers) > limits.HEADERS_MAX or size > limits.HEADERS_BYTES_MAX:
         most = f"{limits.HEADERS_MAX} headers of {limits.HEADERS_BYTES_MAX} bytes"
-        raise _invalid(f"a message has {most} at most, not {len(headers)} of {size}")
+        raise _invalid(f"a message may have at most {most} in total; got {len(headers)} headers of {size} bytes")
     return EncodedHeaders(tuple(headers.items()), encoded, size)
 
 

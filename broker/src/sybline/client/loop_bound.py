@@ -28,7 +28,7 @@ class LoopBound(ABC):
             self._on_first_use()
         self.check_process()
         if self._loop is not loop:
-            raise RuntimeError("this broker belongs to another event loop: connect in each one")
+            raise RuntimeError("this broker belongs to another event loop: connect separately in each loop")
         return loop
 
     @property
@@ -44,4 +44,6 @@ class LoopBound(ABC):
     def check_process(self) -> None:
         """Raise RuntimeError if this object was inherited from a parent process."""
         if self.is_inherited:
-            raise RuntimeError("this broker belongs to another event loop, in the parent process: connect again here")
+            raise RuntimeError(
+                "this broker belongs to another event loop, in the parent process: connect again after the fork"
+            )

@@ -50,8 +50,8 @@ def check_key(key: str, exchange: str = "") -> None:
     try:
         size = len(key.encode())
     except UnicodeEncodeError as error:
-        raise PublishError(f"a routing key must be text: {key!a}", "INVALID_ARGUMENT") from error
+        raise PublishError(f"a routing key must be valid Unicode text: {key!a}", "INVALID_ARGUMENT") from error
     least = 0 if exchange else 1
     if not least <= size <= limits.QUEUE_NAME_BYTES_MAX:
-        text = f"a routing key has {least} to {limits.QUEUE_NAME_BYTES_MAX} bytes, not {size}"
+        text = f"a routing key must be {least} to {limits.QUEUE_NAME_BYTES_MAX} bytes, not {size}"
         raise PublishError(text, "INVALID_ARGUMENT")

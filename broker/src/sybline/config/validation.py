@@ -143,7 +143,7 @@ def _check_body(settings: Settings, name_of: Names) -> Iterator[Problem]:
     sent_s = body_bytes * followers / limits.PEER_BYTES_PER_S
     if body_bytes > limits.BODY_BYTES_DEFAULT and 2 * sent_s > settings.raft.election_timeout_s:
         yield Problem(
-            f"{name_of(key)}: {body_bytes} is not allowed; allowed: what reaches {followers} members "
+            f"{name_of(key)}: {body_bytes} is not allowed; allowed: a size that can be sent to {followers} members "
             f"within half of {name_of(election)}, {settings.raft.election_timeout_s:g} s, "
             f"over 1 Gbit/s: it takes {sent_s:.2g} s",
             frozenset({key, election, "member.peers"}),
@@ -192,7 +192,7 @@ def _check_logins(settings: Settings, name_of: Names) -> Iterator[Problem]:
             yield Problem(text, frozenset({key, "oidc.scope_permissions"}))
     if "kubernetes.default" in settings.service_accounts.audience:
         yield Problem(
-            f"{name_of(audience)}: that of the API server is not allowed; allowed: a dedicated one, such as sybline",
+            f"{name_of(audience)}: the API server's audience is not allowed; allowed: a dedicated one, such as sybline",
             frozenset({audience}),
         )
     tls = settings.tls

@@ -83,9 +83,9 @@ class SingleSignOn:
         if not verifier or not hmac.compare_digest(
             returned.get("state", "").encode(), _digest(f"state {verifier}").encode()
         ):
-            raise ProviderError("this browser has not begun the login, or did so too long ago; try again")
+            raise ProviderError("the login has expired, or was not started in this browser; try again")
         if "code" not in returned:
-            raise ProviderError(f"the provider says {describe_error(returned)}")
+            raise ProviderError(f"the identity provider returned {describe_error(returned)}")
         return await self._request_tokens(
             grant_type="authorization_code", code=returned["code"], redirect_uri=redirect_uri, code_verifier=verifier
         )

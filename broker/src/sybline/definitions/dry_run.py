@@ -192,7 +192,7 @@ class _Log(InMemoryLog):
 
     async def propose(self, command: AnyCommand, *, deadline_s: float) -> AnyReply:
         if versions.required_state_version(command) > self.version:
-            raise MembersTooOld("`sybline members list` names those that run an earlier version of Sybline")
+            raise MembersTooOld("`sybline members list` shows which members run an earlier version of Sybline")
         return await super().propose(command, deadline_s=deadline_s)
 
 

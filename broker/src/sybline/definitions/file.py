@@ -410,7 +410,9 @@ def _read_queue(entry: _Entry) -> Definition:
     blank: Definition = {key: [] for key, _ in entry.as_entries() if key in SIDES}  # so that it gets a warning
     queue = blank | _merge_limits(entry, _read_fields(entry, _QUEUE))
     for name in filter(queue.get, ("exclusive",) if "type" in queue else ("exclusive", "auto_delete")):
-        raise entry.error(f"a queue with {name} is deleted with its consumers, so only they can declare it", at=name)
+        raise entry.error(
+            f"a queue with {name} is deleted with its consumers, so only a consumer can declare it", at=name
+        )
     try:
         queue = split_rate(queue)
         read_queue_request(queue).define(QueueOptions())

@@ -141,11 +141,9 @@ def _inherit_limits(owner: Definition) -> Definition:
 
 def _check_dead_letter_queue(name: str, given: Definition) -> None:
     if any(map(given.get, (*OWNER_LIMITS, "dead_letters"))):
-        raise InvalidDefinitions(
-            f"queue {name} is a dead-letter queue, which has neither max_attempts nor dead_letters"
-        )
+        raise InvalidDefinitions(f"queue {name} is a dead-letter queue, which cannot have max_attempts or dead_letters")
     for key in (key for key in ("type", "durable", "arguments", "defaults") if key in given):
-        raise InvalidDefinitions(f"queue {name} is a dead-letter queue, which has no {key}")
+        raise InvalidDefinitions(f"queue {name} is a dead-letter queue, which cannot have {key}")
     try:
         check_dead_letter_queue(QueueOptions.from_keys(given))
     except InvalidOption as error:

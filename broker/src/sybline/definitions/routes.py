@@ -75,7 +75,7 @@ def _read_definitions(body: bytes) -> Definitions:
 
 def _reject_file(_name: str) -> bytes:
     """Reject a password file, because it would be read on the member."""
-    raise InvalidDefinitions("password_file names the file of a password, which REST cannot read; give a password_hash")
+    raise InvalidDefinitions("password_file is not supported over REST; give a password_hash")
 
 
 async def _apply_changes(call: VhostCalling, plan: ChangePlan) -> None:

@@ -64,7 +64,7 @@ def _check_policy(section: str, name: str, policy: Definition) -> None:
     named, definition = name_object(section, name), write_definition(policy)
     if max(len(definition.encode()), len(policy["pattern"].encode())) > limits.POLICY_BYTES_MAX:
         raise InvalidDefinitions(
-            f"{named}: its pattern and its definition may each have {limits.POLICY_BYTES_MAX} bytes"
+            f"{named}: its pattern and its definition must each be at most {limits.POLICY_BYTES_MAX} bytes"
         )
     try:
         read_definition(definition, is_operator=section == "operator_policies")

@@ -189,7 +189,7 @@ class _Builder:
             if key == _MERGE_KEY and getattr(event, "style", "") is None:
                 for source in reversed(value) if isinstance(value, list) else [value]:  # the first one wins
                     if not isinstance(source, dict):
-                        raise _error_at(event, "'<<' merges a mapping or a list of mappings")
+                        raise _error_at(event, "the value of '<<' must be a mapping or a list of mappings")
                     merged |= source
             else:
                 own[key] = value
@@ -226,7 +226,7 @@ class _Builder:
         self._characters += characters
         self._aliased_characters += characters
         if self._aliased_characters > _ALIASED_CHARACTERS_MAX:
-            raise _error_at(event, f"aliases repeat more than {_ALIASED_CHARACTERS_MAX} characters")
+            raise _error_at(event, f"aliases expand to more than {_ALIASED_CHARACTERS_MAX} characters")
         return value
 
     def _count(self, event: Any, values: int) -> None:

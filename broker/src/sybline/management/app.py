@@ -278,7 +278,7 @@ def _unsupported(request: Request, methods: Sequence[str]) -> ManagementError:
         text = "Sybline does not support {} {}; docs/management-api.md lists the routes"
         return ManagementError(501, text, Word(request.method), path)
     if methods:
-        return ManagementError(405, "{} takes only {}", path, Word(", ".join(methods)))
+        return ManagementError(405, "{} allows only the methods {}", path, Word(", ".join(methods)))
     return ManagementError(404, "there is no route {}", path)
 
 

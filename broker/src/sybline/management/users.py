@@ -120,7 +120,7 @@ async def set_user(request: ManagementRequest, name: str, body: UserBody) -> boo
         await request.admit(action)
     await request.catch_up()
     if request.machine.version < commands.SetUserTags.since:
-        raise ManagementError(400, "users can be written once all members are upgraded")
+        raise ManagementError(400, "creating or updating users needs all members to be upgraded")
     is_root, was_root = _should_have_root(request, name, tags), request.names.may(name, ACT_AS_ROOT)
     user, accounts = request.names.user(name), request.accounts
     password = await _find_new_password(request, name, body, imported)
@@ -150,7 +150,7 @@ def _should_have_root(request: ManagementRequest, name: str, tags: tuple[str, ..
     if (is_root or was_root) and not request.may(ACT_AS_ROOT):
         raise forbidden(Action.ASSIGN_ROLE, ROOT)
     if name == request.user and ADMINISTRATOR not in tags and (was_root or machine.has_tag(name, ADMINISTRATOR)):
-        raise ManagementError(400, "user {} cannot remove its own tag administrator; let another one do it", name)
+        raise ManagementError(400, "user {} cannot remove its own administrator tag; ask another administrator", name)
     return is_root
 
 
@@ -163,7 +163,7 @@ async def _find_new_password(
     if current is not None and body.password is None and body.password_hash is None:
         return None
     if name == request.user and call.token() is not None:  # A stolen session must not take over the account.
-        raise ManagementError(401, "to change your own password, send the old one instead of a token")
+        raise ManagementError(401, "to change your own password, authenticate with the current password, not a token")
     if not body.password:
         wanted = imported or NO_PASSWORD
         return None if current is not None and current.password == wanted else wanted

@@ -92,7 +92,7 @@ class BrokerConnection:
             text = getattr(error, "reply_text", None) or getattr(error, "strerror", None) or str(error)
             # py-amqp chooses the class by the code alone, so a denied login is a ChannelError too.
             if isinstance(error, amqp.ChannelError) and self._client.connected:
-                raise ChannelClosed(error.reply_code, f"the {side} responds: {text}") from error
+                raise ChannelClosed(error.reply_code, f"the {side} returned an error: {text}") from error
             if isinstance(error, TimeoutError):
                 text = f"no response within {self.listener.timeout_s:g} s; it may have a resource alarm"
             self._client.collect()

@@ -59,7 +59,7 @@ def check_dead_letter_queue(options: QueueOptions) -> None:
         if not each.applies_to_dead_letters and getattr(options, each.name) not in (None, getattr(DEFAULTS, each.name)):
             allowed = ", ".join(each.name for each in FIELDS if each.applies_to_dead_letters)
             raise InvalidOption(
-                each.name, f"{each.name} cannot be set on a dead-letter queue, which has only {allowed}"
+                each.name, f"{each.name} cannot be set on a dead-letter queue, which supports only {allowed}"
             )
 
 
@@ -73,7 +73,9 @@ def check_stream(options: QueueOptions, *, is_stream: bool) -> None:
         if value == getattr(DEFAULTS, name):
             continue
         if is_stream and name not in STREAM_OPTIONS:
-            raise InvalidOption(name, f"{name} cannot be set on a stream, which has only {', '.join(STREAM_OPTIONS)}")
+            raise InvalidOption(
+                name, f"{name} cannot be set on a stream, which supports only {', '.join(STREAM_OPTIONS)}"
+            )
         if not is_stream and name in RETENTION_OPTIONS:
             raise InvalidOption(name, f"{name} can be set only on a queue of the type stream")
     if is_stream and limits.STREAM_MESSAGES_MAX < (options.max_messages or 0) < limits.QUEUE_NUMBER_MAX:

@@ -71,7 +71,7 @@ def pepper_mismatch_error() -> CallError:
     """Return the error for CreateUser with a hash that no password could match in this cluster."""
     text = (
         "the password hash was made with another pepper: only a cluster that was started with the same "
-        "passwords.pepper can take it"
+        "passwords.pepper can import it"
     )
     return call_error("FAILED_PRECONDITION", text, reason="PEPPER_DIFFERS")
 
@@ -100,7 +100,7 @@ def _invalid_binding(rejected: Rejected) -> CallError:
 
 
 def _routes_changed(rejected: Rejected) -> CallError:
-    text = "the routes of exchange {} have just begun to depend on headers; publish again"
+    text = "the routing of exchange {} changed during the publish, and now depends on headers; publish again"
     return call_error("ABORTED", text, rejected.subject, reason=rejected.reason.name, retry_after_s=0.0)
 
 
@@ -113,9 +113,9 @@ def _frame_missing(rejected: Rejected) -> CallError:
     """Return the error that ends a publish stream when an earlier frame is missing or the producer has expired."""
     newest = rejected.values[0]
     if not newest:
-        text = "this producer is forgotten: send what is not confirmed as another one, numbered from 1 on"
+        text = "unknown or expired producer: resend unconfirmed messages with a new producer id, from sequence 1"
         return call_error("ABORTED", text, reason=Reason.FRAME_MISSING.name, retry_after_s=0.0)
-    text = "a frame of this producer is missing: open the streaming RPC again and send what is not confirmed"
+    text = "a frame of this producer is missing: reopen the streaming RPC and resend unconfirmed messages"
     return call_error("UNAVAILABLE", text, reason=Reason.FRAME_MISSING.name, retry_after_s=0.0)
 
 
@@ -306,7 +306,7 @@ def _denied(rejected: Rejected) -> CallError:
     action = str(rejected.values[0]) if rejected.values else ""
     match rejected.values[1:]:
         case (access, name):
-            text = "{} access to {} refused: the user's expression does not match that name"
+            text = "{} access to {} refused: the user's permission pattern does not match that name"
             return call_error(
                 "PERMISSION_DENIED", text, Word(access), name, reason="FORBIDDEN", metadata={"action": action}
             )
@@ -355,7 +355,9 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
         "batch is too large for one call: its messages of changing size or routing key make {1} ranges in all queues, "
         "at most {2} are allowed; send it in smaller batches",
     ),
-    Reason.IDEMPOTENCY_CONFLICT: _template_mapper("ALREADY_EXISTS", "idempotency key {0} was used for other content"),
+    Reason.IDEMPOTENCY_CONFLICT: _template_mapper(
+        "ALREADY_EXISTS", "idempotency key {0} was already used for different content"
+    ),
     Reason.FRAME_MISSING: _frame_missing,
     Reason.SKIPPED: _template_mapper("RESOURCE_EXHAUSTED", "queue {0} is full and has skipped the messages"),
     Reason.DELAY_TOO_LONG: _template_mapper(
@@ -377,7 +379,7 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     Reason.IDENTITY_BOUND: _template_mapper("FAILED_PRECONDITION", "{0} is bound to user {1} already"),
     Reason.OTHER_OWNER: _owner_conflict_error,
     Reason.IS_DEAD_LETTER: _template_mapper(
-        "FAILED_PRECONDITION", "{0} is the dead-letter queue of {1}, and has its owner"
+        "FAILED_PRECONDITION", "{0} is the dead-letter queue of {1}, and inherits that queue's owner"
     ),
     Reason.QUEUE_NOT_EMPTY: _template_mapper(
         "FAILED_PRECONDITION", "queue {0} and its dead-letter queue hold {1} messages"
@@ -385,7 +387,7 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     Reason.USER_PROTECTED: _template_mapper(
         "FAILED_PRECONDITION", "user {0} cannot be managed: a controller manages neither itself nor a user with ROOT"
     ),
-    Reason.OPTION_FIXED: _option_mapper("the option {1} of queue {0} is fixed; to change it, create another queue"),
+    Reason.OPTION_FIXED: _option_mapper("the option {1} of queue {0} is immutable; to change it, create another queue"),
     Reason.OPTIONS_CHANGED: _template_mapper(
         "ABORTED", "other calls keep changing the options of queue {0}; try again"
     ),
@@ -493,7 +495,7 @@ _TIMER_S: Final = 0.01  # A timer may fire this much too early.
 
 def _publish_blocked(error: PublishBlocked) -> CallError:
     if error.voters:
-        text = "nothing was done: this cluster is new, and takes messages once it has {} voting members"
+        text = "nothing was done: this cluster is new, and accepts messages once it has {} voting members"
         return call_error(error.status, text, error.voters, reason="TOO_FEW_VOTERS", retry_after_s=_RETRY_AFTER_S)
     reason, metadata = f"{error.resource.upper()}_FULL", {"member": error.member}
     return call_error("RESOURCE_EXHAUSTED", str(error), reason=reason, retry_after_s=_ALARM_RETRY_S, metadata=metadata)
@@ -531,7 +533,7 @@ def describe(error: SyblineError, remaining_s: float) -> CallError:
             metadata={"limit": error.limit},
         )
     if isinstance(error, MembersTooOld):
-        text = "all members have to know this call first, nothing was done: {}"
+        text = "this call needs all members to be upgraded, nothing was done: {}"
         return call_error(error.status, text, Word(str(error)), reason="MEMBERS_TOO_OLD", retry_after_s=_UPGRADE_S)
     if isinstance(error, DeadlinePassed):
         text = "the deadline passed, the outcome of the call is unknown"
@@ -540,5 +542,5 @@ def describe(error: SyblineError, remaining_s: float) -> CallError:
         return outcome_unknown()
     if isinstance(error, NotProposed) and remaining_s <= _TIMER_S:
         return call_error(error.status, "the deadline passed, nothing was done", reason="NOT_APPLIED")
-    text = "this member takes no more calls, nothing was done"
+    text = "this member is no longer accepting calls, nothing was done"
     return call_error("UNAVAILABLE", text, reason="NOT_APPLIED", retry_after_s=_RETRY_AFTER_S)

@@ -52,7 +52,7 @@ class PasswordCallers:
         """
         credential = await self.authenticate(call, username, password)
         if self._machine().version < versions.EXTERNAL_SESSIONS:
-            text = "a password is accepted once all members are upgraded; until then, log in and send the token"
+            text = "password authentication needs all members to be upgraded; until then, log in and send the token"
             raise call_error("FAILED_PRECONDITION", text, reason="NOT_SUPPORTED")
         caller = self._machine().password_caller(credential)
         if caller is None:

@@ -121,7 +121,7 @@ class PermissionOperations:
                 role.permissions, Expressions(*role.expressions), exchanges, user.permissions.topics
             ):
                 text = (
-                    "the imported role {} may include topic permissions, which this would lift; import again, set "
+                    "the imported role {} may include topic permissions, which this would remove; import again, set "
                     "them first, or clear the permissions first"
                 )
                 raise call_error("FAILED_PRECONDITION", text, role.name, reason=HIDDEN_TOPICS)

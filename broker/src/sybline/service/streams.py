@@ -189,5 +189,5 @@ class StreamOperations:
 
 
 def _reader_in_use_error(command: OpenReader) -> CallError:
-    text = "another instance reads stream {} as {}; try again to take over when it ends"
+    text = "stream {} already has an active reader named {}; retry to take over when it stops"
     return call_error("ABORTED", text, command.queue, command.name, reason="READER_IN_USE", retry_after_s=1.0)

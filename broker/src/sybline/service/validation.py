@@ -73,7 +73,7 @@ def check_routing_key(key: str, *, field: str = "routingKey", what: str = "routi
 def check_exchange_name(name: str, *, field: str, what: str = "exchange name") -> None:
     """Check the name of an exchange. Permissions put a `/` between it and a routing key (A-7)."""
     if not name:
-        raise invalid(field, "exchange name cannot be empty; the default exchange has the routing keys of queues")
+        raise invalid(field, "exchange name cannot be empty; for the default exchange, use a queue's routing keys")
     _check_name(name, what, field, limits.QUEUE_NAME_BYTES_MAX)
     if "/" in name:
         raise invalid(field, "{} must not contain '/': {}", Word(what), name)

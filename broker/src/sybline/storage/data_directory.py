@@ -168,7 +168,7 @@ class DataDirectory:
         try:
             return msgspec.json.decode(str(text), type=Configuration)
         except msgspec.DecodeError as error:
-            raise CorruptData(path, 0, f"not a configuration ({error})") from error
+            raise CorruptData(path, 0, f"invalid membership configuration ({error})") from error
 
     def load_current(self) -> Current:
         """Return which generation is in use.
@@ -178,7 +178,9 @@ class DataDirectory:
         """
         current = self.read_current()
         if not self.files.exists(self.generation(current.generation)):
-            raise CorruptData(self.generation(current.generation), 0, "the generation in use is missing")
+            raise CorruptData(
+                self.generation(current.generation), 0, "the directory of the current log generation is missing"
+            )
         return current
 
     def read_current(self, name: str = "CURRENT") -> Current:
@@ -346,7 +348,7 @@ def verify_contents(place: DataDirectory, load_state: LoadState | None = None) -
 def check_vote(place: DataDirectory, vote: TermAndVote, last_term: int) -> None:
     """Raise CorruptData if the log shows that the member has forgotten a term."""
     if last_term > vote.term:
-        raise CorruptData(place.vote_path, 0, f"term {vote.term} is older than the log's last, {last_term}")
+        raise CorruptData(place.vote_path, 0, f"term {vote.term} is older than the log's last term, {last_term}")
 
 
 def load_state_root(place: DataDirectory, contents: Contents) -> bytes:

@@ -165,12 +165,12 @@ def _split_log_and_cold(
     """
     if not checkpoint.index:
         if names.cold:
-            raise CorruptData(path / str(names.cold[0]), 0, "the checkpoint that needs it is missing")
+            raise CorruptData(path / str(names.cold[0]), 0, "this cold file exists, but the checkpoint is missing")
         return names.segments, []
     first = checkpoint.needed[-1][0]
     log = [sequence for sequence in names.segments if sequence >= first]
     if not log or log[0] != first:
-        raise CorruptData(path, 0, f"segment {first} is missing, the log begins with it")
+        raise CorruptData(path, 0, f"segment {first} is missing; it is the first segment of the log")
     older = [ColdName(number, number) for number in names.segments if number < first]
     return log, older + names.cold
 

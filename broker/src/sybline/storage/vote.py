@@ -153,5 +153,7 @@ def _load_slot(file: ReadableFile, path: Path, identity: Identity, slot: int) ->
         return None
     check_format_version(path, offset, version, known=FORMAT_VERSION)
     if (cluster, group, member) != (identity.cluster_hash, identity.group, identity.member):
-        raise CorruptData(path, offset, f"the file belongs to member {member} of another directory")
+        raise CorruptData(
+            path, offset, f"the vote file (member {member}) does not match this directory's cluster, group or member id"
+        )
     return number, TermAndVote(term, vote or None, uid)

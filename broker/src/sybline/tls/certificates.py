@@ -148,7 +148,7 @@ def parse_key(pem: bytes, path: Path) -> ec.EllipticCurvePrivateKey | rsa.RSAPri
     if isinstance(key, rsa.RSAPrivateKey) and key.key_size >= _RSA_BITS_MIN:
         return key
     raise TlsFileError(
-        f"{path}: a key of this kind cannot be used; P-256, P-384, P-521, or RSA of at least {_RSA_BITS_MIN} bits"
+        f"{path}: unsupported key type or size; use P-256, P-384, P-521, or RSA of at least {_RSA_BITS_MIN} bits"
     )
 
 

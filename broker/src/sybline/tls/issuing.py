@@ -108,7 +108,7 @@ class Issuer:
         if not self._force and path.exists():
             found = parse_key(path.read_bytes(), path)
             if not isinstance(found, ec.EllipticCurvePrivateKey):
-                raise TlsFileError(f"{path}: not a key that `sybline tls init` generated")
+                raise TlsFileError(f"{path}: not an elliptic-curve key, so `sybline tls init` did not generate it")
             self.kept.append(path)
             return found
         key = make_key()

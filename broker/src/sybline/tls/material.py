@@ -91,7 +91,9 @@ def build_material(files: TlsFiles, pem: Pem, usage: Usage, *, now_s: float) -> 
     try:
         _test_handshake(parsed, own, usage)
     except (ssl.SSLError, OSError) as error:
-        raise TlsFileError(f"{files.certificate}: not accepted with the CA of {files.ca}: {_reason(error)}") from error
+        raise TlsFileError(
+            f"{files.certificate}: failed verification against the CA in {files.ca}: {_reason(error)}"
+        ) from error
     return Material(parsed, listening, dialling, info, tuple(describe(each, files.trusted) for each in accepted))
 
 

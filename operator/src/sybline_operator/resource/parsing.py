@@ -121,7 +121,7 @@ def _check_logins(spec: ClusterSpec) -> Iterator[str]:
         yield "spec.console.oidc needs spec.oidc, and an https URL in its own issuer or else in spec.oidc.issuer"
     for name, value in client.parameters.items():
         if name in RESERVED_PARAMETERS:
-            yield f"spec.console.oidc.parameters: the console chooses {name} itself"
+            yield f"spec.console.oidc.parameters: the parameter {name} is reserved for the console"
         elif not (re.fullmatch(r"[\w.-]+", name) and value.strip()):
             yield f"spec.console.oidc.parameters: {name!a} must be a plain name, and have a value"
 

@@ -54,7 +54,7 @@ def read_authority(data: Mapping[str, str]) -> Authority:
     check_key(pem, certificate, Path(PRIVATE_KEY))
     key = parse_key(pem, Path(PRIVATE_KEY))
     if not isinstance(key, ec.EllipticCurvePrivateKey):
-        raise TlsFileError(f"{PRIVATE_KEY}: the operator did not create this key")
+        raise TlsFileError(f"{PRIVATE_KEY}: the CA key must be an elliptic-curve key")
     return Authority(certificate, key)
 
 

@@ -78,7 +78,9 @@ class _Vhost(Claimed):
         # Members learn a new name of the default virtual host when they restart.
         found, default_name = topology.vhosts.get(key), topology.vhosts[""].about.name
         if key == default_name:
-            raise NotReady(Reason.CONFLICT, f"{key!r} names the default virtual host until the members have restarted")
+            raise NotReady(
+                Reason.CONFLICT, f"{key!r} is still the name of the default virtual host until the members restart"
+            )
         wanted = vhosts_pb2.PutVhostRequest(
             name=key or default_name,
             description=given.description,
@@ -116,7 +118,9 @@ class _Exchange(Claimed):
     def apply(self, topology: Topology, vhost: Vhost, spec: Json) -> Applied:
         given = specs.ExchangeSpec.model_validate(spec)
         if self.name.startswith("amq."):
-            raise NotReady(Reason.INVALID_SPEC, "spec.name: names that begin with amq. are those of built-in exchanges")
+            raise NotReady(
+                Reason.INVALID_SPEC, "spec.name: names that begin with amq. are reserved for built-in exchanges"
+            )
         wanted = exchanges_pb2.CreateExchangeRequest(
             name=self.name, kind=kind_to_proto(given.type), **given.model_dump(include={"alternate", *_FIXED})
         )
@@ -126,14 +130,14 @@ class _Exchange(Claimed):
             vhost.created_exchanges.add(self.name)
             return Applied(True, [])
         if found.auto_delete:
-            raise NotReady(Reason.CONFLICT, f"{self.name} is an auto-delete exchange, which belongs to its bindings")
+            raise NotReady(Reason.CONFLICT, f"{self.name} is an auto-delete exchange, which the operator cannot manage")
         others = {"type": kind_from_proto(found.kind)} if found.kind != wanted.kind else {}
         others |= {
             to_camel(each): getattr(found, each) for each in _FIXED if getattr(found, each) != getattr(wanted, each)
         }
         if others:
             texts = ", ".join(f"spec.{key} must be {json.dumps(value)}" for key, value in others.items())
-            raise NotReady(Reason.INVALID_SPEC, f"{texts}, as for the existing exchange {self.name}")
+            raise NotReady(Reason.INVALID_SPEC, f"{texts} to match the existing exchange {self.name}")
         if changes := _differences(found, wanted, "alternate"):
             self._set_alternate(vhost, given.alternate)
         return Applied(False, changes)
@@ -271,7 +275,10 @@ def confine_claimed(topology: Topology, resource: Resource, scope: Scope) -> Non
 def change_claimed(topology: Topology, vhost: Vhost, resource: Resource) -> Applied:
     """Make an object match its resource, without claiming it, or raise NotReady."""
     if len(resource.key.encode()) > _CLAIM_BYTES_MAX:
-        raise NotReady(Reason.INVALID_SPEC, f"its names, key and arguments exceed {_CLAIM_BYTES_MAX} bytes as JSON")
+        raise NotReady(
+            Reason.INVALID_SPEC,
+            f"the resource's names, routing key and arguments exceed {_CLAIM_BYTES_MAX} bytes as JSON",
+        )
     claimed, owner = read_claim(resource.key), vhost.claim(resource.key).name
     # Otherwise, a user of the virtual host could write a claim that keeps its limits from being applied.
     if not claimed.is_administrative or namespace_of(owner) == resource.namespace:

@@ -63,7 +63,9 @@ def plan_queue(topology: Topology, vhost: Vhost, resource: Resource) -> list[Cha
     if found is not None and found.dead_letters_of:
         raise NotReady(Reason.CONFLICT, f"{name} is the dead-letter queue of {found.dead_letters_of}")
     if found is not None and QueueOptions.from_queue(found).ends_with_consumers:
-        raise NotReady(Reason.CONFLICT, f"{name} is an exclusive or auto-delete queue, which belongs to its consumers")
+        raise NotReady(
+            Reason.CONFLICT, f"{name} is an exclusive or auto-delete queue, which the operator cannot manage"
+        )
     topology.check_owner(resource, found.owner.name if found else "")
     changes = _plan(topology.definitions(vhost), resource)
     _check_access_lists(topology, vhost, resource)
@@ -182,7 +184,7 @@ def _plan(current: Definitions, resource: Resource) -> list[Change]:
         raise NotReady(Reason.INVALID_SPEC, with_spec_field_names(error)) from error
     has = current.queues.get(name, {})
     if has and bool(has.get("dead_letters")) != spec.dead_letters:
-        text = f"spec.deadLetters must be {str(not spec.dead_letters).lower()}, as for the existing queue {name}"
+        text = f"spec.deadLetters must be {str(not spec.dead_letters).lower()} to match the existing queue {name}"
         raise NotReady(Reason.INVALID_SPEC, text)
     lists = {side: entries for side in SIDES if (entries := getattr(spec, side)) is not None}
     queue = {**_pick_keys(has, *SIDES), **lists, **options.to_keys(), **options.features()}

@@ -271,7 +271,9 @@ class _Reconcile:
         """Raise NotReady for a new user whose programs would publish before their queues and bindings exist."""
         if _is_new_user(resource):
             for each in (each for each in self._pending.values() if each.namespace == resource.namespace):
-                raise NotReady(Reason.WAITING, f"its Secret is written once {each.owner} is applied or rejected")
+                raise NotReady(
+                    Reason.WAITING, f"the user's Secret is not written until {each.owner} is applied or rejected"
+                )
 
     def _apply_batches(self, edits: list[Resource], resources: list[Resource]) -> Iterator[Resource]:
         """Apply the edits of each virtual host together with its deletions, and yield them.

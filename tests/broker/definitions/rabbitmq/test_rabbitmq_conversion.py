@@ -88,7 +88,7 @@ def test_unsupported_entries_are_reported_without_secrets() -> None:
     expected = {
         "queue scratch": "collects messages",
         "queue transient": "durable here",
-        "exchange amq.rabbitmq.log": "belongs to RabbitMQ",
+        "exchange amq.rabbitmq.log": "the prefix amq. is reserved",
         "exchange events": "alternate exchange unrouted is not in the export",
         "policy federated": "no federation",
         "user guest": "localhost",
@@ -125,7 +125,7 @@ def test_selected_vhost_is_imported_into_the_default_as_in_release_0_3() -> None
     assert ([*wanted.queues], wanted.vhosts) == (["jobs"], {})
     assert "create it first" in reasons["virtual host staging"]
     assert "--vhost" in reasons["virtual host /, with all its contents"]
-    assert "no permissions in an imported virtual host" in reasons["user shop"]
+    assert "no permissions in any imported virtual host" in reasons["user shop"]
 
 
 def test_members_without_vhost_support_import_one_into_the_default() -> None:
@@ -335,7 +335,7 @@ def test_existing_objects_are_not_changed() -> None:
     assert wanted.queues == {}
     assert wanted.exchanges == {"e": {"kind": "direct", "bindings": [own, {"routing_key": "new", "queue": "q"}]}}
     assert "max_messages is 5" in reasons["queue q"]
-    assert "as a fanout exchange" in reasons["exchange f"]
+    assert "with type fanout" in reasons["exchange f"]
 
 
 def test_invalid_routing_key_of_a_queue_is_reported_and_left_out() -> None:

@@ -57,6 +57,6 @@ def test_certificate_user_is_imported_with_its_own_identity_binding() -> None:
     wanted, reasons = imported(export, current := replace(EMPTY, state_version=5))
     [(name, user)] = wanted.users.items()
     assert (name, user["identities"], user["permissions"]["write"]) == ("CN=shop_O=Acme", {"x509": [names[0]]}, ".*")
-    assert "is taken" in reasons[f"user {names[1]}"]
+    assert "is already taken" in reasons[f"user {names[1]}"]
     assert [*imported(export, replace(current, users=wanted.users))[0].users] == [name]
     assert imported(export, replace(current, users={name: {"roles": []}}))[0].users == {}

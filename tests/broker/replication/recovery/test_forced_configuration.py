@@ -209,7 +209,7 @@ def test_duplicate_survivor_is_detected(disk: Disk) -> None:
 # --- what stands in the way ---
 def test_recovery_is_rejected_while_a_majority_survives(disk: Disk) -> None:
     survivors = [disk.member(1), disk.member(2)]
-    with pytest.raises(RecoveryRefused, match="2 of 3 voters are here, a majority"):
+    with pytest.raises(RecoveryRefused, match="2 of 3 voters survive, a majority"):
         check_choice(compare(survivors), survivors[0], consent_token(survivors[0]))
 
 
@@ -240,7 +240,7 @@ def test_dry_run_token_is_valid_until_the_directory_changes(disk: Disk) -> None:
     for wrong in (token, "", token[:-1]):
         with pytest.raises(RecoveryRefused, match="the token does not match"):
             check_choice(compare([changed]), changed, wrong)
-    with pytest.raises(RecoveryRefused, match="has changed meanwhile"):
+    with pytest.raises(RecoveryRefused, match="has changed since it was inspected"):
         disk.recover(found)
 
 

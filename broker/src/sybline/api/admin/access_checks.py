@@ -24,7 +24,7 @@ def read_access_check(request: pb.CheckAccessRequest) -> Question:
     if request.target and not (request.entity and request.action in (*BINDING_ACTIONS, Action.REDRIVE_QUEUE)):
         raise invalid("target", "a target needs a name, and the action AddRoutingKey, DeleteRoutingKey or RedriveQueue")
     if max(len(request.entity.encode()), len(request.target.encode())) > _NAME_BYTES_MAX:
-        raise invalid("entity", "a name has at most {} bytes", _NAME_BYTES_MAX)
+        raise invalid("entity", "a name must be at most {} bytes", _NAME_BYTES_MAX)
     name = request.entity if request.action in (*ENTITY_ACTIONS, *NAMED_ACTIONS) else ""
     return Question(request.action, name, request.target, request.amqp)
 

@@ -142,7 +142,7 @@ def _parse(raw: bytes, snapshot: PinnedSnapshot) -> pb.ReadSnapshotRequest:
     if request.length > longest:
         raise invalid("length", "length is {}, the limit is {}", request.length, longest)
     if request.offset + request.length > size:
-        raise invalid("offset", "the range ends after the file, which has {} bytes", size)
+        raise invalid("offset", "the range exceeds the file size of {} bytes", size)
     return request
 
 

@@ -87,7 +87,9 @@ class ChangeAdministration:
         for number, change in enumerate(changes):
             kind = change.WhichOneof("request")
             if kind is None or (kind == "define_queue" and not change.define_queue.replace):
-                raise invalid("changes", "changes[{}] must have one known request, which creates no queue", number)
+                raise invalid(
+                    "changes", "changes[{}] must contain one supported request, and must not create a queue", number
+                )
             before = len(staged)
             await self._handlers[kind](call, getattr(change, kind))
             for command in staged[before:]:
@@ -166,5 +168,5 @@ def _show_queues(policy: Policy, queues: list[str]) -> pb.PolicyQueues:
     elif kinds - {policy_keys.EXCHANGE} or policy.apply_to == "exchanges":
         text = f"{named} applies to no existing queue"
     else:
-        text = f"{named} can never apply to a queue, because no type that it is for supports all its keys"
+        text = f"{named} can never apply to a queue, because no queue type that it targets supports all its keys"
     return pb.PolicyQueues(name=policy.name, operator=policy.is_operator, queues=shown, total=len(queues), text=text)

@@ -217,7 +217,7 @@ def _read_record(request: pb.CreateExchangeRequest) -> ExchangeRecord:
     except ValueError as error:
         raise invalid("arguments", "{}", Word(escape(str(error)))) from error
     for name in (name for name in others if others[name] and name not in declared.others):
-        raise invalid("arguments", "the argument {} has a field of its own", name)
+        raise invalid("arguments", "{} must be set in its own request field, not in arguments", name)
     return record
 
 

@@ -143,7 +143,7 @@ class MessageAdministration:
             check_queue_name(request.target, field="target")
         positions = _check_ids(request.ids)
         if positions and request.reason:
-            raise invalid("reason", "ids names the messages to move, so reason must be empty")
+            raise invalid("reason", "ids and reason cannot be used together")
         queues = (request.name, request.target) if request.target else (request.name,)
         await self._gate.admit(call, Action.REDRIVE_QUEUE, queues)
         key = call.headers.get(IDEMPOTENCY_KEY) if positions or request.count else None

@@ -58,7 +58,9 @@ def _read_arguments(text: str) -> dict[str, Any]:
     try:
         return decode_table(encode_table(msgspec.json.decode(text or "{}", type=dict[str, Any])))
     except (msgspec.DecodeError, ValueError, OverflowError, RecursionError) as error:
-        raise invalid("definition.arguments", "arguments must be a JSON object that AMQP can carry") from error
+        raise invalid(
+            "definition.arguments", "arguments must be a JSON object that is valid as an AMQP table"
+        ) from error
 
 
 def read_creation(request: pb.CreateQueueRequest) -> QueueOptions:

@@ -38,7 +38,7 @@ class OwnerMethods:
         """Set or remove the owner of a queue by compare-and-set (M-1)."""
         check_queue_name(request.name, field="name")
         if not request.HasField("owner"):
-            raise invalid("owner", "owner is required; one without a name removes the owner")
+            raise invalid("owner", "owner is required; to remove the owner, send an empty name")
         _check_text(request.expected_owner, field="expected_owner")
         command = SetQueueOwner(call.caller, request.name, read_owner(request.owner), request.expected_owner)
         await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))

@@ -154,7 +154,7 @@ class QueueAdministration:
     async def _redefine(self, call: Call, request: pb.DefineQueueRequest) -> None:
         check_queue_name(request.name, field="name")
         if request.routing_keys or request.dead_letters:
-            raise invalid("replace", "replace changes neither routing_keys nor dead_letters; leave them out")
+            raise invalid("replace", "routing_keys and dead_letters cannot be used with replace")
         requested = read_definition(request)
         await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
         await self._gate.catch_up(call)
@@ -211,7 +211,7 @@ class QueueAdministration:
         await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
         explicit = tuple(each.name for each in LIMITS if each.name in request.explicit)
         if len(explicit) < len(set(request.explicit)):
-            raise invalid("explicit", f"explicit can name only {', '.join(each.name for each in LIMITS)}")
+            raise invalid("explicit", f"the field explicit may list only {', '.join(each.name for each in LIMITS)}")
         if self._machine().version < versions.QUEUE_DEFINITIONS:
             explicit = ()
         await self._gate.execute(

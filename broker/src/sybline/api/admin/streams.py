@@ -52,7 +52,7 @@ class StreamAdministration:
         """Serve PeekMessages for a stream. The caller has already caught up with the leader."""
         stream = self._streams.find(call.caller, request.name, Action.PEEK_QUEUE)
         if request.session:
-            raise invalid("session", "no session leases the messages of a stream")
+            raise invalid("session", "a stream cannot be filtered by session, because its messages are never leased")
         start = read_start(request.start or "first", "start")
         first = stream.seek(Start("offset", at) if (at := request.id or request.after) else start, self._now_ms())
         found = stream.read(first, int(first == request.id) if request.id else page_size, _READ_BYTES_MAX)

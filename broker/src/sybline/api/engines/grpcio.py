@@ -82,7 +82,7 @@ class GrpcioEngine:
             else:
                 port = server.add_secure_port(address, listener.credentials.for_grpcio())
         except RuntimeError as error:
-            raise OSError(errno.EADDRINUSE, "in use or not allowed") from error
+            raise OSError(errno.EADDRINUSE, "the address is in use or not allowed") from error
         await server.start()
         self._server, self._address = server, (listener.host or "localhost", port)
         return port

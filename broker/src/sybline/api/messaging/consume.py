@@ -182,7 +182,7 @@ class ConsumeStream:
             if consumer.reason is not Reason.NOT_FOR_STREAMS:
                 raise rejection_error(consumer)
         if first.priority:
-            raise invalid("priority", "a reader of a stream has no priority, because each gets every message")
+            raise invalid("priority", "streams do not support consumer priority: every reader gets every message")
         self._bodies = await self._streams.open(
             caller, first.queue, options, self._on_change, first.subscription, resumption
         )
@@ -237,7 +237,7 @@ class ConsumeStream:
             text = "credit for {} unacked messages exceeds the limit of {}"
             raise invalid("credit", text, prefetch, CREDIT_MAX)
         if credit_bytes and consumer.credit_bytes is None:
-            raise invalid("credit_bytes", "credit for bytes must begin with the first request")
+            raise invalid("credit_bytes", "byte credit can be granted only if the first request granted some")
         if messages:
             self._last_with_acks = self._requests
             consumer.settle(self._requests, done, others)

@@ -62,7 +62,7 @@ def read_ranges(ranges: pb.MessageRanges, uses_leases: bool, ids_max: int = CRED
         raise invalid("ranges", "a message is acked or nacked twice")
     for one in ranges_ if uses_leases else ():
         if one.position % limits.BATCH_MESSAGES_MAX + one.count > limits.BATCH_MESSAGES_MAX:
-            text = "no queue has {} messages with ids from {} on"
+            text = "invalid range of {} messages starting at id {}: it crosses a batch boundary"
             raise invalid("ranges", text, one.count, one.position)
     return tuple(ranges_)
 
@@ -73,7 +73,9 @@ def _delays_ms(request: pb.ConsumeRequest, returned: Sequence[PositionRange]) ->
     if not any(delays_ms):
         return ()
     if len(delays_ms) != len(ids):
-        raise invalid("return_delays_ms", "{} ids and {} delays differ in number", len(ids), len(delays_ms))
+        raise invalid(
+            "return_delays_ms", "got {} ids and {} delays, but each id needs one delay", len(ids), len(delays_ms)
+        )
     if max(delays_ms) > limits.RETURN_DELAY_MS_MAX:
         text = "delay of {} ms exceeds the limit of {}"
         raise invalid("return_delays_ms", text, max(delays_ms), limits.RETURN_DELAY_MS_MAX)
@@ -98,7 +100,7 @@ def read_resumption(first: pb.ConsumeRequest, caller: Caller) -> Resumption:
     if not 1 <= given.attempt <= lineage.ATTEMPTS_MAX:
         raise invalid("resume", "attempt must be from 1 to {}, not {}", lineage.ATTEMPTS_MAX, given.attempt)
     if first.credit:
-        raise invalid("credit", "grant credit after the response to a resume, which says what is still unacked")
+        raise invalid("credit", "a resume request must not grant credit; wait for its response first")
     held = read_ranges(given.held, not is_reader, _RESUMED_MAX)
     if (messages := sum([each.count for each in held]) + len(given.failed)) > _RESUMED_MAX:
         raise invalid("resume", "{} messages exceed the limit of {}", messages, _RESUMED_MAX)
@@ -110,7 +112,7 @@ def read_resumption(first: pb.ConsumeRequest, caller: Caller) -> Resumption:
     if not is_reader and (failed or given.next_offset):
         raise invalid("resume", "next_offset and failed are only for a named reader")
     if is_reader and not first.stream.reconnect:
-        raise invalid("resume", "a named reader resumes with stream.reconnect")
+        raise invalid("resume", "a named reader must set stream.reconnect to resume")
     if is_reader and max(resumption.pending_offsets(), default=-1) >= given.next_offset:
         raise invalid("resume", "held and failed messages must be before next_offset")
     return resumption

@@ -186,12 +186,12 @@ def _read_rows(request: pb.PublishRequest, keys: int, bodies_bytes: int) -> list
     counts = request.counts[:] or [1] * rows
     if not rows or len(numbers) != rows or len(counts) != rows:
         raise invalid(
-            "sizes", "columns of {}, {} and {} rows differ in length or are empty", rows, len(numbers), len(counts)
+            "sizes", "frame columns differ in length or are empty: {}, {} and {} rows", rows, len(numbers), len(counts)
         )
     if max(numbers) >= keys:
         raise invalid("key_numbers", "there is no routing key of number {}", max(numbers))
     if not min(counts):
-        raise invalid("counts", "a row must have messages")
+        raise invalid("counts", "each row's message count must be at least 1")
     if sum(counts) > limits.BATCH_MESSAGES_MAX:
         raise invalid("counts", "frame of {} messages exceeds the limit of {}", sum(counts), limits.BATCH_MESSAGES_MAX)
     if sum(map(mul, counts, sizes)) != bodies_bytes:
@@ -208,7 +208,7 @@ def _read_headers(request: pb.PublishRequest, rows: int) -> _Headers:
         raise invalid("headers", text, len(found), limits.HEADER_SETS_MAX)
     numbers: Sequence[int] = request.header_numbers or [0] * rows
     if len(numbers) != rows:
-        raise invalid("header_numbers", "columns of {} and {} rows differ in length", rows, len(numbers))
+        raise invalid("header_numbers", "frame columns differ in length: {} and {} rows", rows, len(numbers))
     if max(numbers) >= len(found):
         raise invalid("header_numbers", "there are no headers at index {}", max(numbers))
     sets = [each.SerializeToString() for each in found]
@@ -233,7 +233,7 @@ def _check_headers(headers: pb.Headers, size: int) -> None:
             raise invalid("headers", text, len(texts) + len(data), limits.HEADERS_MAX)
         longest = max(len(name.encode()) for name in (*texts, *data))
         if longest > limits.HEADER_NAME_BYTES_MAX:
-            text = "name of a header of {} bytes exceeds the limit of {}"
+            text = "header name of {} bytes exceeds the limit of {}"
             raise invalid("headers", text, longest, limits.HEADER_NAME_BYTES_MAX)
     if texts and data:
         twice = next((name for name in texts if name in data), None)

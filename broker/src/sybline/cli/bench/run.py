@@ -91,7 +91,9 @@ class Bench:
                 await broker.delete_queue(queue)
             except BrokerError as error:
                 others = f", and so are {len(queues) - number} more" if number < len(queues) else ""
-                raise CommandFailed(f"the queue {queue} is left behind{others}: {error} ({error.reason})") from error
+                raise CommandFailed(
+                    f"the queue {queue} could not be deleted{others}: {error} ({error.reason})"
+                ) from error
 
     async def _measure(self, broker: Broker) -> None:
         arguments = self._arguments

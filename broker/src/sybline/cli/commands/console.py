@@ -108,7 +108,7 @@ def _parse_parameter(text: str) -> tuple[str, str]:
     if not (name and value):
         raise argparse.ArgumentTypeError(f"{text!a} is not NAME=VALUE")
     if name in RESERVED_PARAMETERS:
-        raise argparse.ArgumentTypeError(f"the console chooses {name} itself")
+        raise argparse.ArgumentTypeError(f"the parameter {name} is reserved for the console")
     return name, value
 
 

@@ -95,8 +95,8 @@ async def consume(arguments: argparse.Namespace, access: Access) -> int:
 async def _peek(arguments: argparse.Namespace, access: Access, format_: _Format) -> Sequence[Any]:
     """Lease messages, requeue them at once, and return them."""
     if access.token:
-        text = "--peek needs a password: it logs out to requeue the messages, which would end the token"
-        raise UsageError(f"{text}; `sybline queues peek` needs none")
+        text = "--peek needs a password: it logs out to requeue the messages, which would revoke the token"
+        raise UsageError(f"{text}; `sybline queues peek` works with a token")
     async with connected(access, timeout_s=arguments.timeout) as client:
         try:
             return await format_.fetch(client, arguments.queue, arguments.count or _LEASED_MAX)
@@ -227,7 +227,7 @@ class _Consumer:
             await _requeue(self._client)
         else:
             text = f"{format_count(self._leased, 'unread message')} will stay unacked in the session of the token"
-            raise CommandFailed(f"{text}; the next `sybline consume` with it gets them first")
+            raise CommandFailed(f"{text}; the next `sybline consume` with that token gets them first")
 
     async def _deliver(self, body: bytes) -> None:
         """Print a body, and renew the leases while waiting for the reader."""

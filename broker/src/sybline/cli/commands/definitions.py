@@ -139,7 +139,7 @@ def _read_export(arguments: Any) -> None:
     from sybline.definitions.rabbitmq.accounts import Logins, read_passwords
 
     if arguments.repair and (arguments.passwords or arguments.guest):
-        raise UsageError("--repair changes no user; leave out --passwords and --guest")
+        raise UsageError("--repair does not change users; leave out --passwords and --guest")
     try:
         arguments.export = _parse_export(*_read_source(arguments), arguments)
         passwords = read_passwords(arguments.passwords, arguments.export) if arguments.passwords else {}

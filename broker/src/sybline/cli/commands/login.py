@@ -82,7 +82,7 @@ def _forget(arguments: argparse.Namespace) -> Access:
     name = select_profile_name(arguments)
     profile = read_profile(name, os.environ)
     if profile is None:
-        raise UsageError(f"there is no login {name}")
+        raise UsageError(f"there is no saved login {name}")
     remove_profile(name, os.environ)
     return load_saved_login(profile)
 

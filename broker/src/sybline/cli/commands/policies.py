@@ -86,7 +86,7 @@ async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
     for each in (await client.call_newer("Vhosts.ListPolicies", pb.ListPoliciesRequest())).policies:
         if (each.name, each.operator) == (wanted.name, wanted.operator) and _settings_of(each) != _settings_of(wanted):
             named = f"{_policy_kind_label(is_operator=each.operator)} {each.name}"
-            raise CommandFailed(f"{named} exists with other settings; `sybline policies set` replaces it")
+            raise CommandFailed(f"{named} already exists with different settings; `sybline policies set` replaces it")
     return await _set(client, arguments)
 
 

@@ -43,7 +43,7 @@ def _parse_permission(text: str) -> tuple[str, str]:
     """Parse ACTION[:NAME]. `ACTION:` is what an unset shell variable leaves, and must not mean every name."""
     action, colon, entity = parse_text(text).partition(":")
     if not action or (colon and not entity):
-        raise ArgumentTypeError(f"{text!r} is not ACTION or ACTION:NAME; the name for all is '*'")
+        raise ArgumentTypeError(f"{text!r} is not ACTION or ACTION:NAME; use '*' to match all names")
     return action, entity or "*"
 
 
@@ -102,7 +102,9 @@ _DEFINITION: Final = (_ROLE, _permissions("allow"), _permissions("deny"))
 async def _create_role(client: MemberClient, arguments: Namespace) -> CommandResult:
     role = await find_role(client, arguments.name)
     if role is not None and _by_action(role.rights) != _by_action(_read_permissions(arguments)):
-        raise CommandFailed(f"role {role.name} exists with other permissions; `sybline roles put` replaces them")
+        raise CommandFailed(
+            f"role {role.name} already exists with different permissions; `sybline roles put` replaces them"
+        )
     return await _put_role(client, arguments)
 
 

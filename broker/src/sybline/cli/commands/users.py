@@ -329,7 +329,7 @@ def _report_cleared(client: MemberClient, response: Any, user: str, what: str) -
 )
 async def _set_tags(client: MemberClient, arguments: Namespace) -> CommandResult:
     if not all(arguments.tags):  # as an unset shell variable leaves it
-        raise UsageError("a tag must not be empty; give none to remove all")
+        raise UsageError("a tag must not be empty; to remove all tags, pass no tags")
     request = pb.SetUserTagsRequest(username=arguments.name, tags=arguments.tags)
     response = await client.call_newer("Accounts.SetUserTags", request)
     tags = f"the tags {', '.join(arguments.tags)}" if arguments.tags else "no tags"

@@ -143,7 +143,8 @@ async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
     existing = _read_settings(vhost)
     if other := [_SETTINGS[name][0] for name, value in wanted.items() if existing.get(name) != value]:
         raise CommandFailed(
-            f"virtual host {arguments.name} exists with another {', '.join(other)}; `sybline vhosts update` changes it"
+            f"virtual host {arguments.name} exists with a different {', '.join(other)}; "
+            "`sybline vhosts update` changes it"
         )
     return _show(vhost)
 

@@ -163,7 +163,7 @@ def _check_guest_is_local(options: DevOptions) -> None:
         raise DevError(f"--guest and --all-interfaces are mutually exclusive: anybody could log in as {GUEST}")
     if marker_path(options.directory).exists():
         raise DevError(
-            f"{options.directory} has the user {GUEST} of --guest, who is only for loopback: "
+            f"{options.directory} has the loopback-only user {GUEST}, created by --guest: "
             "start once without --all-interfaces, which deletes that user"
         )
 
@@ -252,7 +252,7 @@ def _provide_password(options: DevOptions, *, chosen: str, is_new: bool) -> None
     password = load_or_create_password_file(kept, new=given)
     if load_or_create_password_file(asked, new=password) != password:
         raise DevError(
-            f"{asked} has another password than the data in {options.directory}: remove it to have it recreated"
+            f"{asked} does not match the password of the cluster in {options.directory}: remove it to have it recreated"
         )
 
 

@@ -49,7 +49,7 @@ async def reconcile_guest(plans: Sequence[MemberPlan], login: tuple[str, str], m
                 await connection.call("Accounts.DeleteUser", pb.DeleteUserRequest(username=GUEST))
             await asyncio.to_thread(marker.unlink)
         elif exists and not is_marked:
-            raise GuestError(f"the cluster has a user {GUEST} of its own; delete that, or leave out --guest")
+            raise GuestError(f"user {GUEST} already exists and was not created by --guest; delete it, or omit --guest")
         else:
             await asyncio.to_thread(marker.touch)
             if not exists:

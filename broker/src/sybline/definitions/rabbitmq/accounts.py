@@ -131,8 +131,8 @@ class RabbitAccounts:
         bound = [name for name, each in users.items() if subject in each.get("identities", {}).get(CERTIFICATES, ())]
         name = bound[0] if bound else _NOT_IN_NAMES.sub("_", subject)
         if name in self._exported or name in self.users or (name in users and not bound):
-            advice = "add another, and bind the certificate with `sybline users set-identities --certificate-name`"
-            raise InvalidDefinitions(f"its user would be {name}, which is taken; {advice}")
+            advice = "add another user, and bind the certificate with `sybline users set-identities --certificate-name`"
+            raise InvalidDefinitions(f"the user name for this certificate, {name}, is already taken; {advice}")
         identities = {"identities": {CERTIFICATES: [subject]}}
         check_rules("it needs another name", Definitions({}, {}, {name: identities}, {}))
         self._permissions[name], self._topics[name] = self._permissions.get(subject, {}), self._topics.get(subject, {})
@@ -149,7 +149,7 @@ class RabbitAccounts:
         is_global = (self._has_tags and MONITORING in tags) or (self._evaluates and ADMINISTRATOR in tags)
         if not (permissions or topics or is_global or self._with_all):
             advice = notes[0] if notes else "if it needs any, use `sybline users create`"
-            raise InvalidDefinitions(f"it has no permissions in an imported virtual host; {advice}")
+            raise InvalidDefinitions(f"the user has no permissions in any imported virtual host; {advice}")
         self._check_user(name, has, tags)
         self.users[name] = _find_access(self._current, name)
         for key in {**permissions, **topics}:
@@ -260,13 +260,13 @@ class RabbitAccounts:
     def _check_user(self, name: str, has: Definition | None, tags: list[str]) -> None:
         if name == "guest" and has is None and not self._with_guest:
             raise InvalidDefinitions(
-                "RabbitMQ admits it only from localhost by default, and Sybline has no such rule; "
+                "RabbitMQ allows guest only from localhost by default, and Sybline has no such rule; "
                 "to import it anyway, add --guest, or give it a file in --passwords"
             )
         if manager := self._current.managers.get(("users", name)):
-            raise InvalidDefinitions(f"the cluster has a user of this name, which belongs to {manager}")
+            raise InvalidDefinitions(f"the user already exists and is managed by {manager}")
         if has is not None and ROOT in has["roles"]:
-            raise InvalidDefinitions(f"the cluster has a user of this name with the role {ROOT}, which stays as it is")
+            raise InvalidDefinitions(f"the user already exists with the role {ROOT}, and was not changed")
         check_rules("it needs another name or fewer tags", Definitions({}, {}, {name: {"tags": tags}}, {}))
 
     def _add_password(self, user: RabbitUser, password: str) -> list[str]:
@@ -284,7 +284,7 @@ class RabbitAccounts:
 
     def _read_hash(self, user: RabbitUser) -> str:
         if not user.password_hash:
-            raise ValueError("the export has no password for it")
+            raise ValueError("the export has no password for this user")
         if self._current.state_version < versions.IMPORTED_HASHES:
             raise ValueError("a member of an earlier release cannot verify RabbitMQ's password hashes")
         return write_password_hash(read_exported_hash(user.password_hash, user.hashing_algorithm))

@@ -88,7 +88,9 @@ def convert(export: RabbitExport, current: Definitions, logins: Logins) -> Conve
 def convert_repairs(export: RabbitExport, current: Definitions) -> Conversion:
     """Like `convert`, but only for queues that an earlier release imported. Deleted objects are not recreated."""
     if current.state_version < DEFINITIONS_SINCE:
-        raise InvalidDefinitions("--repair needs all members to be upgraded; `sybline members list` names the others")
+        raise InvalidDefinitions(
+            "--repair needs all members to be upgraded; `sybline members list` shows which are not"
+        )
     contents: dict[str, Definitions] = {}
     omissions: list[Omission] = []
     queues: dict[str, list[str]] = {}
@@ -147,7 +149,7 @@ class _VhostOptions:
                 self.wanted["limits"] = merged
         kept, asked = show_options(self.wanted), show_options(exported)
         if differences := show_differences({key: kept[key] for key in asked if key in kept}, asked):
-            self._note(f"the cluster has it with other options, and keeps them ({differences})")
+            self._note(f"it already exists with different options, and was not changed ({differences})")
 
     def _note(self, reason: str) -> None:
         self.omissions.append(Omission(self._item, reason, is_partial=True))

@@ -322,7 +322,7 @@ class ExportReader:
 
     def _add_vhost(self, vhost: _Vhost, *, is_listed: bool = False) -> RabbitVhost:
         if len(self._vhosts) >= _VHOSTS_MAX:
-            raise self._error(("vhosts",), f"a file may name at most {_VHOSTS_MAX}")
+            raise self._error(("vhosts",), f"a file may name at most {_VHOSTS_MAX} virtual hosts")
         metadata = self._convert(vhost.metadata, _Metadata, ("vhosts",))
         version = str(self._root.get("rabbitmq_version") or self._root.get("rabbit_version"))
         self._vhosts[vhost.name] = added = RabbitVhost(

@@ -93,15 +93,19 @@ class RabbitPolicies:
         """Add a policy unless the cluster has it, and yield notes."""
         current, name = self._current, exported.policy.name
         if current.state_version < VHOSTS_SINCE:
-            raise InvalidDefinitions("members of an earlier release have no policies; upgrade them, and import again")
+            raise InvalidDefinitions(
+                "members of an earlier release do not support policies; upgrade them, and import again"
+            )
         compiled = self._check(section, name, policy)
         if (has := getattr(current, section).get(name)) is not None:
             self._imported.put(compiled)
             if differences := show_differences(show_policy(has), show_policy(policy)):
-                raise InvalidDefinitions(f"the cluster has it with other values, and keeps them ({differences})")
+                raise InvalidDefinitions(
+                    f"the policy already exists with different values, and was not changed ({differences})"
+                )
             return
         if manager := current.managers.get((section, name)):
-            raise InvalidDefinitions(f"its name belongs to {manager}")
+            raise InvalidDefinitions(f"a policy of this name is managed by {manager}")
         # A TTL or a length limit would delete messages of queues that have nothing to do with the export.
         may_change_queues = {*exported.kinds} - {EXCHANGE} and not INERT_KEYS.issuperset(policy["definition"])
         if may_change_queues and (foreign := [*filter(exported.pattern.matches, self._foreign_queues)]):

@@ -115,8 +115,8 @@ class ConvertedQueue:
         if risky := [name for name in before if _may_lose_more_messages(name, before[name], after[name])]:
             changes = "; ".join(f"{name}: {before[name] or 'none'} -> {after[name] or 'none'}" for name in risky)
             raise ValueError(
-                f"it is not repaired, because its policies could then make it lose messages ({changes}); "
-                "change them, or give it its type with `sybline definitions apply`"
+                f"the queue is not repaired, because its policies could then make it lose messages ({changes}); "
+                "change them, or set the queue type with `sybline definitions apply`"
             )
         return repaired
 

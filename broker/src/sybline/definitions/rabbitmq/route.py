@@ -121,7 +121,9 @@ class _Import:
         """Reject an export that uses unsupported features, before anything is changed."""
         self._report((*export.omissions, *(each for vhost in export.vhosts for each in vhost.omissions)))
         for user in await self._request.select(accounts, lambda each: each.limits):
-            raise InvalidDefinitions(f"Sybline has no limits per user, such as those of {user.name}; {_ADVICE}")
+            raise InvalidDefinitions(
+                f"Sybline does not support per-user limits, such as those of {user.name}; {_ADVICE}"
+            )
         await self._request.select(accounts, lambda each: _to_body(each).check(each.name))
 
     def _report(self, omissions: Iterable[Omission]) -> None:

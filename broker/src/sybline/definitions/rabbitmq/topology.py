@@ -121,10 +121,10 @@ class RabbitTopology:
         name = queue.name
         may_auto_delete = self._is_in_member or (queue.durable and self._lists_types)
         if (queue.auto_delete and not may_auto_delete) or name.startswith("amq.gen-"):
-            raise _SkippedError("it is temporary; the program that consumes from it declares and binds it")
+            raise _SkippedError("the queue is temporary; its consumer must declare and bind it")
         manager = self._current.managers.get(("queues", name))
         if manager and not (manager == CONSUMERS and name in self._current.queues):
-            raise _SkippedError(f"the cluster has a queue of this name, which belongs to {manager}")
+            raise _SkippedError(f"the queue already exists and is managed by {manager}")
         converted = ConvertedQueue(queue, self._export, self.policies)
         options, has = converted.options, self._current.queues.get(name)
         _check_names(Definitions({name: converted.entry | options}, {}, {}, {}))
@@ -142,7 +142,9 @@ class RabbitTopology:
                 self._note(f"queue {name}", f"it is repaired, and keeps options that the export lacks ({differences})")
         elif differences := converted.compare(has, has_types=self._lists_types):
             remedy = "change it with `sybline definitions apply`, which keeps its messages"
-            raise ValueError(f"the cluster has it with other options, and keeps them ({differences}); {remedy}")
+            raise ValueError(
+                f"the queue already exists with different options, and was not changed ({differences}); {remedy}"
+            )
         for reason in converted.notes if queue.durable else (*converted.notes, _DURABLE):
             self._note(f"queue {name}", reason)
 
@@ -152,12 +154,16 @@ class RabbitTopology:
         if not name or name in PREDECLARED:  # AMQP clients always find it, and it is created with its first binding.
             return
         if name.startswith("amq."):
-            raise _SkippedError(f"it belongs to RabbitMQ; of its own exchanges, Sybline has {', '.join(PREDECLARED)}")
+            raise _SkippedError(
+                f"the prefix amq. is reserved; the supported built-in exchanges are {', '.join(PREDECLARED)}"
+            )
         if name == ROUTING_KEYS_ALIAS:
             if exchange.type == "direct":
                 return
             self._has_routing_keys = False
-            raise _SkippedError("over AMQP, this name stands for the routing keys of queues; rename the exchange")
+            raise _SkippedError(
+                "this name is reserved for Sybline's built-in routing-key exchange; rename the exchange"
+            )
         record = ExchangeRecord.from_amqp(exchange.type, exchange.arguments, durable=exchange.durable)
         fields: Definition = {key.replace("-", "_"): value for key, value in record.hashed.items()}
         fields |= {"alternate": record.alternate != name and record.alternate, "internal": exchange.internal}
@@ -173,16 +179,18 @@ class RabbitTopology:
 
     def _define_exchange(self, name: str, kind: str, fields: Mapping[str, Any]) -> None:
         if kind not in FIRST_KINDS and self._current.state_version < VHOSTS_SINCE:
-            raise ValueError(f"members of an earlier release have no {kind} exchanges; upgrade them, and import again")
+            raise ValueError(
+                f"members of an earlier release do not support {kind} exchanges; upgrade them, and import again"
+            )
         manager = self._current.managers.get(("exchanges", name))
         if manager and not (manager == DECLARER and name in self._current.exchanges):
-            raise ValueError(f"the cluster has an exchange of this name, which belongs to {manager}")
+            raise ValueError(f"the exchange already exists and is managed by {manager}")
         defined: Definition = {"kind": kind, **fields, "bindings": []}
         _check_names(Definitions({}, {}, {}, {}, {name: defined}))
         self._check_supported(name, fields.get("alternate"))
         has = self._current.exchanges.get(name, defined)
         if has["kind"] != kind:
-            raise ValueError(f"the cluster has it as a {has['kind']} exchange, not {kind}; delete that one first")
+            raise ValueError(f"the exchange already exists with type {has['kind']}, not {kind}; delete it first")
         for reason in _compare_exchanges(has, defined) if name in self._exported_exchanges else ():
             self._note(f"exchange {name}", reason)
         self.exchanges[name] = {**has, "bindings": [*has["bindings"]]}
@@ -213,13 +221,13 @@ class RabbitTopology:
             return  # Every queue has this binding.
         if binding.destination_type == "queue" and not self._has_queue(destination):
             error = _SkippedError if destination.startswith("amq.gen-") else _MissingError
-            raise error("its queue is not imported; bind the queue that replaces it")
+            raise error("the destination queue is not imported; bind the queue that replaces it")
         if source == ROUTING_KEYS_ALIAS and binding.destination_type == "queue" and self._has_routing_keys:
             self._add_routing_key(destination, key)
             return
         ends = (source, destination) if binding.destination_type == "exchange" else (source,)
         if "" in ends:
-            raise ValueError("the default exchange has no bindings; remove this one from the export")
+            raise ValueError("the default exchange cannot have bindings; remove this one from the export")
         kinds = {name: self._find_kind(name) for name in ends}
         defined: Definition = {"routing_key": key} if key else {}
         defined[binding.destination_type] = destination
@@ -277,11 +285,11 @@ def _check_names(definitions: Definitions) -> None:
 def _compare_exchanges(has: Definition, wanted: Definition) -> Iterator[str]:
     """Yield how an existing exchange differs, or raise ValueError if its bindings would route differently."""
     if any(has.get(key) != wanted.get(key) for key in HASH_KEYS):
-        raise ValueError("the cluster has it, and hashes another value; delete that one first")
+        raise ValueError("the exchange already exists with a different hash-header or hash-property; delete it first")
     if (alternate := wanted.get("alternate")) and has.get("alternate") != alternate:
-        yield f"the cluster has it without the alternate {alternate}; set that with `sybline exchanges update`"
+        yield f"it already exists without the alternate {alternate}; set that with `sybline exchanges update`"
     if has.get("internal") != wanted.get("internal"):
         what = "an internal exchange, which rejects" if has.get("internal") else "an ordinary exchange, which accepts"
-        yield f"the cluster has it as {what} publishes; delete that one and import again"
+        yield f"it already exists as {what} publishes; delete that one and import again"
     if keys := compare_records(has, wanted):
-        yield f"the cluster has it with another {' and '.join(keys)}; it routes alike, but a tool may replace it"
+        yield f"it already exists with a different {' and '.join(keys)}; it routes alike, but a tool may replace it"

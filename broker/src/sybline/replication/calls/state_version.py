@@ -62,7 +62,7 @@ class StateVersion:
             behind = [member for member in self._membership().members if member.known_state_version < needed]
             is_certain = any(member.connected for member in behind)
             if is_certain or self._clock.monotonic_s() >= ends_s:
-                raise MembersTooOld(_describe(behind) or "the leader has not raised the version yet")
+                raise MembersTooOld(_describe(behind) or "the leader has not raised the state version yet")
             await asyncio.sleep(_WAIT_POLL_S)
 
 

@@ -178,11 +178,11 @@ class Handshake:
         """Return why the other side's hello does not match this member, or "" if it matches."""
         own = self._side.identity
         if version != PROTOCOL_VERSION:
-            return f"protocol version {version}, here it is {PROTOCOL_VERSION}"
+            return f"protocol version {version}, but this member has {PROTOCOL_VERSION}"
         if cluster != own.cluster_hash:
             return "another cluster id"
         if group != own.group:
-            return f"group {group}, here it is {own.group}"
+            return f"group {group}, but this member has {own.group}"
         is_probe = self._is_probe or flags & _IS_PROBE  # a probe may come from a member with any id
         if not member or (member == own.member and not is_probe):
             return f"member {member} cannot talk to member {own.member}"

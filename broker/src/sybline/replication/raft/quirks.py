@@ -48,7 +48,7 @@ def check_library(version: str, source: bytes) -> None:
     if (version, digest) != (CHECKED_VERSION, CHECKED_SHA256):
         raise ImportError(
             f"the overrides were checked against pysyncobj {CHECKED_VERSION} ({CHECKED_SHA256[:12]}), "
-            f"found {version} ({digest[:12]}): read the difference, run the simulator, change the digest"
+            f"found {version} ({digest[:12]}): review the diff, run the simulator, then update CHECKED_SHA256"
         )
 
 

@@ -99,7 +99,8 @@ def check_choice(outlook: SurvivorComparison, chosen: Survivor, token: str) -> N
     """
     if outlook.can_start:
         raise RecoveryRefused(
-            f"{outlook.voters_here} of {outlook.voters} voters are here, a majority with all entries: start them"
+            f"no recovery is needed: {outlook.voters_here} of {outlook.voters} voters survive, "
+            "a majority with all entries: start them"
         )
     if outlook.is_damaged and chosen != outlook.best:
         raise RecoveryRefused(
@@ -129,7 +130,7 @@ def make_sole_voter(
         DirectoryInUse, CorruptData, OSError: as `read_survivor`.
     """
     if read_survivor(files, chosen.directory) != chosen:
-        raise RecoveryRefused(f"{chosen.directory} has changed meanwhile")
+        raise RecoveryRefused(f"{chosen.directory} has changed since it was inspected")
     identity, survivors = chosen.identity, [chosen, *others]
     journal = Journal.open(
         chosen.directory,

@@ -242,7 +242,7 @@ def exchange_kind(type_name: str, arguments: Mapping[str, object]) -> ExchangeKi
     if type_name == "x-delayed-message":
         type_name = _read(arguments, "x-delayed-type", str) or ""
         if not type_name:
-            raise _invalid("x-delayed-type", "an exchange of the type x-delayed-message needs it")
+            raise _invalid("x-delayed-type", "it is required for an x-delayed-message exchange")
     for kind, name in AMQP_TYPES.items():
         if name == type_name:
             return kind

@@ -68,7 +68,7 @@ def read_definition(text: str, *, is_operator: bool) -> Definition:
     for key, value in definition.items():
         if key not in known and key not in inert:
             whose = "an operator policy" if is_operator else "a policy"
-            raise ValueError(f"the key {key!r} is not supported; {whose} has {', '.join(known)}")
+            raise ValueError(f"the key {key!r} is not supported; {whose} supports {', '.join(known)}")
         if value is None or isinstance(value, dict | float):
             raise ValueError(f"the key {key!r} cannot have the value {json.dumps(value)}")
     read_flow_keys(definition)

@@ -74,7 +74,7 @@ def read_consumer_arguments(arguments: Mapping[str, object]) -> ReadOptions:
         ValueError: one is invalid. The text names it.
     """
     if "x-priority" in arguments:
-        raise ValueError("invalid arg 'x-priority': every reader of a stream gets every message")
+        raise ValueError("invalid arg 'x-priority': streams do not support consumer priority")
     name, unfiltered, given = arguments.get(_READER, ""), arguments.get(_UNFILTERED, False), arguments.get(_FILTER, [])
     filters = given if isinstance(given, list) else [given]
     if not isinstance(name, str):

@@ -53,7 +53,9 @@ def compile_pattern(expression: str, weight_max: int = WEIGHT_MAX) -> NamePatter
 
 def _check_weight(weight: int, most: int) -> None:
     if weight > most:
-        raise ValueError(f"it is too complex: its weight exceeds {most}; shorten it, above all its repeated groups")
+        raise ValueError(
+            f"it is too complex: its matching cost exceeds {most}; shorten it, especially its repeated groups"
+        )
 
 
 def search(expression: str, name: str) -> bool:

@@ -163,11 +163,13 @@ class _Parser:
         if self._take(_CAPTURE):
             return self.read_group(depth + 1, flags)
         if self._skip("("):
-            raise ValueError("atomic groups, conditions, recursion, comments and flags but i and s are not supported")
+            raise ValueError(
+                "atomic groups, conditions, recursion, comments and flags other than i and s are not supported"
+            )
         if self._take(_QUANTIFIER):
             raise ValueError("it is malformed: a quantifier has nothing to repeat; `.*` matches any name")
         if self._take(_AMBIGUOUS_COUNT):
-            raise ValueError("this form of a count is not supported; write {2}, {2,} or {0,2}")
+            raise ValueError("this quantifier syntax is not supported; write {2}, {2,} or {0,2}")
         if self._take(_POSIX_CLASS):
             raise ValueError("it is malformed: a POSIX class must be inside brackets, as in [[:digit:]]")
         if self._skip("."):
@@ -181,7 +183,7 @@ class _Parser:
         short, first, last, mode = found.groups()
         least, most = _SHORT_COUNTS.get(short) or (int(first), None if last == "" else int(last or first))
         if not least <= (least if most is None else most) <= _COUNT_MAX:
-            raise ValueError(f"it is malformed: the count {short} is out of order or too large")
+            raise ValueError(f"it is malformed: the quantifier {short} is out of order or too large")
         if mode != "+":
             return Repeat(body, least, most)
         if type(body) is not Byte:

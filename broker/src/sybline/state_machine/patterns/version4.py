@@ -91,10 +91,10 @@ def _count_repetitions(atoms: list[str]) -> int:
     for before, atom in zip(["", *atoms], atoms, strict=False):
         if _is_count(atom):
             if before in (")", "*", "+", "?") or _is_count(before):
-                raise ValueError("a count can repeat only one character or class")
+                raise ValueError("a {n,m} quantifier can repeat only one character or class")
             repetitions += max(map(int, filter(None, atom[1:-1].split(","))))
     if repetitions > _REPETITIONS_MAX:
-        raise ValueError(f"its counts add up to more than {_REPETITIONS_MAX}")
+        raise ValueError(f"its repetition counts add up to more than {_REPETITIONS_MAX}")
     return repetitions
 
 

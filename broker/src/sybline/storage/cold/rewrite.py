@@ -71,11 +71,13 @@ class Rewrite:
             for source, needs in self.sources:
                 for index, runs in by_entry(needs.positions, needs.counts):
                     if source.at(index) is None:
-                        raise CorruptData(source.path, 0, f"entry {index} is missing, a queue needs it")
+                        raise CorruptData(source.path, 0, f"entry {index} is missing, but a queue still references it")
                     entry = reader.entry(source, index)
                     payload = self.thin(entry.payload, runs)
                     if payload is None:
-                        raise CorruptData(source.path, 0, f"entry {index} has no messages, but a queue needs them")
+                        raise CorruptData(
+                            source.path, 0, f"entry {index} has no messages, but a queue still references it"
+                        )
                     yield Entry(index, entry.term, entry.kind, payload)
 
 

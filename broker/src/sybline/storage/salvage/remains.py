@@ -46,7 +46,7 @@ _ANY_HISTORY = CheckpointInfo(index=1 << 62, term=1 << 62, root_bytes=0)  # Rewr
 
 
 def _no_rebuild(_sequence: int) -> ColdFile:
-    raise AssertionError("only segments are rebuilt")
+    raise AssertionError("unexpected index rebuild: the file is not a log segment")
 
 
 class LogEnd(Enum):

@@ -74,7 +74,9 @@ def _find_generation(place: DataDirectory) -> Current:
                 return Current(numbers[0], announced.last_segment - 1)
         return Current(numbers[0], UNKNOWN_SEGMENT)
     if numbers and current.generation not in numbers:
-        raise CorruptData(place.generation(current.generation), 0, "the generation in use is missing")
+        raise CorruptData(
+            place.generation(current.generation), 0, "the directory of the current log generation is missing"
+        )
     return current
 
 
