@@ -21,7 +21,7 @@ def test_image_packages_and_build_tools_are_pinned_by_hash(image: str) -> None:
 
 
 @pytest.mark.parametrize("image", ["broker", "operator"])
-def test_an_image_has_the_versions_that_the_tests_run_with(image: str) -> None:
+def test_image_dependency_pins_match_the_dev_lock_file(image: str) -> None:
     def pins(name: str) -> set[str]:
         return set(re.findall(r"^[\w.-]+==\S+", (ROOT / "requirements" / f"{name}.txt").read_text(), re.MULTILINE))
 

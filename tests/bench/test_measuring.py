@@ -26,7 +26,7 @@ def test_startup_timings_use_the_first_occurrence_of_each_event() -> None:
     assert moments["leader_changed"] - moments[VOTES] == 0.5
 
 
-def test_batches_fill_the_request_limit_and_sum_to_the_total() -> None:
+def test_backlog_batch_nearly_fills_the_request_size_limit() -> None:
     backlog = Backlog("queue", 100_000, 100)
     assert backlog.total_bytes == 10_000_000
     request = backlog.encode(backlog.per_batch)

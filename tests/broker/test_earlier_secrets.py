@@ -61,7 +61,7 @@ async def create_user(root: Client, name: str) -> None:
 
 
 @pytest.mark.slow
-async def test_after_an_upgrade_the_member_starts_and_users_log_in_as_before(tmp_path: Path) -> None:
+async def test_secrets_with_whitespace_from_release_0_1_still_work_after_an_upgrade(tmp_path: Path) -> None:
     data, secrets = tmp_path / "data", {"SYBLINE_ADMIN_PASSWORD": SECRET, "SALT": SECRET}
     async with running(as_release_0_1_0(load(data, secrets))) as address:
         async with await logged_in(address, password=SECRET) as root:

@@ -50,7 +50,9 @@ def test_console_member_card_shows_an_integrity_alarm() -> None:
         (Integrity(state_disputed=True), ["StateDisputed"]),
     ],
 )
-def test_a_cluster_is_degraded_until_the_repair(integrity: Integrity | None, reasons: list[str]) -> None:
+def test_damaged_member_is_reported_as_a_cluster_problem_until_repaired(
+    integrity: Integrity | None, reasons: list[str]
+) -> None:
     seen = replace(well(1), membership=_membership(listed(integrity)))
     assert [each.reason for each in troubles(seen, 1)] == reasons
     assert member_rows(seen)[0].get("integrity", {}).get("repairs") == (integrity and integrity.repairs)

@@ -107,7 +107,7 @@ def test_a_number_of_seconds_that_looks_like_milliseconds_gets_a_warning(capsys:
     assert "write 60000ms" in capsys.readouterr().err
 
 
-def test_rest_names_the_range_of_the_option_and_warns_of_values_without_effect() -> None:
+def test_rest_reports_the_valid_option_range_and_warns_about_ignored_values() -> None:
     with pytest.raises(CallError, match="from 0 to 255"):
         from_rest(messaging_pb2.PublishMessageRequest, priority=-1)
     warnings: list[str] = []

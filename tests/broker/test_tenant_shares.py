@@ -171,7 +171,9 @@ async def test_one_tenants_users_cannot_exhaust_the_role_limit(
     amqp.api.log.machine.check_invariants()
 
 
-async def test_tenant_reserve_is_bounded(amqp: Amqp, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_tenants_can_exceed_the_cluster_exchange_limit_only_by_a_bounded_reserve(
+    amqp: Amqp, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "EXCHANGES_MAX", 8)
     for name, count in (("first", 8), ("second", 2), ("third", 0)):
         async with tenant(amqp, name) as each:

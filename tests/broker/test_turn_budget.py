@@ -22,7 +22,7 @@ from tests.support.engines import require_nghttp2
 from tests.support.waiting import HANG_S
 
 
-async def test_busy_lane_keeps_its_order_and_does_not_starve_another() -> None:
+async def test_busy_scheduler_lane_runs_in_order_and_does_not_starve_another() -> None:
     crowded, ran = Lane(), list[object]()
     for number in range(1_000):
         crowded.run(partial(ran.append, number))

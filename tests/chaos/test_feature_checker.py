@@ -70,7 +70,7 @@ def test_checker_reports_only_definite_violations(case: str) -> None:
     assert [found for found, _ in check(Ledger(messages, receipts))] == ([kind] if kind else [])
 
 
-def test_the_summary_counts_every_kind() -> None:
+def test_summary_counts_every_kind_of_violation() -> None:
     assert summarise(check(Ledger({"a": sent()}))).splitlines() == [
         "1 lost, 0 early, 0 expired but delivered, 0 out of order, 0 unexpected, 0 duplicated, 0 above a limit",
         "  lost: a in q: never acked, after 0 deliveries",

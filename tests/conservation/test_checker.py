@@ -137,14 +137,16 @@ def a_binding_with_other_arguments_is_removed(script: Script) -> None:
         (a_binding_with_other_arguments_is_removed, LOST),
     ],
 )
-def test_known_loss_is_detected_in_version_3_and_fixed_afterwards(case: Callable[[Script], None], kind: str) -> None:
+def test_known_message_loss_is_detected_in_state_version_3_and_fixed_in_the_current_one(
+    case: Callable[[Script], None], kind: str
+) -> None:
     with pytest.raises(Finding) as found:
         case(Script(3))
     assert found.value.kind == kind
     case(Script(versions.KNOWN))
 
 
-def test_uncounted_removal_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_message_removal_missing_from_the_queue_counters_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     script = Script(versions.KNOWN)
     script.create("jobs", message_ttl_ms=50)
     script.publish("jobs")
@@ -156,6 +158,6 @@ def test_uncounted_removal_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.slow
-def test_random_runs_find_losses_under_version_3() -> None:
+def test_random_simulations_find_message_loss_in_state_version_3() -> None:
     violations = (simulate("conservation", seed, state_version=3).violation for seed in range(40))
     assert any(each is not None and each.kind == LOST for each in violations)

@@ -122,7 +122,7 @@ def test_steady_state_causes_no_writes(api: KubernetesApi, names: Names) -> None
     assert_steady_state(api, names, [NOW] * 5, writes=0)
 
 
-def test_steady_state_with_a_foreign_object_causes_no_writes(api: KubernetesApi, names: Names) -> None:
+def test_unowned_service_with_a_conflicting_name_causes_no_repeated_writes(api: KubernetesApi, names: Names) -> None:
     service = {"apiVersion": "v1", "kind": "Service", "spec": {"ports": [{"port": 80}]}}
     where = {"name": names.client_service, "namespace": names.namespace}
     api.create({**service, "metadata": where})
@@ -144,7 +144,9 @@ def assert_steady_state(api: KubernetesApi, names: Names, times: list[str], *, w
     assert writes <= api.writes - before <= writes + pods_changed * len(pods)
 
 
-def test_foreign_bootstrap_seed_is_neither_used_nor_deleted(api: KubernetesApi, names: Names) -> None:
+def test_unowned_config_map_with_the_bootstrap_seed_name_is_neither_used_nor_deleted(
+    api: KubernetesApi, names: Names
+) -> None:
     where = {"name": names.seed_config_map, "namespace": names.namespace}
     theirs = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": where, "data": {"rows": "1,2"}}
     api.create(theirs)
@@ -217,7 +219,7 @@ def test_volumes_outlive_the_statefulset_and_are_deleted_before_the_cluster_is_r
     wait_for("the new cluster has a disk of its own", has_a_new_disk, deadline_s=60.0)
 
 
-def test_secret_in_use_is_not_regenerated(api: KubernetesApi, names: Names) -> None:
+def test_deleted_admin_secret_is_reported_and_not_regenerated(api: KubernetesApi, names: Names) -> None:
     api.apply(cluster(names, image=IMAGE))
     settled(api, names)
     api.delete("v1", "Secret", names.namespace, names.admin_secret)

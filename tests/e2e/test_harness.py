@@ -75,7 +75,7 @@ def test_kind_run_uses_a_dedicated_cluster_and_keeps_logs_on_failure(kind_calls:
     assert all("--kubeconfig" in call for call in (calls[0], calls[-1]))
 
 
-def test_a_kind_cluster_of_another_run_is_not_modified(
+def test_existing_kind_cluster_from_another_run_is_not_modified(
     bare: pytest.MonkeyPatch, kind_calls: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     bare.setenv("CLUSTERS", kind.NAME)
@@ -93,7 +93,7 @@ def test_a_missing_program_is_reported_before_anything_is_created(
     assert "kind" not in kind_calls.read_text()
 
 
-def test_every_node_port_of_kind_is_reached_on_loopback(tmp_path: Path) -> None:
+def test_every_kind_node_port_is_mapped_to_a_unique_loopback_port(tmp_path: Path) -> None:
     nodes = json.loads(kind.write_config(tmp_path).read_text())["nodes"]
     seen = [{"metadata": {"labels": node.get("labels", {})}} for node in nodes]
     mappings = [mapping for node in nodes for mapping in node.get("extraPortMappings", ())]
@@ -310,7 +310,7 @@ def test_forbidden_requests_in_a_terminating_namespace_are_ignored(tmp_path: Pat
     trail.close()
 
 
-def test_idle_check_uses_operator_metrics_without_an_audit_log() -> None:
+def test_idle_write_check_uses_operator_metrics_without_an_audit_log() -> None:
     metrics = Metrics()
     metrics.count_request("list", 200)
     before = count_writes(metrics.render().decode())
@@ -334,7 +334,7 @@ def test_permission_check_uses_operator_metrics_without_an_audit_log() -> None:
     assert 'verb="create"' in line
 
 
-def test_idle_check_fails_without_audit_log_and_metrics() -> None:
+def test_idle_write_check_fails_without_audit_log_and_metrics() -> None:
     assert count_writes("") is None
     with pytest.raises(AssertionError, match="neither an audit log nor the operator"):
         check_rest(None, None, None)

@@ -39,7 +39,9 @@ def calls_of(action: str, directory: Path, monkeypatch: pytest.MonkeyPatch, *, f
     return calls.read_text().splitlines()
 
 
-def test_prepared_images_are_loaded_without_an_engine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_prebuilt_images_are_loaded_without_starting_a_container_engine(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     assert calls_of("prepare", tmp_path, monkeypatch)[-3:] == ["docker save", "engine stop", "umount --lazy"]
     calls = calls_of("up", tmp_path, monkeypatch)
     assert calls[-1] == f"load-image {tmp_path}/state/images/e2e-1.tar"
@@ -47,7 +49,7 @@ def test_prepared_images_are_loaded_without_an_engine(tmp_path: Path, monkeypatc
 
 
 @pytest.mark.parametrize("failing", ["docker build", "docker save"])
-def test_a_failed_preparation_leaves_nothing_and_the_run_builds_the_images(
+def test_failed_image_prebuild_cleans_up_and_cluster_start_builds_the_images(
     failing: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with pytest.raises(Failed, match=failing):

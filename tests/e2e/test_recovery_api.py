@@ -107,7 +107,7 @@ def test_recovery_steps_are_idempotent_and_the_record_round_trips(place: Place) 
         assert place.seen() == RecoverySeen()
 
 
-def test_cancelled_request_is_remembered_until_it_is_removed(place: Place) -> None:
+def test_cancelled_recovery_request_stays_recorded_until_it_is_removed_from_the_spec(place: Place) -> None:
     place.do(BeginRecovery(record_of(place, FenceTarget("", "", "", ""))))
     for _ in range(2):
         place.do(CancelRecovery("a quorum answers", "r"))

@@ -83,7 +83,7 @@ def test_new_default_image_reports_a_pending_restart_and_keeps_the_template(site
     assert "pendingRestart" not in site.status()
 
 
-def test_new_pod_layout_reports_a_pending_restart_and_keeps_the_template(
+def test_pod_template_change_in_a_new_operator_is_reported_as_pending_and_not_applied(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     before = site.template()

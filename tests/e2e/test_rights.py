@@ -19,7 +19,7 @@ def test_unused_permission_is_reported() -> None:
     assert judge({PODS, SECRETS}, [request("list", "pods")]) == ["granted and never used: get secrets"]
 
 
-def test_forbidden_request_is_reported_and_uses_no_permission() -> None:
+def test_forbidden_request_is_reported_and_does_not_count_as_permission_use() -> None:
     requests = [request("list", "pods"), request("get", "secrets", 403)]
     assert judge({PODS}, requests) == ["forbidden: get secrets"]
     assert judge({PODS, SECRETS}, requests) == ["granted and never used: get secrets"]

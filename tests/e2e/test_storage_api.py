@@ -203,7 +203,7 @@ def test_volume_expansion_recreates_the_statefulset_and_keeps_its_pods(site: Sit
     assert len(site.events("ReplaceWorkload")) == 1
 
 
-def test_statefulset_waits_until_volumes_are_expanded(site: Site) -> None:
+def test_statefulset_is_recreated_only_after_volumes_are_expanded(site: Site) -> None:
     site.apply("2Gi")
     before = site.workload()["metadata"]["uid"]
     for _ in range(8):

@@ -119,7 +119,7 @@ def cert_manager() -> Iterator[None]:
 
 
 # --- our own CA ---
-def test_a_secret_of_another_owner_is_neither_served_nor_overwritten(world: World) -> None:
+def test_unowned_tls_secret_is_neither_used_nor_overwritten(world: World) -> None:
     authority = Authority()
     world.store(world.names.tls_secret, authority, authority.issue())
     theirs = world.secret(world.names.tls_secret)

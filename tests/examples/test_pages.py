@@ -10,7 +10,7 @@ DOCS = ROOT / "docs"
 
 
 @pytest.mark.parametrize("language", ["go", "java", "node"])
-def test_a_page_links_to_every_source_file_of_its_program(language: str) -> None:
+def test_client_docs_page_links_to_every_source_file_of_its_example(language: str) -> None:
     program = DOCS / "examples" / language
     files = (path for path in program.rglob("*") if path.suffix in (".go", ".java", ".js"))
     own = {path for path in files if path.relative_to(program).parts[0] not in ("sybline", "target", "node_modules")}

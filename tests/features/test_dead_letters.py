@@ -15,7 +15,7 @@ async def test_a_message_becomes_a_dead_letter_at_max_attempts(broker: Broker) -
     assert (message.dead_letter.reason, message.dead_letter.failures) == ("delivery_limit", 2)
 
 
-async def test_python_client_defaults_to_one_attempt(broker: Broker) -> None:
+async def test_python_client_defaults_to_one_attempt_when_dead_letters_are_enabled(broker: Broker) -> None:
     await broker.create_queue("q", dead_letters=True)
     assert (await broker.queue_info("q")).max_attempts == 1
 

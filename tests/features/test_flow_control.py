@@ -13,7 +13,7 @@ from tests.support.python_client import connect
 from tests.support.tenants import confirming, drain, publish, put_policy
 
 
-async def test_a_paused_queue_takes_publishes_and_acks_and_delivers_when_it_is_resumed(broker: Broker) -> None:
+async def test_paused_queue_accepts_publishes_and_acks_but_delivers_only_after_resume(broker: Broker) -> None:
     await broker.create_queue("q")
     await broker.publish("q", b"1")
     async with broker.consume("q", prefetch=10) as consumer:
@@ -28,7 +28,7 @@ async def test_a_paused_queue_takes_publishes_and_acks_and_delivers_when_it_is_r
         assert (await receive(consumer)).body == b"2"
 
 
-async def test_all_consumers_share_one_rate(broker: Broker) -> None:
+async def test_rate_limit_is_shared_by_all_consumers(broker: Broker) -> None:
     await broker.create_queue("q", rate_limit="40/s", rate_burst=2)
     await broker.publish_many("q", [b"job"] * 20)
     began_s = time.monotonic()
@@ -36,7 +36,7 @@ async def test_all_consumers_share_one_rate(broker: Broker) -> None:
     assert time.monotonic() - began_s >= (8 - 2) / 40
 
 
-async def test_a_waiting_consumer_follows_a_raised_rate_at_once(broker: Broker) -> None:
+async def test_raised_rate_limit_applies_immediately_to_a_waiting_consumer(broker: Broker) -> None:
     await broker.create_queue("q", rate_limit="1/h", rate_burst=1)
     await broker.publish_many("q", [b"1", b"2"])
     async with broker.consume("q", prefetch=10) as consumer:
@@ -56,7 +56,7 @@ async def test_at_max_unacked_the_next_delivery_waits_for_an_ack(broker: Broker)
         assert (await receive(consumer)).body == b"2"
 
 
-async def test_a_small_group_does_not_wait_behind_a_large_one(broker: Broker) -> None:
+async def test_small_message_group_is_not_starved_by_a_large_one(broker: Broker) -> None:
     await broker.create_queue("q", group_max_unacked=5)
     await broker.publish_many("q", [b"job"] * 100, group="large")
     await broker.publish("q", b"job", group="small")
@@ -121,7 +121,7 @@ async def test_invalid_argument_is_named_in_the_error(amqp, name, value) -> None
     assert f"invalid arg '{name}'" in reply["reply_text"]
 
 
-async def test_a_redeclaration_may_omit_the_arguments_but_not_contradict_them(amqp) -> None:
+async def test_redeclaration_may_omit_flow_control_arguments_but_not_change_them(amqp) -> None:
     channel = await amqp.channel()
     for arguments in ({"x-rate-limit": "5/s", "x-paused": True}, {}, {"x-rate-limit": 5}):
         await channel.call("queue.declare", queue="q", arguments=arguments)

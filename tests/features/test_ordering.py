@@ -4,7 +4,9 @@ from sybline import Broker
 from tests.support.examples import drain, receive
 
 
-async def test_a_group_waits_for_its_first_message_while_others_proceed(broker: Broker) -> None:
+async def test_message_group_is_blocked_until_its_first_message_is_acked_while_other_groups_proceed(
+    broker: Broker,
+) -> None:
     await broker.create_queue("q")
     await broker.publish_many("q", [b"ann 1", b"ann 2"], group="ann")
     await broker.publish("q", b"bob", group="bob")

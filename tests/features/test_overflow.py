@@ -40,7 +40,7 @@ async def test_drop_oldest_never_drops_a_leased_message(broker: Broker) -> None:
             await broker.publish("q", b"2")
 
 
-async def test_limits_exclude_unacked_frees_capacity_on_delivery(broker: Broker) -> None:
+async def test_limits_exclude_unacked_option_frees_capacity_on_delivery(broker: Broker) -> None:
     await broker.create_queue("q", max_messages=1, limits_exclude_unacked=True)
     await broker.publish("q", b"1")
     async with broker.consume("q", prefetch=1) as consumer:

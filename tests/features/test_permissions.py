@@ -151,7 +151,7 @@ def test_publish_with_regex_permissions_takes_the_fast_path():
         assert isinstance(replicas.apply(batch(ann, ("jobs", b"1"))), Enqueued)
 
 
-def test_an_expensive_topic_permission_counts_toward_the_work_of_a_frame():
+def test_expensive_topic_permission_regex_counts_toward_the_routing_budget():
     replicas = Replicas()
     replicas.apply(c.SetTopicPermissions(replicas.root, "root", "amq.topic", c.TopicExpressions("a{2000}", "", "/")))
     messages = [(f"{number:0250}", b"1") for number in range(30)]

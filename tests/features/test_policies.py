@@ -92,7 +92,7 @@ async def test_untyped_queue_rejects_publishes_when_full_unless_policy_sets_drop
     assert await drain(await amqp.channel(), "q") == [b"3"]
 
 
-async def test_a_built_in_dead_letter_queue_follows_no_policy(amqp):
+async def test_policies_do_not_apply_to_a_built_in_dead_letter_queue(amqp):
     put_policy(amqp.api, {"message-ttl": 1_000})
     async with amqp.api.client() as client:
         await call(client, "", "DeclareQueue", name="q", dead_letters=True)
@@ -168,7 +168,7 @@ async def test_setting_a_policy_needs_create_and_delete_permission_on_all_queues
             await call(client, "", "PutPolicy", policy=policy | {"operator": True})
 
 
-async def test_expires_policy_spares_a_queue_with_a_running_consumer(amqp):
+async def test_expires_policy_does_not_delete_a_queue_with_an_active_consumer(amqp):
     channel, consuming = await confirming(amqp, "q"), await amqp.channel()
     await consuming.call("basic.consume", queue="q", no_ack=True)
     put_policy(amqp.api, {"expires": 1_000})
@@ -236,7 +236,7 @@ async def test_a_policy_replaces_defaults_but_not_explicit_values(amqp, options,
         assert (effective.max_messages, effective.overflow) == expected
 
 
-async def test_redeclaring_with_explicit_reject_protects_against_a_policy(amqp):
+async def test_explicitly_redeclared_overflow_reject_overrides_a_drop_head_policy(amqp):
     put_policy(amqp.api, {"max-length": 1, "overflow": "drop-head"})
     async with amqp.api.client() as client:
         await call(client, "", "DeclareQueue", name="q")
@@ -246,7 +246,7 @@ async def test_redeclaring_with_explicit_reject_protects_against_a_policy(amqp):
             await call(client, "", "PublishMessage", routing_key="q", body=b"2")
 
 
-async def test_a_policy_raises_the_defaults_of_the_python_client(amqp):
+async def test_policy_overrides_python_client_defaults_but_not_explicit_updates(amqp):
     put_policy(amqp.api, {"max-length": 900, "delivery-limit": 9})
     async with connect(amqp.api) as broker:
         await broker.create_queue("q", dead_letters=True, defaults={"max_messages": 5})

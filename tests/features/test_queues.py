@@ -47,7 +47,7 @@ async def test_lowering_a_limit_keeps_existing_messages(broker: Broker) -> None:
     assert await drain(broker, "q") == [b"1", b"2"]
 
 
-async def test_the_original_options_are_still_accepted_after_an_update(broker: Broker) -> None:
+async def test_redeclaring_with_the_original_options_succeeds_and_keeps_the_updated_ones(broker: Broker) -> None:
     await broker.create_queue("q", max_messages=5)
     await broker.update_queue("q", max_messages=9)
     await broker.create_queue("q", max_messages=5)

@@ -12,7 +12,7 @@ from tests.support.examples import count_ready, drain
     ("pattern", "key", "copies"),
     [("a.*", "a.b", 1), ("a.*", "a", 0), ("a.*", "a.b.c", 0), ("a.#", "a", 1), ("a.#", "a.b.c", 1), ("a*", "ab", 0)],
 )
-async def test_a_star_matches_one_word_and_a_hash_any_number(
+async def test_topic_wildcard_star_matches_one_word_and_hash_matches_any_number(
     broker: Broker, pattern: str, key: str, copies: int
 ) -> None:
     await broker.create_exchange("x", "topic")
@@ -75,7 +75,7 @@ async def test_a_headers_binding_needs_all_or_any_of_its_arguments(
     assert await drain(broker, "q") == bodies
 
 
-async def test_adding_a_consistent_hash_binding_moves_no_key_between_the_others(broker: Broker) -> None:
+async def test_new_consistent_hash_binding_moves_no_key_between_existing_queues(broker: Broker) -> None:
     keys = [b"%d" % number for number in range(20)]
     await broker.create_exchange("x", "consistent_hash")
     shares = []

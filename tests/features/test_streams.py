@@ -81,7 +81,7 @@ async def test_a_named_reader_gets_a_nacked_message_again(broker: Broker) -> Non
     assert (again.offset, again.failures) == (0, 1)
 
 
-async def test_a_replaced_reader_stands_by_and_takes_over_when_the_other_ends(broker: Broker) -> None:
+async def test_displaced_named_reader_becomes_standby_and_resumes_when_its_replacement_closes(broker: Broker) -> None:
     await fill(broker, 2)
     async with broker.consume("s", start="first", reader="r", prefetch=1) as old:
         stale = await anext(old)

@@ -40,7 +40,7 @@ async def test_changed_queue_ttl_does_not_apply_to_existing_messages(broker: Bro
     assert await drain(broker, "q") == [b"earlier"]
 
 
-async def test_expiry_spares_a_later_message_without_a_ttl(broker: Broker) -> None:
+async def test_expiry_does_not_remove_a_later_message_without_a_ttl(broker: Broker) -> None:
     await broker.create_queue("q", max_attempts=3, dead_letters=True)
     async with broker.publisher() as publisher:  # One frame, so both are stored before the first expires.
         await publisher.send("q", b"stale", ttl=0.1)

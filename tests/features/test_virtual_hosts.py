@@ -71,7 +71,7 @@ async def test_deny_in_the_default_virtual_host_disables_a_user_everywhere(amqp)
             await call(client, "shop", "DeclareQueue", name="q")
 
 
-async def test_the_tag_monitoring_lists_every_virtual_host_and_reads_no_message(amqp):
+async def test_monitoring_tag_allows_listing_queues_in_any_vhost_but_not_reading_messages(amqp):
     add_vhost(amqp.api, "shop")
     await confirming(amqp, "q", virtual_host="shop")
     await amqp.api.add_user("exporter")
@@ -91,13 +91,13 @@ async def test_max_connections_rejects_a_further_connection_until_one_closes(amq
     await amqp.connect(virtual_host="shop")
 
 
-async def test_max_queues_rejects_a_further_queue_but_no_redeclaration(amqp):
+async def test_max_queues_rejects_a_new_queue_but_allows_redeclaration(amqp):
     add_vhost(amqp.api, "shop", max_queues=1)
     channel = await confirming(amqp, "q", "q", virtual_host="shop")
     assert (await channel.ask("queue.declare", queue="r"))["reply_code"] == 406
 
 
-async def test_max_bytes_nacks_publishes_until_messages_leave(amqp):
+async def test_vhost_max_bytes_nacks_publishes_until_space_is_freed(amqp):
     add_vhost(amqp.api, "shop", max_bytes=4)
     channel = await confirming(amqp, "q", "r", virtual_host="shop")
     assert [await publish(channel, queue, b"12") for queue in "qrq"] == ["basic.ack", "basic.ack", "basic.nack"]
@@ -108,7 +108,7 @@ async def test_max_bytes_nacks_publishes_until_messages_leave(amqp):
     assert await publish(channel, "q", b"12") == "basic.ack"
 
 
-async def test_deletion_closes_the_connections_and_a_new_virtual_host_inherits_nothing(amqp):
+async def test_deleting_a_vhost_closes_its_connections_and_a_recreated_one_starts_empty(amqp):
     await add_tenant(amqp.api, "ann", add_vhost(amqp.api, "shop"))
     channel = await confirming(amqp, "q", user="ann", virtual_host="shop")
     await publish(channel, "q")
@@ -135,7 +135,7 @@ async def test_the_default_queue_type_applies_to_a_declaration_without_one(amqp)
 
 
 @pytest.mark.parametrize("fields", [{"owner": {"data": "of nobody"}}, {"expected_owner": "x" * 2_000}])
-async def test_a_claim_with_an_invalid_owner_is_rejected(amqp, fields):
+async def test_set_claim_rpc_rejects_an_invalid_owner(amqp, fields):
     async with amqp.api.client() as client:
         with refused("INVALID_ARGUMENT"):
             await call(client, "", "SetClaim", name="exchange/x", **fields)

@@ -138,7 +138,7 @@ async def test_tutorial_output_matches_the_docs(shell: Shell) -> None:
     assert fair_s < unfair_s / 4
 
 
-async def test_beside_a_member_of_the_last_release_limits_are_rejected_and_defaults_are_harmless(
+async def test_mixed_version_cluster_rejects_flow_control_options_but_accepts_their_defaults(
     tmp_path: Path,
 ) -> None:
     with Cluster(tmp_path, members=3, settings=STEADY) as cluster:

@@ -194,7 +194,7 @@ def test_state_machine_deliveries_match_the_documented_model(monkeypatch: pytest
         try:
             deliveries += Sequence(seed).run()
         except Exception as error:
-            error.add_note(f"repeat it with: make test-flow K=manual SEED={seed} N=1")
+            error.add_note(f"repeat it with: make test-flow K=documented_model SEED={seed} N=1")
             raise
     print(f"{SEQUENCES:,} sequences from seed {FIRST_SEED} agree on {deliveries:,} deliveries")
     assert deliveries >= 5 * (SEQUENCES - 1)

@@ -31,7 +31,7 @@ async def compact(cluster: Cluster) -> None:
     await wait_until(has_compacted, what="every member has compacted its log")
 
 
-async def test_a_held_upgrade_is_rolled_back_after_load_compaction_and_a_repair(
+async def test_upgrade_with_pinned_state_version_can_be_rolled_back_after_compaction_and_repair(
     own_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     (file := tmp_path / "member.yaml").write_text("{}")

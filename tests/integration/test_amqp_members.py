@@ -112,7 +112,7 @@ async def test_leader_crash_pauses_follower_clients_and_disconnects_leader_clien
         assert (await (await survivor.client.channel()).call("basic.get", queue="orders")).name == "basic.getempty"
 
 
-async def test_a_stopping_member_confirms_all_that_it_has_stored_and_closes_with_320(
+async def test_graceful_shutdown_confirms_stored_publishes_and_closes_with_connection_forced(
     members: Cluster, leader: int
 ) -> None:
     stopped = leader % 3 + 1
@@ -133,7 +133,7 @@ async def test_a_stopping_member_confirms_all_that_it_has_stored_and_closes_with
         assert (await observer.call("queue.declare", queue="stops"))["message_count"] == confirmed
 
 
-async def test_a_consumer_yields_to_a_higher_priority_at_another_member_until_that_is_cancelled(members, leader):
+async def test_consumer_priority_applies_across_members_until_the_preferred_consumer_is_cancelled(members, leader):
     async with channel_at(members, leader) as low, channel_at(members, leader % 3 + 1) as high:
         await low.call("queue.declare", queue="ranked")
         await low.call("basic.consume", queue="ranked", no_ack=True)

@@ -151,7 +151,7 @@ async def test_backup_taken_under_load_restores_into_a_differently_named_cluster
     assert confirmed - traffic.ack_sent <= set(orders) <= traffic.sent - acked
 
 
-async def test_a_killed_backup_leaves_earlier_ones_whole_and_the_next_one_reuses_its_chunks(
+async def test_killed_backup_leaves_earlier_backups_intact_and_the_next_one_reuses_its_chunks(
     source: Cluster, store: Store, s3: S3Server
 ) -> None:
     def has_whole_chunk() -> bool:
@@ -222,7 +222,9 @@ async def test_a_wrong_pepper_is_rejected_before_the_download(
 
 
 @pytest.mark.parametrize("kind", ["s3", "directory"])
-async def test_a_full_store_fails_the_backup_and_harms_nothing(source: Cluster, tmp_path: Path, kind: str) -> None:
+async def test_full_backup_store_fails_the_backup_and_keeps_earlier_backups_intact(
+    source: Cluster, tmp_path: Path, kind: str
+) -> None:
     with SmallDisks(tmp_path, 1, disk_bytes=48 * MIB) as disks, contextlib.ExitStack() as stack:
         store = Store(str(disks.data_dir(1)))
         if kind == "s3":
@@ -238,7 +240,9 @@ async def test_a_full_store_fails_the_backup_and_harms_nothing(source: Cluster, 
     assert all(member.is_running for member in source.members.values())
 
 
-async def test_an_empty_store_restores_an_empty_cluster_only_on_request(store: Store, own_cluster: MakeCluster) -> None:
+async def test_restore_from_an_empty_store_fails_unless_an_empty_cluster_is_explicitly_allowed(
+    store: Store, own_cluster: MakeCluster
+) -> None:
     restored = own_cluster(members=1)
     assert "there is no backup" in (await store.restore(restored[1])).err
     mistyped = await Store("s3://no-such-bucket", store.endpoint).restore(restored[1], "--if-none", "empty")
@@ -249,7 +253,7 @@ async def test_an_empty_store_restores_an_empty_cluster_only_on_request(store: S
         await client.create_queue("orders")
 
 
-async def test_wrong_keys_and_a_user_without_root_get_a_clear_error(source: Cluster, store: Store) -> None:
+async def test_wrong_s3_credentials_and_a_missing_root_role_give_clear_errors(source: Cluster, store: Store) -> None:
     ended = await (await store.start_backup(source, AWS_SECRET_ACCESS_KEY="wrong")).end()
     assert (ended.status, "SignatureDoesNotMatch" in ended.err) == (1, True), ended.err
     async with await logged_in(source.addresses[0]) as client:

@@ -113,7 +113,7 @@ async def test_incremental_backup_skips_old_files_so_their_damage_is_not_copied(
         assert (failed.status, "has a damaged file" in failed.err, chunk.exists()) == (1, True, False)
 
 
-async def test_backups_of_release_0_3_restore_unless_they_have_copied_damage(
+async def test_release_0_3_backups_restore_unless_they_contain_corrupt_data(
     own_cluster: MakeCluster, tmp_path: Path
 ) -> None:
     program = releases.installed(releases.THIRD).program
@@ -140,7 +140,7 @@ async def test_backups_of_release_0_3_restore_unless_they_have_copied_damage(
 
 
 @pytest.mark.parametrize("commit", [releases.FOURTH, releases.FIFTH])
-async def test_plain_and_encrypted_backups_of_a_release_restore(
+async def test_plain_and_encrypted_backups_from_earlier_releases_can_be_restored(
     own_cluster: MakeCluster, tmp_path: Path, commit: str
 ) -> None:
     old_cluster = own_cluster(members=1)
@@ -157,7 +157,7 @@ async def test_plain_and_encrypted_backups_of_a_release_restore(
             assert await drain(restored) == BODIES[:2]
 
 
-async def test_latest_backup_follows_a_successor_cluster_but_not_a_restore_drill(
+async def test_restore_of_latest_backup_fails_if_a_restore_drill_has_forked_the_backup_history(
     own_cluster: MakeCluster, tmp_path: Path
 ) -> None:
     store = Store(str(tmp_path / "store"))
@@ -212,7 +212,9 @@ async def test_damaged_and_archived_chunks_are_replaced_before_pruning(
     assert shared not in s3.archived
 
 
-async def test_lower_retention_frees_a_full_store(source: Cluster, store: Store, s3: FaultyS3) -> None:
+async def test_lowering_retention_lets_a_backup_succeed_on_a_full_store(
+    source: Cluster, store: Store, s3: FaultyS3
+) -> None:
     def used() -> int:
         return sum(map(len, s3.objects.copy().values()))
 

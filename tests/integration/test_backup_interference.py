@@ -184,7 +184,7 @@ def test_pin_during_pruning_protects_the_backup_or_fails(site: Site, method: str
     assert (1 in site.check()) == (status == 0)
 
 
-def test_pruning_notices_that_the_backup_which_it_relies_on_is_gone(site: Site) -> None:
+def test_prune_keeps_older_backups_if_the_newest_is_deleted_concurrently(site: Site) -> None:
     site.reset()
     site.race("prune", "backup delete {3} --from", lambda each: each.key.endswith(".verified"))
     assert [*site.check()] == [0, 1, 2]

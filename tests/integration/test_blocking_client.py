@@ -22,7 +22,7 @@ def broker(cluster: Cluster) -> Iterator[sybline.BlockingBroker]:
         yield broker
 
 
-async def test_threads_share_a_broker_and_a_with_block_acks_or_nacks(broker: sybline.BlockingBroker) -> None:
+async def test_broker_is_thread_safe_and_message_context_manager_acks_or_nacks(broker: sybline.BlockingBroker) -> None:
     broker.create_queue("threads")
     bodies = [str(number).encode() for number in range(200)]
     with ThreadPoolExecutor(20) as threads:
@@ -87,7 +87,7 @@ def start(cluster: Cluster, program: str) -> "subprocess.Popen[str]":
     )
 
 
-async def test_a_script_may_end_without_closing_and_a_forked_child_connects_again(cluster: Cluster) -> None:
+async def test_script_exits_cleanly_without_close_and_a_forked_child_reconnects(cluster: Cluster) -> None:
     program = start(cluster, PROGRAM + FORKS)
     printed, _ = program.communicate(timeout=HANG_S)
     assert (printed, program.returncode) == ("published\n", 0)

@@ -249,7 +249,7 @@ async def test_new_worker_syncs_revoked_tasks_and_logs_no_password(local: Applic
 
 
 @pytest.mark.parametrize(("commit", "old"), [(SECOND, "worker"), (SECOND, "producer"), (FIFTH, "worker")])
-async def test_an_earlier_release_exchanges_tasks_results_and_commands_with_this_one(
+async def test_celery_transport_interoperates_with_earlier_releases(
     local: Application, api: Api, commit: str, old: str
 ) -> None:
     python = {"worker": sys.executable, "producer": sys.executable, old: str(installed(commit).python)}
@@ -373,7 +373,7 @@ async def test_a_task_starts_only_after_its_early_ack_is_stored(local: Applicati
     assert "lost its lease" in local.log("one")
 
 
-async def test_a_warm_shutdown_loses_no_task_while_children_are_replaced(local: Application, api: Api) -> None:
+async def test_warm_shutdown_loses_no_task_while_pool_processes_are_recycled(local: Application, api: Api) -> None:
     local.configure(task_acks_late=False)
     worker = local.start_worker("one", "-c", "2", "--max-tasks-per-child", "1", "--without-mingle")
     await asyncio.to_thread(local.run, f"for n in range({TASKS}): work.delay(n)")
@@ -383,7 +383,9 @@ async def test_a_warm_shutdown_loses_no_task_while_children_are_replaced(local: 
     assert len(local.effects()) + sum(counts(api)) >= TASKS
 
 
-async def test_results_are_polled_after_get_and_tasks_are_sent_after_a_fork_without_hooks(local: Application) -> None:
+async def test_result_polling_works_after_get_and_publishing_works_after_fork_without_at_fork_hooks(
+    local: Application,
+) -> None:
     local.configure(result_backend="rpc://", task_queues={"celery": {"no_ack": True}})
     local.start_worker("one", "-P", "solo", "--without-mingle")
     await local.is_ready("one")

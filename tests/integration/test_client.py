@@ -66,7 +66,7 @@ async def _is(condition: bool) -> bool:
     return condition
 
 
-async def test_a_wrong_password_and_an_unknown_key_are_reported_at_once(cluster: Cluster) -> None:
+async def test_wrong_password_and_unknown_routing_key_fail_without_retries(cluster: Cluster) -> None:
     with pytest.raises(sybline.LoginRefused, match="invalid login details"):
         await sybline.connect(cluster.addresses[0], username=ADMIN, password="wrong").__aenter__()
     async with connect(cluster) as broker:

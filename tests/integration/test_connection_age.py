@@ -84,7 +84,7 @@ async def publish(address: str, metadata: Metadata, stop: asyncio.Event) -> int:
     return done
 
 
-async def test_clients_come_back_to_a_member_that_was_restarted_and_no_call_fails(tmp_path: Path) -> None:
+async def test_max_connection_age_rebalances_clients_onto_a_restarted_member_without_errors(tmp_path: Path) -> None:
     with Cluster(tmp_path, settings={"SYBLINE_GRPC__CONNECTION_AGE_S": str(AGE_S)}) as cluster:
         await cluster.start_and_wait()
         service = Service({member: cluster[member].grpc_port for member in cluster.members})

@@ -248,7 +248,7 @@ async def test_one_of_10000_queues_can_be_found_and_opened_by_keyboard(page: Pag
     await expect(page.get_by_role("heading", level=1)).to_have_text("queue-4990")
 
 
-async def test_page_renews_its_session_and_stops_polling_for_previous_pages(page: Page) -> None:
+async def test_console_renews_its_session_and_stops_polling_a_page_after_leaving_it(page: Page) -> None:
     assert page.context.browser is not None
     address, page = page.url, await open_page(page.context.browser, page.url)  # All tabs of a context share its clock.
     wrong = watch_for_faults(page, address)
@@ -268,7 +268,7 @@ async def test_page_renews_its_session_and_stops_polling_for_previous_pages(page
     await page.context.close()
 
 
-async def test_a_full_queue_and_a_hanging_consumer_are_on_the_overview_and_on_their_pages(
+async def test_full_queue_and_stuck_consumer_are_shown_on_the_overview_and_queue_pages(
     page: Page, api: Api, client: Client
 ) -> None:
     await client.create_queue("webhooks", size=2)
@@ -304,7 +304,7 @@ async def test_a_large_body_is_shown_and_downloaded_in_full(page: Page, client: 
     assert (await (await download.value).path()).read_bytes() == large
 
 
-async def test_bidirectional_controls_in_a_name_are_visible(page: Page, client: Client) -> None:
+async def test_unicode_bidi_control_characters_in_a_name_are_shown_escaped(page: Page, client: Client) -> None:
     await client.create_queue("a\u202eb")
     await log_in(page)
     await page.get_by_role("link", name="Queues").click()
@@ -351,7 +351,7 @@ async def test_queue_is_created_with_options_and_shows_delivery_settings(page: P
     assert policy == {"overflow": "drop_oldest", "max_priority": 5, "retry_delay_ms": 5_000}
 
 
-async def test_a_queue_is_paused_resumed_and_limited(page: Page, api: Api) -> None:
+async def test_queue_can_be_paused_resumed_and_rate_limited(page: Page, api: Api) -> None:
     await log_in(page)
     async with connect(api) as broker:
         await broker.create_queue("jobs")
@@ -408,7 +408,7 @@ async def test_exchange_routed_dead_letters_are_listed_and_redriven(page: Page, 
     assert [total(api, queue) for queue in ("orders", "emails", "failures")] == [2, 1, 1]
 
 
-async def test_queue_page_shows_bindings_absent_limits_and_due_times(page: Page, api: Api) -> None:
+async def test_queue_page_shows_bindings_unset_limits_and_scheduled_delivery_times(page: Page, api: Api) -> None:
     async with connect(api) as broker:
         await broker.create_queue("jobs", max_messages=4_294_967_295, max_priority=9)
         await broker.create_exchange("events", "topic")

@@ -92,7 +92,7 @@ async def fill_two_tenants(amqp: Amqp) -> None:
     await us.call("basic.qos")  # It waits for the reject.
 
 
-async def test_the_console_opens_on_all_virtual_hosts_with_their_problems(page: Page, amqp: Amqp) -> None:
+async def test_overview_shows_queue_problems_from_all_vhosts_by_default(page: Page, amqp: Amqp) -> None:
     await fill_two_tenants(amqp)
     await log_in(page)
     await page.mouse.move(0, 0)  # Rows under the pointer are not redrawn.
@@ -155,7 +155,7 @@ async def test_the_traffic_is_the_sum_of_all_virtual_hosts(page: Page, amqp: Amq
     assert (traffic["ins"], [each["in"] for each in traffic["vhosts"]]) == ([10], [5, 0, 5])
 
 
-async def test_a_monitor_sees_the_clients_and_members_and_can_change_nothing(page: Page, amqp: Amqp) -> None:
+async def test_monitoring_user_has_read_only_access_to_clients_and_members(page: Page, amqp: Amqp) -> None:
     await fill_two_tenants(amqp)
     await amqp.api.add_user("ann")
     async with administer(amqp.api) as call:
@@ -300,7 +300,7 @@ async def test_a_headers_exchange_is_bound_traced_and_published_to(page: Page, a
     assert (got.body.decode(), got.properties["headers"], got["message_count"]) == ("ä", {"region": "eu"}, 0)
 
 
-async def test_a_consistent_hash_exchange_has_weights_and_names_what_it_hashes(page: Page, amqp: Amqp) -> None:
+async def test_consistent_hash_exchange_page_shows_binding_weights_and_the_hash_source(page: Page, amqp: Amqp) -> None:
     await (await amqp.channel()).call("queue.declare", queue="shard-1", durable=True)
     await log_in(page)
     await page.get_by_role("link", name="Exchanges").click()

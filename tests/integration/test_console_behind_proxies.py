@@ -60,7 +60,7 @@ async def log_in_and_open_the_queue(page: Page, address: str) -> None:
     await expect(page.locator("button.body")).to_be_visible()  # It comes from a POST.
 
 
-async def test_the_configurations_of_the_manual_work(tmp_path: Path) -> None:
+async def test_documented_nginx_configurations_work(tmp_path: Path) -> None:
     own_host, location = re.findall(r"```nginx\n(.*?)```", MANUAL.read_text(), re.S)
     under_a_path = re.sub(r"location / {.*?}", location, own_host, flags=re.S)
     authority = Authority()

@@ -69,7 +69,7 @@ async def test_a_changed_file_is_applied_at_the_next_start_and_deletes_nothing(
     assert await defined.queues() == {"orders": 600, "orders-dlq": 500, "new": 5}
 
 
-async def test_conflicting_file_is_reported_and_applied_once_the_conflict_ends(
+async def test_conflicting_definitions_file_is_reported_and_applied_once_the_conflict_is_resolved(
     own_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     defined = ClusterWithDefinitions(own_cluster, tmp_path)

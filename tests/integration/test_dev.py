@@ -284,7 +284,9 @@ async def test_cluster_keeps_running_if_the_demo_cannot_start(dev: Callable[...,
     assert "no demo: the cluster rejected a request: " in running.err  # a slow machine may give up the login before
 
 
-async def test_manual_membership_changes_disable_only_the_demo(dev: Callable[..., Dev], tmp_path: Path) -> None:
+async def test_dev_starts_without_the_demo_after_manual_membership_changes(
+    dev: Callable[..., Dev], tmp_path: Path
+) -> None:
     running = dev("--members=3", "--output=json")
     members = await running.members()
     data, ports = tmp_path / "data", free_port(block=3)

@@ -56,7 +56,7 @@ async def test_clean_shutdown_keeps_all_data_and_exits_with_zero(cluster: Cluste
         assert await elsewhere.drain("clean-stop") == [b"b"]
 
 
-async def test_nothing_is_confirmed_while_both_followers_are_stopped(cluster: Cluster, metadata: Metadata) -> None:
+async def test_nothing_is_confirmed_while_both_followers_are_suspended(cluster: Cluster, metadata: Metadata) -> None:
     leader = await cluster.wait_leader()
     async with Client(cluster[leader].address) as client:
         client.metadata = metadata
@@ -81,7 +81,9 @@ async def test_nothing_is_confirmed_while_both_followers_are_stopped(cluster: Cl
             assert got == []
 
 
-async def test_a_stopped_leader_is_replaced_and_never_confirms_again(cluster: Cluster, metadata: Metadata) -> None:
+async def test_suspended_leader_is_replaced_and_loses_no_confirmed_publish_after_resuming(
+    cluster: Cluster, metadata: Metadata
+) -> None:
     old = await cluster.wait_leader()
     others = set(cluster.members) - {old}
     async with Client(cluster[old].address) as client:
@@ -105,7 +107,9 @@ async def test_a_stopped_leader_is_replaced_and_never_confirms_again(cluster: Cl
     assert (b"sent to the stopped leader" in got) or outcome != "ok"
 
 
-async def test_a_stopped_follower_slows_no_client_and_catches_up(cluster: Cluster, metadata: Metadata) -> None:
+async def test_suspended_follower_does_not_block_clients_and_catches_up_after_resuming(
+    cluster: Cluster, metadata: Metadata
+) -> None:
     leader = await cluster.wait_leader()
     follower = min(set(cluster.members) - {leader})
     async with Client(cluster[leader].address) as client:

@@ -29,7 +29,7 @@ runpy.run_module('sybline', run_name='__main__')
 """
 
 
-async def test_messages_published_at_one_member_are_shared_evenly_among_three(
+async def test_deliveries_are_spread_across_consumers_on_all_three_members(
     own_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     cluster = own_cluster()

@@ -119,7 +119,7 @@ async def test_full_leader_disk_rejects_only_publishes(cluster: Cluster, disks: 
     assert await cluster.stop_all() == {1: 0, 2: 0, 3: 0}
 
 
-async def test_a_member_killed_on_a_full_disk_starts_on_it_and_nothing_acknowledged_is_lost(
+async def test_killed_member_restarts_on_a_full_disk_without_losing_acknowledged_messages(
     cluster: Cluster, disks: SmallDisks
 ) -> None:
     full = await cluster.wait_leader()

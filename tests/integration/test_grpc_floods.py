@@ -70,7 +70,7 @@ async def bounded(member: Member, *, window: int = h2.WINDOW_BYTES) -> AsyncIter
     assert '"level": "error"' not in member.log_text()
 
 
-async def test_the_log_the_status_and_the_metrics_name_the_engine(member: Member) -> None:
+async def test_log_status_and_metrics_report_the_grpc_engine(member: Member) -> None:
     assert '"event": "grpc_engine"' in member.log_text()
     async with await logged_in(member.address) as client:
         ask = admin_pb2_grpc.AdminStub(client.channel).MemberStatus
@@ -139,7 +139,7 @@ async def test_oversized_message_is_rejected_by_its_length_prefix(member: Member
         assert await raw.status(1) == "8"
 
 
-async def test_small_requests_that_expand_a_thousandfold_are_decompressed_one_at_a_time(member: Member) -> None:
+async def test_decompression_bombs_are_rejected_with_bounded_memory(member: Member) -> None:
     bomb, streams = h2.message(zlib.compress(bytes(60 * limits.MIB)), flag=1), range(1, 21, 2)
     async with bounded(member) as raw:
         for stream in streams:
@@ -147,7 +147,7 @@ async def test_small_requests_that_expand_a_thousandfold_are_decompressed_one_at
         assert {await raw.status(stream) for stream in streams} <= {"4", "8"}
 
 
-async def test_a_header_that_exceeds_every_limit_ends_its_connection(member: Member) -> None:
+async def test_oversized_header_closes_the_connection(member: Member) -> None:
     async with bounded(member) as raw:
         raw.send(h2.call(1, LOGIN, more=[("x", "y" * limits.MIB)]))
         await raw.until_closed()

@@ -110,7 +110,7 @@ def pod(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Pod]:
         process.wait(HANG_S)
 
 
-async def test_commands_find_the_member_of_their_pod_and_log_in(pod: Pod) -> None:
+async def test_cli_in_a_pod_finds_the_local_member_and_logs_in_without_flags(pod: Pod) -> None:
     def is_served() -> bool:
         return "Leader" in pod.exec("members", "list").stdout
 
@@ -120,5 +120,5 @@ async def test_commands_find_the_member_of_their_pod_and_log_in(pod: Pod) -> Non
     assert pod.exec("consume", "orders").stdout == "one\n"
 
 
-def test_operator_mounts_the_settings_at_the_path_that_commands_read() -> None:
+def test_operator_mounts_the_config_file_at_the_path_that_the_cli_reads() -> None:
     assert f"{CONFIG_DIRECTORY}/{CONFIG_KEY}" == str(OPERATOR_CONFIG)

@@ -28,7 +28,7 @@ def consume_all(url: str) -> pika.BlockingConnection:
     return connection
 
 
-async def test_a_member_shows_the_whole_cluster(own_cluster: Callable[..., Cluster]) -> None:
+async def test_management_api_of_one_member_reports_the_whole_cluster(own_cluster: Callable[..., Cluster]) -> None:
     cluster = own_cluster(amqp=True, management=True)
     leader = await cluster.start_and_wait()
     asked, other = (member for member in cluster.members if member != leader)

@@ -108,7 +108,7 @@ async def test_all_three_members_are_replaced_by_new_disks_under_load(tmp_path: 
             await finish(growing)
 
 
-async def test_new_cluster_accepts_publishes_permanently_once_it_has_enough_voters(tmp_path: Path) -> None:
+async def test_minimum_voter_count_for_publishes_applies_only_until_it_is_first_reached(tmp_path: Path) -> None:
     seed = tmp_path / "seed"
     seed.mkdir()
     (seed / "member").write_text("member-1")

@@ -130,7 +130,7 @@ async def test_upgrade_from_release_0_2_and_rollback_work_under_load(own_cluster
 
 
 @pytest.mark.parametrize(("commit", "version"), [(THIRD, 3), (FOURTH, 4), (FIFTH, 5)])
-async def test_members_of_two_releases_agree_while_all_delivery_features_are_in_use(
+async def test_mixed_version_members_have_the_same_state_digest_with_all_delivery_features_in_use(
     own_cluster: Callable[..., Cluster], commit: str, version: int
 ) -> None:
     earlier = await asyncio.to_thread(installed, commit)

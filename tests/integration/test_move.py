@@ -53,7 +53,9 @@ def target(clusters: tuple[Cluster, Cluster]) -> Side:
     return Side(clusters[1].amqp_url(1), clusters[1][1].management_port)
 
 
-async def test_a_message_keeps_its_route_and_properties_and_enters_only_its_queue(source: Side, target: Side) -> None:
+async def test_moved_message_keeps_its_routing_key_and_properties_and_reaches_only_the_target_queue(
+    source: Side, target: Side
+) -> None:
     source.fill("retry")
     target.fill("retry", dead_letter_exchange="amq.topic")
     target.fill("work")
@@ -154,9 +156,7 @@ def test_first_migrated_consumer_does_not_get_the_whole_backlog(source: Side, ta
         assert ([queue.step(), queue.step()], target.depth("shared")) == ([True, False], 1)
 
 
-def test_a_batch_of_unexpectedly_large_messages_ends_early(
-    source: Side, target: Side, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_move_batch_is_cut_off_at_the_byte_limit(source: Side, target: Side, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sybline.migration.source.BATCH_BYTES", 500)
     source.fill("heavy", numbered(200))
     target.fill("heavy")
@@ -189,7 +189,7 @@ async def test_follow_mode_retries_an_initially_refused_connection(source: Side,
         await wait_for(lambda: target.depth("refused") == 3, what="the queue moves")
 
 
-async def test_messages_and_dead_letters_of_the_python_client_move(
+async def test_move_transfers_messages_and_dead_letters_published_by_the_python_client(
     clusters: tuple[Cluster, Cluster], source: Side, target: Side
 ) -> None:
     urls = [f"sybline://{ADMIN}:{ADMIN_PASSWORD}@{each[1].address}" for each in clusters]
@@ -224,7 +224,7 @@ async def test_a_stopped_move_resumes(source: Side, target: Side, number: signal
     assert duplicates_max or arrived == bodies
 
 
-async def test_follow_mode_moves_only_consumed_queues_and_survives_restarts(
+async def test_follow_mode_moves_only_queues_with_consumers_on_the_target_and_survives_restarts(
     clusters: tuple[Cluster, Cluster], source: Side, target: Side
 ) -> None:
     for name in ("abandoned", "consumed"):

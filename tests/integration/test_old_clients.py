@@ -186,7 +186,9 @@ async def _finds_a_leader(cluster: Cluster) -> bool:
     return True
 
 
-async def test_clients_behind_a_shared_address_stay_with_their_member(own_cluster: Callable[..., Cluster]) -> None:
+async def test_clients_behind_a_shared_address_are_not_redirected_to_the_leader(
+    own_cluster: Callable[..., Cluster],
+) -> None:
     cluster = own_cluster(settings={"SYBLINE_GRPC__SHARED_ADDRESS": "true"})
     await cluster.restart()
 

@@ -26,7 +26,9 @@ async def fetch_bodies(client: Client, queue: str, amount: int = 100) -> list[by
     return [body for _, body in await client.fetch(queue, amount)]
 
 
-async def test_a_nack_at_the_limit_without_dead_letters_removes_the_message(client: Client, other: Client) -> None:
+async def test_nack_at_the_retry_limit_deletes_the_message_if_there_is_no_dead_letter_queue(
+    client: Client, other: Client
+) -> None:
     await filled(client, "q1", b"a", retry_limit=1)
     [(message_id, _)] = await client.fetch("q1")
     await client.nack("q1", message_id)
@@ -134,7 +136,7 @@ async def test_recreated_queue_has_no_old_binding(client: Client) -> None:
     assert await fetch_bodies(client, "q8b") == []
 
 
-async def test_a_dead_letter_queue_without_owner_can_be_deleted(client: Client) -> None:
+async def test_dead_letter_queue_can_be_deleted_only_after_its_source_queue(client: Client) -> None:
     await filled(client, "q8c", b"a", retry_limit=1, dead_letter=True)
     [(message_id, _)] = await client.fetch("q8c")
     await client.nack("q8c", message_id)

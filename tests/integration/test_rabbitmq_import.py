@@ -52,7 +52,7 @@ def run_program(url: str) -> bytes | None:
         return body
 
 
-async def test_a_program_works_with_its_imported_user(
+async def test_amqp_client_works_with_a_user_imported_from_rabbitmq(
     own_cluster: Callable[..., Cluster], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = own_cluster(members=1, amqp=True)

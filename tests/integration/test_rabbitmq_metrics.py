@@ -73,6 +73,6 @@ async def test_metrics_match_rabbitmq_without_double_counting_after_failover(tmp
         await expect(url, 'rabbitmq_queue_consumers{queue="idle"}', [0])
 
 
-def test_the_manual_lists_every_rule() -> None:
+def test_docs_list_every_rabbitmq_metric_recording_rule() -> None:
     page = (ROOT / "docs/operations/rabbitmq-metrics.md").read_text(encoding="utf-8")
     assert [name for name in NAMES if f"`{name}`" not in page] == []

@@ -135,7 +135,7 @@ class Reader(ExitStack):
 
 
 @pytest.mark.timeout(900)
-async def test_the_examples_work_in_reading_order_on_one_cluster(tmp_path: Path) -> None:
+async def test_docs_examples_work_in_page_order_on_one_cluster(tmp_path: Path) -> None:
     with Cluster(tmp_path / "cluster", amqp=True, settings=STEADY) as cluster, Reader(cluster, tmp_path) as reader:
         await cluster.start_and_wait()
         for page in sorted(GUIDE | OTHERS, key=NAVIGATION.index):

@@ -31,7 +31,9 @@ async def test_output_keeps_all_keys_of_earlier_releases(own_cluster: Callable[.
     assert await find_missing(own_cluster(members=1, management=True), THIS) == {}
 
 
-async def test_the_commands_of_release_0_5_work_with_this_member(own_cluster: Callable[..., Cluster]) -> None:
+async def test_release_0_5_cli_keeps_its_output_keys_against_a_current_member(
+    own_cluster: Callable[..., Cluster],
+) -> None:
     missing = await find_missing(own_cluster(members=1, management=True), await asyncio.to_thread(installed, FIFTH))
     # It need not read the backups of a later one.
     for commit, source in list(missing):

@@ -80,7 +80,7 @@ async def test_member_with_a_diverged_log_stops_and_stays_recoverable(tmp_path: 
         assert await drain(cluster[1]) == bodies("before", 5) + bodies("between", 30)
 
 
-async def test_a_follower_that_is_rolled_back_under_the_same_leader_catches_up(tmp_path: Path) -> None:
+async def test_follower_restored_from_an_older_disk_snapshot_catches_up_under_the_same_leader(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         leader = cluster[await cluster.start_and_wait()]
         follower = cluster[leader.id % 3 + 1]

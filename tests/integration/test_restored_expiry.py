@@ -14,7 +14,7 @@ from tests.support.moves import Side, move, numbered
 pytestmark = pytest.mark.integration
 
 
-async def test_restore_reports_and_keeps_expiring_messages_so_they_can_be_moved_back(
+async def test_restore_with_suspend_expiry_keeps_expiring_messages_so_they_can_be_moved_to_production(
     own_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     (tmp_path / "store").mkdir()

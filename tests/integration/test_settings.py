@@ -68,7 +68,7 @@ async def test_changed_file_is_reloaded_and_an_invalid_one_is_rejected(
     await wait_for(lambda: "member_stopped" in cluster[1].log_text(), what="its last line")
 
 
-async def test_members_use_the_leaders_common_settings_and_report_differences(
+async def test_members_use_the_leaders_cluster_wide_settings_and_report_differences(
     own_cluster: Callable[..., Cluster],
 ) -> None:
     cluster = own_cluster(settings=STEADY)

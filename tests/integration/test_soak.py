@@ -29,12 +29,12 @@ def test_workers_and_readers_are_unaffected_by_timeouts_restarts_and_rotations(t
         ("done group0/1 7,crash p 1,crash p 2,crash p 3", "3 times"),
     ],
 )
-def test_the_verdict_names_each_fault(effects: str, finding: str) -> None:
+def test_soak_checker_reports_each_kind_of_violation(effects: str, finding: str) -> None:
     (found,) = run.judge([each.split() for each in effects.split(",")], {"group0/1"})
     assert finding in found
 
 
-async def test_a_job_runs_once_although_its_member_is_killed(tmp_path: Path) -> None:
+async def test_message_acked_after_its_member_is_killed_is_not_redelivered(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         leader = await cluster.start_and_wait()
         async with sybline.connect(*cluster.addresses, username=ADMIN, password=ADMIN_PASSWORD) as broker:

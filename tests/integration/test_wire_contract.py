@@ -26,7 +26,7 @@ async def test_responses_are_never_compressed(client: Client) -> None:
 
 
 @pytest.mark.parametrize("text", RESERVED)
-async def test_no_error_quotes_a_reserved_text(client: Client, text: str) -> None:
+async def test_errors_never_echo_strings_that_legacy_clients_match_on(client: Client, text: str) -> None:
     calls = [
         ("SubmitMessage", mq_pb2.MessageInfo(routingKey=text, data=b"a")),
         ("GetMessages", mq_pb2.RequestMessageData(queueName=text, amount=1)),

@@ -74,7 +74,7 @@ async def scene(tmp_path: Path) -> AsyncIterator[Scene]:
         yield made
 
 
-async def test_logins_outlast_an_outage_and_follow_a_key_rotation(scene: Scene) -> None:
+async def test_oidc_logins_survive_a_provider_outage_and_a_signing_key_rotation(scene: Scene) -> None:
     status = [SYBLINE, "members", "status", "--server", scene.cluster[1].address]
     assert "cannot refresh the keys" in subprocess.check_output(status, env={"SYB_PASSWORD": ADMIN_PASSWORD}, text=True)
     async with scene.provider():
@@ -94,7 +94,7 @@ async def test_rabbitmqs_java_client_renews_its_token(scene: Scene) -> None:
     assert "ready 30" in done.stdout, done.stdout + done.stderr
 
 
-async def test_a_person_signs_on_to_the_console_and_stays_until_logging_out(scene: Scene, tmp_path: Path) -> None:
+async def test_console_single_sign_on_session_lasts_until_logout(scene: Scene, tmp_path: Path) -> None:
     (secret := tmp_path / "secret").write_text("se:cr+et\n")
     flags = f"--listen 127.0.0.1:{scene.console_port} --server {scene.cluster[1].address} --oidc-issuer {scene.issuer}"
     flags += f" --oidc-client-id console --oidc-client-secret-file {secret} --oidc-ca {scene.ca}"

@@ -120,7 +120,7 @@ def test_wrongly_typed_values_are_left_to_api_server_validation() -> None:
     check_references(spec, Names("shop", "orders"))
 
 
-def test_validation_rules_cover_every_member_volume() -> None:
+def test_reserved_volume_names_match_the_member_pod_volumes() -> None:
     pod = workload.pod_template(wanted())["spec"]
     claims = {"data"}
     assert {volume["name"] for volume in pod["volumes"]} | claims == pod_rules.OWN_VOLUMES
@@ -166,7 +166,7 @@ def test_cidr_is_written_without_host_bits() -> None:
     assert written["ipBlock"] == {"cidr": "192.0.2.0/24", "except": ["192.0.2.8/30"]}
 
 
-def test_an_empty_list_admits_no_pod_instead_of_every_pod() -> None:
+def test_empty_network_policy_allow_list_admits_only_members() -> None:
     policy = network.network_policy(wanted(operator="", networkPolicy={"clients": [], "metrics": []}))
     assert peers(policy, CLIENT) == [MEMBERS]
     assert peers(policy, HTTP) == [MEMBERS]

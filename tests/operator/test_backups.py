@@ -70,7 +70,7 @@ def begin_restore(kube: Kube) -> None:
     assert {CLAIM, RESTORE} <= kube.objects.keys()
 
 
-def test_backup_jobs_reach_members_without_restarting_or_joining_them() -> None:
+def test_backup_jobs_can_reach_members_but_do_not_match_their_selector_or_restart_them() -> None:
     desired = wanted(backup=BACKUP, bootstrap={"from": {}})
     assert pod_template(desired) == pod_template(wanted())
     scheduled = backup.cron_job(desired, desired.spec.backup)["spec"]["jobTemplate"]
@@ -123,7 +123,7 @@ def test_no_member_starts_before_the_restore_has_succeeded(kube: Kube) -> None:
 
 
 @pytest.mark.slow
-def test_an_abandoned_restore_leaves_no_half_filled_disk(kube: Kube) -> None:
+def test_abandoned_restore_deletes_its_job_and_partly_restored_volume(kube: Kube) -> None:
     begin_restore(kube)
     kube.objects[CLUSTER]["spec"] = {}
     settle(kube)
@@ -249,7 +249,9 @@ def test_backup_resource_expires_once_its_backup_is_pruned(kube: Kube, later: Js
         ({"s3": {**S3, "url": "s3://other"}, "ifNone": "Empty"}, ["*"]),
     ],
 )
-def test_a_cluster_restores_only_its_own_backups_unless_it_names_others(source: Json, expected: list[str]) -> None:
+def test_restore_is_limited_to_the_clusters_own_backups_unless_a_source_is_specified(
+    source: Json, expected: list[str]
+) -> None:
     desired = wanted(backup=BACKUP, bootstrap={"from": source})
     job = backup.restore_job(desired, desired.spec.bootstrap.source, voters=1)
     arguments = build_parser().parse_args(job["spec"]["template"]["spec"]["containers"][0]["args"])
@@ -280,7 +282,7 @@ def test_jobs_get_service_mesh_quota_and_proxy_settings() -> None:
         assert (arguments.addressing_style, arguments.encryption_key_file.name) == ("virtual", "key")
 
 
-def test_restore_gets_the_version_hold_in_a_file_that_older_releases_ignore() -> None:
+def test_restore_job_gets_max_state_version_in_the_optional_config_file() -> None:
     desired = wanted(backup=BACKUP, bootstrap={"from": {}}, maxStateVersion=5)
     pod = backup.restore_job(desired, desired.spec.bootstrap.source, voters=1)["spec"]["template"]
     [container] = pod["spec"]["containers"]

@@ -43,7 +43,7 @@ def _check(values: Any, schema: Any, path: str) -> None:
         _check(value, schema["properties"][key], f"{path}.{key}")
 
 
-def test_a_misspelt_key_of_the_spec_is_an_error_of_the_schema() -> None:
+def test_strict_schema_forbids_unknown_keys_and_drops_kubernetes_extensions() -> None:
     spec = generate.strict({"type": "object", "properties": {"a": {"type": "integer", "x-kubernetes-validations": []}}})
     assert spec == {"type": "object", "properties": {"a": {"type": "integer"}}, "additionalProperties": False}
 
@@ -95,7 +95,7 @@ def test_view_and_edit_roles_include_clusters() -> None:
     assert {"create", "update", "patch", "delete"} <= given["edit"]
 
 
-def test_absent_operator_alerts_even_if_other_operators_run() -> None:
+def test_no_active_operator_alert_is_evaluated_per_namespace_and_job() -> None:
     groups = yaml.safe_load(ALERTS.read_text())["groups"]
     rules = {rule["alert"]: rule["expr"] for group in groups for rule in group["rules"]}
     assert "unless max by (namespace, job)" in rules["SyblineOperatorNobodyActs"]

@@ -70,7 +70,7 @@ def test_common_metadata_is_added_to_and_removed_from_an_existing_cluster(kube: 
 
 
 @pytest.mark.slow
-def test_patching_pods_and_claims_keeps_foreign_keys(kube: Kube) -> None:
+def test_patching_pods_and_pvcs_keeps_labels_set_by_others(kube: Kube) -> None:
     settle(kube)
     add_claim(kube)
     labels = {**NAMES.selector, "injected": "yes", "tier": "own"}
@@ -85,7 +85,7 @@ def test_patching_pods_and_claims_keeps_foreign_keys(kube: Kube) -> None:
 
 
 @pytest.mark.parametrize("edited", ["", "[]", '{"labels": 3}'])
-def test_edited_metadata_record_is_restored(edited: str) -> None:
+def test_edited_managed_keys_annotation_is_restored(edited: str) -> None:
     about = {"uid": "u", "labels": {"team": "shop"}, "annotations": {KEYS_ANNOTATION: edited}}
     patch = user_metadata_patch(about, Metadata(labels={"team": "shop"}))
     assert patch == {"metadata": {"uid": "u", "annotations": {KEYS_ANNOTATION: '{"labels":["team"]}'}}}

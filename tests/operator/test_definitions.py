@@ -48,7 +48,7 @@ def founded(kube: Kube, monkeypatch: pytest.MonkeyPatch) -> Kube:
     return kube
 
 
-def test_members_find_the_file_and_the_passwords_in_one_directory() -> None:
+def test_definitions_file_and_passwords_are_mounted_in_one_projected_volume() -> None:
     pod = workload.pod_template(wanted(definitions={**BOTH, "key": "all.yaml"}))["spec"]
     broker = pod["containers"][0]
     [mount] = [each for each in broker["volumeMounts"] if each["name"] == "definitions"]
@@ -93,7 +93,9 @@ def test_invalid_definitions_spec_error_names_the_field(spec: Json, words: str) 
         ),
     ],
 )
-def test_no_member_restarts_with_a_file_that_is_missing_or_wrong(founded: Kube, file: str | None, words: str) -> None:
+def test_missing_or_invalid_definitions_file_is_reported_and_restarts_no_member(
+    founded: Kube, file: str | None, words: str
+) -> None:
     before = template(founded)
     if file is None:
         del founded.objects[f"{ROOT}/configmaps/queues"]
@@ -105,7 +107,7 @@ def test_no_member_restarts_with_a_file_that_is_missing_or_wrong(founded: Kube, 
     assert template(founded) == before
 
 
-def test_members_restart_when_the_file_has_changed_and_not_for_a_changed_password(founded: Kube) -> None:
+def test_definitions_file_change_restarts_members_but_a_password_change_does_not(founded: Kube) -> None:
     before = template(founded)
     store_both(founded, password="another")
     reconcile_once(founded)

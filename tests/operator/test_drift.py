@@ -50,7 +50,7 @@ def mend(stub: ApiStub, found: Json) -> None:
     repair_workload(KubernetesApi(stub.new_client()), wanted(), seen, template=template)
 
 
-def test_additions_to_the_pod_template_are_removed_and_annotations_of_the_object_stay(stub: ApiStub) -> None:
+def test_drift_repair_removes_pod_template_additions_but_keeps_statefulset_annotations(stub: ApiStub) -> None:
     found = store(stub, generation=2)  # another client changed it
     pod = found["spec"]["template"]["spec"]
     pod["containers"].append({"name": "beside", "image": "beside:1"})

@@ -66,7 +66,7 @@ def test_blocked_step_emits_one_event_when_it_begins(resource: Resource) -> None
     assert resource.events() == [("NotSafeToStop", "lag 9", 1)]
 
 
-def test_recurring_block_increments_the_existing_event(resource: Resource) -> None:
+def test_repeatedly_blocked_step_increments_the_existing_event_count(resource: Resource) -> None:
     for reason in (Refusal.NO_QUORUM, "Waiting", Refusal.NO_QUORUM):
         resource.reconcile_once(waits(reason, "nobody leads"))
     assert resource.events() == [("NoQuorum", "nobody leads", 2)]

@@ -78,7 +78,9 @@ def test_restart_waits_while_a_drain_evicts_another_member(stub: ApiStub, told: 
 
 
 @pytest.mark.parametrize("guests", [0, 1])
-def test_budget_without_allowed_evictions_does_not_block_a_healthy_cluster(stub: ApiStub, guests: int) -> None:
+def test_pod_is_deleted_if_the_disruption_budget_denies_eviction_in_a_healthy_cluster(
+    stub: ApiStub, guests: int
+) -> None:
     """`guests`: the number of members outside of the StatefulSet, which no budget counts."""
     stub.objects[BUDGET] = {"metadata": {"generation": 2}, "status": CALM}
     refuse(stub, 429)

@@ -39,7 +39,7 @@ def health(kind: str, resource: Json) -> str:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", sorted(SCHEMAS))
-def test_unobserved_resource_is_not_current_for_kstatus(kind: str) -> None:
+def test_default_status_reports_progressing_before_the_first_reconcile(kind: str) -> None:
     status = SCHEMAS[kind]["properties"]["status"]["default"]
     assert status == {"observedGeneration": -1}
     assert health(kind, {"metadata": {"generation": 1}, "status": status}) == "Progressing"

@@ -71,7 +71,7 @@ def test_wrong_password_is_reported_without_marking_the_cluster_unavailable(lock
         assert (told[kind].reason, told[kind].message) == (Refusal.LOGIN_REFUSED, "members refuse the password")
 
 
-def test_no_leader_is_assumed_without_ready_members(locked_out: Observed) -> None:
+def test_locked_out_cluster_without_ready_pods_is_reported_unavailable(locked_out: Observed) -> None:
     pods = tuple(replace(pod, ready=False) for pod in locked_out.pods)
     told = facts(replace(locked_out, pods=pods))
     assert not told["Available"].is_true

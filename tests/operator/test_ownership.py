@@ -113,7 +113,7 @@ def test_argo_cd_tracking_label_is_removed_from_old_secrets(kube: Kube) -> None:
         assert after.get("data") == before[path].get("data")
 
 
-def test_objects_of_a_deleted_predecessor_are_not_adopted(kube: Kube) -> None:
+def test_objects_owned_by_a_deleted_cluster_of_the_same_name_are_not_adopted(kube: Kube) -> None:
     """If it were adopted, it would be half of a cluster, because its disks may be gone already."""
     kube.objects[CLUSTER]["spec"] = {"storage": {"retention": {"onDelete": "Delete"}}}
     settle(kube)

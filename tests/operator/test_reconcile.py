@@ -219,7 +219,7 @@ def test_new_cluster_reports_an_unavailable_cert_manager_webhook(kube: Kube) -> 
     assert f"{ROOT}/secrets/orders-admin" in kube.objects
 
 
-def test_secret_of_a_previous_source_is_not_mistaken_for_the_issued_one(kube: Kube) -> None:
+def test_leftover_self_signed_secret_is_not_mistaken_for_one_issued_by_cert_manager(kube: Kube) -> None:
     """Otherwise the operator would not renew it, and no condition would say so before it ends."""
     settle(kube)
     issuer = {"mode": "CertManager", "issuerRef": {"name": "shop"}}
@@ -352,7 +352,7 @@ def test_a_new_cluster_waits_for_its_network_policy(kube: Kube, is_there: bool) 
     assert "without the NetworkPolicy orders every pod could connect" in told["Progressing"]["message"]
 
 
-def test_a_network_policy_that_may_not_be_read_is_reported(kube: Kube) -> None:
+def test_forbidden_network_policy_read_is_reported(kube: Kube) -> None:
     kube.instead = lambda _, path: (403, {"message": "forbidden"}) if path == POLICY else None
     assert "forbidden" in reconcile_once(kube)["SpecValid"]["message"]
 
@@ -409,7 +409,7 @@ def test_tls_secret_is_recreated_with_all_trusted_cas(kube: Kube) -> None:
     assert kube.objects[f"{ROOT}/secrets/orders-tls"]["data"]["ca.crt"] == before["ca.crt"]
 
 
-def test_certificate_issued_during_a_pause_is_applied_afterwards(kube: Kube) -> None:
+def test_paused_cluster_keeps_its_tls_secret_although_a_new_certificate_was_issued(kube: Kube) -> None:
     reconcile_once(kube, "2026-01-01T00:00:00Z")
     before = copy.deepcopy(kube.objects[f"{ROOT}/secrets/orders-tls"])
     reconcile_once(kube, "2026-03-15T00:00:00Z")  # makes another

@@ -103,7 +103,7 @@ def test_existing_user_volume_named_redis_is_kept() -> None:
     assert parse_spec({"podTemplate": {"volumes": [{"name": "redis", "emptyDir": {}}]}})
 
 
-def test_redis_never_gets_a_secret_of_the_operator() -> None:
+def test_redis_settings_cannot_reference_an_operator_managed_secret() -> None:
     spec = parse_spec({"sessions": sessions(passwordSecretRef={"name": "orders-admin"})})
     with pytest.raises(SpecError, match=r"passwordSecretRef: the Secret orders-admin is the operator's"):
         check_references(spec, NAMES)
@@ -138,7 +138,7 @@ def test_session_store_change_is_reported_as_a_spec_change() -> None:
         ),
     ],
 )
-def test_no_member_restarts_with_a_secret_that_it_could_not_use(
+def test_missing_or_invalid_redis_secret_blocks_the_restart(
     kube: Kube, monkeypatch: pytest.MonkeyPatch, values: dict[str, bytes] | None, words: str
 ) -> None:
     settle(kube)
@@ -160,7 +160,7 @@ def test_no_member_restarts_with_a_secret_that_it_could_not_use(
 
 
 @pytest.mark.slow
-def test_a_pepper_that_does_not_exist_is_reported_before_a_member_restarts_without_it(kube: Kube) -> None:
+def test_missing_pepper_secret_is_reported_and_blocks_pod_creation(kube: Kube) -> None:
     kube.objects[CLUSTER]["spec"] = {"pepperSecretRef": {"name": "redis"}}
     settle(kube)
     phase = kube.objects[CLUSTER]["status"]["phase"]

@@ -103,14 +103,14 @@ def test_amqp_change_restarts_every_member_and_is_reported(before: Json, after: 
 
 
 @pytest.mark.parametrize(("before", "after"), [({}, ON), (ON, {})])
-def test_a_pod_that_is_recreated_before_the_restart_comes_back_unchanged(before: Json, after: Json) -> None:
+def test_amqp_config_file_is_unchanged_until_the_restart_begins(before: Json, after: Json) -> None:
     old = wanted(amqp=before)
     written = config_map(wanted(amqp=after), "", starting_with=restart_settings(old))
     assert written["data"][OPTIONAL_CONFIG_KEY] == files(old)[OPTIONAL_CONFIG_KEY]
 
 
 @pytest.mark.slow
-def test_a_reconcile_writes_the_settings_and_the_endpoint_of_the_applied_template(kube: api.Kube) -> None:
+def test_amqp_config_and_endpoint_follow_the_applied_template_while_a_restart_is_pending(kube: api.Kube) -> None:
     kube.objects[api.CLUSTER]["spec"] = {"amqp": ON}
     api.settle(kube)
     kube.objects[api.CLUSTER]["spec"] = {"amqp": {**ON, "virtualHost": "shop"}, "restarts": {"policy": "Approval"}}
@@ -155,7 +155,9 @@ def test_image_without_amqp_is_reported_with_a_remedy(version: str) -> None:
     [(ON, "0.3.0", True), (ON, "0.10.0", True), ({}, "0.1.0", True), (ON, "0.1.0", False)],
     ids=["new", "much newer", "not asked for", "upgrade in the same change"],
 )
-def test_other_images_are_not_reported_as_too_old(amqp: Json, version: str, is_restarted: bool) -> None:
+def test_members_too_old_is_not_reported_unless_an_old_image_runs_with_amqp_enabled(
+    amqp: Json, version: str, is_restarted: bool
+) -> None:
     assert degraded(observe(wanted(amqp=amqp), version, is_restarted=is_restarted)) == "AllFit: "
 
 
@@ -173,7 +175,7 @@ def test_invalid_amqp_spec_error_names_the_field(spec: Json, words: str) -> None
 
 
 @pytest.mark.parametrize("port", [{"containerPort": 5671}, {"containerPort": 9000, "name": "amqp"}])
-def test_a_sidecar_may_have_the_port_only_while_amqp_is_off(port: Json) -> None:
+def test_sidecar_may_use_the_amqp_port_only_while_amqp_is_disabled(port: Json) -> None:
     pods = {"containers": [{"name": "bridge", "image": "bridge:1", "ports": [port]}]}
     assert workload.amqp_port_of(workload.pod_template(wanted(podTemplate=pods))) is None
     with pytest.raises(SpecError, match=r"containers\.bridge: with spec\.amqp, the port 5671"):

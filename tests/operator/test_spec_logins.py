@@ -34,7 +34,7 @@ def test_members_get_the_login_settings_and_their_files() -> None:
     assert pending.cause is Cause.SPEC
 
 
-def test_the_console_gets_the_provider_and_its_client_secret() -> None:
+def test_console_gets_the_oidc_provider_and_client_secret() -> None:
     client = {"clientId": "console", "clientSecretRef": {"name": "client"}, "token": "ID"}
     pod = console.deployment(wanted(oidc=OIDC, console={**ON, "oidc": client}))["spec"]["template"]["spec"]
     [container] = pod["containers"]

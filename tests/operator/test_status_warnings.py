@@ -118,7 +118,9 @@ def test_a_rejected_pod_is_explained_by_the_event_of_the_stateful_set(kube: Kube
         ("1 node(s) didn't match Pod's node affinity/selector", "gone or excluded", True),
     ],
 )
-def test_uncordon_and_deletion_are_advised_only_where_they_may_help(other: str, advice: str, may_delete: bool) -> None:
+def test_uncordon_and_pvc_deletion_advice_depends_on_the_scheduler_message(
+    other: str, advice: str, may_delete: bool
+) -> None:
     seen = seen_with({})
     said = f"0/3 nodes are available: {other}, 2 node(s) didn't match PersistentVolume's node affinity."
     trouble = diagnose_pod(replace(seen.pods[0], trouble=said), seen)

@@ -82,7 +82,9 @@ def compose(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Itera
     command("down", "--volumes", "--timeout=0")
 
 
-async def test_compose_survives_a_killed_member_and_new_containers(compose: tuple[Callable[..., str], dict]) -> None:
+async def test_compose_cluster_keeps_messages_after_a_member_kill_and_container_recreation(
+    compose: tuple[Callable[..., str], dict],
+) -> None:
     command, ports = compose
     addresses = [f"localhost:{ports[port]}" for port in (2221, 2222, 2223)]
     command("up", "--wait")

@@ -194,7 +194,7 @@ def stage_with_pending_commit_notice() -> tuple[Stage, Hasty]:
     return stage, node
 
 
-def test_unawaited_commit_notifications_are_batched_briefly() -> None:
+def test_commit_notifications_are_delayed_briefly_if_no_caller_waits() -> None:
     stage, node = stage_with_pending_commit_notice()
     first = node.journal.last
     propose(node)
@@ -289,7 +289,7 @@ def test_follower_is_notified_immediately_when_its_own_proposal_commits() -> Non
     assert stage.nodes[4].commit_index == node.commit_index == node.journal.last
 
 
-def test_membership_change_gets_its_reply_even_if_the_next_precedes_the_tick() -> None:
+def test_membership_change_completes_even_if_the_next_one_starts_before_a_tick() -> None:
     stage, node = leading_stage()
     made = []
     node.change_members(Remove(5), expected_version=node.configuration.version, force=True, done=made.append)
@@ -300,7 +300,7 @@ def test_membership_change_gets_its_reply_even_if_the_next_precedes_the_tick() -
     assert made == [first]
 
 
-def test_an_urgent_proposal_ends_the_linger_of_one_batch() -> None:
+def test_urgent_proposal_skips_the_linger_of_the_current_batch_only() -> None:
     commit = GroupCommit(1.0, iter(range(100)).__next__)  # The event loop is always busy.
     for now_s in (0.0, 0.5):
         commit.on_flush(10, now_s, in_flight=0)

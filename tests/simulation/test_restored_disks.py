@@ -103,7 +103,7 @@ def test_leader_ignores_a_match_index_beyond_its_log_and_logs_it_once() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
-def test_no_reply_of_a_follower_stops_the_leader(seed: int) -> None:
+def test_leader_survives_random_follower_replies(seed: int) -> None:
     rng = random.Random(seed)
     stage = led_by_1(1, forgetful=(1,))
     while stage.journal(1).first == 1:
@@ -124,7 +124,7 @@ def test_no_reply_of_a_follower_stops_the_leader(seed: int) -> None:
     assert leader.commit_index == last + 1
 
 
-def test_term_rises_by_one_unless_the_candidate_saw_no_leader_since_its_restart() -> None:
+def test_term_jumps_to_wall_clock_ms_only_if_the_candidate_saw_no_leader_since_restart() -> None:
     stage = led_by_1()
     stage.start(2)
     stage.remind(1, 2)
@@ -156,7 +156,7 @@ def test_commit_index_is_not_kept_across_restarts_before_bootstrap_completes() -
     assert opened(disk).committed == 0
 
 
-def test_persisted_commit_index_covers_only_earlier_writes() -> None:
+def test_persisted_commit_index_covers_only_previously_synced_entries() -> None:
     disk = SimulatedDisk(random.Random(0))
     with closing(opened(disk)) as journal:
         journal.set_vote(2, None)

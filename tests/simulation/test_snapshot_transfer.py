@@ -97,7 +97,7 @@ def test_a_member_that_receives_only_a_snapshot_is_not_ready_before_it_is_instal
     assert behind.ready
 
 
-def test_snapshot_is_installed_once_space_is_free_and_the_pause_has_ended(stage: Stage) -> None:
+def test_snapshot_is_installed_once_disk_space_is_free_and_the_retry_delay_has_passed(stage: Stage) -> None:
     fill(stage.disks[BEHIND])
     pass_heartbeats(stage, 2)
     stage.disks[BEHIND].capacity = UNLIMITED
@@ -175,7 +175,7 @@ def test_a_disk_that_fills_up_during_a_snapshot_transfer_loses_only_the_snapshot
     assert installs(stage)
 
 
-def test_new_snapshot_waits_until_the_replaced_one_is_removed(stage: Stage) -> None:
+def test_new_snapshot_transfer_waits_until_files_of_the_superseded_one_are_deleted(stage: Stage) -> None:
     pass_heartbeats(stage, 1)
     stage.exchange(LEADER, BEHIND, rounds=2)
     behind, disk = stage.nodes[BEHIND], stage.disks[BEHIND]
@@ -205,7 +205,7 @@ def test_a_disk_that_is_full_when_the_snapshot_is_verified_loses_only_the_snapsh
     assert installs(stage)
 
 
-def test_other_disk_errors_stop_the_member(stage: Stage) -> None:
+def test_io_error_during_snapshot_install_stops_the_member(stage: Stage) -> None:
     broken = OSError(errno.EIO, "Input/output error")
     with (
         mock.patch.object(type(stage.journal(BEHIND)), "begin_install", side_effect=broken),

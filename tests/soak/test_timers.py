@@ -38,7 +38,7 @@ def list_durations() -> Iterator[tuple[str, object]]:
 
 
 @pytest.mark.slow
-def test_every_duration_of_more_than_a_minute_is_listed() -> None:
+def test_every_timer_longer_than_a_minute_is_documented() -> None:
     long = {
         name
         for name, value in list_durations()
@@ -49,7 +49,7 @@ def test_every_duration_of_more_than_a_minute_is_listed() -> None:
 
 
 @pytest.mark.slow
-def test_every_listed_timer_is_shortened(tmp_path: Path) -> None:
+def test_soak_test_shortens_every_documented_timer(tmp_path: Path) -> None:
     assert set(re.findall(r"^\| `(\S+)`", PAGE.partition("## Durations")[0], re.MULTILINE)) == timers.VALUES.keys()
     code = "import tests.soak.timers as t; t.shorten(t.MEMBER + t.CELERY + t.CONSOLE)"
     environment = os.environ | {timers.RECORD: str(tmp_path / "firings")}

@@ -72,7 +72,7 @@ def test_message_not_redelivered_after_a_failed_ack_is_reported_as_lost() -> Non
     assert_only(checked(history), "lost")
 
 
-def test_ack_with_unknown_outcome_explains_a_missing_redelivery() -> None:
+def test_message_with_an_ack_of_unknown_outcome_is_not_reported_as_lost() -> None:
     history = clean_history()
     history.answers[7] = replace(history.answers[7], outcome=UNKNOWN)
     assert checked(history).is_clean
@@ -187,7 +187,7 @@ def test_order_of_concurrent_publishes_is_checked_only_if_guaranteed(is_in_order
     assert checked(history).number("reordered") == is_in_order
 
 
-def test_lost_response_permits_reordering() -> None:
+def test_reordering_is_not_reported_after_a_lost_fetch_response() -> None:
     history = clean_history()
     history.deliveries[10] = replace(history.deliveries[10], start=20.0, end=20.1)
     history.answers[10] = replace(history.answers[10], start=20.2, end=20.3)
@@ -195,7 +195,7 @@ def test_lost_response_permits_reordering() -> None:
     assert checked(history).is_clean
 
 
-def test_fetch_delayed_by_a_fault_permits_reordering_until_recovery() -> None:
+def test_reordering_by_a_delayed_fetch_is_tolerated_until_the_fault_is_healed() -> None:
     """A partitioned member forwarded the fetch after the partition healed, long after the client timed out."""
     history = clean_history()
     history.deliveries[10] = replace(history.deliveries[10], start=20.0, end=20.1)

@@ -138,7 +138,7 @@ async def connect_and_fetch(client: OldClient) -> list[tuple[bytes, bytes]]:
 
 
 @pytest.mark.parametrize("compression", [grpc.Compression.Gzip, grpc.Compression.NoCompression])
-async def test_compressed_response_fails_and_the_raw_client_sees_the_flag(
+async def test_compressed_response_fails_the_old_client_and_sets_the_compressed_flag(
     script: Script, compression: grpc.Compression
 ) -> None:
     flagged = compression is not grpc.Compression.NoCompression

@@ -18,7 +18,7 @@ _lock = Lock()
 
 
 def reach(name: str) -> None:
-    """Exit the process if the variable names this point."""
+    """Exit the process if SYBLINE_OPERATOR_CRASH_AT selects this crash point."""
     wanted, _, times = os.environ.get(VARIABLE, "").partition(":")
     if wanted != name:
         return

@@ -40,7 +40,7 @@ class EventRecorder:
         self._write("Normal", step, text)
 
     def record_refusals(self, facts: Iterable[Condition]) -> None:
-        """Record each refusal that the stored conditions do not have yet."""
+        """Emit a warning event, metric and log line for each blocking reason that is new in the conditions."""
         before = self._body.get("status", {}).get("conditions", [])
         reported = {condition["reason"] for condition in before}
         for fact in facts:

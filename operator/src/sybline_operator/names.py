@@ -36,7 +36,7 @@ MANAGEMENT_PORT_NAME: Final = "management"  # The same, with `spec.management`.
 
 @dataclass(frozen=True, slots=True)
 class Names:
-    """The names of one cluster."""
+    """Derives the names, labels and addresses of one cluster's Kubernetes objects."""
 
     namespace: str
     cluster: str
@@ -60,7 +60,7 @@ class Names:
 
     @property
     def http_service(self) -> str:
-        """Return the name of the Service that has the HTTP APIs if the client Service is external and lacks them."""
+        """Return the name of the internal Service for REST and the management API."""
         return f"{self.cluster}-http"
 
     @property
@@ -200,7 +200,7 @@ class Names:
 
     @property
     def peer_identity(self) -> str:
-        """Return the URI name that only certificates of members have."""
+        """Return the URI SAN that identifies a certificate as belonging to a member of this cluster."""
         return f"sybline://{self.cluster_id}/peer"
 
     def peer_host(self, pod: str) -> str:

@@ -332,9 +332,9 @@ class _Reconcile:
         return self._unwritten if isinstance(step, _NEEDS_ALL_WRITTEN) else ""
 
     def _record(self, status: Json) -> None:
-        """Write a part of the status early, if it has changed.
+        """Patch changed status fields immediately, instead of at the end of the reconcile.
 
-        A bootstrap is recorded before its step. Otherwise a crash after the step would permit a second bootstrap.
+        The cluster UID is stored before its step runs. Otherwise a crash after the step could allow a second bootstrap.
         """
         before = self._body.get("status", {})
         if has_changed(status, before):
@@ -401,7 +401,7 @@ class _Reconcile:
                 yield str(error)
 
     def _config_map(self, seen: Observed) -> Json:
-        """Return the configuration files. A key that needs a restart changes only when the restart begins."""
+        """Return the configuration ConfigMap. Restart-only settings keep their old values until the rollout begins."""
         applied = None if seen.workload is None else read_template_summary(seen.workload.made_of)
         starting_with = None if applied is None else applied.settings
         file = configuration.settings_file(self._wanted, starting_with=starting_with, present=seen.settings_file)

@@ -167,7 +167,7 @@ def stalled_condition(ready: Condition, *, is_invalid: bool) -> Condition:
 def resource_conditions(
     resource: Json, reason: str, message: str, *, is_ready: bool, is_stalled: bool, now: str
 ) -> list[Json]:
-    """Return the conditions of a queue, a user or a backup: Ready, and Stalled while it is true."""
+    """Return the conditions of a topology or backup resource: Ready, plus Stalled if `is_stalled`."""
     facts = [Condition("Ready", is_ready, reason, message), Condition("Stalled", True, reason, message)]
     facts = facts if is_stalled else facts[:1]
     before = resource.get("status", {}).get("conditions", ())
@@ -201,7 +201,7 @@ def with_memory_warning(phase: str, facts: list[Condition]) -> str:
 
 
 def refresh_in_s(status: Mapping[str, Any], now: str) -> float:
-    """Return the seconds until the stored status must be written again to show its age, or 0 if that is due."""
+    """Return the seconds until `status.observedAt` must be refreshed, or 0 if it is due."""
     observed_at = status.get("observedAt")
     return max(0.0, limits.STATUS_REFRESH_S - seconds_between(observed_at, now)) if observed_at else 0.0
 
@@ -376,7 +376,7 @@ def _member(seen: Observed, member: MemberSeen) -> Json:
 
 
 def _unconfirmed_row(seen: Observed, name: str, member: int = 0, known: Recorded | None = None) -> Json:
-    """Return the row of a member that no leader confirms, or of a pod without a member."""
+    """Return a `status.members` entry with role "unknown", for a leaderless member or a pod that has not joined."""
     own = {"memberId": str(member)} if known is not None else {}
     return {"name": name, "role": "unknown", **own, **_pod_fields(seen, member, name)}
 
@@ -396,7 +396,7 @@ def _pod_fields(seen: Observed, member: int, name: str) -> Json:
 
 
 def settings_of(status: MemberStatusSeen | None, file: str) -> str:
-    """Return inForce, pending, or why the member rejects the file. Return "" if that is unknown."""
+    """Return a member's config status: "inForce" (applied), "pending", its rejection reason, or "" if unknown."""
     if status is None or not status.config_sha256:
         return ""
     if status.settings_refused_because:
@@ -406,10 +406,10 @@ def settings_of(status: MemberStatusSeen | None, file: str) -> str:
 
 
 def _claim_uid(seen: Observed, member: int, name: str) -> str:
-    """Return the uid of the claim that has the disk of a member.
+    """Return the PVC UID to record for a member in `status.members`.
 
-    The uid is recorded when the member itself responds from that disk. A single member keeps whatever disk it has,
-    because no other member has a copy.
+    It is recorded once the member responds from that volume. A single-member cluster accepts a replaced PVC, because
+    there is no other copy of the data.
     """
     known, claim = seen.recorded.get(member), seen.claims.get(seen.names.claim_of(name))
     is_alone = len(seen.members) == 1

@@ -61,11 +61,11 @@ def test_a_run_fails_if_a_confirmed_message_is_lost(tmp_path: Path) -> None:
         ("raise SystemExit(3)", "ended with status 3"),
     ],
 )
-def test_run_connected_to_a_follower_fails_on_each_program_fault(tmp_path: Path, fault: str, error: str) -> None:
+def test_checker_fails_each_kind_of_misbehaving_client_program(tmp_path: Path, fault: str, error: str) -> None:
     with pytest.raises(ProgramError, match=error):
         check(program(fault), Broker(), tmp_path / "run")
 
 
-def test_run_connected_to_the_leader_fails_without_a_reconnect(tmp_path: Path) -> None:
+def test_checker_fails_a_client_that_never_reconnects_after_the_leader_is_killed(tmp_path: Path) -> None:
     with pytest.raises(ProgramError, match="never reconnected"):
         check(program("", at_leader=True), Broker(), tmp_path / "run")

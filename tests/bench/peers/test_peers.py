@@ -92,7 +92,7 @@ def written(values: dict[tuple[Column, Row], list[float]], *columns: Column) -> 
     return [[cell.strip() for cell in line.strip("|").split("|")] for line in lines[2:]]
 
 
-def test_sybline_is_compared_with_the_best_peer_that_fsyncs() -> None:
+def test_sybline_is_compared_with_the_best_competing_broker_that_fsyncs() -> None:
     values = {
         (OURS, RATE): [3_000.0, 1_000.0, 2_000.0],
         (SAFE, RATE): [1_000.0],
@@ -109,7 +109,7 @@ def test_sybline_is_compared_with_the_best_peer_that_fsyncs() -> None:
     ]
 
 
-def test_report_omits_unmeasured_rows_and_ratios_without_a_peer() -> None:
+def test_report_omits_unmeasured_rows_and_ratios_without_a_competing_broker() -> None:
     assert written({(OURS, RATE): [5.0], (UNSAFE, RATE): [5.0]}, OURS, SAFE, UNSAFE) == [
         ["publish, /s", "5", "-", "5", "-"]
     ]
@@ -121,7 +121,7 @@ def test_earlier_sybline_release_gets_its_own_ratio_and_is_not_a_competing_broke
     assert written(values, OURS, release, SAFE) == [["publish, /s", "90", "100", "30", "3.00", "0.90"]]
 
 
-def test_each_protocol_has_its_own_ratio() -> None:
+def test_report_compares_grpc_and_amqp_with_competing_brokers_separately() -> None:
     values = {(OURS, RATE): [10.0], (OVER_AMQP, RATE): [60.0], (SAFE, RATE): [40.0]}
     assert written(values, OURS, OVER_AMQP, SAFE) == [["publish, /s", "10", "60", "40", "0.25", "1.50"]]
 
@@ -200,7 +200,7 @@ def test_updating_the_docs_inserts_every_table_and_keeps_the_prose(tmp_path: Pat
 
 
 @pytest.mark.usefixtures("pages")
-def test_docs_get_the_worst_result_and_the_break_even_core_count(tmp_path: Path) -> None:
+def test_docs_update_writes_the_worst_benchmark_result_and_the_break_even_core_count(tmp_path: Path) -> None:
     rabbitmq, rows = Column("RabbitMQ 4", "peer"), flow_rows("20 queues")
     results = {(column, row): [6_000.0] for column in (OURS, OVER_AMQP, rabbitmq) for row in ROWS}
     page.update_docs(tmp_path, "a test.", ROWS, results | {(rabbitmq, rows["members_us"]): [4_500.0]})

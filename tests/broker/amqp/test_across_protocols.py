@@ -44,7 +44,7 @@ async def test_python_client_receives_amqp_properties_as_headers(amqp: Amqp) -> 
         assert dict(urgent.headers) == {**AS_HEADERS, **TABLE_AS_TEXTS, "binary": b"\xff\0", "user-id": ADMIN}
 
 
-async def test_headers_that_grow_in_translation_do_not_make_a_response_too_large(
+async def test_consume_response_stays_within_size_limit_when_amqp_headers_expand_to_json(
     amqp: Amqp, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     sizes, fill = [], consume_stream.fill_response
@@ -73,7 +73,7 @@ async def test_headers_of_the_python_client_become_properties_except_the_user_id
     assert (message["exchange"], message["routing_key"]) == ("", "q")
 
 
-async def test_a_header_that_amqp_cannot_hold_as_a_property_still_arrives(amqp: Amqp) -> None:
+async def test_header_invalid_as_an_amqp_property_is_delivered_in_the_headers_table(amqp: Amqp) -> None:
     channel, headers = await with_queue(amqp), {"message-id": "m" * 256, "timestamp": "yesterday"}
     async with connect(amqp.api) as broker:
         await broker.publish("q", b"1", headers)

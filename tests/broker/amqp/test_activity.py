@@ -99,7 +99,9 @@ async def test_channels_at_another_member_are_listed_after_its_next_report(
     ]
 
 
-async def test_all_channels_are_counted_and_the_first_hundred_listed(amqp: Amqp, cluster: Cluster) -> None:
+async def test_connection_listing_counts_all_channels_but_lists_only_the_first_100(
+    amqp: Amqp, cluster: Cluster
+) -> None:
     for _ in range(6):  # Together they need more than one note.
         connection = await amqp.connect()
         for _ in range(101):

@@ -180,7 +180,7 @@ async def test_cancel_requeues_a_pending_lease_without_counting_an_attempt(membe
     assert ((await channel.receive()).name, counts(member)) == ("basic.cancelok", (1, 0))
 
 
-async def test_a_message_that_is_read_from_disk_at_a_cancel_is_not_delivered(member: Amqp) -> None:
+async def test_cancel_during_a_disk_read_requeues_the_message_without_delivering_it(member: Amqp) -> None:
     channel = await with_queue(member, b"1")
     member.api.log.disk_answers.clear()
     await channel.call("basic.consume", queue="q", consumer_tag="c")
@@ -192,7 +192,7 @@ async def test_a_message_that_is_read_from_disk_at_a_cancel_is_not_delivered(mem
     assert list(channel.inbox) == []
 
 
-async def test_a_message_that_is_purged_before_it_is_read_frees_its_prefetch(member: Amqp) -> None:
+async def test_message_purged_during_its_disk_read_frees_its_prefetch_slot(member: Amqp) -> None:
     channel = await with_queue(member, b"1")
     index = member.api.log.machine.applied_index
     await channel.call("basic.qos", prefetch_count=1, global_=True)

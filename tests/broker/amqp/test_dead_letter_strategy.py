@@ -34,7 +34,7 @@ async def test_an_unknown_strategy_is_rejected(amqp: Amqp, value: object) -> Non
     assert f"invalid arg '{STRATEGY}'" in reply["reply_text"]
 
 
-async def test_a_redeclaration_must_repeat_the_strategy(amqp: Amqp) -> None:
+async def test_redeclaration_must_use_the_same_dead_letter_strategy(amqp: Amqp) -> None:
     channel = await amqp.channel()
     await channel.call("queue.declare", queue="q", arguments=TARGET | {STRATEGY: "at-least-once"})
     reply = await channel.ask("queue.declare", queue="q", arguments=TARGET)

@@ -56,7 +56,7 @@ async def test_messages_of_a_batch_are_routed_by_their_own_headers(amqp):
     assert [each.body for each in channel.inbox if each.name == "basic.return"] == [b"3"]
 
 
-async def test_routing_key_limit_of_a_frame_does_not_apply_to_header_sets(amqp):
+async def test_many_distinct_header_sets_do_not_hit_the_routing_key_limit_of_a_publish_frame(amqp):
     channel = await confirming(amqp, "even")
     await bind_headers(channel, "even", odd="0")
     async with sybline.connect(f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{amqp.api.address}") as broker:
@@ -189,7 +189,9 @@ async def test_the_alternate_exchange_gets_a_message_only_if_no_key_matches(amqp
     ("replaced", "others", "history"),
     [({}, ["b", "c"], [["a", "b"], ["a", "b"]]), ({"x-dead-letter-routing-key": "a"}, [], [["a"], ["a", "b"]])],
 )
-async def test_a_dead_letter_keeps_cc_and_bcc_until_its_key_is_replaced(amqp, replaced, others, history):
+async def test_dead_letter_is_routed_by_cc_and_bcc_unless_a_dead_letter_routing_key_is_set(
+    amqp, replaced, others, history
+):
     channel = await bound_by_name(amqp)
     for queue, source, target, more in (
         ("1", "amq.fanout", "amq.topic", replaced),

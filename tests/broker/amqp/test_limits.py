@@ -258,7 +258,9 @@ async def test_no_large_message_is_read_during_a_resource_alarm(amqp: Amqp) -> N
         assert [each.name for each in channel.client.control.inbox] == ["connection.unblocked"]
 
 
-async def test_backlog_that_makes_progress_does_not_time_out(amqp: Amqp, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_slowly_processed_request_backlog_does_not_time_out_the_connection(
+    amqp: Amqp, monkeypatch: pytest.MonkeyPatch
+) -> None:
     channel = await amqp.channel()
     served, barrier = member_side(amqp, channel), amqp.api.log.barrier
 

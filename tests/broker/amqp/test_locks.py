@@ -78,7 +78,9 @@ async def test_exclusive_lock_held_at_a_live_member_closes_the_channel(member: A
 
 
 @pytest.mark.parametrize("lock", LOCKS)
-async def test_a_method_succeeds_once_the_lock_of_a_dead_member_has_expired(member: Amqp, lock: str) -> None:
+async def test_declare_or_consume_succeeds_once_the_exclusive_lock_of_a_dead_member_expires(
+    member: Amqp, lock: str
+) -> None:
     member.api.log.heard_ages_s[2] = math.inf
     reply = await held_until(member, await send_conflicting_method(member, lock), lambda: pass_time(member, 16))
     assert reply.name == f"{LOCKS[lock][0]}ok"
@@ -96,7 +98,7 @@ async def test_method_waiting_for_a_lock_fails_once_the_lock_is_renewed(member: 
     )
 
 
-async def test_method_waits_for_a_lock_from_before_the_member_restarted(member: Amqp) -> None:
+async def test_queue_declare_waits_for_expiry_of_an_exclusive_lock_from_before_a_restart(member: Amqp) -> None:
     channel = await send_conflicting_method(member, "queue", at=member.api.log.status().member)
     assert (await held_until(member, channel, lambda: pass_time(member, 16))).name == "queue.declareok"
 
@@ -164,7 +166,9 @@ async def test_redeclared_auto_delete_exchange_survives_a_dead_connection(member
     assert not names()
 
 
-async def test_a_redeclaration_writes_nothing_while_all_members_are_alive(member: Amqp) -> None:
+async def test_exchange_redeclaration_proposes_no_keep_exchange_command_while_all_members_are_alive(
+    member: Amqp,
+) -> None:
     await redeclare_exchanges(member)
     assert not proposed(member, KeepExchange)
 

@@ -195,9 +195,7 @@ async def test_producers_and_consumers_may_redeclare_but_not_change_the_topology
 
 
 @pytest.mark.parametrize("is_direct", [False, True], ids=["server-named", "direct reply-to"])
-async def test_a_producer_gets_replies_from_a_consumer_without_further_permissions(
-    member: Amqp, is_direct: bool
-) -> None:
+async def test_request_reply_needs_only_the_producer_and_consumer_roles(member: Amqp, is_direct: bool) -> None:
     await with_queue(member)
     await member.api.add_user("ann", "PRODUCER")
     await member.api.add_user("bob", "CONSUMER")

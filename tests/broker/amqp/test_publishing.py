@@ -76,7 +76,7 @@ async def test_more_messages_than_fit_a_frame_are_all_confirmed(member: Amqp) ->
 
 
 @SIZES
-async def test_an_unknown_outcome_closes_the_connection_without_a_nack(member: Amqp, size: int) -> None:
+async def test_publish_with_unknown_outcome_closes_the_connection_without_a_nack(member: Amqp, size: int) -> None:
     channel = await confirming(member)
     member.api.log.released.clear()
     member.api.log.lost_reply = DeadlinePassed("not applied in time")
@@ -149,7 +149,7 @@ async def test_each_message_of_a_partly_rejected_frame_gets_its_own_outcome(memb
     assert [await drain(channel, each) for each in ("small", "one", "q")] == [[b"0", b"4"], [b"1"], [b"2", b"7"]]
 
 
-async def test_under_a_byte_limit_exactly_the_acked_messages_are_stored(member: Amqp) -> None:
+async def test_byte_limited_queue_stores_exactly_the_confirmed_publishes(member: Amqp) -> None:
     channel = await confirming(member, arguments={"x-max-length-bytes": 10, "x-overflow": "reject-publish"})
     bodies = [b"aaaa", b"bbbbbbbb", b"c", b"", b"dd"]
     for body in bodies:
@@ -192,7 +192,7 @@ async def test_without_confirms_a_full_queue_closes_the_channel(member: Amqp) ->
 
 
 @pytest.mark.parametrize(("overflow", "kept"), [("reject-publish", [b"1", b"2"]), ("drop-head", [b"2", b"3"])])
-async def test_without_confirms_a_declared_overflow_drops_silently(
+async def test_full_queue_with_x_overflow_drops_silently_without_publisher_confirms(
     member: Amqp, overflow: str, kept: list[bytes]
 ) -> None:
     channel = await with_queue(member, b"1", b"2", b"3", arguments={"x-max-length": 2, "x-overflow": overflow})

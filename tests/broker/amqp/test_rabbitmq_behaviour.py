@@ -56,7 +56,7 @@ async def test_connection_update_secret_is_accepted(member: Amqp) -> None:
     await settle(channel)
 
 
-async def test_qos_does_not_overtake_a_rejected_publish(member: Amqp) -> None:
+async def test_denied_publish_closes_the_channel_before_a_later_basic_qos_is_answered(member: Amqp) -> None:
     await member.api.add_user("worker", "CONSUMER")
     channel = await member.channel("worker")
     channel.publish("q")
@@ -80,7 +80,7 @@ async def test_line_breaks_are_stripped_from_names(member: Amqp) -> None:
     assert (await channel.call("queue.delete", queue="q\n"))["message_count"] == 1
 
 
-async def test_a_lock_and_a_reserved_name_are_reported_before_an_invalid_argument(member: Amqp) -> None:
+async def test_resource_locked_and_reserved_name_errors_take_precedence_over_invalid_arguments(member: Amqp) -> None:
     channel, invalid = await with_queue(member), {"x-max-length": -1, "alternate-exchange": 1}
     assert ending(await channel.ask("queue.declare", queue="q", exclusive=True, arguments=invalid)) == ("channel", 405)
     channel = await member.channel()
@@ -112,7 +112,7 @@ async def test_properties_nearly_as_large_as_a_frame_round_trip(member: Amqp) ->
     assert (await channel.call("basic.get", queue="q")).properties["headers"] == headers
 
 
-async def test_a_forwarded_message_is_not_delayed_again(member: Amqp) -> None:
+async def test_x_delay_is_negated_on_delivery_so_republishing_does_not_delay_again(member: Amqp) -> None:
     channel = await with_queue(member)
     channel.publish("q", b"1", headers={"x-delay": 4_000, "own": "kept"})
     await settle(channel)
@@ -139,7 +139,7 @@ async def test_redeclaration_may_differ_in_arguments_without_effect(member: Amqp
     assert ending(await channel.ask("queue.declare", queue="q", durable=True)) == ("channel", 406)
 
 
-async def test_a_queue_that_is_deleted_during_its_redeclaration_gets_only_the_declared_arguments(
+async def test_queue_deleted_during_redeclaration_is_recreated_with_only_the_declared_arguments(
     member: Amqp, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     api, arguments, propose = member.api, {"x-expires": 60_000, "x-max-length": 100}, Client.propose

@@ -59,7 +59,7 @@ def test_truncated_table_entry_is_malformed(table: dict[str, Any]) -> None:
             decode_table(data[:end])
 
 
-def test_a_value_cannot_reach_beyond_its_own_table() -> None:
+def test_value_extending_past_the_end_of_its_table_is_malformed() -> None:
     with pytest.raises(MalformedData, match="extends beyond"):
         decode_table(b"\1aF" + with_length(b"\1bS\0\0\0\3", 4) + b"\1cV")
 

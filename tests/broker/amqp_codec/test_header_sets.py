@@ -44,7 +44,7 @@ def test_a_message_without_properties_stores_nothing() -> None:
     assert (amqp_header_set(NO_PROPERTIES), read_properties(b""), from_amqp(NO_PROPERTIES)) == (b"", NO_PROPERTIES, {})
 
 
-def test_amqp_values_become_texts_bytes_and_json() -> None:
+def test_amqp_header_values_are_converted_to_strings_bytes_or_json() -> None:
     table = {"text": "é", "bytes": bytearray(b"\xff"), "flag": True, "list": [1, None, {"a": Decimal("1.5")}]}
     time = datetime.fromtimestamp(7, UTC)
     properties = {"headers": table | {"type": "hidden"}, "message_type": "shown", "timestamp": time, "priority": 1}

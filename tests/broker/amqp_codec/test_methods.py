@@ -41,7 +41,7 @@ def encode_with_pamqp(name: str, fields: dict[str, Any]) -> bytes:
     return method.index.to_bytes(4) + method.marshal()
 
 
-def test_the_methods_and_their_fields_have_the_names_that_pamqp_has() -> None:
+def test_method_and_field_names_match_pamqp() -> None:
     ours = {ids: each for each, ids in IDS.items() if each not in (AccessRequest, AccessRequestOk)}
     assert {ids: each.__name__ for ids, each in ours.items()} == {
         THEIRS[name].index.to_bytes(4): name.replace(".", "") for name in KNOWN
@@ -58,7 +58,7 @@ def test_the_methods_and_their_fields_have_the_names_that_pamqp_has() -> None:
 @pytest.mark.parametrize("name", KNOWN)
 @settings(max_examples=settings().max_examples // 8)
 @given(st.data())
-def test_a_method_has_the_same_values_for_both_codecs(name: str, data: st.DataObject) -> None:
+def test_methods_round_trip_against_pamqp(name: str, data: st.DataObject) -> None:
     kinds = {field: THEIRS[name].amqp_type(field) for field in THEIRS[name].attributes()}
     fields = {field: data.draw(FIELDS[kind], field) for field, kind in kinds.items()}
     payload = encode_with_pamqp(name, fields)

@@ -136,7 +136,7 @@ async def test_session_cannot_nack_messages_that_it_does_not_hold(client: Client
     await client.batch_ack(queue, ids)
 
 
-async def test_duplicates_count_once(client: Client, queue: str) -> None:
+async def test_duplicate_ids_in_a_batch_count_once(client: Client, queue: str) -> None:
     with refused("FAILED_PRECONDITION", "2 of 2 ids could not be settled"):
         await client.batch_ack(queue, [FOREIGN, NEVER, FOREIGN, NEVER])
 

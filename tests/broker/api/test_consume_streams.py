@@ -370,7 +370,7 @@ async def test_connection_grace_period_exceeds_the_maximum_stream_lifetime(api: 
 
 
 # --- bounds ---
-async def test_a_consumer_keeps_all_its_credit_while_its_acks_are_stored(client: Client) -> None:
+async def test_consumer_at_maximum_credit_can_ack_and_replenish_credit_in_one_request(client: Client) -> None:
     await client.publish_batch([("q", b"x")] * 3)
     async with stream(client, "Consume") as consume:
         await consume.write(pb.ConsumeRequest(queue="q", credit=10_000))

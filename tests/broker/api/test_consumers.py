@@ -85,7 +85,9 @@ async def test_oldest_unacked_age_counts_from_delivery_regardless_of_queue_posit
     assert found.counts.oldest_unacked_ms == found.consumers[0].oldest_unacked_ms == 100_000
 
 
-async def test_idle_poller_is_unlisted_and_a_hanging_one_stays_listed(api: Api, client: Client, other: Client) -> None:
+async def test_idle_polling_consumer_stays_listed_only_while_it_has_unacked_messages(
+    api: Api, client: Client, other: Client
+) -> None:
     await client.publish("q", b"a")
     await client.fetch("q", 5)
     await other.fetch("q", 3)

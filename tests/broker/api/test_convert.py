@@ -121,7 +121,7 @@ def test_batch_parsed_in_parts_has_the_same_content(messages: list[tuple[str, by
     assert reader.content() == read_batch(batch(*messages))
 
 
-def test_run_limit_allows_a_full_request_of_100_byte_messages() -> None:
+def test_run_length_encoding_limit_fits_a_full_batch_of_100_byte_messages() -> None:
     two = mq_pb2.BatchMessages(messages=batch(("q", bytes(100)), ("q", bytes(101))))
     assert 2 * (limits.MESSAGE_BYTES_MAX // two.ByteSize()) <= limits.PUBLISHED_RUNS_MAX
 

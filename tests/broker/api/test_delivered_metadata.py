@@ -46,7 +46,7 @@ async def call(client: Client, method: str, **fields: Any) -> Any:
     return await getattr(stub, method)(request, metadata=client.metadata, timeout=READ_S)
 
 
-async def test_labels_headers_and_empty_bodies_survive_compaction(api: Api, client: Client) -> None:
+async def test_message_metadata_and_empty_bodies_survive_compaction(api: Api, client: Client) -> None:
     bind_to_events(api)
     request = routed_frame(
         1,
@@ -71,7 +71,7 @@ async def test_labels_headers_and_empty_bodies_survive_compaction(api: Api, clie
     assert [dict(response.headers[number].texts) for number in response.header_numbers] == [{"h": "1"}, {}, {}]
 
 
-async def test_the_destination_is_omitted_only_if_it_is_the_name_of_the_queue(api: Api, client: Client) -> None:
+async def test_delivery_omits_the_routing_key_only_if_it_equals_the_queue_name(api: Api, client: Client) -> None:
     declare(api, "other", "q")
     await client.publish("q", b"x")
     plain, other = await first_response(client, "q"), await first_response(client, "other")
@@ -108,7 +108,7 @@ async def test_timestamps_use_the_cluster_wall_clock(api: Api, client: Client) -
     assert (await call(client, "RedriveMessages", name="short-dlq", reason="expired")).moved == 1
 
 
-async def test_a_second_dead_letter_of_one_message_is_read_and_acked_by_its_own_id(api: Api, client: Client) -> None:
+async def test_message_dead_lettered_from_several_queues_gets_a_distinct_id_per_copy(api: Api, client: Client) -> None:
     for name in ("one", "two", "three"):
         declare(api, name, "all", dead_letter_routing_key="q", message_ttl_ms=1_000)
     await publish_frame(client, frame(1, b"a", b"bb", key="all"))

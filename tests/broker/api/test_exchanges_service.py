@@ -148,7 +148,7 @@ async def test_only_name_scoped_roles_need_state_version_3(
 
 
 @pytest.mark.usefixtures("topology")
-async def test_an_access_check_follows_the_route_of_an_exchange(api: Api, client: Client) -> None:
+async def test_check_access_on_an_exchange_applies_the_access_lists_of_bound_queues(api: Api, client: Client) -> None:
     await api.add_user("ann", "PRODUCER")
     await call(client, "SetQueueAccess", name="bank.q", access={"producers": ["role:ROOT"]})
     allowed, denied = [

@@ -80,7 +80,7 @@ async def test_state_version_1_treats_every_fetch_as_a_retry(client: Client, api
     assert await client.fetch(queue, repeated=True) == first
 
 
-async def test_messages_are_requeued_if_the_caller_leaves_before_the_response(
+async def test_messages_are_requeued_if_the_fetch_is_cancelled_before_its_response(
     api: Api, client: Client, other: Client, queue: str
 ) -> None:
     await client.publish_batch([(queue, b"a"), (queue, b"b")])
@@ -413,7 +413,7 @@ async def test_long_poll_returns_empty_at_its_timeout(
 
 
 @pytest.mark.usefixtures("long_waits")
-async def test_message_goes_to_the_next_waiter_if_the_first_has_left(
+async def test_message_goes_to_the_next_long_poll_if_the_first_was_cancelled(
     api: Api, client: Client, other: Client, queue: str
 ) -> None:
     first = fetch_later(client, queue)

@@ -276,7 +276,7 @@ async def test_unidentified_member_is_not_added(api: Api, call: Call) -> None:
     assert api.log.changes == []
 
 
-async def test_the_member_at_an_address_is_identified_whatever_its_cluster(api: Api, call: Call) -> None:
+async def test_identify_member_works_for_a_member_of_another_cluster(api: Api, call: Call) -> None:
     api.log.listeners[NEW] = MemberIdentity(JOINER, "nine", cluster_uid=78)
     found = await call("IdentifyMember", pb.IdentifyMemberRequest(address=NEW))
     assert (found.id, found.name, found.cluster_uid) == (JOINER, "nine", 78)

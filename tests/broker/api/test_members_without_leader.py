@@ -89,7 +89,7 @@ async def test_session_is_accepted_despite_an_authorization_header_from_a_proxy(
     assert (await call_as(client, "ListMembers", REQUESTS["ListMembers"])).membership.members
 
 
-async def test_without_a_leader_basic_auth_gets_the_local_view_and_no_stop_is_allowed(api: Api) -> None:
+async def test_without_a_leader_basic_auth_can_list_members_and_may_stop_returns_false(api: Api) -> None:
     api.log.error, api.log.leading = NoLeader("nobody leads"), None
     async with Client(api.address) as nobody:
         nobody.metadata = basic(ADMIN, ADMIN_PASSWORD)

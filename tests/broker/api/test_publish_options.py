@@ -58,7 +58,9 @@ async def test_message_runs_are_split_where_options_change_or_a_body_is_empty(ap
     assert tuple(body for _, body in await client.fetch("q")) == bodies
 
 
-async def test_only_a_frame_that_uses_a_feature_needs_state_version_3(api: Api, client: Client) -> None:
+async def test_publish_frame_needs_state_version_3_only_for_options_exchanges_or_empty_bodies(
+    api: Api, client: Client
+) -> None:
     for request, version in (
         (frame(1, b"x"), 2),
         (routed_frame(2, b"x", delays_ms=[0], groups=[""]), 2),
@@ -71,7 +73,7 @@ async def test_only_a_frame_that_uses_a_feature_needs_state_version_3(api: Api, 
         assert versions.required_state_version(last_frame(api)) == version, request
 
 
-async def test_a_frame_that_is_resent_after_an_upgrade_gets_the_same_rejection_of_its_empty_body(
+async def test_empty_body_stays_rejected_when_its_frame_is_resent_after_an_upgrade(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     request = frame(1, b"", b"stored")

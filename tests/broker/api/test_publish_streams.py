@@ -35,7 +35,9 @@ async def test_confirm_carries_the_last_sequence_number_of_the_frame(client: Cli
     assert [body for _, body in await client.fetch("q")] == [b"one", b"two", b"three"]
 
 
-async def test_a_frame_without_a_producer_does_not_overtake_one_that_is_retried(api: Api, client: Client) -> None:
+async def test_frames_without_a_producer_id_stay_in_order_when_the_first_proposal_is_delayed(
+    api: Api, client: Client
+) -> None:
     propose, delays_s = api.log.propose, [0.1]
 
     async def delay_first(command, *, deadline_s):
@@ -201,7 +203,7 @@ async def test_idle_stream_retains_no_frame(client: Client) -> None:
         assert tracemalloc.get_traced_memory()[0] < 5_000_000
 
 
-async def test_a_frame_that_arrives_after_the_end_of_its_stream_is_read_and_not_stored(api: Api) -> None:
+async def test_frame_arriving_after_its_stream_ended_is_drained_and_discarded(api: Api) -> None:
     """Otherwise gRPC would never free it."""
     is_reading, arrives, is_read = asyncio.Event(), asyncio.Event(), asyncio.Event()
 

@@ -85,7 +85,7 @@ async def test_permission_is_checked_before_existence_and_denies_the_whole_batch
     assert published(api) == []
 
 
-async def test_a_batch_that_no_queue_could_take_is_rejected_before_it_is_replicated(
+async def test_batch_with_too_many_message_ranges_is_rejected_before_replication(
     api: Api, client: Client, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "PUBLISHED_RUNS_MAX", 2)

@@ -18,7 +18,9 @@ async def test_a_queue_gets_every_field_of_its_request(api: Api, client: Client)
     assert (command.size, command.retry_limit, command.dead_letter) == (7, 3, True)
 
 
-async def test_a_request_of_release_0_1_has_no_limit_and_no_dead_letters(api: Api, client: Client) -> None:
+async def test_legacy_create_queue_defaults_to_no_retry_limit_and_no_dead_letter_queue(
+    api: Api, client: Client
+) -> None:
     await client.call("CreateQueue", mq.QueueInfo(routingKey="k", name="q", size=7))
     command = api.log.proposed[-1]
     assert isinstance(command, DeclareQueue)
@@ -58,7 +60,7 @@ async def test_deletion_is_idempotent(client: Client) -> None:
         await client.call("DeleteQueue", mq.DeleteQueueInfo(queueName="q"))
 
 
-async def test_following_the_advice_of_the_delete_error_removes_the_dead_letters(client: Client) -> None:
+async def test_dead_letter_queue_is_consumable_but_deletable_only_after_its_source_queue(client: Client) -> None:
     await client.create_queue("q", retry_limit=1, dead_letter=True)
     for body in (b"a", b"b"):
         await client.publish("q", body)

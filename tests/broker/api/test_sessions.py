@@ -237,7 +237,7 @@ async def test_whitespace_around_credentials_is_accepted_and_never_hashed(api: A
     await client.login(ADMIN, ADMIN_PASSWORD)
 
 
-async def test_a_renewed_hash_keeps_its_pepper(api: Api) -> None:
+async def test_password_rehash_keeps_the_original_pepper(api: Api) -> None:
     """Release 0.1.0 kept a trailing line break in the pepper, and the other stored hashes depend on it."""
     earlier = PasswordHasher(pepper=b"pepper\n", cost_n=CHEAP_COST_N)
     today = PasswordHasher(pepper=b"pepper", earlier_peppers=[b"pepper\n"], cost_n=CHEAP_COST_N * 2)
@@ -437,7 +437,7 @@ async def test_a_login_that_is_not_replicated_in_time_gives_no_token(api: Api, s
     assert stranger.metadata == ()
 
 
-async def test_many_bad_tokens_at_once_do_not_keep_others_from_working(api: Api, client: Client) -> None:
+async def test_concurrent_invalid_tokens_do_not_block_authenticated_calls(api: Api, client: Client) -> None:
     async def bad(number: int) -> None:
         async with Client(api.address) as stranger:
             stranger.metadata = (("username", ADMIN), ("syb-token", f"{number}"))

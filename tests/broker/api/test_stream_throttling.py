@@ -35,7 +35,7 @@ async def test_publishers_do_not_outrun_a_throttled_reader(api: Api, monkeypatch
             assert before + GROWTH <= await offset_at_rest() < BACKLOG
 
 
-async def test_a_commit_visits_only_the_streams_that_it_has_changed(api: Api) -> None:
+async def test_commit_does_not_wake_readers_of_unchanged_streams(api: Api) -> None:
     async with connect(api) as broker:
         for name in ("idle", "busy"):
             await broker.create_queue(name, queue_type="stream")

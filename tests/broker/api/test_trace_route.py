@@ -33,7 +33,9 @@ def lines(route: pb.TraceRouteResponse) -> list[str]:
     return [f"{'.' * hop.depth}{hop.via} > {hop.name} {hop.remark}".strip() for hop in route.hops]
 
 
-async def test_a_trace_follows_dead_letters_once_around_a_retry_loop(broker: sybline.Broker, client: Client) -> None:
+async def test_route_trace_follows_dead_letter_routes_and_stops_at_a_cycle(
+    broker: sybline.Broker, client: Client
+) -> None:
     await broker.create_exchange("events", "topic")
     await broker.create_queue("work", dead_letter_routing_key="wait")
     await broker.create_queue("wait", dead_letter_exchange="events", dead_letter_routing_key="a.b", max_messages=1)

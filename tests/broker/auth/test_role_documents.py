@@ -70,7 +70,7 @@ def test_byte_order_mark_is_ignored() -> None:
 
 
 @pytest.mark.parametrize("entity", ["secret.*", "c#*", "orders-*", "a:b/*", "s*"])
-def test_a_star_at_the_end_makes_a_pattern(entity: str) -> None:
+def test_trailing_asterisk_is_parsed_as_a_wildcard_pattern(entity: str) -> None:
     parsed = parse_role_document(document({"SubmitMessage": f"allow:*,deny:{entity}"}))
     assert parsed.permissions == (Permission("SubmitMessage", ("*",), (entity,)),)
     assert parsed.has_patterns

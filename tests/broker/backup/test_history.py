@@ -57,7 +57,7 @@ def test_cluster_restored_by_release_0_3_continues_the_backup_history() -> None:
     assert latest(backup(A, 20, 5), successor) == successor.manifest
 
 
-def test_an_unreadable_manifest_stops_only_a_restore_that_may_need_it() -> None:
+def test_unreadable_manifest_fails_latest_backup_lookup_only_if_it_could_be_the_latest() -> None:
     own, foreign = backup(B, 30, 6), backup(C, 1, 1, of="billing")
     assert latest(unreadable(backup(A, 20, 5)), unreadable(backup(B, 29, 5)), own) == own.manifest
     assert latest(own, foreign, unreadable(backup(C, 2, 9)), cluster_id="orders") == own.manifest

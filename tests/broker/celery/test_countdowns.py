@@ -34,7 +34,7 @@ def requeue_one(connection: Connection) -> None:
     assert info(connection, "tasks").delayed == 1
 
 
-async def test_a_task_that_is_due_soon_goes_to_a_worker_and_a_later_one_is_scheduled(api: Api) -> None:
+async def test_short_countdown_is_delivered_immediately_and_long_countdown_uses_delayed_delivery(api: Api) -> None:
     def program(connection: Connection) -> None:
         send(connection, "tomorrow", countdown=DAY_S)
         send(connection, "soon", countdown=60)
@@ -48,7 +48,7 @@ async def test_a_task_that_is_due_soon_goes_to_a_worker_and_a_later_one_is_sched
 
 
 @pytest.mark.parametrize("max_attempts", [0, 2])
-async def test_a_countdown_may_exceed_the_longest_delay(api: Api, max_attempts: int) -> None:
+async def test_countdown_may_exceed_the_maximum_broker_delay(api: Api, max_attempts: int) -> None:
     def program(connection: Connection) -> None:
         connection.connection.broker.create_queue("tasks", max_attempts=max_attempts)
         send(connection, "renewal", countdown=35 * DAY_S)

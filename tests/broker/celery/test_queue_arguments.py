@@ -81,7 +81,7 @@ async def test_an_existing_queue_is_used_as_it_is_with_one_warning(
     assert advice in warning
 
 
-async def test_arguments_that_cannot_apply_are_reported(api: Api, caplog: pytest.LogCaptureFixture) -> None:
+async def test_unsupported_or_invalid_queue_arguments_warn_or_raise(api: Api, caplog: pytest.LogCaptureFixture) -> None:
     def program(connection: Connection) -> None:
         channel = connection.default_channel
         Queue("tasks", max_priority=300, max_length=5, queue_arguments={"x-queue-type": "quorum"})(channel).declare()
@@ -106,7 +106,7 @@ async def test_a_deleted_queue_is_recreated_with_its_arguments(api: Api) -> None
     assert (found.ready, found.options.max_priority) == (1, 5)
 
 
-async def test_a_queue_gets_a_message_once_for_all_its_patterns(api: Api) -> None:
+async def test_queue_gets_one_copy_when_several_topic_bindings_match(api: Api) -> None:
     orange = Queue("orange", ANIMALS, "*.orange.*")
     slow = Queue("slow", [binding(ANIMALS, "*.*.rabbit"), binding(ANIMALS, "lazy.#")])
     everything = Queue("everything", ANIMALS, "#")
@@ -148,7 +148,7 @@ async def test_an_old_cluster_delivers_tasks_without_priorities(old_api: Api, ca
     assert "no priority" in for_messages
 
 
-async def test_an_old_cluster_has_countdowns_events_and_temporary_queues_but_no_patterns(
+async def test_old_cluster_supports_countdowns_events_and_temporary_queues_but_rejects_star_patterns(
     old_api: Api, caplog: pytest.LogCaptureFixture
 ) -> None:
     def program(connection: Connection) -> None:
@@ -168,7 +168,7 @@ async def test_an_old_cluster_has_countdowns_events_and_temporary_queues_but_no_
     assert warnings(caplog) == []
 
 
-async def test_the_arguments_of_flow_control_and_the_group_header_take_effect(api: Api) -> None:
+async def test_x_group_max_unacked_applies_to_messages_with_the_group_header(api: Api) -> None:
     def program(connection: Connection) -> int:
         queue = Queue("tasks", queue_arguments={"x-group-max-unacked": 2})
         for _ in range(3):
@@ -181,7 +181,7 @@ async def test_the_arguments_of_flow_control_and_the_group_header_take_effect(ap
 @pytest.mark.parametrize(
     ("arguments", "hook", "scheduled"), [({}, {}, 0), ({"x-rate-limit": 1}, {}, 1), ({}, {"x-delay": 1}, 1)]
 )
-async def test_a_short_countdown_is_scheduled_under_flow_control_or_with_the_hook(
+async def test_short_countdown_uses_delayed_delivery_under_flow_control_or_with_an_x_delay_header(
     api: Api, arguments: dict, hook: dict, scheduled: int
 ) -> None:
     def program(connection: Connection) -> int:
@@ -193,7 +193,9 @@ async def test_a_short_countdown_is_scheduled_under_flow_control_or_with_the_hoo
     assert await use(api, program) == scheduled
 
 
-async def test_a_running_sender_notices_a_new_limit(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_running_producer_switches_to_delayed_delivery_after_a_max_unacked_policy_is_set(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def program(connection: Connection) -> int:
         headers = {"task": "t", "eta": datetime.fromtimestamp(api.clock.wall_ms() / 1000 + 300, UTC).isoformat()}
         Producer(connection).publish(1, routing_key="tasks", headers=headers, declare=[Queue("tasks")])

@@ -24,7 +24,7 @@ def _own_no_queues(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(results, "_owned", {})
 
 
-async def test_an_auto_delete_queue_ends_with_its_last_consumer(api: Api) -> None:
+async def test_auto_delete_queue_is_deleted_with_its_last_consumer(api: Api) -> None:
     def program(connection: Connection) -> None:
         queue, held = Queue("shared", auto_delete=True), []
         with Consumer(connection, [queue], callbacks=[lambda body, _: held.append(body)], no_ack=True):
@@ -112,7 +112,7 @@ async def test_full_result_queue_is_reported_and_kept(api: Api, monkeypatch: pyt
     assert await use(api, program, transport_options={"queue_size": 3}) == [0, 1, 2]
 
 
-async def test_results_are_kept_for_a_while_after_their_consumer_ends(api: Api) -> None:
+async def test_result_queue_expires_after_a_grace_period_when_its_consumer_fails(api: Api) -> None:
     """The consumer's process may be dead, or only disconnected."""
 
     def program(connection: Connection) -> None:
@@ -134,7 +134,7 @@ async def test_results_are_kept_for_a_while_after_their_consumer_ends(api: Api) 
 
 
 @pytest.mark.parametrize("is_forked", [False, True])
-async def test_a_process_deletes_only_its_own_results_when_it_exits(api: Api, is_forked: bool) -> None:
+async def test_process_exit_deletes_own_result_queues_but_not_those_of_the_parent(api: Api, is_forked: bool) -> None:
     def program(connection: Connection) -> None:
         if is_forked:
             results._owned[f"temporary/{OID}"] = os.getppid(), connection.connection.broker
@@ -159,6 +159,6 @@ async def test_a_process_that_still_consumes_results_exits_without_a_warning(
     assert [record.message for record in caplog.records if record.levelname == "WARNING"] == []
 
 
-async def test_a_persistent_result_for_a_process_that_has_ended_creates_no_queue(api: Api) -> None:
+async def test_persistent_result_does_not_recreate_a_missing_result_queue(api: Api) -> None:
     await use(api, lambda connection: Producer(connection).publish(1, routing_key=OID, delivery_mode="persistent"))
     assert api.log.machine.vhost(0).queue_names() == []

@@ -136,7 +136,9 @@ async def test_prefetch_limits_unacked_messages_and_can_be_raised(api: Api) -> N
     assert (stats.ready, stats.leased) == (5, 0)
 
 
-async def test_a_task_that_is_due_tomorrow_waits_in_its_queue(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_task_with_eta_tomorrow_is_delayed_in_the_broker_until_due(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(countdowns, "clock", api.clock)
     tomorrow = datetime.fromtimestamp(api.clock.now_s + DAY_S, UTC).isoformat()
 
@@ -328,7 +330,7 @@ async def test_full_temporary_queue_of_a_slow_consumer_is_not_deleted(
     assert await use(api, program) == [0, 1]
 
 
-async def test_get_finds_what_an_idle_consumer_of_the_process_has_prefetched(api: Api) -> None:
+async def test_basic_get_returns_a_message_prefetched_by_an_idle_consumer_in_the_same_process(api: Api) -> None:
     """This happens when `ready()` follows `get()` with the rpc:// backend."""
 
     def program(connection: Connection) -> Any:
@@ -401,7 +403,9 @@ async def test_a_message_that_is_redelivered_to_its_holder_is_not_dispatched_twi
     assert stats.ready + stats.leased == 2
 
 
-async def test_a_late_ack_task_that_waited_long_gets_a_new_lease(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_acks_late_task_prefetched_for_too_long_is_requeued_before_it_starts(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
     worker_clock = ManualClock()
     monkeypatch.setattr(leases, "clock", worker_clock)
 
@@ -451,7 +455,9 @@ async def test_an_ack_with_multiple_covers_the_earlier_messages(api: Api) -> Non
 
 
 @pytest.mark.parametrize(("durable", "kept"), [(True, 1), (False, 0)])
-async def test_declaring_a_fanout_queue_again_drops_only_stale_commands(api: Api, durable: bool, kept: int) -> None:
+async def test_redeclaring_a_fanout_queue_purges_it_only_if_it_is_not_durable(
+    api: Api, durable: bool, kept: int
+) -> None:
     def program(connection: Connection) -> int:
         queue = Queue("all", Exchange("all", "fanout"), auto_delete=True, durable=durable)(connection.default_channel)
         queue.declare()

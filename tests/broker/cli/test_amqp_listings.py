@@ -69,7 +69,7 @@ async def test_a_connection_is_listed_with_its_consumers_and_channels_below_it(c
     assert of_channel.split() == [address, "1", "1", "per", "consumer", "-", "1", "1"]
 
 
-async def test_session_list_keeps_its_released_format_without_amqp_connections(typed: Typed) -> None:
+async def test_sessions_list_output_is_backward_compatible_without_amqp_connections(typed: Typed) -> None:
     assert (await typed("sessions list"))[1].splitlines()[0].endswith("UNACKED")
     listed = (await as_json(typed, "sessions list"))["sessions"]
     assert {tuple(each) for each in listed} == {("id", "username", "ends_in_ms", "used_ms_ago", "held")}
@@ -149,9 +149,7 @@ async def test_a_file_cannot_change_whether_an_exchange_is_internal(
     assert f"internal cannot change from {str(is_internal).lower()}" in printed
 
 
-async def test_an_ordinary_exchange_of_an_administrator_cannot_be_declared_internal(
-    channel: Channel, typed: Typed
-) -> None:
+async def test_redeclaring_a_cli_created_exchange_as_internal_fails_with_406(channel: Channel, typed: Typed) -> None:
     await typed("exchanges create x --kind direct")
     assert (await channel.ask("exchange.declare", exchange="x", internal=True))["reply_code"] == 406
 

@@ -56,7 +56,7 @@ async def test_precreated_reader_gets_messages_published_before_it_first_connect
         ("backup --encryption-key-file key create --to d --pin", "backup --encryption-key-file key --to d --pin"),
     ],
 )
-def test_create_and_delete_are_aliases_of_the_released_commands(line: str, released: str) -> None:
+def test_create_and_delete_are_aliases_of_the_older_command_names(line: str, released: str) -> None:
     parser = build_parser()
     new, old = (vars(parser.parse_args(each.split())) | {"usage_error": None} for each in (line, released))
     assert new == old

@@ -125,9 +125,7 @@ async def test_changes_are_applied_individually_and_deletions_are_opt_in(typed: 
         ("queues: {new: {consumers: [nobody]}}", "access list of queue new: no user has the name 'nobody'"),
     ],
 )
-async def test_a_file_that_a_cluster_rejects_in_part_changes_nothing(
-    typed: Typed, file: Path, more: str, text: str
-) -> None:
+async def test_partly_invalid_definitions_file_changes_nothing(typed: Typed, file: Path, more: str, text: str) -> None:
     await typed(f"definitions apply {file}")
     before = await typed("definitions export")
     file.write_text("settings: {queues.lease_s: 90}\nroles: {another: {Ack: {allow: ['*']}}}\n" + more)
@@ -294,7 +292,9 @@ async def test_a_diff_has_old_and_new_values(typed: Typed, file: Path) -> None:
     ]
 
 
-async def test_a_disabled_user_is_enabled_only_by_a_file_that_says_so(api: Api, typed: Typed, file: Path) -> None:
+async def test_apply_enables_a_disabled_user_only_with_explicit_disabled_false(
+    api: Api, typed: Typed, file: Path
+) -> None:
     await typed(f"definitions apply {file}")
     await typed("users disable shop --yes")
     status, said = await typed(f"definitions apply {file} --delete")

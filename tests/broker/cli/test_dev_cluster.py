@@ -144,7 +144,7 @@ def test_password_variable_applies_to_new_data_and_warns_for_existing_data(optio
     assert warning.startswith("SYBLINE_ADMIN_PASSWORD has no effect")
 
 
-def test_a_variable_for_another_administrator_warns_that_it_has_no_effect(options: DevOptions) -> None:
+def test_admin_user_and_password_file_variables_are_ignored_with_a_warning(options: DevOptions) -> None:
     plan_cluster(options, {})
     environment = {"SYBLINE_ADMIN_USER": "root", "SYBLINE_ADMIN__PASSWORD_FILE": "/file"}
     assert [*warn_of_login(options, environment)] == [

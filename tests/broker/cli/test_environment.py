@@ -65,7 +65,7 @@ def test_an_unusable_variable_is_reported(
     assert variable in capsys.readouterr().err
 
 
-def test_member_environment_is_detected_only_by_member_settings() -> None:
+def test_local_member_detection_ignores_unrelated_environment_variables() -> None:
     unrelated = ("SYBLINE_AMQP", "SYBLINE_VERSION", "SYBLINE_SERVICE_HOST", "SERVER_PORTAL")
     assert find_local_member(dict.fromkeys(unrelated, "1")) == (None, "")
     for name in {key.name.partition(".")[0]: variable_of(key.name) for key in KEYS.values()}.values():

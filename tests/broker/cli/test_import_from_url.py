@@ -69,9 +69,7 @@ def address() -> Iterator[str]:
         thread.join()
 
 
-async def test_a_dry_run_reports_what_carries_over_and_what_does_not(
-    typed: Typed, address: str, tmp_path: Path
-) -> None:
+async def test_dry_run_reports_what_would_and_would_not_be_imported(typed: Typed, address: str, tmp_path: Path) -> None:
     (file := tmp_path / "password").write_text(f"{PASSWORD}\n")
     status, printed = await typed(f"definitions import http://ann@{address}/ --rabbitmq-password-file {file} --dry-run")
     assert status == 0, printed

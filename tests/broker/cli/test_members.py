@@ -81,7 +81,7 @@ async def test_list_names_a_member_with_a_wrong_clock(api: Api, run: Run, capsys
     )
 
 
-async def test_list_names_the_members_that_keep_the_state_at_an_old_version(
+async def test_list_names_the_members_that_block_the_state_version_upgrade(
     api: Api, run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
     api.log.state_version, api.log.known_versions = 1, {2: 1}

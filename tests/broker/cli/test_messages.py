@@ -255,7 +255,7 @@ async def test_creating_an_existing_queue_changes_nothing(run: Run) -> None:
     ("settings", "expected"),
     [([], (100_000, 3)), (["queues.messages=500"], (500, 3)), (["queues.deliveries=5"], (100_000, 5))],
 )
-async def test_a_new_queue_has_the_defaults_of_the_cluster_and_dead_letters(
+async def test_publish_create_uses_cluster_defaults_and_adds_a_dead_letter_queue(
     api: Api, run: Run, typed: Typed, settings: list[str], expected: tuple[int, int]
 ) -> None:
     for setting in settings:
@@ -267,7 +267,7 @@ async def test_a_new_queue_has_the_defaults_of_the_cluster_and_dead_letters(
     assert api.log.machine.queue("orders-dlq") is not None
 
 
-async def test_publishing_needs_only_the_permission_for_single_messages(api: Api, typed: Typed, tmp_path: Path) -> None:
+async def test_publish_needs_only_the_submit_message_permission(api: Api, typed: Typed, tmp_path: Path) -> None:
     password = tmp_path / "password"
     password.write_text("of the shop")
     for line in (
@@ -302,7 +302,7 @@ async def test_a_message_too_large_for_the_cluster_is_rejected_at_once_and_not_s
         await asyncio.wait_for(publish(build_parser().parse_args(arguments), access), HANG_S)
 
 
-async def test_a_message_of_a_cluster_with_a_raised_limit_is_consumed(
+async def test_consume_accepts_a_message_above_the_default_size_limit(
     api: Api, run: Run, capfdbinary: pytest.CaptureFixture[bytes]
 ) -> None:
     large = b"x" * (limits.MESSAGE_BYTES_MAX + 1)

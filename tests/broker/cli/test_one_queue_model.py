@@ -138,7 +138,7 @@ async def test_celery_honours_the_defaults(api: Api, typed: Typed) -> None:
     assert options_of(api, "celery") == DEFAULTS
 
 
-async def test_released_defaults_apply_without_cluster_defaults(api: Api, typed: Typed) -> None:
+async def test_built_in_queue_defaults_apply_without_cluster_defaults(api: Api, typed: Typed) -> None:
     def declare() -> None:
         with Connection(f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{api.address}") as connection:
             connection.channel().queue_declare("celery", durable=True)
@@ -236,13 +236,13 @@ async def test_invalid_options_are_reported(api: Api, site: Site, typed: Typed, 
             await broker.create_queue("q", **misspelt)
 
 
-async def test_an_export_has_the_documented_names(typed: Typed) -> None:
+async def test_export_uses_the_documented_queue_option_names(typed: Typed) -> None:
     await typed("queues create q --max-messages 7 --max-bytes 80 --max-attempts 5")
     exported = yaml.safe_load((await typed("definitions export"))[1])
     assert exported["queues"] == {"q": {"routing_keys": ["q"], "max_messages": 7, "max_bytes": 80, "max_attempts": 5}}
 
 
-def test_every_option_is_in_the_protos_the_settings_the_log_and_the_client() -> None:
+def test_queue_options_are_consistent_across_protos_settings_commands_and_client() -> None:
     names = {each.name for each in FIELDS}
     assert names == set(queues_pb2.QueueOptions.DESCRIPTOR.fields_by_name) == set(QueueKeywords.__annotations__)
     assert {each.name for each in LIMITS} == set(queues_pb2.PartialLimits.DESCRIPTOR.fields_by_name)

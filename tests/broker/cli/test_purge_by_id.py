@@ -5,7 +5,7 @@ from tests.support.api_server import Api
 from tests.support.python_client import connect
 
 
-async def test_deleting_a_delayed_or_unacked_message_frees_its_group(api: Api, typed: Typed) -> None:
+async def test_purging_a_delayed_or_unacked_message_unblocks_its_message_group(api: Api, typed: Typed) -> None:
     async with connect(api) as broker:
         await broker.create_queue("q")
         for body in (b"delayed", b"unacked", b"last"):

@@ -136,7 +136,7 @@ def test_a_member_checks_ranges_and_rejects_an_option_that_it_does_not_know() ->
 
 
 # --- members of release 0.2.0 ---
-async def test_plain_queues_work_before_all_members_are_upgraded_and_a_policy_fails_at_once(
+async def test_during_an_upgrade_basic_queue_options_work_and_newer_ones_fail_fast(
     api: Api, broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     propose = api.log.propose
@@ -231,7 +231,7 @@ def test_peek_has_a_column_for_each_feature_that_its_messages_use() -> None:
 
 
 # --- definitions ---
-async def test_an_export_keeps_every_option_and_skips_queues_that_end_with_their_consumers(
+async def test_export_keeps_every_option_and_skips_exclusive_and_auto_delete_queues(
     api: Api, broker: sybline.Broker, typed: Typed, tmp_path: Path
 ) -> None:
     await broker.create_queue("q", retry_jitter_percent=0, expires_ms=60_000, dead_letters=True)

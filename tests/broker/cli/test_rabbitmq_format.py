@@ -123,7 +123,7 @@ async def test_a_user_without_permissions_is_imported_without_any(site: Site, ty
     assert ("idle" in await site.names("/users"), (await site.ask("/whoami", "idle")).status) == (True, 401)
 
 
-async def test_import_route_fails_on_entries_that_the_command_only_reports(site: Site) -> None:
+async def test_http_import_rejects_unsupported_or_invalid_entries(site: Site) -> None:
     binding = {"source": "amq.direct", "destination": "none", "destination_type": "queue"}
     for section, entry, status, cause in (
         ("queues", {"name": "q", "arguments": {"x-queue-type": "mqtt"}}, 400, "x-queue-type"),

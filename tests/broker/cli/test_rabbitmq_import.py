@@ -55,7 +55,9 @@ async def test_a_dry_run_and_a_diff_change_nothing(typed: Typed) -> None:
     assert await typed("definitions export") == before
 
 
-async def test_output_names_the_sole_populated_vhost_as_in_release_0_3(typed: Typed, tmp_path: Path) -> None:
+async def test_import_json_output_names_the_only_non_empty_vhost_as_in_release_0_3(
+    typed: Typed, tmp_path: Path
+) -> None:
     export = {"vhosts": [{"name": "/"}, {"name": "shop"}], "queues": [{"name": "q", "vhost": "shop"}]}
     (file := tmp_path / "rabbit.json").write_text(json.dumps(export))
     assert json.loads((await typed(f"definitions import {file} --dry-run --output json"))[1])["vhost"] == "shop"
@@ -65,7 +67,7 @@ async def test_output_names_the_sole_populated_vhost_as_in_release_0_3(typed: Ty
     ("flag", "changes"),
     [("", ["create queue q"]), ("--all-vhosts", ["create vhost shop", "vhost shop: create queue q"])],
 )
-async def test_sole_populated_vhost_keeps_its_name_only_on_request(typed, tmp_path, flag, changes):
+async def test_only_non_empty_vhost_is_imported_under_its_own_name_only_on_request(typed, tmp_path, flag, changes):
     export = {"vhosts": [{"name": "/"}, {"name": "shop"}], "queues": [{"name": "q", "vhost": "shop"}]}
     (file := tmp_path / "rabbit.json").write_text(json.dumps(export))
     assert json.loads((await typed(f"definitions import {file} {flag} --output json"))[1])["changes"] == changes

@@ -27,7 +27,9 @@ async def take(broker: sybline.Broker, queue: str, count: int) -> list[bytes]:
 
 
 @pytest.mark.parametrize("group", ["", "one group"])
-async def test_each_dead_letter_returns_to_its_queue_in_order(broker: sybline.Broker, typed: Typed, group: str) -> None:
+async def test_redrive_returns_dead_letters_to_their_source_queues_in_order(
+    broker: sybline.Broker, typed: Typed, group: str
+) -> None:
     await dead_letter_through_an_exchange(broker, group=group, orders=2, emails=1)
     assert await typed("queues redrive failures") == (0, "3 messages moved out of failures")
     assert await take(broker, "orders", 2) == [b"orders 0", b"orders 1"]
@@ -52,7 +54,7 @@ async def test_dead_letters_stay_if_their_queue_is_full_or_gone(api: Api, broker
     assert (total(api, "small"), total(api, "orders")) == (1, 1)
 
 
-async def test_a_queue_without_dead_letters_is_an_error(broker: sybline.Broker, typed: Typed) -> None:
+async def test_redrive_of_a_queue_without_dead_letters_fails(broker: sybline.Broker, typed: Typed) -> None:
     await broker.create_queue("orders")
     await broker.publish("orders", b"ordinary")
     status, text = await typed("queues redrive orders")

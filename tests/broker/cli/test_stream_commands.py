@@ -89,7 +89,7 @@ async def test_a_pending_deletion_is_shown_until_the_grace_period_ends(api: Api,
     assert scrape(api)['sybline_stream_messages{queue="s"}'] == 0
 
 
-async def test_stopped_reader_is_flagged_before_and_after_it_misses_messages(
+async def test_lagging_reader_is_reported_before_and_after_retention_deletes_unread_messages(
     api: Api, broker: sybline.Broker, typed: Typed
 ) -> None:
     async with broker.consume("s", start="first", reader="r", prefetch=1) as reader:

@@ -38,7 +38,7 @@ async def test_vhost_update_keeps_unspecified_options(typed: Typed) -> None:
     ]
 
 
-async def test_vhost_share_is_shown_and_exported_until_removed(typed: Typed) -> None:
+async def test_vhost_max_share_is_shown_and_exported_until_unset(typed: Typed) -> None:
     await succeeds(typed, "vhosts create shop --max-share 10")
     assert (await succeeds(typed, "vhosts update shop --tag eu"))[1] == "shop 0 0 B 0 0% of 10% eu"
     assert "max_share: 10" in " ".join(await succeeds(typed, "definitions export"))
@@ -190,7 +190,7 @@ async def test_a_consistent_hash_exchange_shows_what_it_hashes(typed: Typed) -> 
     assert (await succeeds(typed, "exchanges list shards"))[1] == "shards consistent_hash 0 - hash-property message_id"
 
 
-async def test_a_queue_limit_is_set_by_either_name_and_listed_by_the_documented_one(typed: Typed) -> None:
+async def test_queue_limit_setting_accepts_its_legacy_alias_and_is_listed_by_its_current_name(typed: Typed) -> None:
     listed = await succeeds(typed, "settings set queues.max_attempts=5 queues.messages=7")
     assert {"queues.max_attempts 5", "queues.max_messages 7"} <= {" ".join(each.split()[:2]) for each in listed}
     assert "limits 7 messages, 5 attempts" in await succeeds(typed, "queues create q")

@@ -61,7 +61,7 @@ async def test_an_ack_on_a_broken_stream_reports_whether_it_may_be_stored(
     assert f"message {unsent.id} is delivered again" in caplog.text
 
 
-def test_a_blocking_program_drains_a_queue_and_ends() -> None:
+def test_blocking_receive_drains_the_queue_and_then_returns_none_on_timeout() -> None:
     with sybline.testing.broker().blocking() as broker:
         broker.create_queue("q")
         broker.publish_many("q", [b"1", b"2"])
@@ -99,7 +99,7 @@ async def test_an_unreachable_cluster_is_not_mistaken_for_an_empty_queue(relay: 
             await messages.receive(timeout=0.05)
 
 
-async def test_a_handler_without_an_await_does_not_hold_back_acks(
+async def test_acks_are_flushed_even_if_the_handler_never_awaits(
     broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(consumer, "_BUSY_S_MAX", 0.0)  # as if each message took long
@@ -153,7 +153,7 @@ async def test_a_member_that_never_responds_to_keepalives_keeps_its_stream(
     await message.ack()
 
 
-async def test_a_message_that_came_twice_on_one_stream_may_be_acked_twice(api: Api, broker: sybline.Broker) -> None:
+async def test_message_redelivered_on_the_same_stream_may_be_acked_twice(api: Api, broker: sybline.Broker) -> None:
     await broker.publish("q", b"1")
     async with broker.consume("q", prefetch=2) as messages:
         first = await anext(messages)

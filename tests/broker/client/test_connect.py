@@ -134,7 +134,7 @@ async def test_a_client_that_reaches_no_member_reports_whether_it_uses_tls() -> 
             pass
 
 
-def test_a_program_without_asyncio_gets_an_error_that_names_the_blocking_api() -> None:
+def test_sync_with_on_the_async_client_raises_an_error_suggesting_blocking() -> None:
     with pytest.raises(TypeError, match=r"\.blocking\(\)"), sybline.connect("localhost", password="x"):
         pass
 

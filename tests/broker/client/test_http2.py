@@ -67,7 +67,7 @@ async def test_message_in_progress_survives_max_connection_age(api: Api) -> None
     await aging.drain(0.0)
 
 
-async def test_a_connection_that_opens_while_its_channel_closes_is_ended() -> None:
+async def test_closing_the_channel_while_connecting_closes_the_new_connection() -> None:
     is_ended = asyncio.Event()
 
     async def listen(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -136,7 +136,7 @@ async def test_unroutable_message_is_accepted_only_if_not_mandatory(broker: sybl
     ]
 
 
-async def test_every_publish_method_reports_the_queues_that_skipped(broker: sybline.Broker) -> None:
+async def test_every_publish_method_reports_skipped_full_queues(broker: sybline.Broker) -> None:
     await broker.create_queue("small", key="q", max_messages=1, overflow="skip")
     assert await broker.publish_many("q", [b"1", b"2", b"3"]) == {1: ("small",), 2: ("small",)}
     assert await broker.publish("q", b"4") == ("small",)
@@ -164,7 +164,7 @@ async def test_frames_with_options_are_bounded_and_plain_frames_carry_no_options
     assert (await broker.queue_info("q")).ready == 3 + 2 * count
 
 
-def test_the_options_stay_with_their_messages_when_an_unsent_one_times_out() -> None:
+def test_removing_a_message_from_a_frame_keeps_the_options_of_the_others_aligned() -> None:
     frame = Frame()
     frame.add("a", b"1", None, PublishOptions(priority=1))
     frame.add("b", b"2", None, PublishOptions(exchange="e", group="g"))

@@ -222,14 +222,16 @@ async def test_rejected_password_is_tried_once_per_publish(api: Api) -> None:
     assert api.metrics.failed_logins == 2
 
 
-async def test_tasks_that_publish_at_once_fill_a_small_queue(api: Api, broker: sybline.Broker) -> None:
+async def test_concurrent_publishes_succeed_up_to_the_queue_limit_and_the_rest_get_queue_full(
+    api: Api, broker: sybline.Broker
+) -> None:
     await broker.create_queue("small", size=10)
     outcomes = await asyncio.gather(*(broker.publish("small", b"%d" % n) for n in range(25)), return_exceptions=True)
     assert [getattr(outcome, "reason", None) for outcome in outcomes] == [None] * 10 + ["QUEUE_FULL"] * 15
     assert total(api, "small") == 10
 
 
-async def test_a_limit_of_the_cluster_is_reported_at_once(
+async def test_queue_count_limit_error_is_raised_without_retrying(
     broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "QUEUES_MAX", 1)
@@ -307,7 +309,7 @@ async def test_a_message_with_an_idempotency_key_is_stored_once(api: Api, broker
 
 @pytest.mark.slow
 @pytest.mark.parametrize("end_of_stream", ["none", "by an old member", "by gRPC"])
-async def test_the_body_limit_is_that_of_the_cluster_and_a_larger_message_fails_alone(
+async def test_message_above_the_cluster_body_limit_fails_without_failing_its_batch(
     end_of_stream: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     most = 5 * limits.MIB

@@ -55,7 +55,7 @@ async def test_calls_to_a_frozen_member_time_out_with_an_unknown_outcome(relay: 
         relay.flows.set()
 
 
-async def test_login_times_out_while_queued_behind_a_longer_timeout(relay: Relay) -> None:
+async def test_call_keeps_its_own_timeout_while_waiting_for_another_calls_login(relay: Relay) -> None:
     relay.flows.clear()
     broker = relay.connect()
     patient = asyncio.create_task(broker.ping())
@@ -106,7 +106,7 @@ async def test_after_a_timeout_the_next_message_goes_to_another_member(api: Api,
         assert await bodies(broker) == [b"1", b"2"]
 
 
-async def test_a_message_for_a_cluster_that_is_down_is_certainly_not_stored(api: Api, relay: Relay) -> None:
+async def test_timeout_on_an_unreachable_cluster_is_retryable_with_a_known_outcome(api: Api, relay: Relay) -> None:
     async with relay.connect() as broker:
         await relay.stop()
         while "failed to connect" not in str(await times_out(broker.ping(timeout=0))):

@@ -95,7 +95,7 @@ async def unopened(api: Api) -> AsyncIterator[sybline.Broker]:
     await tenant.close()
 
 
-async def test_nothing_is_sent_to_a_member_that_would_ignore_the_virtual_host(
+async def test_vhost_calls_fail_with_members_too_old_on_a_member_without_vhost_support(
     broker: sybline.Broker, unopened: sybline.Broker
 ) -> None:
     for work in (unopened.delete_queue("q"), unopened.publish("q", b""), unopened.consume("q").receive()):
@@ -163,7 +163,7 @@ async def test_a_consistent_hash_exchange_can_hash_a_header(broker: sybline.Brok
     assert (await broker.exchange_info("shards")).hash_header == "customer"
 
 
-async def test_a_consumer_with_a_higher_priority_gets_messages_while_it_has_room(
+async def test_higher_priority_consumer_gets_messages_until_its_prefetch_is_full(
     api: Api, broker: sybline.Broker
 ) -> None:
     async with broker.consume("q", prefetch=5) as low, broker.consume("q", prefetch=2, priority=1) as high:

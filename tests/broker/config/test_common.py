@@ -90,7 +90,7 @@ async def test_overridden_values_are_logged_at_startup_and_after_a_lasting_chang
     ]
 
 
-def test_members_use_local_values_until_common_settings_are_supported() -> None:
+def test_members_use_local_values_until_the_state_version_supports_cluster_wide_settings() -> None:
     member = Member(Replicas(version=versions.FIRST), lease_s=7)
     assert member.settings.lease_ms() == 7_000
     assert {each.source for each in member.settings.listed()} == {SettingSource.MEMBER}

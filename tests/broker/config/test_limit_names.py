@@ -10,7 +10,7 @@ DEVELOPMENT = {"development": "true"}
 
 
 @pytest.mark.parametrize("name", ["max_attempts", "deliveries"])
-def test_each_source_accepts_both_names(name: str, tmp_path: Path) -> None:
+def test_file_environment_and_flags_accept_old_and_new_queue_limit_names(name: str, tmp_path: Path) -> None:
     (file := tmp_path / "member.yaml").write_text(f"queues: {{{name}: 5}}")
     loads = (
         load_settings(file, {}, DEVELOPMENT),
@@ -20,7 +20,7 @@ def test_each_source_accepts_both_names(name: str, tmp_path: Path) -> None:
     assert [each.settings.queues.deliveries for each in loads] == [5, 5, 5]
 
 
-def test_both_names_in_one_source_are_rejected(tmp_path: Path) -> None:
+def test_setting_a_limit_by_both_old_and_new_name_in_one_source_is_rejected(tmp_path: Path) -> None:
     (file := tmp_path / "member.yaml").write_text("queues: {max_bytes: 5, bytes: 6}")
     with pytest.raises(ConfigError, match="given twice"):
         load_settings(file, {}, DEVELOPMENT)

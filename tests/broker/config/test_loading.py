@@ -203,9 +203,7 @@ REDIS = {"SYBLINE_SESSIONS__STORE": "redis", "SYBLINE_SESSIONS__REALM": "shop", 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("key", KEYS)
-def test_every_key_can_be_set_by_its_variable_in_the_file_and_most_by_the_command_line(
-    key: str, tmp_path: Path
-) -> None:
+def test_every_setting_loads_from_environment_and_file_and_non_secrets_from_flags(key: str, tmp_path: Path) -> None:
     secret = tmp_path / "secret"
     secret.write_text("content")
     value, shown = (text.replace("FILE", str(secret)) for text in VALUES[key])
@@ -331,7 +329,7 @@ def test_each_violated_rule_fails_startup_with_its_own_error(changed: dict[str, 
     assert any(said in line for line in problems({**WITH_PEERS, **changed}))
 
 
-def test_peers_without_an_address_are_reported_as_they_were_written() -> None:
+def test_error_for_a_peer_without_an_address_quotes_the_original_value() -> None:
     [line] = problems({**ENOUGH, "SYBLINE_MEMBER__PEERS": "12", "CLUSTER_SECRET": "s"})
     assert line.startswith("SYBLINE_MEMBER__PEERS: '12' is not allowed")
 
@@ -500,7 +498,7 @@ def test_client_address_variable_is_not_a_member_setting() -> None:
     assert (loaded.settings, loaded.warnings) == (load(ENOUGH).settings, load(ENOUGH).warnings)
 
 
-def test_shared_address_is_the_default_in_a_pod() -> None:
+def test_grpc_shared_address_defaults_to_true_in_kubernetes() -> None:
     pod = {**ENOUGH, "KUBERNETES_SERVICE_HOST": "10.96.0.1"}
     assert not load(ENOUGH).settings.grpc.shared_address
     assert load(pod).settings.grpc.shared_address

@@ -179,7 +179,7 @@ def test_invalid_or_unsafe_legacy_values_fail_startup(name: str, value: str, sai
 
 
 @pytest.mark.parametrize("name", ["TLS_ENABLED", "TLS_VERIFY_SKIP", "K8S_AUTO"])
-def test_disabled_flag_changes_nothing(name: str) -> None:
+def test_legacy_boolean_variable_set_to_false_changes_no_setting(name: str) -> None:
     assert load({**ENOUGH, name: "false"}).settings == load(ENOUGH).settings
 
 

@@ -55,7 +55,7 @@ def test_crlf_line_endings_in_the_environment_are_ignored(tmp_path: Path) -> Non
     assert loaded.warnings == load_settings(settings, unix).warnings
 
 
-def test_directory_with_trailing_whitespace_is_used_only_if_it_alone_has_data(tmp_path: Path) -> None:
+def test_data_dir_keeps_trailing_whitespace_only_if_just_that_path_has_data(tmp_path: Path) -> None:
     with_space, without = tmp_path / "data\r", tmp_path / "data"
     environment = {"DATA_DIR": str(with_space)}
     assert load(environment).settings.member.data_dir == without, "nothing is there yet"
@@ -82,7 +82,7 @@ def test_command_line_path_handles_whitespace_like_other_sources(tmp_path: Path)
     assert trim_path(f"{too_long}\n") == Path(too_long)
 
 
-def test_data_is_found_in_a_subdirectory_named_by_trailing_whitespace(tmp_path: Path) -> None:
+def test_existing_data_dir_ending_in_slash_and_carriage_return_is_still_used(tmp_path: Path) -> None:
     """With a trailing carriage return, `/data/` used to name a subdirectory of the volume."""
     inner = tmp_path / "\r"
     inner.mkdir()

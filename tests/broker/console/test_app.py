@@ -93,7 +93,9 @@ async def test_a_proxy_may_rewrite_the_host(app: Any, headers: dict[str, str]) -
         ({"origin": "http://a", "sybline-console": "http://a/", "sec-fetch-site": "same-site"}, "Sec-Fetch-Site"),
     ],
 )
-async def test_a_cross_site_error_names_the_headers(app: Any, headers: dict[str, str], named: str) -> None:
+async def test_cross_site_rejection_names_the_offending_request_headers(
+    app: Any, headers: dict[str, str], named: str
+) -> None:
     response = await ask(app, "/api/login", LOGIN, **headers)
     assert response.status == 403
     assert named in json.loads(response.body)["message"]

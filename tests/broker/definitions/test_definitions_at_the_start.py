@@ -42,7 +42,7 @@ def test_invalid_definitions_are_rejected_with_their_location(file: Path, conten
     assert text in str(refused.value)
 
 
-def test_valid_file_is_identified_by_its_content(file: Path) -> None:
+def test_loaded_definitions_carry_the_sha256_of_the_file(file: Path) -> None:
     file.write_text(GOOD)
     loaded = load_definitions(file)
     assert loaded is not None

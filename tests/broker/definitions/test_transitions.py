@@ -116,7 +116,7 @@ async def test_splitting_a_large_batch_keeps_policies_and_options_together(monke
 
 
 @pytest.mark.slow
-async def test_hundreds_of_queues_get_a_binding_and_follow_a_policy_in_one_entry() -> None:
+async def test_bindings_and_policy_for_hundreds_of_queues_are_applied_atomically() -> None:
     names = [f"q{number}" for number in range(600)]
     new = {
         "queues": {name: {"routing_keys": [name, "all"]} for name in names},

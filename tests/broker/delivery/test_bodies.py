@@ -83,7 +83,7 @@ def test_every_message_comes_with_its_own_body(bodies: list[bytes], data: st.Dat
     assert got == [(IDS.encode(3 * PER_ENTRY + n), bodies[n]) for n in numbers]
 
 
-def test_cache_ignores_due_times_but_distinguishes_groups() -> None:
+def test_cached_entry_keeps_message_groups_but_not_per_message_delivery_times() -> None:
     marks = tuple(DeliveryOptions(deliver_at_ms=1 + number, group="ab"[number // 500]) for number in range(1_000))
     runs, bodies = (EnqueueRun(0, 1, 8),) * 1_000, memoryview(bytes(8_000))
     entry = EntryBodies(EnqueueFrame(Caller("u", bytes(16)), ("k",), runs, bodies, delivery_options=marks))
@@ -133,7 +133,7 @@ def test_cache_is_bounded_in_bytes_and_evicts_lru_entries() -> None:
     assert entries.reads == [1, 2, 3, 2, 3, 1]
 
 
-def test_an_entry_above_the_bound_is_read_once_per_response_and_not_cached() -> None:
+def test_entry_larger_than_the_cache_is_read_once_per_response_and_not_cached() -> None:
     entries, bodies = Entries(), [bytes(5_000), b"x"]
     entries.add(1, bodies)
     reader = BodyReader(entries.payload, entries.read_ahead, StateMachine, cache_bytes_max=1_000)
@@ -218,5 +218,5 @@ def test_scattered_delays_do_not_cause_one_disk_read_per_message() -> None:
 
 
 @pytest.mark.slow
-def test_delays_in_log_order_read_each_entry_once() -> None:
+def test_delayed_messages_due_in_log_order_cause_one_read_per_entry() -> None:
     assert drain_delayed(stride=1) == 4

@@ -54,7 +54,7 @@ async def test_lease_renewals_cover_each_range_once_in_bounded_commands(monkeypa
     assert 1 < min(calls.values()) <= max(calls.values()) <= MOST
 
 
-async def test_a_cluster_of_version_3_renews_a_consumer_in_one_command() -> None:
+async def test_state_version_3_renews_all_leases_of_a_consumer_in_one_command() -> None:
     scene = Scene(version=3)
     await holding(scene, 25)
     scene.kinds()

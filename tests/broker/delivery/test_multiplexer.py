@@ -64,7 +64,7 @@ async def test_publishes_leases_and_acks_of_all_queues_are_batched_into_two_log_
     assert scene.log.machine.queue("q").counters.settled == 10
 
 
-async def test_a_batch_is_sorted_by_destination_but_keeps_the_order_and_the_outcomes_of_each_caller() -> None:
+async def test_batch_groups_publishes_by_destination_and_preserves_per_caller_order_and_results() -> None:
     def add(command, *, deadline_s):
         reply = asyncio.get_running_loop().create_future()
         reply.set_result(Replies(tuple(each.bodies for each in command.commands)))
@@ -101,7 +101,7 @@ async def test_messages_are_delivered_in_order_when_a_lease_overtakes_an_earlier
 
 
 @pytest.mark.parametrize(("prefetch", "backlog", "urgent"), [(1, 2, 1), (1, 0, 0), (2, 4, 0)])
-async def test_with_prefetch_1_acks_and_the_next_leases_share_an_entry_that_does_not_linger(
+async def test_with_prefetch_1_acks_and_next_leases_are_flushed_immediately_in_one_log_entry(
     monkeypatch: pytest.MonkeyPatch, prefetch: int, backlog: int, urgent: int
 ) -> None:
     scene = Scene()
@@ -138,7 +138,7 @@ async def test_caller_timeout_does_not_fail_other_callers() -> None:
     assert isinstance(await patient, Enqueued)
 
 
-async def test_a_large_publish_gets_its_own_entry_and_keeps_its_place() -> None:
+async def test_large_publish_gets_its_own_log_entry_and_stays_in_order() -> None:
     scene = Scene()
     bodies = [b"1", b"22", bytes(batcher.BATCH_BYTES_MAX), b"4444", b"55555"]
     await asyncio.gather(*(scene.publish(body=body) for body in bodies))
@@ -156,7 +156,7 @@ async def test_a_command_that_cannot_be_encoded_fails_its_caller_and_not_the_mem
     assert (await outcome).reason is Reason.INTERNAL
 
 
-async def test_the_work_of_one_entry_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_publish_batch_is_split_at_the_weight_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(batcher, "BATCH_WEIGHT_MAX", 3)
     scene = Scene()
     await asyncio.gather(*(scene.publish() for _ in range(7)))
@@ -200,7 +200,7 @@ async def test_header_routed_queues_count_toward_the_entry_budget(
     assert (scene.kinds(), scene.log.machine.queue("19").ready) == (["EnqueueFrame"] * 2, 2)
 
 
-async def test_the_routes_of_a_forwarded_frame_are_not_looked_up_beyond_its_budget(
+async def test_route_lookup_for_a_forwarded_frame_stops_at_the_routing_step_limit(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(limits, "FRAME_ROUTE_STEPS_MAX", 50)
@@ -227,7 +227,7 @@ async def test_the_acks_of_several_requests_become_one_command_even_if_they_over
 
 
 @pytest.mark.usefixtures("quick_timers")
-async def test_before_state_version_3_every_command_has_its_own_entry_and_consumers_outlive_the_upgrade() -> None:
+async def test_command_batching_starts_at_state_version_3_and_consumers_survive_the_upgrade() -> None:
     scene = Scene(version=2)
     workers = [await scene.consume(2), await scene.consume(2)]
     assert scene.log.machine.session_count() == 3
@@ -254,7 +254,7 @@ async def test_a_lease_that_finds_nothing_is_not_retried() -> None:
     assert (scene.kinds(), worker.received) == (["Enqueue", "LeaseMessages", "Enqueue", "Enqueue"], [])
 
 
-async def test_leader_adds_leases_to_a_forwarded_publish_unless_the_follower_has() -> None:
+async def test_leader_leases_only_forwarded_messages_that_the_follower_has_not_leased() -> None:
     scene = Scene()
     await scene.consume(10)
     multiplexer, proposed = scene.multiplexers[0], []

@@ -84,7 +84,9 @@ def test_pollers_are_reported_again_to_a_new_leader(clock: ManualClock) -> None:
     assert not reports.is_due("q", ONE, 2)
 
 
-def test_report_records_are_bounded(clock: ManualClock, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_poll_report_cache_evicts_its_oldest_entry_at_the_limit(
+    clock: ManualClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "POLL_REPORTS_MAX", 2)
     reports = PollReports(clock)
     for queue in ("a", "b", "c"):

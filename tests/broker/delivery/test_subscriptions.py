@@ -50,7 +50,7 @@ async def test_standby_consumers_write_no_entries_and_take_over_in_order():
     assert second.received[0] == first.received[0]
 
 
-async def test_active_consumer_stays_active_on_a_new_stream_after_the_old_one_acks():
+async def test_single_active_consumer_keeps_its_role_on_reconnect_once_its_old_stream_drains():
     scene = scene_with(single_active_consumer=True)
     old = await scene.consume(1, "t", name="a")
     other = await scene.consume(10, "t", name="b")
@@ -82,7 +82,7 @@ async def test_active_consumer_is_replaced_only_if_its_member_is_dead():
 
 
 @pytest.mark.parametrize("option", ["exclusive", "auto_delete"])
-async def test_a_temporary_queue_survives_a_reconnect_and_ends_with_its_consumer(option):
+async def test_temporary_queue_survives_a_reconnect_and_is_deleted_when_its_consumer_closes(option):
     scene = scene_with(**{option: True})
     await close(scene, await scene.consume(1, "t", name="a"), is_broken=True)
     await pass_time(scene, limits.SUBSCRIPTION_LINGER_MS - 1)
@@ -93,7 +93,7 @@ async def test_a_temporary_queue_survives_a_reconnect_and_ends_with_its_consumer
     assert scene.log.machine.queue("t") is None
 
 
-async def test_a_temporary_queue_ends_if_its_client_does_not_come_back():
+async def test_temporary_queue_is_deleted_if_its_client_does_not_reconnect():
     scene = scene_with(auto_delete=True)
     await close(scene, await scene.consume(1, "t", name="a"), is_broken=True)
     await pass_time(scene, limits.SUBSCRIPTION_LINGER_MS + 1)
@@ -118,7 +118,7 @@ async def test_a_standby_consumer_learns_that_its_queue_was_deleted():
     assert standby.consumer.failure.reason is Reason.QUEUE_NOT_FOUND
 
 
-async def test_open_consumers_subscribe_when_their_queue_enables_tracking():
+async def test_existing_consumer_keeps_its_queue_alive_after_queue_expiry_is_enabled():
     scene = Scene()
     worker = await scene.consume(1, "r")
     scene.log.apply(ConfigureQueue(scene.root, "r", 10, -1, 0, QueueFeatures(expires_ms=1_000)))

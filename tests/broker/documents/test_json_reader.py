@@ -82,7 +82,7 @@ def test_many_small_values_are_rejected_before_they_take_memory(item: bytes) -> 
 
 
 @pytest.mark.parametrize("raw", [b'{"password": hunter2}', b'{"password": "hunter2\xff"}', b'["hunter2\\ud800"]'])
-def test_an_error_quotes_no_value(raw: bytes) -> None:
+def test_parse_error_does_not_echo_values(raw: bytes) -> None:
     with pytest.raises(DocumentError) as caught:
         parse_json(raw)
     assert "hunter2" not in repr(caught.value) + "".join(traceback.format_exception(caught.value))

@@ -110,7 +110,7 @@ def test_console_detects_permission_scopes_and_rejects_invalid_parameters(tmp_pa
                 read_flags(provider, f"--oidc-parameter {each}")
 
 
-async def test_a_refresh_repeats_the_scopes_unless_the_provider_rejects_them(tmp_path: Path) -> None:
+async def test_token_refresh_sends_scopes_and_retries_without_them_on_invalid_scope(tmp_path: Path) -> None:
     with Issuer(tmp_path) as provider:
         sign_on = SingleSignOn(read_flags(provider, "--oidc-scope use"), SystemClock())
         provider.token_response = {"access_token": provider.token()}
@@ -121,7 +121,7 @@ async def test_a_refresh_repeats_the_scopes_unless_the_provider_rejects_them(tmp
         assert [query_of(each).get("scope") for each in provider.requests[1:]] == ["openid use", "openid use", None]
 
 
-async def test_an_intermediate_ca_alone_verifies_a_provider(tmp_path: Path) -> None:
+async def test_provider_tls_verifies_with_only_an_intermediate_ca_in_the_ca_file(tmp_path: Path) -> None:
     with Issuer(tmp_path, Authority(Authority())) as provider:
         assert provider.ca_file.read_text().count("BEGIN") == 1
         assert await HttpsClient(provider.ca_file).discover(provider.url) == provider.discovery

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("is_replaced", [False, True])
-async def test_a_reader_continues_at_its_offset_only_in_the_same_stream(
+async def test_reader_resumes_after_token_expiry_unless_its_stream_was_recreated(
     site: Site, tmp_path: Path, is_replaced: bool
 ) -> None:
     (path := tmp_path / "token").write_text(site.provider.token(2))

@@ -25,7 +25,7 @@ async def test_tokens_of_one_subject_keep_separate_scopes(site: Site) -> None:
 
 
 @pytest.mark.slow
-async def test_an_invalid_token_gets_one_error_and_the_log_has_its_cause(site: Site) -> None:
+async def test_invalid_tokens_get_a_generic_error_and_the_cause_is_logged(site: Site) -> None:
     provider, other = site.provider, site.kubernetes
     kid, stranger = {"kid": provider.kid}, ec.generate_private_key(ec.SECP256R1())
     own_key = {"jku": f"{other.url}/keys", "x5u": other.url, "jwk": other.jwks["keys"][0]}
@@ -137,7 +137,7 @@ async def test_keys_come_only_from_the_issuer_over_verified_tls(site: Site, faul
 
 
 @pytest.mark.slow
-async def test_the_audience_of_the_api_server_is_never_accepted(tmp_path: Path) -> None:
+async def test_token_with_the_kubernetes_api_server_audience_is_rejected(tmp_path: Path) -> None:
     async with serving_logins(tmp_path, service_accounts={"audience": "api"}) as site:
         await site.bind("worker", "PRODUCER")
         await site.expect(UNAVAILABLE, site.kubernetes.token(sub=WORKER, aud=["api"]))
@@ -145,7 +145,7 @@ async def test_the_audience_of_the_api_server_is_never_accepted(tmp_path: Path) 
 
 
 @pytest.mark.slow
-async def test_a_key_file_replaces_discovery_and_claims_can_be_chosen(tmp_path: Path) -> None:
+async def test_jwks_file_replaces_oidc_discovery_and_the_scopes_claim_is_configurable(tmp_path: Path) -> None:
     with Issuer(tmp_path / "own") as issuer:
         (path := tmp_path / "keys.json").write_text(json.dumps(issuer.jwks))
         oidc = {"issuer": issuer.url, "jwks_file": str(path), "scope_prefix": "none", "scopes_claim": "realm.roles"}
@@ -193,7 +193,7 @@ async def test_the_audit_log_names_issuer_and_subject(site: Site) -> None:
     ] * 4
 
 
-async def test_a_topic_exchange_needs_a_scope_with_the_key_or_a_role(site: Site) -> None:
+async def test_topic_publish_needs_a_scope_matching_the_routing_key_or_a_role(site: Site) -> None:
     async def publishes(key: str, scope: str, *groups: str) -> bool:
         channel = await site.amqp.channel("", password=site.provider.token(scope=scope, groups=groups))
         await channel.call("confirm.select")
@@ -216,7 +216,7 @@ async def test_repeated_failures_of_one_token_are_logged_once(site: Site, monkey
 
 
 @pytest.mark.slow
-async def test_the_cause_names_the_claim_with_the_invalid_subject(site: Site) -> None:
+async def test_invalid_subject_log_message_names_the_claim(site: Site) -> None:
     await site.expect(REJECTED, site.provider.token(sub=7, client_id="shop"))
     await site.expect(REJECTED, site.provider.token(sub=None, client_id=""))
     assert "sub must be a string, not 7" in site.causes()

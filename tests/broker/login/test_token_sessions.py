@@ -124,7 +124,7 @@ async def rotate(site: Site, path: Path, life_s: int) -> None:
     await wait_for(lambda: any(each.live_until_ms == until_ms for each in machine.sessions()), what="the renewal")
 
 
-async def test_the_python_client_keeps_its_messages_through_a_rotation(
+async def test_python_client_keeps_unacked_messages_across_token_rotation(
     site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(login, "TOKEN_POLL_S", 0.02)
@@ -182,7 +182,7 @@ async def test_celery_reads_the_token_file_again(site: Site, tmp_path: Path) -> 
         await asyncio.to_thread(connection.release)
 
 
-async def test_commands_log_in_with_tokens_and_explain_them(
+async def test_cli_supports_token_login_and_explain_token(
     site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (own := tmp_path / "own").write_text(site.provider.token(groups=["ops"]))
@@ -220,7 +220,7 @@ async def test_a_token_that_allows_nothing_gets_no_session(site: Site) -> None:
     assert site.counts() == before
 
 
-async def test_chosen_name_cannot_impersonate_another_subject(tmp_path: Path) -> None:
+async def test_username_claim_cannot_impersonate_another_subject(tmp_path: Path) -> None:
     async with serving_logins(tmp_path, oidc={"username_claim": "name"}) as site:
         tokens = site.provider.token(name="billing"), site.provider.token(sub="billing")
         names = [(await site.management.get("/whoami", f":{each}"))["name"] for each in tokens]
@@ -258,7 +258,7 @@ async def test_a_group_whose_role_does_not_exist_is_logged(site: Site) -> None:
     assert logged == ["oidc.roles: own (there is no role late)"]
 
 
-async def test_a_token_file_that_starts_with_bearer_is_explained(
+async def test_token_file_with_a_bearer_prefix_gets_a_helpful_error(
     site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("SYB_PASSWORD", ADMIN_PASSWORD)

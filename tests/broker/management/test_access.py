@@ -51,7 +51,7 @@ async def test_basic_auth_from_a_web_page_is_rejected(site: Site) -> None:
     assert (await site.ask("/overview", origin="https://elsewhere.test")).status == 401
 
 
-async def test_a_required_certificate_and_the_connection_limit_apply(api: Api) -> None:
+async def test_client_certificate_requirement_and_connection_limit_are_enforced(api: Api) -> None:
     async with serving_management(api, needs_certificate=True) as site:
         assert (await site.ask("/overview")).data["reason"] == "a client certificate is required"
     async with serving_management(api, capacity=0) as site:

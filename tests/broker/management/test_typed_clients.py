@@ -19,7 +19,7 @@ REQUIRED = {
 }
 
 
-async def test_lists_have_the_required_fields_with_the_values_that_the_client_has_set() -> None:
+async def test_list_endpoints_return_required_fields_and_actual_consumer_settings() -> None:
     async with serving_amqp() as amqp, serving_management(amqp.api) as site:
         site.declare("q")
         await amqp.api.add_user("ann", "CONSUMER")
@@ -65,7 +65,7 @@ async def test_a_publish_to_the_empty_exchange_name_reaches_the_queue_and_counts
     assert (await site.get("/queues/%2F/q"))["message_stats"]["deliver"] == 1
 
 
-async def test_parked_messages_count_as_messages(site: Site) -> None:
+async def test_parked_dead_letters_count_in_messages_and_messages_dlx_but_not_ready(site: Site) -> None:
     arguments = {"x-dead-letter-exchange": "missing", "x-dead-letter-strategy": "at-least-once", "x-message-ttl": 100}
     await site.change("PUT", "/queues/%2F/q", {"durable": True, "arguments": {"x-queue-type": "quorum", **arguments}})
     site.api.log.apply(batch(site.api.admin, ("q", b"a")))

@@ -72,7 +72,7 @@ async def test_setting_a_password_hash_changes_the_password_and_keeps_sessions(s
     assert [(await site.ask("/whoami", login)).status for login in ("ann:ann", "ann:new")] == [401, 200]
 
 
-async def test_an_empty_hash_removes_the_password_once(site: Site) -> None:
+async def test_empty_password_hash_disables_password_login_and_is_idempotent(site: Site) -> None:
     await site.change("PUT", "/users/ann", {"password": "ann", "tags": "management"})
     await site.change("PUT", "/users/ann", {"password_hash": "", "tags": "management"})
     index, shown = site.api.log.machine.applied_index, await site.get("/users/ann")
@@ -105,7 +105,7 @@ async def test_permissions_and_tags_from_before_an_upgrade_keep_their_effect_unt
     assert not [each for each in old_site.api.log.machine.roles() if each.expressions]
 
 
-async def test_in_state_version_4_equal_permissions_share_a_role_that_ends_with_its_last_user(old_site: Site) -> None:
+async def test_state_version_4_shares_one_role_per_permission_set_and_deletes_it_when_unused(old_site: Site) -> None:
     for user in ("ann", "bob"):
         await old_site.change("PUT", f"/users/{user}", {"password": user, "tags": ""})
         await old_site.change("PUT", f"/permissions/%2F/{user}", ALL)

@@ -264,7 +264,7 @@ async def test_a_member_may_move_to_another_address(tmp_path: Path, monkeypatch:
         await group.equal_states()
 
 
-async def test_a_member_that_missed_every_change_finds_the_new_members(
+async def test_member_offline_while_all_peers_were_replaced_rejoins_the_cluster(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(transport_module, "STAND_IN_S", 0.3)

@@ -73,7 +73,7 @@ async def test_diverged_member_saves_its_state_for_diagnosis_and_gets_a_snapshot
     await until(lambda: not (directory / "DIVERGED").exists(), "the marker is gone")
 
 
-async def test_until_its_snapshot_a_diverged_member_serves_no_client_but_counts_for_the_quorum(
+async def test_diverged_member_rejects_clients_but_counts_toward_quorum_until_it_gets_a_snapshot(
     group: Group, root: Root
 ) -> None:
     leader, (victim, other) = await group.leader(), await group.followers()

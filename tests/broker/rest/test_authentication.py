@@ -129,7 +129,7 @@ async def test_cross_site_image_request_cannot_use_cached_basic_auth(site: Site)
     assert await site.counts("orders") == (1, 0)
 
 
-async def test_a_guess_that_waited_for_another_request_is_throttled_too(
+async def test_login_throttle_is_rechecked_after_waiting_for_a_concurrent_password_check(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     callers = site.api.server.services.gate.passwords
@@ -167,7 +167,7 @@ async def test_basic_auth_has_the_permissions_of_its_user(site: Site) -> None:
     assert statuses == [403, 200]
 
 
-async def test_old_and_new_password_share_a_consumer_during_rotation(site: Site) -> None:
+async def test_old_and_new_password_share_a_basic_auth_session_during_rotation(site: Site) -> None:
     async def rotate(password: str) -> None:
         user = {"username": "ann", "owner": {"name": "test"}, "password_version": "1", "grace_ms": 5_000}
         assert (await site.ask("POST", "/Accounts/ApplyUser", {**user, "password": password})).status == 200

@@ -61,7 +61,7 @@ async def test_a_message_that_is_being_leased_when_its_caller_hangs_up_is_requeu
     await wait_until_requeued(site)
 
 
-async def test_a_message_whose_caller_leaves_just_before_the_response_is_requeued(site: Site) -> None:
+async def test_message_is_requeued_if_the_client_disconnects_just_before_the_response(site: Site) -> None:
     await site.create_queue("orders")
     await site.publish("orders", "x")
     has_left = asyncio.Event()

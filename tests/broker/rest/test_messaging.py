@@ -96,7 +96,7 @@ async def test_an_idempotency_key_stores_a_message_once_and_a_rejection_does_not
 
 
 @pytest.mark.slow
-async def test_a_request_of_the_python_client_gets_its_reply_through_headers(site: Site) -> None:
+async def test_rest_consumer_can_reply_to_a_python_client_request_using_reply_to_headers(site: Site) -> None:
     await site.create_queue("orders")
 
     async def respond() -> None:

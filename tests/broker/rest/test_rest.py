@@ -125,7 +125,7 @@ async def test_a_user_without_permissions_sees_no_accounts_roles_and_routes(site
     assert (await site.ask("GET", "/info/routing")).data == {"keys": []}
 
 
-async def test_a_path_with_the_word_metrics_needs_a_session_too(site: Site) -> None:
+async def test_api_path_containing_metrics_does_not_bypass_authentication(site: Site) -> None:
     site.headers = {}
     assert (await site.ask("GET", "/info/routing/metrics")).status == 401
 

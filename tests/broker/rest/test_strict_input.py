@@ -68,7 +68,7 @@ async def test_error_states_the_cause(site: Site, method: str, path: str, body: 
     assert (response.status, text in response.data["message"]) == (400, True), response.text
 
 
-async def test_a_password_of_the_wrong_type_is_not_quoted(site: Site) -> None:
+async def test_password_of_the_wrong_type_is_not_echoed_in_the_error(site: Site) -> None:
     for path in ("/login", "/Messages/Login"):
         response = await site.ask("POST", path, {"username": "ann", "password": 73195})
         assert (response.status, "73195" in response.text) == (400, False)
@@ -116,7 +116,7 @@ def test_a_field_may_be_spelled_in_snake_case() -> None:
     assert read_message(json.dumps(given).encode(), mq_pb2.QueueInfo()) == expected
 
 
-async def test_an_empty_selection_purges_and_redrives_nothing(site: Site) -> None:
+async def test_purge_and_redrive_reject_an_empty_selection(site: Site) -> None:
     queue = {"routing_key": "q", "name": "q", "size": 10, "retryLimit": 1, "hasDLQueue": True}
     assert (await site.ask("POST", "/queue/create", queue)).status == 201
     await site.publish("q", "dead")
@@ -149,7 +149,7 @@ async def test_the_largest_body_is_accepted_when_all_of_it_is_escaped(site: Site
     assert (await site.ask("POST", "/broker/submit", {"routingKey": "orders", "data": text})).status == 202
 
 
-async def test_a_batch_may_have_more_values_than_other_requests(site: Site) -> None:
+async def test_batch_publish_accepts_40000_messages_despite_the_json_value_limit(site: Site) -> None:
     await site.create_queue("orders")
     await site.publish("orders", *["x"] * 40_000)
 

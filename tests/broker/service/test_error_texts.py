@@ -77,7 +77,7 @@ def test_reserved_phrase_formed_by_concatenation_is_not_sent() -> None:
     assert build_text("{} {}", *parts) == "the request was refused"
 
 
-def test_a_harmless_name_stays_as_it_is() -> None:
+def test_name_without_a_reserved_phrase_is_not_redacted() -> None:
     assert quote("orders:eu/west %1") == "'orders:eu/west %1'"
     assert quote("größe") == "'größe'"
     assert quote("a\nb\x00\u2028") == r"'a\x0ab\x00\u2028'"

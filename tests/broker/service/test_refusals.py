@@ -240,7 +240,7 @@ def test_a_transient_error_has_a_retry_delay() -> None:
     assert rejection_error(Rejected(Reason.QUEUE_NOT_FOUND, "q")).retry_after_s is None
 
 
-def test_a_failed_batch_names_ten_ids_and_counts_all_by_cause() -> None:
+def test_batch_ack_error_lists_ten_ids_and_counts_all_failures_by_reason() -> None:
     failures = (AckFailure(0, 9_000, Reason.MESSAGE_NOT_FOUND), AckFailure(1 << 20, 1_000, Reason.LEASE_LOST))
     error = batch_ack_error(failures, [UUID] * refusals.FAILED_IDS_SHOWN_MAX, 10_000)
     assert error.code == "FAILED_PRECONDITION"

@@ -130,7 +130,7 @@ def test_rejected_publish_does_not_fail_the_rest_of_its_batch(replicas: Replicas
     assert replicas.fetch(root, "q") == [first, first + 4, first + 10]
 
 
-def test_batch_with_runs_inconsistent_with_its_bodies_stores_nothing(replicas: Replicas) -> None:
+def test_batch_whose_declared_sizes_mismatch_its_bodies_stores_nothing(replicas: Replicas) -> None:
     good = batch(replicas.root, ("q", b"1"))
     reply = replicas.apply(EnqueueBatch((good, replace(good, runs=(EnqueueRun(0, 2, 1),)))))
     assert (reply, replicas.stats("q").ready) == (Rejected(Reason.INTERNAL, "ValueError"), 0)
@@ -165,7 +165,7 @@ def test_publishes_of_a_batch_with_one_routing_key_follow_their_own_exchanges(re
     assert (replicas.stats("a").ready, replicas.stats("b").ready) == (1, 2)
 
 
-def test_commands_in_a_batch_have_no_field_of_a_later_version_than_the_batch() -> None:
+def test_batched_command_fields_need_no_newer_state_version_than_the_batch() -> None:
     """They are written with all their fields. A later field needs a new command, which waits for its own version."""
     for kind in (Enqueue, EnqueueFrame, *get_args(ConsumerCommand)):
         assert max(kind.fields_since.values(), default=1) <= max(
@@ -232,7 +232,7 @@ def test_broken_stream_counts_a_failed_attempt_only_for_its_own_message(replicas
     assert [each.failures for each in replicas.machine.peek("q", 0)] == [1, 0]
 
 
-def test_one_command_renews_a_process_leases_by_id_range(replicas: Replicas) -> None:
+def test_renew_all_extends_only_leases_of_the_given_process_and_consumer_id_range(replicas: Replicas) -> None:
     root = replicas.root
     replicas.publish("q", 4)
     streams = [stream_of(root, "a"), stream_of(root, "b"), stream_of(root, "b", b"process2"), stream_of(root, "c")]

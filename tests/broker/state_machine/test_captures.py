@@ -134,7 +134,7 @@ def test_discarded_pages_are_rewritten() -> None:
     assert disk.load().dump() == machine.dump()
 
 
-def test_incremental_checkpoint_keeps_the_grace_period_that_an_upgrade_starts() -> None:
+def test_incremental_checkpoint_keeps_the_retention_grace_period_started_by_an_upgrade() -> None:
     log, disk, headers = Replicas(version=5), Disk(), header_set({"h": "x" * 100})
     log.apply(PutVhost(log.root, "", VhostSettings(max_bytes=10 * len(headers)), max_share=50))
     log.apply(stream_declaration(log.root, "s", retention_bytes=len(headers)))

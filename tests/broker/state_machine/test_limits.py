@@ -67,7 +67,7 @@ def test_consumers_per_queue_are_limited(replicas: Replicas, monkeypatch: pytest
     assert replicas.fetch(replicas.root, "q") == sent[1:]
 
 
-def test_an_access_list_has_a_limit(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_access_list_length_is_limited(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "ACCESS_LIST_ENTRIES_MAX", 2)
     replicas.declare("q")
     long = SetQueueAccess(replicas.root, "q", (), ("a", "b", "c"))

@@ -163,7 +163,7 @@ def test_user_disabled_by_an_administrator_stays_disabled_across_a_restore(repli
     assert "DENY" in replicas.machine.vhost(0).user("ann").roles
 
 
-def test_controller_cannot_claim_a_root_user_itself_or_a_shared_role(replicas: Replicas) -> None:
+def test_controller_cannot_manage_root_users_its_own_user_or_shared_roles(replicas: Replicas) -> None:
     replicas.user("boss", "ROOT")
     admin = replicas.user("admin", "ADMIN")
     assert apply_user(replicas, username="boss") == Rejected(Reason.USER_PROTECTED, "boss")
@@ -192,14 +192,16 @@ def test_a_rotation_keeps_sessions_and_the_previous_password_for_the_grace_perio
     assert passwords(replicas) == (THIRD, None), "a shorter grace period applies at once"
 
 
-def test_rotation_keeps_the_password_in_use_if_its_successor_was_never_delivered(replicas: Replicas) -> None:
+def test_unconfirmed_password_rotations_keep_the_original_as_the_previous_password(replicas: Replicas) -> None:
     apply_user(replicas)
     apply_user(replicas, SECOND, password_version="")
     apply_user(replicas, THIRD, password_version="")
     assert passwords(replicas) == (THIRD, FIRST)
 
 
-def test_adopted_password_gets_a_grace_period_and_a_manual_change_is_reverted(replicas: Replicas) -> None:
+def test_apply_user_keeps_a_preexisting_password_for_the_grace_period_and_reverts_manual_changes(
+    replicas: Replicas,
+) -> None:
     replicas.apply(CreateUser(replicas.root, "ann", FIRST))
     apply_user(replicas, SECOND)
     assert passwords(replicas) == (SECOND, FIRST)
@@ -209,7 +211,7 @@ def test_adopted_password_gets_a_grace_period_and_a_manual_change_is_reverted(re
     assert passwords(replicas) == (SECOND, None)
 
 
-def test_an_owner_releases_a_user_or_deletes_it_with_its_role(replicas: Replicas) -> None:
+def test_release_user_clears_ownership_or_deletes_the_user_and_its_role(replicas: Replicas) -> None:
     root, machine = replicas.root, replicas.machine
     apply_user(replicas)
     assert replicas.apply(ReleaseUser(root, "ann", "two", True)) == Rejected(Reason.OTHER_OWNER, "ann", ("one",))

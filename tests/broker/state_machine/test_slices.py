@@ -71,7 +71,7 @@ def test_restarts_do_not_change_state_digests(seed: int, monkeypatch: pytest.Mon
 
 @pytest.mark.slow
 @pytest.mark.parametrize("commit", [THIRD, FOURTH, FIFTH])
-def test_released_checkpoint_and_its_log_give_the_same_digests(commit: str) -> None:
+def test_checkpoint_of_an_earlier_release_has_the_same_digests_as_its_replayed_log(commit: str) -> None:
     release, program = installed(commit), RANDOM.format(seed=5, length=1_000)
     command = [release.python, "-c", program + _WRITE_CHECKPOINT]
     root, pages = msgspec.msgpack.decode(subprocess.check_output(command, cwd=release.source, timeout=500))
@@ -119,7 +119,7 @@ def test_only_queue_options_omit_defaults_from_the_digest() -> None:
     }
 
 
-def test_slices_cover_the_state_exactly_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_digest_slices_cover_the_state_exactly_once(monkeypatch: pytest.MonkeyPatch) -> None:
     machine = with_backlog(10)
     [whole] = read_passes(machine)
     monkeypatch.setattr(slices, "SLICE_BYTES", 1)

@@ -146,7 +146,7 @@ def test_the_lag_of_a_reader_is_measured_against_the_retention_by_bytes() -> Non
     assert view(log.machine).measure_lags([*view(log.machine).readers()], log.now_ms) == [0.75, 0.25, 0]
 
 
-def test_disk_guard_blocks_only_growing_streams() -> None:
+def test_low_disk_hold_rejects_only_publishes_that_would_grow_a_stream() -> None:
     log = with_stream()
     log.apply(stream_declaration(log.root, "bounded", retention_bytes=1))
     log.declare("q")
@@ -167,7 +167,7 @@ def test_stream_at_the_maximum_size_rejects_publishes(monkeypatch: pytest.Monkey
     assert reason_of(log.apply(batch(log.root, ("s", b"x")))) is Reason.QUEUE_FULL
 
 
-def test_a_replay_does_not_revive_a_trimmed_body() -> None:
+def test_stream_replay_skips_messages_deleted_by_retention() -> None:
     log = with_stream(retention_ms=1_000)
     log.declare("q")
     messages = (c.ReplayedMessage(log.publish("s")[0], 4, 0, 0, ""),)

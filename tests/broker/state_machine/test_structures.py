@@ -94,7 +94,7 @@ def test_table_behaves_like_an_ordered_dict_across_checkpoints(seed: int) -> Non
                 table, model = loaded, OrderedDict(expected)
 
 
-def test_remaining_range_does_not_retain_histories_of_removed_ones() -> None:
+def test_range_set_frees_delivery_metadata_of_removed_ranges() -> None:
     held = RangeSet(Paged())
     held.add(MessageRange(0, 1, 10, 0))
     for deadline_ms in range(500):
@@ -185,7 +185,7 @@ def encoded(piece: MessageRange) -> bytes:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
-def test_recent_outcomes_keep_the_newest_ids_without_false_positives(
+def test_recent_ack_cache_keeps_the_newest_ids_without_false_positives(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "RETRY_IDS_MAX", 40)
@@ -207,7 +207,7 @@ def test_recent_outcomes_keep_the_newest_ids_without_false_positives(
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_move_records_map_both_ways_across_checkpoints(seed: int) -> None:
+def test_moved_message_index_maps_keys_to_log_positions_and_back_across_checkpoints(seed: int) -> None:
     rng, pages = random.Random(seed), Pages()
     records, model = MoveRecords(Paged()), dict[int, tuple[int, DeadLetterInfo | None]]()
     free = rng.sample(range(10_000), 500)
@@ -257,7 +257,7 @@ def test_pair_index_supports_point_and_range_lookups(seed: int) -> None:
         assert list(pairs.between(start, end)) == sorted(n for n in model if start <= n < end)
 
 
-def test_capture_slice_is_bounded_by_bytes_and_page_count() -> None:
+def test_checkpoint_page_batch_is_bounded_by_bytes_and_page_count() -> None:
     table: Table[int, int] = Table(1, encode_rows)
     for key in range(100):
         table.put(key, key)
@@ -281,7 +281,7 @@ def test_descending_inserts_fill_chunks_as_densely_as_ascending_ones() -> None:
     assert len(held._chunks) <= 2 * 100 / ranges.CHUNK_RANGES
 
 
-def test_a_queue_that_uses_no_feature_takes_less_than_3_kib() -> None:
+def test_queue_with_default_options_uses_less_than_3_kib() -> None:
     definition = QueueDefinition()
     tracemalloc.start()
     try:

@@ -69,7 +69,7 @@ def test_data_directory_of_release_0_1_opens_with_the_same_state(tmp_path: Path)
         (ExtendedCommand(5, 0, "why"), [100, 5, 0, "why"], 3),
     ],
 )
-def test_fields_that_are_not_used_are_not_written_and_need_no_version(
+def test_default_valued_command_fields_are_not_encoded_and_need_no_newer_state_version(
     command: ExtendedCommand, written: list[object], needed: int
 ) -> None:
     data = entry(command)[33:]
@@ -123,6 +123,6 @@ def test_version_only_increases_and_triggers_a_checkpoint_that_older_releases_re
     assert not state.wants_checkpoint
 
 
-def test_every_rule_that_depends_on_the_version_has_a_name() -> None:
+def test_state_version_checks_use_named_constants_instead_of_literals() -> None:
     sources = Path(versions.__file__).parent.rglob("*.py")
     assert [path.name for path in sources if re.search(r"version (?:[<>]=?|[=!]=) \d", path.read_text())] == []

@@ -46,9 +46,7 @@ async def test_slow_disk_read_does_not_block_the_event_loop(tmp_path: Path, monk
         assert decode_command(member.payload(indexes[0])) == root.message(BODY)
 
 
-async def test_a_disk_that_hangs_blocks_two_threads_and_nothing_else(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_hung_disk_blocks_only_the_read_ahead_threads(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with running(Group(tmp_path, size=1)) as group:
         member = group.running[1]
         _, indexes = await with_bodies_on_disk(member, 1)

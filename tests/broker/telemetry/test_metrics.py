@@ -455,7 +455,7 @@ def test_counters_never_decrease_when_queues_are_deleted_or_recreated(
     assert counted(b=5_001, new_d=6) == (14, 28), "a queue is made anew"
 
 
-def test_queues_are_shown_once_the_member_has_caught_up(metrics: Metrics) -> None:
+def test_queue_metrics_are_exported_only_after_the_member_has_caught_up(metrics: Metrics) -> None:
     """Until then their counters are those of an older checkpoint, and lower than before its restart."""
     shop = queue("q", counters=QueueCounters(published=5))
     metrics.watch(Member(Machine(shop, deleted=3), replace(STATUS, has_caught_up=False)))
@@ -466,7 +466,9 @@ def test_queues_are_shown_once_the_member_has_caught_up(metrics: Metrics) -> Non
     assert page(metrics)['sybline_messages_published_total{queue="q"}'] == 5
 
 
-def test_queue_alerts_have_series_beyond_the_cap(metrics: Metrics, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_alert_metrics_cover_queues_beyond_the_series_cap_under_the_other_label(
+    metrics: Metrics, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "QUEUE_METRIC_SERIES_MAX", 1)
     own = queue("q", ready=4, leased=2, bytes=30, max_bytes=100, oldest_unacked_ms=NOW_MS - 70_000)
     full = queue("full", delayed=10, number=1, oldest_unacked_ms=NOW_MS - 9_000)

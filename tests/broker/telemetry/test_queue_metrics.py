@@ -60,7 +60,7 @@ def test_queue_that_becomes_temporary_adds_only_new_counts_to_the_aggregate() ->
     assert page['sybline_messages_published_total{queue="_other"}'] == 7
 
 
-def test_removal_counters_implied_by_options_start_at_zero() -> None:
+def test_expiry_and_overflow_counters_are_exported_from_the_start_if_the_queue_enables_them() -> None:
     page = scrape(
         queue("a", options=QueueFeatures(message_ttl_ms=50, overflow="skip")),
         queue("b", options=QueueFeatures(overflow="drop_oldest"), dead_letters="b-dlq"),

@@ -260,7 +260,7 @@ async def test_connections_without_a_handshake_do_not_block_probes(
             assert (await site.get("/livez"))[0] == 200
 
 
-async def test_a_failed_handshake_frees_its_slot_for_rest(tmp_path: Path) -> None:
+async def test_failed_tls_handshake_frees_its_http_connection_slot(tmp_path: Path) -> None:
     async with serving(tmp_path) as site:
         async with dialled_often(site.http.port, 1) as [(reader, writer)]:
             writer.write(b"GET /livez HTTP/1.1\r\nhost: a\r\n\r\n")
@@ -370,7 +370,7 @@ async def test_certificate_is_served_on_both_ports_with_any_pem_formatting(tmp_p
             assert await site.served_serial(port, site.ca) == new.serial
 
 
-async def test_clients_of_a_dropped_ca_are_rejected(tmp_path: Path) -> None:
+async def test_client_certificates_are_rejected_after_their_ca_is_removed(tmp_path: Path) -> None:
     async with serving(tmp_path, client_auth="required", metrics_need_certificate=True) as site:
         old, new = site.ca, Authority()
         old_client, new_client = old.issue(identity=""), new.issue(identity="")

@@ -11,7 +11,7 @@ from sybline_operator.cluster.broker_session import Credentials
 
 
 @pytest.mark.slow
-def test_silent_member_fails_as_unavailable_before_the_call_deadline() -> None:
+def test_unresponsive_member_fails_as_unavailable_before_the_call_deadline() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         admin = GrpcAdmin([f"127.0.0.1:{silent.getsockname()[1]}"], Credentials("a", "b"))
         with pytest.raises(AdminError, match=r"^TransferLeadership: UNAVAILABLE: "):  # not DEADLINE_EXCEEDED

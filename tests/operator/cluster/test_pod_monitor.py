@@ -88,7 +88,7 @@ def test_pod_monitor_is_applied_once_and_reported() -> None:
         ([{"scrapes": 5, "last_scrape_age_s": 151.0}, SCRAPED], "orders-0"),
     ],
 )
-def test_condition_requires_actual_scrapes(members: list[Json], who: str) -> None:
+def test_monitored_condition_is_false_until_members_are_scraped(members: list[Json], who: str) -> None:
     fact = keep(Server(200), *members)
     assert (fact.is_true, fact.reason) == (False, "NotScraped")
     assert f"has not scraped {who} recently" in fact.message
@@ -100,12 +100,12 @@ def test_restart_or_long_scrape_interval_is_not_reported_as_an_outage() -> None:
     assert keep(Server(200), {"scrapes": 5, "last_scrape_age_s": 290.0}, interval="5m").is_true
 
 
-def test_older_members_are_not_reported_as_unscraped() -> None:
+def test_members_without_scrape_statistics_are_not_reported_as_unscraped() -> None:
     assert keep(Server(200), {}, {}).is_true
     assert keep(Server(200), {}, SCRAPED).is_true
 
 
-def test_a_pod_monitor_of_another_owner_stays() -> None:
+def test_unowned_pod_monitor_is_reported_and_not_deleted() -> None:
     labels: Json = {"team": "shop"}
     server = Server(200, {"metadata": {"uid": "7", "labels": labels}})
     fact = keep(server)

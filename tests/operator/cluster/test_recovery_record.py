@@ -65,7 +65,7 @@ def test_quorum_loss_duration_is_read_from_the_condition() -> None:
     assert seen_in(None, {"conditions": [{**condition, "status": "True"}]}).without_quorum_s == 0.0
 
 
-def test_only_a_completed_request_is_remembered() -> None:
+def test_recovery_request_is_read_from_the_status_only_if_completed() -> None:
     told = recovery.show_completed("r")
     assert seen_in(None, {"recovery": told}).completed == "r"
     assert seen_in(None, {"recovery": {**told, "phase": "Offered"}}).completed == ""

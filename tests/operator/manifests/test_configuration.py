@@ -117,7 +117,7 @@ def test_config_file_combines_spec_and_operator_settings() -> None:
     assert tree["member"]["cluster_id"] == "shop.orders"
 
 
-def test_whitespace_around_a_value_of_the_spec_does_not_reach_the_members() -> None:
+def test_whitespace_around_spec_config_values_is_stripped() -> None:
     """Members of release 0.1.0 would refuse the file."""
     tree = written(wanted(log={"level": "debug\n"}, limits={"body_bytes_max": " 1MiB"}, queues={"lease_s": 5}))
     assert (tree["log"], tree["limits"], tree["queues"]) == (
@@ -150,7 +150,7 @@ def test_config_map_contains_the_config_file() -> None:
     assert config_map(wanted(queues={"lease_s": 5}), "text")["data"][CONFIG_KEY] == "text"
 
 
-def test_version_hold_causes_no_restart_and_works_with_older_members() -> None:
+def test_max_state_version_causes_no_restart_and_works_with_older_members() -> None:
     held = desired.wanted(maxStateVersion=5)
     assert (workload.pod_template(held), written(held)) == (workload.pod_template(wanted()), written(wanted()))
     assert yaml.safe_load(config_map(held, "")["data"][f"{CONFIG_KEY}.optional"])["member"] == {"max_state_version": 5}

@@ -127,7 +127,7 @@ async def test_the_startup_probe_waits_for_a_member_that_does_not_serve_yet(
         await server.stop()
 
 
-def test_an_autoscaler_may_remove_the_node_of_a_member() -> None:
+def test_pods_mark_their_local_volumes_as_safe_to_evict_for_the_cluster_autoscaler() -> None:
     """It keeps nodes whose pods have local volumes, unless an annotation says that these may be deleted."""
     for mine, movable in (("", "tmp"), ("cache", "cache,tmp")):
         annotations = {workload.MOVABLE_ANNOTATION: mine} if mine else {}
@@ -165,7 +165,9 @@ def test_non_pod_settings_cause_no_restart(change: dict[str, Any]) -> None:
         ({"tls": {"mode": "Disabled"}}, "39256003cc8d2e7d", "a645fb6b3434d41a"),
     ],
 )
-def test_another_version_of_the_operator_restarts_no_member(spec: dict[str, Any], template: str, written: str) -> None:
+def test_pod_template_hash_is_stable_across_operator_versions(
+    spec: dict[str, Any], template: str, written: str
+) -> None:
     """A change of this hash restarts every member of every cluster. If it is necessary, the changelog must say so.
 
     If the digest of the user's spec changes, they even restart without an approval, as if the user had changed it.

@@ -71,7 +71,7 @@ def test_rest_is_exposed_outside_kubernetes_only_on_request(service: dict[str, A
     assert [port["port"] for port in network.client_service(wanted(service=service))["spec"]["ports"]] == ports
 
 
-def test_sidecar_keeps_its_existing_port() -> None:
+def test_rest_port_is_remapped_if_a_sidecar_already_uses_it() -> None:
     side = {"name": "side", "image": "side:1", "ports": [{"containerPort": REST_PORT}]}
     desired = wanted(podTemplate={"containers": [side]})
     _, rest = network.client_service(desired)["spec"]["ports"]
@@ -80,7 +80,7 @@ def test_sidecar_keeps_its_existing_port() -> None:
 
 
 @pytest.mark.parametrize(("tls", "http"), [({}, "tls"), ({"mode": "Disabled"}, "http")])
-def test_both_services_name_the_same_protocols(tls: dict[str, Any], http: str) -> None:
+def test_peer_and_client_services_declare_the_same_app_protocols(tls: dict[str, Any], http: str) -> None:
     peers, clients = (
         {port["port"]: port.get("appProtocol") for port in build(wanted(tls=tls))["spec"]["ports"]}
         for build in (network.peer_service, network.client_service)

@@ -46,7 +46,7 @@ def test_certificate_changes_restart_no_pod(change: dict[str, Any]) -> None:
     assert workload.template_hash(workload.pod_template(wanted(tls=change))) == before
 
 
-def test_the_broker_finds_the_files_where_they_are_mounted() -> None:
+def test_broker_tls_settings_point_to_the_mounted_files() -> None:
     settings = broker_settings(wanted(tls={"clientAuth": "Required"}))["tls"]
     [mount] = [each for each in container(wanted())["volumeMounts"] if each["name"] == "tls"]
     files = {settings[key] for key in ("cert_file", "key_file", "ca_file")}
@@ -55,7 +55,7 @@ def test_the_broker_finds_the_files_where_they_are_mounted() -> None:
     assert settings["client_auth"] == "required"
 
 
-def test_probes_and_gateways_use_the_members_protocol() -> None:
+def test_probe_scheme_and_service_app_protocol_follow_the_tls_mode() -> None:
     for desired, scheme, protocol in (
         (wanted(), "HTTPS", "tls"),
         (wanted(tls={"mode": "Disabled"}), "HTTP", "kubernetes.io/h2c"),
@@ -75,7 +75,7 @@ def test_pod_has_no_tls_configuration_when_tls_is_off() -> None:
     assert broker_settings(desired)["tls"] == {"enabled": False}
 
 
-def test_only_the_ca_outlives_the_resource() -> None:
+def test_only_the_ca_secret_has_no_owner_reference() -> None:
     desired = wanted()
     stays = certificates.ca_secret(desired, {}, request="")
     goes = (

@@ -54,7 +54,7 @@ def test_volume_deletion_is_not_advised_before_members_can_respond(made_again: O
     assert "delete the claims" in make_plan(GOAL, replace(silent, pods=late)).waiting
 
 
-def test_cluster_with_terminating_volumes_is_not_recorded(made_again: Observed) -> None:
+def test_cluster_uid_is_not_recorded_while_volumes_are_terminating(made_again: Observed) -> None:
     assert made_again.workload is not None
     leaving = replace(made_again, workload=replace(made_again.workload, deleting=True))
     for seen in (

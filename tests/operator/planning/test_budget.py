@@ -119,13 +119,13 @@ def test_single_member_awaiting_peers_has_no_disruption_budget() -> None:
     assert pods_needed(3, members(1)) is None
 
 
-def test_without_a_confirmed_view_no_pod_may_be_evicted() -> None:
+def test_no_pod_may_be_evicted_while_the_membership_is_unknown() -> None:
     seen = replace(members(3), membership=None)
     assert pods_needed(3, seen) == 3
 
 
 @pytest.mark.parametrize("voters", [2, 3, 5])
-def test_one_eviction_is_allowed_while_ready_members_reject_the_password(voters: int) -> None:
+def test_one_eviction_is_allowed_while_ready_members_reject_the_operators_password(voters: int) -> None:
     workload = WorkloadSeen(voters, {}, "a", "10Gi")
     seen = replace(members(voters), membership=None, workload=workload, locked_out="no entry")
     wanted = 7  # no member joins meanwhile

@@ -49,7 +49,7 @@ def test_no_volume_is_expanded_if_one_cannot_be() -> None:
     assert "data-orders-2 cannot grow to 2Gi: the class" in disks.expansion_blocker("2Gi", found)
 
 
-def test_statefulset_waits_for_the_provisioner_and_reports_its_message() -> None:
+def test_statefulset_recreation_waits_for_the_resize_and_reports_the_provisioner_error() -> None:
     slow = replace(claim(1, 2, has=1), resizing="ControllerResizeError: no space")
     found = seen(claim(0, 2), slow, claim(2, 2))
     assert disks.next_step("2Gi", found) is None

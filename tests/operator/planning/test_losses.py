@@ -83,7 +83,9 @@ def test_new_cluster_that_is_scaled_down_accepts_messages_with_fewer_voters() ->
 
 
 @pytest.mark.slow
-def test_service_selects_members_only_after_a_majority_first_votes(kube: Kube, see: Callable[[Observed], None]) -> None:
+def test_client_service_selects_pods_only_once_a_majority_have_become_voters(
+    kube: Kube, see: Callable[[Observed], None]
+) -> None:
     alone, whole = founded_alone(), World("a")
     run(whole, GOAL)
     see(alone.observe())
@@ -155,7 +157,9 @@ def test_status_reports_tolerated_node_and_disk_failures(seen: Observed, nodes: 
     st.integers(0, 7),
     st.sets(st.integers(0, 6)),
 )
-def test_any_tolerated_failures_leave_a_quorum(nodes: list[int], down: int, lagging: int, lost: set[int]) -> None:
+def test_reported_failure_tolerance_always_leaves_a_quorum(
+    nodes: list[int], down: int, lagging: int, lost: set[int]
+) -> None:
     down = min(down, len(nodes))
     seen = members(len(nodes), down=down, lagging=min(lagging, len(nodes) - down))
     pods = tuple(replace(pod, node=f"node{node}") for pod, node in zip(seen.pods, nodes, strict=True))

@@ -42,7 +42,7 @@ def test_member_address_is_restored_once_it_is_free() -> None:
     assert [s.pod for s in steps if isinstance(s, UpdateMember)] == [NAMES.pod(2), NAMES.pod(1)]
 
 
-def test_member_on_a_restored_volume_does_not_count_until_resynced() -> None:
+def test_member_on_a_restored_volume_is_removed_and_rejoins_as_a_learner() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     copied = world.disks[1]
@@ -115,7 +115,7 @@ def test_restart_does_not_destroy_the_only_volume_after_its_claim_was_deleted(re
     assert plan.refusal in (Refusal.NOT_SAFE_TO_STOP, Refusal.NO_QUORUM, Refusal.POD_CANNOT_START)
 
 
-def test_no_member_is_removed_while_a_remaining_one_lacks_the_data() -> None:
+def test_scale_down_waits_until_a_remaining_member_that_lost_its_disk_has_caught_up() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.lose_disk(0)
@@ -130,7 +130,7 @@ def test_no_member_is_removed_while_a_remaining_one_lacks_the_data() -> None:
 
 
 @pytest.mark.parametrize("template", ["b", "bad"])
-def test_needed_terminating_volume_is_kept_even_if_the_status_is_lost(template: str) -> None:
+def test_terminating_volume_needed_for_quorum_is_kept_even_if_the_status_is_lost(template: str) -> None:
     world = World("a")
     settle(world, Goal(2, "a"))
     world.delete_claim(1)
@@ -204,7 +204,7 @@ def test_other_members_join_although_a_learners_node_is_lost() -> None:
     settle(world, Goal(5, "a"))
 
 
-def test_restored_volume_is_not_replaced_while_the_previous_learner_is_lost() -> None:
+def test_next_restored_volume_is_not_replaced_while_the_previous_learner_is_unreachable() -> None:
     """Otherwise only one full copy would be left."""
     world, goal = World("a"), Goal(3, "a")
     settle(world, goal)
@@ -218,7 +218,7 @@ def test_restored_volume_is_not_replaced_while_the_previous_learner_is_lost() ->
     assert len(world.voters()) == 2
 
 
-def test_a_disk_copied_from_another_member_is_reported_and_others_do_not_wait() -> None:
+def test_cloned_volume_is_reported_and_does_not_block_repair_of_other_members() -> None:
     world = World("a")
     settle(world, Goal(5, "a"))
     world.disks[2] = world.disks[0]

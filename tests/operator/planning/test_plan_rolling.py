@@ -109,7 +109,7 @@ def test_broken_sidecar_of_a_ready_broker_is_replaced_once_fixed(replicas: int) 
 
 
 @pytest.mark.parametrize("replicas", [0, 1, 2, 3])
-def test_rejected_pods_get_a_fixed_template_without_approval(replicas: int) -> None:
+def test_template_fix_needs_no_approval_if_pod_creation_is_rejected(replicas: int) -> None:
     """For instance, a quota demands a limit that the template lacks. Then there is no pod that could say so."""
     world = World("a", refused={"refused"})
     if replicas:
@@ -151,7 +151,7 @@ def test_deleting_a_pod_does_not_bypass_approval() -> None:
 
 @pytest.mark.parametrize("is_running", [False, True])
 @pytest.mark.parametrize("in_force", ["a", "b"])
-def test_only_a_persistent_crash_bypasses_approval(in_force: str, is_running: bool) -> None:
+def test_only_a_persistently_crashing_pod_gets_a_new_template_without_approval(in_force: str, is_running: bool) -> None:
     """An OOM-killed container restarts by itself, even during a rollout."""
     world = World("a")
     settle(world, Goal(3, "a"))
@@ -181,7 +181,7 @@ def test_member_with_an_unmet_readiness_gate_is_not_restarted_without_approval()
     assert make_plan(Goal(3, "b", may_restart=False), behind).step is None
 
 
-def test_needed_member_that_crashed_once_is_not_considered_stuck() -> None:
+def test_member_needed_for_quorum_is_not_restarted_after_a_single_crash() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.template = "b"  # a roll is under way
@@ -245,7 +245,7 @@ def test_rollout_proceeds_despite_an_unschedulable_new_pod() -> None:
     assert shown.refusal is Refusal.POD_CANNOT_START, "no other pod gets a template that fails there"
 
 
-def test_template_that_partitions_a_majority_can_still_be_fixed() -> None:
+def test_template_that_causes_quorum_loss_can_still_be_replaced() -> None:
     """The rollout stops at the first pod. A second pod gets the template when its node is drained."""
     world = World("a")
     settle(world, Goal(3, "a"))
@@ -318,7 +318,7 @@ def test_lagging_member_is_restarted_first() -> None:
     settle(world, Goal(3, "b"))
 
 
-def test_rollout_does_not_wait_for_a_learner_that_needs_it_to_catch_up() -> None:
+def test_rollout_proceeds_if_a_learner_can_catch_up_only_with_the_new_template() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.starved = {(2, "a")}
@@ -327,14 +327,14 @@ def test_rollout_does_not_wait_for_a_learner_that_needs_it_to_catch_up() -> None
     settle(world, Goal(3, "b"))
 
 
-def test_rollout_needed_for_catch_up_does_not_wait_for_removals() -> None:
+def test_rollout_precedes_scale_down_if_lagging_members_need_the_new_template() -> None:
     world = World("a")
     settle(world, Goal(5, "a"))
     world.starved = {(1, "a"), (2, "a")}
     settle(world, Goal(3, "b"))
 
 
-def test_last_member_gets_the_template_that_it_needs_to_catch_up() -> None:
+def test_scale_down_to_one_updates_the_lagging_remaining_member_first() -> None:
     world = World("a")
     settle(world, Goal(2, "a"))
     world.leader, world.starved = world.disks[1], {(0, "a")}

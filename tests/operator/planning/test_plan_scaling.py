@@ -64,7 +64,7 @@ def test_second_voter_is_added_although_the_third_pod_is_unschedulable() -> None
     assert isinstance(make_plan(Goal(3, "a"), unplaced).step, PromoteMember)
 
 
-def test_external_member_is_not_awaited() -> None:
+def test_external_member_does_not_block_convergence_or_rollouts() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     seen = world.observe()
@@ -130,7 +130,7 @@ def test_leader_transfers_leadership_before_its_removal() -> None:
     assert kinds.index(HandOver) < kinds.index(RemoveMember)
 
 
-def test_the_member_that_leaves_next_is_not_made_the_leader() -> None:
+def test_scale_down_transfers_leadership_to_a_member_that_will_remain() -> None:
     world = World("a")
     settle(world, Goal(5, "a"))
     world.leader = next(m.id for m in world.members if m.name == NAMES.pod(4))
@@ -198,14 +198,14 @@ def test_second_voter_is_added_although_the_third_never_starts(third: str) -> No
     assert step.pod == NAMES.pod(1)
 
 
-def test_seed_is_removed_after_a_crash_between_bootstrap_and_status_update() -> None:
+def test_bootstrap_seed_is_removed_after_a_crash_between_bootstrap_and_status_update() -> None:
     world = World("a")
     settle(world, Goal(1, "a"))
     world.has_seed = True
     assert make_plan(Goal(1, "a"), world.observe()).step == RecordFounding(77)
 
 
-def test_a_learner_is_promoted_before_anything_else_begins() -> None:
+def test_learner_promotion_takes_precedence_over_scaling_and_rollouts() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.members[2].voter = False

@@ -42,7 +42,7 @@ def test_election_counts_as_quorum_loss_only_after_a_timeout() -> None:
         assert make_plan(Goal(3, "a"), replace(seen, recovery=waited, was_open=False)).refusal is None
 
 
-def test_a_new_cluster_that_waited_long_for_an_image_still_has_time_to_bootstrap() -> None:
+def test_bootstrap_timeout_excludes_time_spent_pulling_the_image() -> None:
     seen = replace(LostWorld.of(3).observe(), membership=None, was_open=False)
     seen = replace(seen, recovery=replace(seen.recovery, without_quorum_s=3_600.0))
     for running_s, refusal in ((10.0, None), (limits.START_S, Refusal.NO_QUORUM)):
@@ -165,7 +165,7 @@ def test_restarting_members_are_awaited_and_reported() -> None:
     assert loss.text.endswith("enough to elect a leader are starting: wait")
 
 
-def test_responsive_majority_without_a_leader_is_advised_to_wait() -> None:
+def test_status_advises_waiting_if_a_majority_responds_but_has_no_leader() -> None:
     world = lost(2)
     world.leader = 0
     world.without_quorum_s = 10_000.0
@@ -196,7 +196,7 @@ def test_ready_but_unreachable_members_are_reported() -> None:
     assert {fact.type: fact.is_true for fact in found}["Available"], "clients are served"
 
 
-def test_members_of_two_clusters_are_not_compared() -> None:
+def test_no_recovery_is_offered_if_members_belong_to_different_clusters() -> None:
     world = lost(1, 2)
     seen = world.observe()
     stranger = replace(seen.statuses["orders-0"], cluster_uid=9)
@@ -255,7 +255,7 @@ def test_without_a_quorum_nothing_is_bootstrapped_even_when_the_status_was_wiped
 
 
 @pytest.mark.parametrize("wiped", [False, True])
-def test_a_resource_recreated_over_old_disks_finds_its_cluster_and_bootstraps_no_other(wiped: bool) -> None:
+def test_recreated_resource_adopts_the_cluster_on_existing_volumes_without_bootstrapping(wiped: bool) -> None:
     """The status that named the cluster was deleted with the resource. The new one has fewer replicas than members."""
     world = LostWorld.of(3)
     world.lose_workload(with_pods=True)
@@ -298,7 +298,7 @@ def test_an_unreadable_disk_prevents_the_bootstrap() -> None:
     assert "data-orders-0, data-orders-1, data-orders-2 may have messages" in plan.waiting
 
 
-def test_pods_of_members_that_were_removed_by_hand_come_back() -> None:
+def test_statefulset_manually_scaled_to_zero_is_scaled_back_up() -> None:
     world = LostWorld.of(3)
     world.replicas = 0
     world.wait()
@@ -306,7 +306,7 @@ def test_pods_of_members_that_were_removed_by_hand_come_back() -> None:
     assert (world.replicas, len(world.voters())) == (3, 3)
 
 
-def test_members_of_a_foreign_cluster_are_not_touched() -> None:
+def test_members_with_a_different_cluster_uid_are_not_modified() -> None:
     world = LostWorld.of(3)
     world.bootstrapped_uid = 5
     world.lose_disk(1)
@@ -316,7 +316,7 @@ def test_members_of_a_foreign_cluster_are_not_touched() -> None:
     assert plan.refusal is Refusal.FOREIGN_CLUSTER
 
 
-def test_no_recovery_is_offered_while_a_possibly_newer_member_rejects_the_operator() -> None:
+def test_no_recovery_is_offered_while_a_member_rejects_the_operators_credentials() -> None:
     seen = lost(1, 2).observe()
     loss = recovery.assess(replace(seen, shut=frozenset({"orders-1"})))
     assert loss is not None

@@ -224,7 +224,7 @@ def test_restored_quorum_cancels_the_recovery() -> None:
     assert len(world.voters()) == 3
 
 
-def test_cancelled_recovery_does_not_restart_if_the_newer_member_is_briefly_unreachable() -> None:
+def test_cancelled_recovery_restarts_only_if_requested_again() -> None:
     world = _with_more_on_a_silent_node()
     more, goal = world.disks[1], _begun(world)
     world.node_is_back(1)
@@ -240,7 +240,7 @@ def test_cancelled_recovery_does_not_restart_if_the_newer_member_is_briefly_unre
     assert world.record is not None, "asked for once more, it begins"
 
 
-def test_no_recovery_is_offered_while_a_possibly_newer_member_is_starting() -> None:
+def test_no_recovery_is_offered_while_a_member_with_a_possibly_newer_log_is_starting() -> None:
     world = _with_more_on_a_silent_node()
     world.node_is_back(1)
     assert request_of(world).startswith("orders-1/")
@@ -249,7 +249,7 @@ def test_no_recovery_is_offered_while_a_possibly_newer_member_is_starting() -> N
 
 
 @pytest.mark.parametrize("make", [lambda: lost(2, 3, 4, replicas=5), _with_more_on_a_silent_node])
-def test_recovery_is_cancelled_if_the_survivors_claim_is_deleted_and_an_equal_member_returns(
+def test_recovery_is_cancelled_if_survivor_pvc_is_deleted_and_an_equally_current_member_returns(
     make: Callable[[], LostWorld],
 ) -> None:
     world = make()
@@ -262,7 +262,7 @@ def test_recovery_is_cancelled_if_the_survivors_claim_is_deleted_and_an_equal_me
     assert not request_of(world).startswith(f"{survivor}/")
 
 
-def test_survivor_that_no_longer_matches_the_request_is_not_recovered_again() -> None:
+def test_recovery_is_cancelled_if_the_survivors_log_position_changes() -> None:
     world = lost(1, 2)
     goal = Goal(3, "a", recovery=request_of(world))
     for _ in range(ROUNDS_MAX):

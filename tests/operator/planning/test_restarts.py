@@ -81,7 +81,7 @@ MOMENTS = st.integers(0, 3 * 366 * 24 * 60).map(lambda minutes: datetime(2025, 1
 @settings(deadline=None, max_examples=60)
 @given(windows=st.lists(WINDOWS, min_size=1, max_size=3), now=MOMENTS)
 @example([window("02:30", 1, zone="Europe/Berlin")], datetime(2026, 3, 29, tzinfo=UTC))
-def test_next_opening_is_the_earliest_window_start(windows: list[Window], now: datetime) -> None:
+def test_next_opening_returns_the_earliest_maintenance_window_start(windows: list[Window], now: datetime) -> None:
     opening = next_opening(windows, now)
     assert opening is not None
     assert now < opening <= now + timedelta(days=8)
@@ -199,7 +199,9 @@ def test_operator_upgrade_does_not_stop_a_running_rollout() -> None:
     assert found.changes == ("broker image sybline:1 -> sybline:2", "resources")
 
 
-def test_no_op_spec_change_does_not_approve_an_operator_restart(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_operator_caused_restart_still_needs_approval_after_a_no_op_spec_change(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     said = wanted("sybline:1", image="sybline:1")
     same_pods = running(wanted("sybline:1"), template=said)
     monkeypatch.setattr(workload, "STOP_S", 41)
@@ -208,7 +210,7 @@ def test_no_op_spec_change_does_not_approve_an_operator_restart(monkeypatch: pyt
     assert (found.cause, found.may_restart) == (Cause.OPERATOR, False)
 
 
-def test_terminating_pod_does_not_approve_an_operator_restart() -> None:
+def test_operator_caused_restart_still_needs_approval_while_the_last_outdated_pod_terminates() -> None:
     cpu = {"requests": {"cpu": "1"}}
     before, after = wanted("sybline:1"), wanted("sybline:1", resources=cpu)
     seen = running(before, after, template=after)
@@ -250,7 +252,7 @@ def test_pending_restart_reports_whether_it_affects_scheduling(spec: dict[str, A
     assert pending(wanted(), wanted(**spec)).affects_scheduling is affects_scheduling
 
 
-def test_new_pod_layout_is_an_operator_change_and_waits_for_approval(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pod_template_change_from_an_operator_upgrade_waits_for_approval(monkeypatch: pytest.MonkeyPatch) -> None:
     before = wish(wanted())
     seen = running(wanted())
     monkeypatch.setattr(workload, "STOP_S", 41)
@@ -374,7 +376,9 @@ def test_an_upgrade_of_the_operator_alone_restarts_no_member(spec: dict[str, Any
 @pytest.mark.slow
 @settings(deadline=None, max_examples=60)
 @given(one=SPECS, other=SPECS)
-def test_every_template_change_has_a_reason(one: dict[str, Any], other: dict[str, Any]) -> None:
+def test_every_template_change_caused_by_the_spec_is_listed_in_the_pending_restart(
+    one: dict[str, Any], other: dict[str, Any]
+) -> None:
     before, after = wanted(**one), wanted(**other)
     if wish(before).hash == wish(after).hash:
         return

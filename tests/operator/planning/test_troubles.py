@@ -72,7 +72,7 @@ def test_a_full_disk_is_reported_with_the_name_of_its_member() -> None:
     assert trouble.text == "publishes are rejected: disk is almost full on orders-1"
 
 
-def test_full_member_is_reported_although_the_others_work() -> None:
+def test_resource_alarms_of_a_single_member_are_reported() -> None:
     seen = replace(well(), statuses={NAMES.pod(1): own_status(2, alarms=("disk", "open_files"))})
     [trouble] = troubles(seen, 3)
     assert trouble.text == "orders-1 is low on disk and open files"
@@ -160,7 +160,7 @@ def test_there_is_no_advice_to_delete_the_only_disk_of_a_leader_on_an_unreachabl
     assert "do not delete its claim" in trouble.text
 
 
-def test_pod_with_a_needed_terminating_volume_must_stay_on_its_unreachable_node() -> None:
+def test_status_warns_against_deleting_a_pod_with_a_terminating_pvc_on_an_unreachable_node() -> None:
     lost = with_pod(well(1), 0, ready=False, is_lost=True, trouble="node3 does not respond")
     claims = {name: replace(claim, deleting=True) for name, claim in lost.claims.items()}
     told = troubles(replace(lost, claims=claims, membership=None, bootstrapped_uid=77), 1)
@@ -189,7 +189,7 @@ def test_a_voter_that_lags_is_reported_although_its_pod_is_ready() -> None:
     assert trouble.text == "orders-2 lags"
 
 
-def test_voter_is_reported_with_its_problem() -> None:
+def test_unhealthy_voter_is_reported_with_its_reason() -> None:
     seen = well()
     stalled = replace(seen.members[2], healthy=False, unhealthy_because="the disk hangs or is very slow")
     seen = replace(seen, membership=replace(seen.membership, members=(*seen.members[:2], stalled)))
@@ -224,7 +224,7 @@ def test_member_status_has_version_node_and_volume() -> None:
     assert found["trouble"] == ""
 
 
-def test_recorded_volume_of_a_member_does_not_change() -> None:
+def test_member_status_keeps_the_original_pvc_uid_after_the_pvc_is_recreated() -> None:
     known = {2: Recorded(NAMES.pod(1), "old")}
     away = replace(with_pod(well(), 1, ready=False, running=False), recorded=known)
     assert row(away, 1)["claimUid"] == "old"
@@ -252,7 +252,7 @@ def test_member_records_are_kept_without_a_leader() -> None:
     assert {each["role"] for each in rows} == {"unknown"}
 
 
-def test_unknown_pods_appear_in_the_member_status() -> None:
+def test_member_status_lists_pods_even_if_the_membership_is_unknown() -> None:
     seen = replace(members(2), membership=None)
     assert [each["name"] for each in member_rows(seen)] == [NAMES.pod(0), NAMES.pod(1)]
     assert all("memberId" not in each for each in member_rows(seen))
@@ -288,7 +288,7 @@ def pod_body(*, ready: str, containers_ready: str) -> dict[str, Any]:
         ({"state": {"waiting": {"reason": "ContainerCreating"}}, "started": False}, 300.0),
     ],
 )
-def test_node_downtime_does_not_count_as_time_stuck(broker: dict[str, Any], stuck_s: float) -> None:
+def test_node_downtime_does_not_count_toward_the_stuck_pod_timeout(broker: dict[str, Any], stuck_s: float) -> None:
     body = pod_body(ready="False", containers_ready="False")
     body["status"]["containerStatuses"] = [{"name": "broker", **broker}]
     for condition in body["status"]["conditions"]:

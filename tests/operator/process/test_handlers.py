@@ -127,7 +127,7 @@ async def test_deleted_namespace_does_not_stop_other_watches(
 
 
 @pytest.mark.slow
-async def test_foreign_objects_are_neither_listed_nor_watched(stub: WatchedStub) -> None:
+async def test_child_object_lists_and_watches_are_filtered_by_the_cluster_label(stub: WatchedStub) -> None:
     stub.objects[CLUSTERS.format("here")] = {"items": [], "metadata": {}}
     wanted = {
         (kind, is_watch): "" if kind == "syblineclusters" else CLUSTER_LABEL

@@ -131,7 +131,7 @@ def test_renewal_in_flight_does_not_reacquire_a_released_lease(stub: ApiStub, cl
     assert two.try_once()
 
 
-def test_restarted_process_in_the_same_pod_reacquires_immediately(stub: ApiStub, clock: Clock) -> None:
+def test_restarted_operator_in_the_same_pod_reacquires_its_lease_immediately(stub: ApiStub, clock: Clock) -> None:
     assert candidate(stub, "one").try_once()
     assert candidate(stub, "one").try_once()
     assert stub.objects[PATH]["spec"]["leaseTransitions"] == 0

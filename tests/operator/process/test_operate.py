@@ -148,7 +148,7 @@ def test_cluster_listing_continues_after_a_denial_but_not_a_timeout(stub: ApiStu
     assert len(stub.asked) == 1
 
 
-async def test_the_members_of_a_deleted_cluster_are_not_checked_any_more(
+async def test_reachability_checks_stop_when_a_cluster_is_deleted(
     stub: ApiStub, watches: Watches, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise the operator would go on connecting to addresses that other pods may have by now."""

@@ -143,7 +143,7 @@ async def test_a_cluster_that_does_not_exist_leaves_the_queue_until_it_changes(
     assert ("here", "ghost") in queue.ages_s()
 
 
-async def test_without_clusters_the_operator_is_not_stuck(queue: ReconcileQueue) -> None:
+async def test_empty_reconcile_queue_reports_zero_age(queue: ReconcileQueue) -> None:
     assert queue.age_s() == 0.0
 
 

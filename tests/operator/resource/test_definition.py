@@ -57,7 +57,7 @@ def losses(old: Json, new: Json, path: str = "") -> Iterator[str]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("commit", "kinds"), [(THIRD, 4), (FOURTH, 8), (FIFTH, 8)])
-def test_every_released_field_keeps_its_type_and_default_and_no_limit_is_narrower(commit: str, kinds: int) -> None:
+def test_crd_schemas_are_backward_compatible_with_earlier_releases(commit: str, kinds: int) -> None:
     objects = yaml.load_all((installed(commit).source / "operator/install.yaml").read_text(), yaml.CSafeLoader)
     definitions = [each["spec"] for each in objects if each and each["kind"] == "CustomResourceDefinition"]
     assert len(definitions) == kinds
@@ -83,7 +83,7 @@ def test_pepper_secret_may_be_added_after_creation() -> None:
     assert not [rule for rule in rules if "pepper" in rule["rule"]]
 
 
-def test_a_certificate_is_renewed_early_enough_for_all_clients_to_follow() -> None:
+def test_minimum_renew_before_exceeds_reconcile_interval_plus_client_grace_period() -> None:
     rules = SCHEMA["properties"]["spec"]["properties"]["tls"]["x-kubernetes-validations"]
     floor = re.compile(r"duration\(self\.renewBefore\) >= duration\('(\d+)m'\)")
     [minutes] = [int(m[1]) for rule in rules if (m := floor.fullmatch(rule["rule"]))]

@@ -14,7 +14,7 @@ from tests.operator.resource.test_definition import SCHEMAS
 QUEUE, USER = (SCHEMAS[kind]["properties"]["spec"]["properties"] for kind in (QUEUE_KIND, USER_KIND))
 
 
-def test_a_queue_has_every_option_of_the_broker_with_its_range() -> None:
+def test_queue_crd_has_every_broker_queue_option_with_the_same_range() -> None:
     options = QUEUE_OPTIONS
     assert set(QUEUE) >= set(options)
     assert set(QUEUE["deadLetterQueue"]["properties"]) == {k for k, v in options.items() if v.applies_to_dead_letters}
@@ -30,13 +30,13 @@ def test_a_queue_has_every_option_of_the_broker_with_its_range() -> None:
         assert not isinstance(option, Limit) or option.setting in schema["description"]
 
 
-def test_user_fields_cover_every_name_scoped_action() -> None:
+def test_user_crd_fields_cover_every_resource_scoped_permission_action() -> None:
     assert set(USER) >= set(ACTIONS)
     assert sorted(action for actions in ACTIONS.values() for action in actions) == sorted(
         (*ENTITY_ACTIONS, *NAMED_ACTIONS)
     )
 
 
-def test_the_manual_explains_every_reason() -> None:
+def test_every_topology_condition_reason_is_documented() -> None:
     page = (Path(__file__).parents[3] / "docs/kubernetes-resources.md").read_text(encoding="utf-8")
     assert [reason for reason in Reason if f"`{reason}`" not in page] == []

@@ -93,7 +93,7 @@ async def test_unreachable_cluster_fails_the_metric_but_still_reports_the_target
     assert await scaler.call("GetMetricSpec", reference()) == metric(10)
 
 
-async def test_a_stream_sends_activations_and_ends_with_an_error(
+async def test_stream_is_active_rpc_sends_activations_and_fails_when_the_cluster_is_unreachable(
     scaler: Scaler, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "SCALER_STREAM_POLL_S", 0.0)

@@ -126,7 +126,7 @@ def test_probe_reports_both_client_and_peer_certificates() -> None:
     assert seen.shown == {first.leaf, second.leaf}
 
 
-def test_ca_counts_as_trusted_only_if_trusted_for_every_use() -> None:
+def test_ca_counts_as_trusted_only_if_trusted_for_both_clients_and_peers() -> None:
     both, one = material(OLD, NEW), material(OLD)
     with member(both, page(both, one)) as address:
         seen = probe(both).probe_all({"orders-0": address})["orders-0"]

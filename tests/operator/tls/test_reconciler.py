@@ -114,7 +114,7 @@ def test_pem_copied_by_an_earlier_operator_is_normalized(kube: Kube) -> None:
     assert reconcile() == plain
 
 
-def test_a_certificate_is_verified_by_the_applied_cas_until_its_new_intermediates_are_served() -> None:
+def test_probe_verifies_with_the_current_cas_until_the_new_certificate_chain_is_applied() -> None:
     """With only the new root, no member's certificate would be valid, and the change would wait for ever."""
     in_force = through(0, BELOW, trusting=(ROOT,))
     given = through(0, trusting=(BELOW,))

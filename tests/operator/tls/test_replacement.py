@@ -164,7 +164,7 @@ def waiting_for(*silent: str, had_s: float, left_s: float) -> TlsWorld:
     ("had_s", "patient_s", "ending_s"),
     [(30 * DAY_S, 11 * DAY_S, 9 * DAY_S), (3600.0, 1900.0, 1700.0), (300.0, 160.0, 140.0)],
 )
-def test_near_expiry_a_quorum_proceeds_and_reports_the_unresponsive_member(
+def test_near_expiry_rotation_proceeds_with_a_quorum_and_reports_the_unresponsive_member(
     had_s: float, patient_s: float, ending_s: float
 ) -> None:
     world = waiting_for(NAMES[1], had_s=had_s, left_s=patient_s)
@@ -217,7 +217,7 @@ def test_trusted_cas_follow_additions_and_removals_in_the_source() -> None:
     assert settle(world) == [CertificateStep.REDUCE]
 
 
-def test_source_change_during_a_rotation_is_followed_from_any_phase() -> None:
+def test_rotation_converges_if_the_source_certificate_changes_in_any_phase() -> None:
     world = serving(material(1))
     for ca in (2, 3, 1):
         world.source = material(ca, leaf=ca)
@@ -247,7 +247,7 @@ def test_number_of_trusted_cas_is_bounded() -> None:
     assert f"{TRUSTED_AUTHORITIES_MAX + 1} CAs" in plan.waiting
 
 
-def test_expired_cas_are_evicted() -> None:
+def test_expired_cas_are_removed_from_a_full_trust_bundle() -> None:
     """This happens with short-lived self-signed certificates while one member is away."""
     world = serving(material(1))
     assert world.composed is not None

@@ -51,7 +51,7 @@ async def test_drift_is_repaired_and_reported_but_a_changed_spec_is_not_drift(wo
     assert world.events() == ["DriftRepaired"] * 2
 
 
-async def test_an_existing_queue_is_adopted_with_its_messages_unless_it_cannot_match(world: World) -> None:
+async def test_existing_queue_is_adopted_with_its_messages_unless_its_options_conflict(world: World) -> None:
     world.by_hand(DeclareQueue(world.api.admin, QUEUE, QUEUE, 5, -1, True))
     world.publish(QUEUE)
     path, letters = world.queue("orders"), world.queue("orders-dlq")
@@ -89,7 +89,7 @@ async def test_duplicate_resource_never_deletes_the_queue_and_later_inherits_it(
         ("Retain", "Delete", True, False, False),
     ],
 )
-async def test_only_an_observed_deletion_with_policy_delete_destroys_messages(
+async def test_nonempty_queue_is_deleted_only_if_a_watch_saw_its_resource_deleted_with_delete_policy(
     world: World, recorded: str, final: str, *, is_seen: bool, full_stays: bool, empty_stays: bool
 ) -> None:
     for name in ("full", "empty"):
@@ -150,7 +150,7 @@ async def test_unreachable_cluster_sets_a_condition(world: World, monkeypatch: p
     assert (world.reason(path), world.machine.vhost(0).queue_names()) == ("ClusterNotFound", [QUEUE])
 
 
-async def test_a_tenant_is_confined_to_its_prefixes_even_when_it_loses_one(world: World) -> None:
+async def test_tenant_is_confined_to_its_prefixes_and_loses_bindings_under_a_revoked_one(world: World) -> None:
     shop, billing = ({"namespace": "shop", "prefix": prefix} for prefix in ("shop.", "billing."))
     paths = world.queue("orders", routingKeys=["billing.paid"]), world.queue("theirs", name="billing.x")
     await world.settle()
@@ -205,7 +205,7 @@ async def test_revoking_a_prefix_removes_dead_letter_targets_under_it(world: Wor
     assert world.machine.queue(QUEUE).options == QueueFeatures()
 
 
-async def test_adoption_warns_of_what_it_changes(world: World) -> None:
+async def test_queue_adoption_reports_the_options_that_it_changes(world: World) -> None:
     options = queues_pb2.QueueOptions(message_ttl_ms=60_000, dead_letter_exchange="shop.failed")
     broker = world.brokers.connect(world.kube.objects[CLUSTER])
     await asyncio.to_thread(
@@ -236,7 +236,7 @@ async def test_invalid_spec_creates_nothing_and_errors_use_spec_field_names(worl
     ("exchange", "reason"),
     [("shop.dead", "Applied"), *((each, "NotAllowed") for each in ("billing.dead", "", "sybline"))],
 )
-async def test_tenant_arguments_cannot_set_a_foreign_dead_letter_target(
+async def test_tenant_arguments_cannot_set_a_dead_letter_target_outside_its_prefix(
     world: World, exchange: str, reason: str
 ) -> None:
     arguments = {"x-dead-letter-exchange": exchange, "x-dead-letter-routing-key": "billing.paid"}
@@ -252,7 +252,7 @@ async def test_arguments_without_effect_get_warnings(world: World) -> None:
     assert ("shop.typo does not exist" in missing, "did you mean x-max-length" in misspelt) == (True, True)
 
 
-async def test_resource_sets_limits_and_unpauses_only_explicitly(world: World) -> None:
+async def test_queue_resource_applies_flow_control_and_resumes_only_if_paused_is_set_to_false(world: World) -> None:
     path = world.queue("orders", paused=True)
     await world.settle()
     world.publish(QUEUE)

@@ -64,7 +64,7 @@ async def test_manual_changes_are_undone_and_reported(world: World) -> None:
     await world.assert_at_rest()
 
 
-async def test_an_exchange_is_adopted_only_if_it_can_match(world: World) -> None:
+async def test_existing_exchange_is_adopted_only_if_its_type_matches(world: World) -> None:
     await world.call("Exchanges.CreateExchange", pb.CreateExchangeRequest(name=EVENTS, kind="EXCHANGE_KIND_TOPIC"))
     path = world.exchange("events", type="fanout", onDelete="Delete")
     await world.settle()
@@ -102,7 +102,7 @@ async def test_duplicate_resource_never_deletes_the_exchange_and_later_inherits_
         ("Delete", False, True, False),
     ],
 )
-async def test_exchange_with_bindings_is_deleted_only_on_an_observed_deletion(
+async def test_exchange_with_bindings_is_deleted_only_if_the_operator_saw_the_resource_deletion(
     world: World, policy: str, *, is_seen: bool, stays: bool, stays_if_empty: bool
 ) -> None:
     world.queue("orders")
@@ -155,7 +155,7 @@ async def test_changed_arguments_replace_a_binding(world: World) -> None:
         ("policy", {"operator": True}, "NotAllowed", "spec.operator"),
     ],
 )
-async def test_a_resource_that_cannot_be_applied_reports_why_and_claims_nothing(
+async def test_resource_that_cannot_be_applied_reports_why_and_records_no_ownership(
     world: World, kind: str, spec: dict[str, Any], reason: str, named: str
 ) -> None:
     path = getattr(world, kind)("wrong", **spec)
@@ -174,7 +174,7 @@ async def test_an_unsupported_policy_key_is_reported(world: World) -> None:
     )
 
 
-async def test_narrowing_a_prefix_removes_what_lies_outside_it(world: World) -> None:
+async def test_narrowing_a_tenant_prefix_removes_bindings_alternates_and_policies_outside_it(world: World) -> None:
     world.set_cluster(tenants=WHOLE)
     world.queue("orders")
     world.exchange("events", alternate="billing.rest")
@@ -237,7 +237,7 @@ async def test_only_a_permanent_rejection_is_marked_stalled(world: World) -> Non
     assert [world.status(path)["conditions"][-1]["type"] for path in paths] == ["Stalled", "Stalled", "Ready"]
 
 
-async def test_resource_is_not_stalled_while_its_tenant_may_still_be_added(world: World) -> None:
+async def test_resource_without_a_tenant_is_marked_stalled_only_after_a_grace_period(world: World) -> None:
     world.set_cluster()
     path = world.exchange("events")
     await world.settle()

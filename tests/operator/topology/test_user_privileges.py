@@ -113,7 +113,7 @@ async def test_tags_follow_the_spec(world: World) -> None:
         await world.assert_at_rest()
 
 
-async def test_an_upgrade_keeps_the_tag_of_a_monitor_in_the_clusters_namespace(world: World) -> None:
+async def test_operator_upgrade_keeps_the_monitoring_tag_of_a_user_in_the_cluster_namespace(world: World) -> None:
     path = world.put("SyblineUser", "app", {"username": USER, "onDelete": "Delete"}, KEY[0])
     await world.settle()
     del world.status(path)["tags"]  # As an operator without spec.tags left it.
@@ -126,7 +126,7 @@ async def test_an_upgrade_keeps_the_tag_of_a_monitor_in_the_clusters_namespace(w
     ("prefix", "tag", "reason"),
     [("", "policymaker", "Applied"), ("", "monitoring", "NotAllowed"), ("shop.", "management", "NotAllowed")],
 )
-async def test_tenant_gets_no_cross_tenant_tag(world: World, prefix: str, tag: str, reason: str) -> None:
+async def test_tenant_cannot_give_its_users_cluster_wide_tags(world: World, prefix: str, tag: str, reason: str) -> None:
     world.set_cluster(tenants=[{"namespace": "shop", "prefix": prefix}])
     path = world.user("app", tags=[tag])
     await world.settle()
@@ -168,7 +168,7 @@ async def test_manual_rabbitmq_permissions_count_as_drift(world: World, vhost: s
     ("vhost", "tags", "reason"),
     [("", (), "Applied"), ("billing", (), "Conflict"), ("", ("administrator",), "Conflict")],
 )
-async def test_a_tenant_gains_nothing_by_adopting_an_imported_user(
+async def test_adopting_an_imported_user_grants_a_tenant_no_extra_permissions(
     world: World, vhost: str, tags: tuple[str, ...], reason: str
 ) -> None:
     await world.call("Vhosts.PutVhost", vhosts_pb2.PutVhostRequest(name="billing"))

@@ -180,7 +180,7 @@ async def test_deletion_policy_of_a_user_applies_after_operator_downtime(
 
 
 @pytest.mark.parametrize("is_held_by_broker", [True, False], ids=["restore", "older image or recovery"])
-async def test_a_restore_revives_no_revoked_login(world: World, *, is_held_by_broker: bool) -> None:
+async def test_backup_restore_does_not_reenable_revoked_credentials(world: World, *, is_held_by_broker: bool) -> None:
     def may_publish(name: str) -> bool:
         return bool(world.machine.vhost(0).may(f"shop.{name}", Question(Action.SUBMIT_MESSAGE, "shop.orders")))
 
@@ -215,7 +215,7 @@ async def test_a_restore_revives_no_revoked_login(world: World, *, is_held_by_br
     assert await accepts(world, current), "later rotations have their grace period"
 
 
-async def test_user_enabled_manually_between_two_restores_is_restored_by_its_resource(world: World) -> None:
+async def test_user_resource_applies_after_the_user_was_manually_enabled_between_two_restores(world: World) -> None:
     tenants = [{"namespace": "shop", "prefix": "shop."}]
     path = world.user("app")
     await world.settle()
@@ -231,7 +231,7 @@ async def test_user_enabled_manually_between_two_restores_is_restored_by_its_res
 
 
 @pytest.mark.slow
-async def test_a_service_account_of_the_own_namespace_replaces_the_password(world: World) -> None:
+async def test_service_account_login_replaces_the_users_password(world: World) -> None:
     def identities() -> tuple[ClientIdentity, ...]:
         return world.machine.vhost(0).user(USER).identities
 

@@ -175,7 +175,9 @@ async def test_a_role_in_another_vhost_is_drift(tenant: World) -> None:
 
 
 @pytest.mark.parametrize("is_granted", [True, False])
-async def test_a_user_that_is_recreated_in_another_vhost_leaves_the_first(tenant: World, *, is_granted: bool) -> None:
+async def test_user_recreated_in_another_vhost_loses_its_roles_in_the_old_one(
+    tenant: World, *, is_granted: bool
+) -> None:
     tenant.vhost("billing")
     path = tenant.user("app", vhost=SHOP, publish=["*"])
     await tenant.settle()
@@ -221,7 +223,7 @@ async def test_a_restored_user_is_disabled_and_gains_no_other_vhost(tenant: Worl
         ("Delete", False, True, True),
     ],
 )
-async def test_vhost_deletion_follows_its_policy_and_needs_an_observed_deletion(
+async def test_nonempty_vhost_is_deleted_only_if_a_watch_saw_its_resource_deleted_with_delete_policy(
     world: World, policy: str, *, is_seen: bool, stays: bool, stays_if_empty: bool
 ) -> None:
     path = world.vhost("shop", onDelete=policy)
@@ -243,7 +245,7 @@ async def test_the_default_vhost_can_be_limited_and_is_never_deleted(world: Worl
     assert ((await vhosts(world))["/"].limits.max_queues, world.events()[-1]) == (5, "VhostRetained")
 
 
-async def test_members_without_vhost_support_get_the_default_vhosts_queues(
+async def test_only_default_vhost_queues_are_applied_if_members_lack_vhost_support(
     tenant: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(observed, "_VHOSTS_VERSION", tenant.machine.version + 1)
@@ -270,7 +272,7 @@ async def test_renaming_the_default_vhost_creates_no_vhost_before_members_restar
     assert (world.reason(new), world.reason(old)) == ("Applied", "Conflict")
 
 
-async def test_invalid_spec_does_not_keep_a_revoked_vhost(tenant: World) -> None:
+async def test_vhost_access_is_revoked_even_while_the_user_spec_is_invalid(tenant: World) -> None:
     path = tenant.user("app", vhost=SHOP, publish=["*"])
     await tenant.settle()
     tenant.delete(path)

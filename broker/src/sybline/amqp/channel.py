@@ -224,7 +224,7 @@ class AmqpChannel:
             self._confirmed = tag
 
     def reject(self, rejected: Rejected) -> None:
-        """Close the channel because of a published message. No later confirm may cover it."""
+        """Close the channel because a publish was rejected, so that no later cumulative confirm acks it."""
         self.fail(rejected, _PUBLISH_IDS)
         self.is_open = False
 

@@ -337,7 +337,7 @@ class AmqpConnection:
             await channel.consumers.wait_until_settled()
 
     async def _release(self, within_s: float, *, is_broken: bool) -> None:
-        """Requeue the unacked messages and delete the exclusive queues, before the client learns of the end."""
+        """Requeue unacked messages and delete exclusive queues, before the client sees the connection close."""
         if outcomes := self._begin_release(is_broken=is_broken):
             await asyncio.wait(outcomes, timeout=within_s)
 

@@ -83,7 +83,7 @@ class AmqpConsumer:
         return taken
 
     def put_back(self, taken: Sequence[Delivery], *, after: int | None) -> Sequence[Delivery]:
-        """Undo `take_slice` for the messages after a given id, or for all, and return the messages not put back."""
+        """Undo `take_slice` for the messages after the id `after` (None: all), and return the remaining ones."""
         kept, rest = [], list(taken)
         while after is not None:
             first = rest.pop(0)

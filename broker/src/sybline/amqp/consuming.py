@@ -266,7 +266,7 @@ class ChannelConsumers:
                 self._client.send(self._channel, methods.BasicCancel(owner.tag, no_wait=True))
 
     async def cancel(self, owner: AmqpConsumer) -> None:
-        """End a consumer at the client's request. Its unacked messages stay with the channel."""
+        """Cancel a consumer at the client's request. Its unacked messages can still be acked on the channel."""
         self._cancel(owner, notifies=False)
         while not (owner.is_closed or self.is_stopped):
             owner.requeue_unsent()
@@ -318,7 +318,7 @@ class ChannelConsumers:
             owner.consumer.stop_leasing()
 
     def close(self, *, is_broken: bool) -> "list[asyncio.Future[Outcome]]":
-        """Close all consumers and requeue their messages. With `is_broken`, that counts as for a crash (N-5)."""
+        """Close all consumers and requeue their messages. With `is_broken`, treat them as expired leases (N-5)."""
         self.stop()
         self.tags.unacked.clear()
         self._fail = ignore

@@ -62,7 +62,7 @@ class Published(Struct, gc=False):
 
 
 class ContentReader:
-    """The message that one channel is receiving. Consecutive messages often repeat their method and properties."""
+    """Assembles a channel's incoming message from frames, reusing a repeated method and properties."""
 
     target: Target  # It exists after the first `begin`.
 

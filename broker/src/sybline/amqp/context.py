@@ -61,7 +61,7 @@ class AmqpContext:
 
 
 class _PeerContext:
-    """The part of a `Context` that a `Call` reads."""
+    """The minimal `Context` implementation that a `Call` needs for an AMQP client."""
 
     def __init__(self, address: str) -> None:
         self._address = address
@@ -86,7 +86,7 @@ class Client(Actor):
         fail: Callable[[Failure], None],
         wait_for_dead_owner: Callable[["Client", QueueKey], Awaitable[None]],
     ) -> None:
-        """`fail` closes the connection with an error. `wait_for_dead_owner` implements the method of that name."""
+        """Bind the client to its socket. The callback `fail` closes the connection with an error."""
         super().__init__(context.api_context, context.gate, context.directory)
         self.context = context
         self.wire = wire

@@ -1,8 +1,8 @@
 """Bounds the bytes that a connection has read and not yet stored (Z-7).
 
-A connection may always hold a little. For more it needs a share of the member's memory for receiving, and it is not
-read until it has one. It gives the share up after each commit, so that busy publishers take turns. During a resource
-alarm it begins no large message.
+Small amounts are always allowed. Beyond that, reading pauses until the connection gets a reservation of the member's
+receive memory. The reservation is released after each commit, so that busy publishers take turns. No large message is
+started during a resource alarm.
 """
 
 import asyncio
@@ -74,8 +74,8 @@ class AmqpIntake:
     def _should_release_share(self) -> bool:
         """Return whether to release the memory reservation to the next connection.
 
-        A message that is half read keeps it, or every waiting connection would hold one. A client that interleaves its
-        messages always has one, so this is limited in time.
+        It is kept while a message is partly read; otherwise every waiting connection would buffer one. This has a time
+        limit, because a client that interleaves messages always has a partly read one.
         """
         if not self._has_progressed:
             return False
@@ -137,6 +137,6 @@ class AmqpIntake:
             self._share = None
 
     def close(self) -> None:
-        """Release everything. A closing connection is read only for its last frames, which it does not keep."""
+        """Release all memory. Frames that arrive while the connection closes are not buffered."""
         self.waiting_bytes = self.incomplete_bytes = 0
         self.update()

@@ -83,9 +83,9 @@ async def _wait_for_release(
 
 
 async def _leader_reaches_any_holder(client: Client, holders: Collection[_Holder]) -> bool:
-    """Return whether the leader, from now on, hears from any member that serves one of the lock holders.
+    """Return whether the leader gets a fresh heartbeat from the member of any lock holder.
 
-    A restart may have replaced the process, so that proves nothing for this member, or if a renewal is overdue.
+    This member and holders with overdue renewals are ignored, because their process may have restarted.
     """
     log, now_s = client.context.api_context.log, client.context.api_context.clock.monotonic_s
     members = {

@@ -105,7 +105,7 @@ class _Batch:
         self._build(client, keys, exchanges, starts, has_options=has_options)
 
     def _batch_migrated(self, client: Client, waiting: deque[Published]) -> None:
-        """Batch migrated messages for one queue. Only adjacent ones share a key number, which preserves their order."""
+        """Batch migrated messages for one queue. To keep their order, only adjacent ones share a routing key entry."""
         self.messages, self.key_numbers, self.bytes = [], [], 0
         destination = waiting[0].target.destination
         origins: list[tuple[str, str, bytes]] = []

@@ -29,7 +29,7 @@ _POLLERS_KEPT: Final = 16  # Per channel, besides those with unacked messages.
 
 
 class ReceivingMethods:
-    """The handlers of one channel."""
+    """Handles basic.qos, basic.consume, basic.cancel and basic.get for one channel."""
 
     def __init__(
         self, client: Client, channel: int, consumers: ChannelConsumers, queues: QueueMethods, content: ContentReader
@@ -58,7 +58,7 @@ class ReceivingMethods:
 
     # --- consume ---
     async def consume(self, method: methods.BasicConsume) -> None:
-        """Start a consumer. It sends the reply itself, because no delivery may precede that."""
+        """Start a consumer, and send consume-ok from here, because it must precede the first delivery."""
         consumers, queue = self._consumers, self._queues.resolve(method.queue)
         tag = method.consumer_tag or random_name("amq.ctag-")
         if tag in consumers.active:

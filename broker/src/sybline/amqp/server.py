@@ -80,7 +80,10 @@ class AmqpServer:
             self._listener.close()
 
     async def wait_for_acks(self, within_s: float) -> None:
-        """Deliver nothing new, and close each connection once it holds no message. AMQP cannot resume (C-6)."""
+        """Stop new deliveries, and close each connection once it has no unacked messages.
+
+        AMQP consumers cannot resume on another member (C-6).
+        """
         self.stop_listening()
         self._context.is_draining = True
         for connection in self._connections:

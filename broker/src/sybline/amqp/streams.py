@@ -31,7 +31,7 @@ def read_options(subject: str, method: methods.BasicConsume, prefetch: int) -> R
 
 
 def split_at_offset(properties: bytes) -> tuple[bytes, bytes]:
-    """Add the offset header to valid properties, and return what comes before and after its value."""
+    """Add the stream offset header to encoded properties, and return the bytes before and after its value."""
     if OFFSET.encode() in properties:  # The message may have been read from a stream, and published again.
         values = split_properties(properties)
         others = (entry for name, entry in split_table(values.get("headers", b"")).items() if name != OFFSET)

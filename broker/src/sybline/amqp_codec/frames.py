@@ -38,7 +38,7 @@ def append_message(
     body: bytes | memoryview,
     frame_bytes_max: int,
 ) -> None:
-    """Append the frames of a message: its encoded method, its content header, and its body in as many as it needs."""
+    """Append a message's method frame, content header frame and body frames to `chunks`."""
     size, step = len(body), frame_bytes_max - FRAME_OVERHEAD_BYTES
     chunks += (
         FRAME_HEAD.pack(METHOD_FRAME, channel, len(method)),

@@ -51,7 +51,7 @@ _LOGGED_CHARACTERS_MAX: Final = 256  # Per permission.
 
 
 class AccountMethods:
-    """The methods about users, passwords and roles."""
+    """The handlers for user, password and role changes."""
 
     def __init__(self, gate: Gate, credentials: Credentials) -> None:
         self._gate = gate
@@ -177,7 +177,7 @@ class AccountMethods:
 
     # --- roles ---
     async def create_role(self, call: Call, request: mq_pb2.CreateRoleRequest) -> bytes:
-        """Create a role from its document. If it has an action more than once, the log shows the merged permission."""
+        """Create a role from its JSON document. Duplicate actions are merged, and the merged permission is logged."""
         check_role_document(request.role)
         document = _parse(request.role)
         await self._gate.admit(call, Action.CREATE_ROLE)

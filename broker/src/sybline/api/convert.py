@@ -44,7 +44,7 @@ class MessageIds:
 
 
 class RequestedIds:
-    """The message ids of one call as position ranges. Impossible ids are mapped to positions in entry 0.
+    """A request's message ids as position ranges. Ids that cannot exist are mapped to positions in log entry 0.
 
     No log entry has index 0, so the state machine reports those messages as unknown, while the same command still
     checks the queue, the permission and the other ids.

@@ -37,7 +37,7 @@ class Fetcher:
     """Leases and delivers messages for one unary fetch RPC."""
 
     def __init__(self, services: MemberServices, encode: Callable[[Rows], bytes], *, lease_bytes: int) -> None:
-        """A response joins the results of `encode`. It has at most `lease_bytes` of bodies, or a single message."""
+        """Responses concatenate the output of `encode`, up to `lease_bytes` of bodies or one larger message."""
         api_context, gate = services.api_context, services.gate
         self._log = api_context.log
         self._machine = api_context.machine
@@ -101,7 +101,7 @@ class Fetcher:
         return _NOTHING
 
     def _flow_allows_delivery(self, queue: QueueKey) -> bool:
-        """Return whether flow control lets a message through. If not, the scheduler knows when it will."""
+        """Return whether the queue's flow control allows a delivery now."""
         return self._machine().allowance(queue, self._log.now_ms())[0] > 0
 
     def _report_interval_s(self, queue: QueueKey) -> float:
@@ -200,7 +200,7 @@ class Fetcher:
         return response, singles[kept:]
 
     def _note_poll(self, queue: str, caller: Caller) -> bytes:
-        """Record the poll locally, and return the note for the leader, which is empty if no report is due."""
+        """Record the poll locally, and return the encoded poll report for the leader, or b"" if none is due."""
         key = caller.key(queue)
         self._polls.note(key, caller.consumer)
         status = self._log.status()

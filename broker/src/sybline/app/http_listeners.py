@@ -66,7 +66,10 @@ class HttpListeners:
             self.background.append(sample)
 
     def close_api_ports(self) -> None:
-        """Accept no more connections, except on the first port, which serves probes until the member has stopped."""
+        """Close the additional API ports.
+
+        The main HTTP port stays open to serve probes until the member has stopped.
+        """
         for server in self.servers[1:]:
             server.stop_listening()
 

@@ -31,7 +31,7 @@ class CertificateReader:
     own_files: Callable[[], Sequence[Pem]]  # Returns the current ones of this member.
 
     def read(self, pem: bytes) -> VerifiedLogin:
-        """Return the login of a certificate, or raise LoginRejectedError."""
+        """Extract the login identity from a client certificate, or raise LoginRejectedError."""
         try:
             certificate = x509.load_pem_x509_certificate(pem)
             names, uris = _list_names(certificate, self.name_from), _list_names(certificate, "uri")

@@ -53,7 +53,8 @@ class PasswordHasher:
     ) -> None:
         """`pepper` keys every hash, unless it is empty. `cost_n` is scrypt's N, which only tests lower.
 
-        `earlier_peppers` are the same pepper as release 0.1.0 may have read it. A stored hash names the one it needs.
+        `earlier_peppers` are variants of the pepper as release 0.1.0 may have read it. Each stored hash records which
+        one it used.
         """
         self._pepper = pepper
         self._peppers = {_pepper_check(each): each for each in (*earlier_peppers, pepper)}

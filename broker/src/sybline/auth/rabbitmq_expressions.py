@@ -17,7 +17,7 @@ _Branch = tuple[str, ...]  # the tokens of one alternative, without groups
 
 @dataclass(frozen=True, slots=True)
 class NameSet:
-    """Some names, and all names that begin with one of the prefixes."""
+    """A set of names, given as exact names plus prefixes."""
 
     names: frozenset[str] = frozenset()
     prefixes: frozenset[str] = frozenset()

@@ -43,7 +43,7 @@ class ExportedTopic(Protocol):
 
 
 class SharedRole(NamedTuple):
-    """The role of all users with the same expressions, in any virtual host."""
+    """A role translated from RabbitMQ permission patterns, shared by all users with those patterns."""
 
     name: str
     permissions: tuple[Permission, ...]
@@ -83,8 +83,8 @@ def may_embed_topic_permissions(
 ) -> bool:
     """Return whether an imported role may include topic permissions on other exchanges than the `known` ones.
 
-    The role does not record them. They show as single routing keys, as a list in place of `*`, or as one of these topic
-    `exchanges` that the role lacks although its expressions match it.
+    The role does not record topic permissions, so they are inferred: from entries for single routing keys, from a list
+    in place of `*`, or from a topic exchange that the expressions match but the role omits.
     """
     grants = Grants(Role("", "", permissions).rules)
     (write, is_exact), (read, _) = translate(expressions.write), translate(expressions.read)

@@ -107,7 +107,7 @@ def write_role_document(name: str, permissions: Iterable[Permission]) -> str:
 
 
 def _join_entries(entries: list[str]) -> str | list[str]:
-    """Join entries into one string if possible, because a recreated role is compared with the text that was stored."""
+    """Join entries with commas unless one contains a comma, so that a recreated role matches its stored text."""
     return entries if any("," in each for each in entries) else ",".join(entries)
 
 

@@ -144,7 +144,10 @@ class SessionStore:
         await self._execute(lambda: self._redis.delete(self._key(token_hash)))
 
     async def check_health(self) -> None:
-        """Run the health check, which alone clears `trouble`: a Redis that serves reads may still reject writes."""
+        """Run the health check.
+
+        Only this clears `trouble`, because a Redis that serves reads may still reject writes.
+        """
         is_healthy = (bool(self.trouble) and await self._rediscover()) or await self._is_healthy(self._redis)
         if is_healthy and self.trouble:
             self.trouble = ""
@@ -319,7 +322,7 @@ def _connect(options: StoreOptions, tls: ssl.SSLContext | None) -> tuple[Any, li
 
 
 def _with_shared_tls(tls: ssl.SSLContext, connection_class: Any) -> Any:
-    """Return a subclass whose connections use this context. `redis` has no option for that, and builds one for each."""
+    """Subclass `connection_class` to reuse one TLS context. `redis` would otherwise build one per connection."""
 
     class SharedTlsConnection(connection_class):  # type: ignore[misc]  # one of several classes of redis
         def __init__(self, **options: Any) -> None:

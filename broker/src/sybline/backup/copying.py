@@ -39,7 +39,7 @@ class Pacer:
 
 
 class Uploads:
-    """The chunks that one backup has to store, and those that it is storing."""
+    """Uploads the chunks of one backup, and tracks which are stored or in flight."""
 
     def __init__(self, repository: Repository, cluster_uid: str, lock: StoreLock, *, is_full: bool) -> None:
         """List the store. With `is_full`, no stored chunk is reused."""
@@ -114,7 +114,7 @@ class SnapshotCopy:
         self._total_bytes = sum(file.bytes for file in reader.description.files)
 
     async def run(self, checked: Iterable[BackedUpFile]) -> tuple[BackedUpFile, ...]:
-        """Copy the files. Earlier backups of this member, with this key, have verified those in `checked`.
+        """Copy the snapshot's files. `checked` lists those verified by earlier backups with the same member and key.
 
         Raises:
             CorruptData: a file of the member is damaged.

@@ -61,7 +61,7 @@ def check_credential(name: str, value: str) -> None:
 
 @contextlib.contextmanager
 def cleaned_files() -> Iterator[dict[str, str]]:
-    """Yield, by variable, private copies of those files of the SDK that it would reject or misread."""
+    """Yield a map from environment variable to a normalized temporary copy of each AWS file that needs one."""
     with contextlib.ExitStack() as stack:
         copies = {}
         for variable, default in _FILES.items():
@@ -92,7 +92,7 @@ def _clean_setting(found: re.Match[str]) -> str:
 
 
 def hide_secrets(text: str, more: Iterable[str | None] = ()) -> str:
-    """Return a text without the environment's credentials and passwords of URLs, and without `more`."""
+    """Redact the environment's credentials, passwords in URLs, and the strings in `more` from a text."""
     secrets = [*more, *(os.environ.get(name) for name in _SECRETS)]
     for name, value in os.environ.items():
         if _is_for_sdk(name) and (found := re.fullmatch(r"(?:\w+://)?[^:]*:(.*)@.*", value)):

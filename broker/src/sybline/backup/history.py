@@ -1,7 +1,7 @@
 """Selects the backup to restore. `latest` follows the cluster's lineage, and fails if that is ambiguous.
 
-Each restore and each forced recovery begins a new cluster UID. That continues an older UID only if it began with all of
-the data in the older one's last backup. Otherwise both have data that the other lacks.
+Each restore or forced recovery creates a new cluster UID. It counts as the successor of an older UID only if it started
+from all the data in that UID's last backup. Otherwise the two histories have diverged.
 """
 
 from collections.abc import Sequence
@@ -19,7 +19,7 @@ class NoBackup(BackupError):
 
 
 def by_cluster_uid(listed: Sequence[ListedBackup]) -> dict[str, list[ListedBackup]]:
-    """Return the backups of each UID by log index, because the clock of the machine that took one may be wrong."""
+    """Group backups by cluster UID, sorted by log index because their timestamps may be wrong."""
     groups: dict[str, list[ListedBackup]] = {}
     for each in sorted(listed, key=lambda each: (each.index, each.id)):
         groups.setdefault(each.cluster_uid, []).append(each)
@@ -34,14 +34,14 @@ def cluster_ids(listed: Sequence[ListedBackup]) -> list[str]:
 def of_cluster(listed: Sequence[ListedBackup], cluster_id: str) -> list[ListedBackup]:
     """Return the backups that may belong to a cluster.
 
-    Those with one of its UIDs, or with a UID that has no readable manifest.
+    A cluster UID is excluded only if one of its readable manifests names another cluster id.
     """
     foreign = {each.cluster_uid for each in listed if each.manifest and each.manifest.cluster_id != cluster_id}
     return [each for each in listed if cluster_id in ("", ANY_CLUSTER) or each.cluster_uid not in foreign]
 
 
 def find_by_id(listed: Sequence[ListedBackup], wanted: str, where: str) -> ListedBackup:
-    """Return the backup with an id, which may have its cluster UID and a slash before it."""
+    """Find a backup by `ID` or `CLUSTER_UID/ID`."""
     found = [each for each in listed if wanted in (each.id, f"{each.cluster_uid}/{each.id}")]
     if not found:
         raise BackupError(f"there is no backup {wanted} in {where}; `sybline backup list` shows the ids")

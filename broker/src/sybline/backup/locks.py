@@ -23,7 +23,7 @@ _RELEASED: Final = "released"  # It cancels a lock that cannot be deleted.
 
 
 class StoreLock:
-    """Announces a backup or a pruning to the others that use the store. Its key is `<kind>-<holder>-<renewal>`."""
+    """A lock object that marks a running backup or pruning. Its key is `<kind>-<holder>-<renewal>`."""
 
     def __init__(self, store: ObjectStore, cluster_uid: str, kind: Kind) -> None:
         self._store = store

@@ -27,7 +27,7 @@ _FAILURES_MAX: Final = 10  # After so many rejected deletions, the store is take
 
 @dataclass(frozen=True, slots=True)
 class RetentionPolicy:
-    """Which backups stay: those that any rule keeps, and pinned ones. Without a rule, all stay."""
+    """The rules for keeping backups. A backup is kept if it is pinned, if any rule selects it, or if no rule is set."""
 
     keep: int | None = None  # the newest ones that are neither pinned nor known to be damaged
     keep_for_ms: int | None = None

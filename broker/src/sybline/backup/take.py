@@ -108,7 +108,10 @@ class BackupRun:
             await connection.close()
 
     async def _make_room(self, error: WriteFailed) -> None:
-        """Apply the retention to a store that may be full. Servers do not agree on an error code for that."""
+        """Prune the store after a failed write, and raise BackupError if that frees nothing.
+
+        The store may be full, but servers have no common error code for that.
+        """
 
         def prune() -> int:
             pruning = Pruning(self._repository, self._cluster_uid, self._notify)
@@ -167,7 +170,10 @@ class BackupRun:
             return await self._back_up(self._choose(candidates, earlier), metadata, lock, earlier)
 
     def _choose(self, candidates: list[Candidate], earlier: list[Manifest]) -> Candidate:
-        """Prefer the source of the last backup, because the files of members differ; otherwise a follower."""
+        """Choose the member to back up.
+
+        Prefer the last backup's source, whose chunks can be reused, then a follower.
+        """
         sound = [each for each in candidates if each.member not in self._damaged]
         if not sound:
             raise BackupError(f"no member with intact files is ready: {'; '.join(self._damaged.values())}")

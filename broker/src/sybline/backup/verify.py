@@ -1,4 +1,4 @@
-"""Verifies backups with the checks of a restore, without a disk, and marks what it finds."""
+"""Verifies backups by running a restore's checks without writing to disk, and records the results as marks."""
 
 import contextlib
 from collections.abc import Callable

@@ -149,7 +149,7 @@ def _describe(options: dict[str, Any]) -> str:
 
 
 def _report(declared: KombuDeclaration, text: str) -> None:
-    """Warn, unless the options are those that Celery itself gives its queues for results, events and commands."""
+    """Log a queue problem once: as a warning, or as info for Celery's own result, event and control queues."""
     is_celerys = declared.is_auto_delete and "max_priority" not in declared.options
     level = logging.INFO if is_celerys else logging.WARNING
     log_once(f"The queue {declared.name} {text}", level, subject=declared.name)

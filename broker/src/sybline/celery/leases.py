@@ -51,7 +51,10 @@ class Lease:
             self.subscription.finish_settling()
 
     def ack_before_start(self) -> bool:
-        """Store the early ack of a task, and return whether it may start. If not, its queue delivers it again."""
+        """Ack a task before it runs, wait for the confirm, and return whether it may start.
+
+        If not, it is redelivered.
+        """
         if not self.subscription.begin_settling(self):
             return False
         try:

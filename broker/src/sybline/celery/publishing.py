@@ -86,8 +86,8 @@ class Publisher:
     ) -> bool:
         """Publish to one destination, and return whether a queue is bound to it.
 
-        A full temporary queue of release 0.2.0 blocks all queues of its key. So a broadcast deletes it if no consumer
-        holds one of its messages: its process was killed.
+        In release 0.2.0, a full temporary queue blocks every queue with the same routing key. A broadcast therefore
+        deletes such a queue if it has no unacked messages, which means that its process was killed.
         """
         for attempt in itertools.count():
             try:
@@ -129,7 +129,7 @@ class Publisher:
 
 
 def _check_skips(skipped: Skipped | None) -> None:
-    """Raise PublishError if an auto-delete queue was full. Other queues skip messages by their owner's choice."""
+    """Raise PublishError if a full auto-delete queue skipped the message. Other queues skip only if configured to."""
     if full := [name for name in skipped or () if name.startswith(TEMPORARY)]:
         raise PublishError(f"queue is full: {', '.join(map(repr, full))} missed the message", "QUEUE_FULL")
 

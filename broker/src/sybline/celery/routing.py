@@ -1,4 +1,4 @@
-"""Maps kombu's exchanges to the routing of Sybline. Pure.
+"""Maps kombu's exchanges to the routing of Sybline. No I/O.
 
 A binding without wildcards is the routing key `EXCHANGE/KEY` of the default exchange, where processes of release 0.2.0
 bind and publish too. A pattern is bound to a topic exchange of the cluster. A message is therefore published once for

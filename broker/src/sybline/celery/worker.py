@@ -132,7 +132,7 @@ def _check_task(headers: Mapping[str, Any], payload: Any) -> None:
 
 # --- the start of a task ---
 def _may_start(request: Any, *, may_ack: bool = True) -> bool:
-    """Store the early ack, or else check the lease. Return False if the queue delivers the task again."""
+    """Return whether a task may start, after sending its early ack or checking its lease. If not, it is redelivered."""
     from celery.worker import state
 
     channel, tag = request.message.channel, request.message.delivery_tag

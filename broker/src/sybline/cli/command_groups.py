@@ -50,7 +50,7 @@ class AdminCommand:
 
     Attributes:
         work: Makes the calls.
-        arguments: Those of its own.
+        arguments: The command-specific arguments.
         may_watch: It has --watch.
         in_vhost: It has --vhost. Otherwise it concerns the whole cluster.
         confirm: The question to ask first; see `add_confirmation`.

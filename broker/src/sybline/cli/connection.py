@@ -121,7 +121,11 @@ class UsageError(Exception):
 def add_connection_arguments(
     parser: argparse.ArgumentParser, *, has_several_servers: bool = False, is_login: bool = False
 ) -> None:
-    """Add the connection arguments. `has_several_servers` makes --server repeatable; `is_login` takes no session."""
+    """Add the connection arguments.
+
+    `has_several_servers` makes --server repeatable. `is_login` is for `sybline login`, which accepts no existing
+    session.
+    """
     group = parser.add_argument_group(
         "connection",
         description="Without --server, a command that runs in a member's container or environment connects to that\n"
@@ -341,7 +345,7 @@ def _default_user(url: Url | None) -> str:
 
 
 def _load_password(arguments: argparse.Namespace, user: str, url: Url | None) -> str:
-    """Return the password in the file, else that of the URL's user, else that in the variable."""
+    """Return the password from --password-file, else from the URL if its user matches, else from the environment."""
     if arguments.password_file is None and url and url.password and user == _default_user(url):
         return url.password
     return _load(arguments.password_file, PASSWORD_VARIABLE)

@@ -94,7 +94,7 @@ class MemberClient:
 
     @property
     def has_own_session(self) -> bool:
-        """Return whether `log_in` opened the session. The session of a given token belongs to its user."""
+        """Return whether `log_in` opened the session, as opposed to using a token that the user supplied."""
         return self._connection.login.has_own_session
 
     def extend(self, seconds: float) -> None:

@@ -58,7 +58,7 @@ def add_output_arguments(
 
 
 def describe_stop(arguments: Namespace, uncertain: str) -> str:
-    """Return the text about the effects of an interrupted command. A watch has none."""
+    """Return the message for an interrupted command: `uncertain`, or "nothing was changed" with --watch."""
     return uncertain if arguments.watch is None else "nothing was changed"
 
 
@@ -143,7 +143,7 @@ def format_table(rows: Sequence[tuple[str, ...]]) -> list[str]:
 
 
 def without_empty_columns(rows: Sequence[dict[str, str]]) -> list[tuple[str, ...]]:
-    """Return a table with its header, given cells by column. A column of a feature that no row uses is left out."""
+    """Convert rows (column name -> cell) to a table with a header, omitting columns that are empty in every row."""
     columns = tuple(column for column in rows[0] if any(row[column] for row in rows))
     return [columns, *(tuple(row[column] or "-" for column in columns) for row in rows)]
 

@@ -101,7 +101,7 @@ class ConsumeStream:
         return self.unacked - self.unsent
 
     async def send_acks(self, call: Any, first: pb.ConsumeRequest, pass_credit_on: Callable[[], None]) -> None:
-        """Send acks, each with credit for another message, and half-close the stream once it is drained.
+        """Run the stream's writer: send acks with replacement credit, and half-close the stream once it is drained.
 
         When this stream delivers no further messages, `pass_credit_on` is called instead of granting credit.
         """

@@ -163,7 +163,7 @@ async def _create(
 
 
 def _list_retry_limits(max_attempts: int | None, *, dead_letters: bool) -> tuple[int, ...]:
-    """Return the encodings of an attempt limit in the original API, where 0 with dead letters means one attempt."""
+    """Return the legacy `retryLimit` values that encode `max_attempts`. With dead letters, 0 means one attempt."""
     if dead_letters and max_attempts == 0:
         return (limits.QUEUE_NUMBER_MAX,)
     if dead_letters and max_attempts == 1:

@@ -98,7 +98,7 @@ class Frame:
         return number
 
     def request(self, producer: bytes) -> bytes:
-        """Encode the frame. Adjacent messages share a row only if their whole run has the same size."""
+        """Encode the frame. A run of equally sized messages becomes one row; any other run gets one row per message."""
         sizes = list(map(len, self.bodies))
         counts: list[int] = []
         row_sizes: list[int] = []
@@ -171,7 +171,7 @@ class Frame:
         return sum(len(self._indexes(refusal)) for refusal in refusals) < len(self.bodies)
 
     def _indexes(self, messages: pb.PublishRefusal | pb.PublishSkip) -> range:
-        """Return the indexes of those messages of a range that belong to this frame."""
+        """Convert a range of sequence numbers to message indexes, clipped to this frame."""
         first = messages.sequence - self.sequence
         return range(max(0, first), min(first + messages.count, len(self.bodies)))
 

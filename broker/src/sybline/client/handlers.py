@@ -30,7 +30,7 @@ M = TypeVar("M", bound=_Ackable)
 
 
 def check_functions(handle: object, on_error: object, *, is_async: bool) -> None:
-    """Raise TypeError if it is clear before the first message that calling a function would not run its code."""
+    """Raise TypeError if a handler is not callable, is a generator function, or is async in the blocking client."""
     for name, function in (("handle", handle), *([] if on_error is None else [("on_error", on_error)])):
         if not callable(function):
             raise TypeError(f"{name} must be a function, not {type(function).__name__}")

@@ -39,7 +39,7 @@ class Login:
         self._following: asyncio.Task[None] | None = None
 
     async def log_in(self, members: Members, left_s: Callable[[], float]) -> None:
-        """Use the token, or open a session with the password. It takes over the leases of the last session (S-6).
+        """Authenticate with the configured credentials. A new login takes over the previous session's leases (S-6).
 
         Raises:
             AioRpcError: The member rejected the login, or did not respond.
@@ -160,7 +160,7 @@ class Login:
 
     @property
     def has_own_session(self) -> bool:
-        """Whether the connection logged in itself. The session of a given token belongs to the caller."""
+        """Whether the connection logged in itself, as opposed to using a token that the caller supplied."""
         return bool(self.last_session)
 
     def forget_session(self) -> None:

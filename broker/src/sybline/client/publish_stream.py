@@ -186,7 +186,7 @@ class PublishStream:
         self._notify_progress()
 
     def _fail_extended(self, why: str) -> None:
-        """Fail the extended frame that a member has rejected, and those that wait and would be rejected too."""
+        """Fail the rejected frame and all queued ones with options or empty bodies, which old members reject."""
         text = f"publish options and empty bodies need release 0.3.0 on all members, so finish the upgrade first: {why}"
         error = PublishError(text, _TOO_OLD, retryable=True)
         # The version of the cluster may have risen just now, in which case an earlier stream may have stored it.

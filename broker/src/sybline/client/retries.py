@@ -75,7 +75,8 @@ async def retry_while(
 ) -> T:
     """Retry work with backoff until `until_s` on the event loop's clock, and then raise its last error.
 
-    If each attempt goes to the next of several `members`, a round has no pauses, and may go on until `ends_s`.
+    If attempts rotate through several `members`, the backoff applies only after all were tried, and a rotation in
+    progress may continue until `ends_s`.
     """
     clock = asyncio.get_running_loop().time
     pause_s, failures = PAUSE_S[0], 0

@@ -57,7 +57,7 @@ class StreamCursor:
         return self._options if self._options.ListFields() else None
 
     def follow(self, queue: str, response: pb.ConsumeResponse, missed_before: int | None) -> int:
-        """Record a response of a call on a stream, and return the call's total of missed messages."""
+        """Advance the cursor past a ConsumeResponse, and return the number of messages missed so far in this RPC."""
         if missed_before is None or self._next is None:
             self._next, missed_before = response.stream.start_offset, 0
             self._options.incarnation = response.stream.incarnation

@@ -44,7 +44,9 @@ async def run_duplex(
 
 
 async def _is_served(session: SessionChannel) -> bool:
-    """Return whether the member still serves a session. Then an RPC has ended without an outage, as an aged one does.
+    """Return whether WhoAmI still succeeds for the session.
+
+    If so, the stream ended without an outage, for example at its maximum age.
 
     Raises:
         AioRpcError: The session has expired. That needs a new login, and a failover would not help.

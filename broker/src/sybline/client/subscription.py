@@ -144,7 +144,7 @@ class Subscription:
                 stream.has_pending.set()
 
     def _free_prefetch(self) -> int:
-        """Return the prefetch of the newest stream. Unacked messages of the streams before it count as well."""
+        """Return the prefetch for the newest stream: the total minus the unacked messages of draining streams."""
         held = sum(stream.unacked for stream in self._streams if stream.is_ending.is_set())
         return max(0, self._prefetch.messages - held)
 

@@ -1,4 +1,4 @@
-"""The URL of a cluster: `sybline://USER:PASSWORD@HOST:2221,HOST:2221/VHOST`. Pure."""
+"""The URL of a cluster: `sybline://USER:PASSWORD@HOST:2221,HOST:2221/VHOST`. No I/O."""
 
 import re
 from dataclasses import dataclass, field

@@ -62,7 +62,7 @@ class EffectiveSettings:
         return QueueOptions.from_settings({each.setting: value_of(settings, each.setting) for each in LIMITS})
 
     def listed(self) -> list[CommonSetting]:
-        """Return all common settings, by name."""
+        """Return all cluster-wide settings, sorted by name."""
         common, effective, own = self._machine().settings, self._settings(), self._own()
         return [
             CommonSetting(name, _text(effective, name), _text(own, name), _find_source(common, name))
@@ -113,7 +113,7 @@ async def log_overridden_settings(find: Callable[[], tuple[str, ...]]) -> None:
 
 
 def check_value(name: str, text: str) -> str:
-    """Return a value for a common setting in the form in which it is stored.
+    """Validate the value of a cluster-wide setting, and return its stored form.
 
     Raises:
         InvalidSetting: the value is not allowed.

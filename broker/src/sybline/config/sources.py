@@ -51,7 +51,7 @@ class Given:
 
     @classmethod
     def read(cls, name: str, text: str) -> "Given":
-        """Return the value of a text, with the name under which it was written. The value may be empty."""
+        """Build a `Given` by trimming the text of the setting `name`. The value may be empty."""
         value = trim(text)
         return cls(name, value, "" if text == value else text)
 
@@ -203,7 +203,7 @@ class _TreeReader:
     """Walks one document; only known keys are followed."""
 
     def __init__(self, reading: Reading, name_of: Callable[[str, KeyPath], str]) -> None:
-        """`name_of` names a key in problems, given its place in the document."""
+        """`name_of` converts a key's path in the document to its name in error messages."""
         self._reading = reading
         self._name_of = name_of
 

@@ -118,7 +118,7 @@ class History:
         }
 
     def troubles(self, queue: pb.Queue) -> list[Trouble]:
-        """Return why a queue that has been sampled needs attention."""
+        """Return the problems of a sampled queue, taking its recent trend into account."""
         known = self._queues[queue.name]
         if not known.rates_in:
             return find_troubles(queue)

@@ -1,7 +1,7 @@
-"""Batches planned changes, so that no message is handled under a half-applied configuration (ADR-0038). Pure.
+"""Batches planned changes, so that no message is handled under a half-applied configuration (ADR-0038). No I/O.
 
-New queues and exchanges come first, then one batch with all that decides where messages go and how long they stay, and
-then the removals, which only take away what the new configuration does not use.
+New queues and exchanges are created first. One atomic batch then changes routing and retention. Objects that the new
+configuration no longer uses are removed last.
 """
 
 from collections import Counter
@@ -45,12 +45,15 @@ def is_batchable(method: str, request: Message) -> bool:
 
 
 def needs_batch(changes: Sequence[Change], queues: int) -> bool:
-    """Return whether separate calls would expose a half-applied state. Even one policy is applied incrementally."""
+    """Return whether separate calls would expose a half-applied state.
+
+    That includes a single policy change, because it reaches the queues incrementally.
+    """
     return len(changes) > 1 or (queues > 1 and any(each.method.startswith("Vhosts.") for each in changes))
 
 
 def extra_timeout_s(call: Change) -> int:
-    """Return how much longer than a single change a call may take."""
+    """Return the extra timeout for a batched call, in proportion to its number of changes."""
     return call.parts // _CHANGES_PER_S
 
 
@@ -131,7 +134,7 @@ def _split_into_requests(changes: Sequence[Change]) -> Iterator[Sequence[Change]
 
 
 def _merge_options(changes: Iterable[Change]) -> list[Change]:
-    """Join the two changes with which a dead-letter queue gets its limits and then its other options."""
+    """Merge a dead-letter queue's limit change and option change into one change."""
     merged: list[Change] = []
     for change in changes:
         first, second = merged[-1].request if merged else None, change.request

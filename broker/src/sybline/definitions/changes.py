@@ -1,4 +1,4 @@
-"""Compares a cluster with a file, and plans the calls that make the cluster match it. Pure."""
+"""Compares a cluster with a file, and plans the calls that make the cluster match it. No I/O."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -57,7 +57,7 @@ def compare(current: Definitions, wanted: Definitions, *, delete: bool, caller: 
         caller: The user that makes the changes. It is not deleted.
 
     Raises:
-        InvalidDefinitions: no calls can do that.
+        InvalidDefinitions: a definition is invalid, or changes an immutable property.
     """
     check_vhosts(current, wanted)
     current = current.shared_with(wanted)

@@ -158,7 +158,10 @@ class _ScratchCluster:
         )
 
     def _create_orphaned_dead_letter_queue(self, caller: Caller, name: str) -> Definition:
-        """Create a dead-letter queue that has outlived its queue, which it does only while it holds a message."""
+        """Create a dead-letter queue whose source queue was deleted.
+
+        It must hold a message to survive that deletion.
+        """
         owner = name.removesuffix(limits.DEAD_LETTER_SUFFIX)
         for command in (
             DeclareQueue(caller, owner, owner, size=1, retry_limit=-1, dead_letter=True),
@@ -207,7 +210,7 @@ class _Settings(FixedSettings):
 
 
 class _Hasher(PasswordHasher):
-    """Knows the IDs of the cluster's peppers, but not their values."""
+    """A stub password hasher that knows the ids of the cluster's peppers, but not their values."""
 
     def __init__(self) -> None:
         super().__init__(cost_n=2)

@@ -1,4 +1,4 @@
-"""Plans the calls that give a cluster the exchanges and bindings of a file. Pure."""
+"""Plans the calls that give a cluster the exchanges and bindings of a file. No I/O."""
 
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -56,7 +56,7 @@ def change_exchanges(current: Definitions, wanted: Definitions) -> Iterator[Chan
     """Yield the changes that create or update the wanted exchanges, without their bindings.
 
     Raises:
-        InvalidDefinitions: no calls can do that.
+        InvalidDefinitions: a definition is invalid, or changes an immutable property.
     """
     for name, exchange in wanted.exchanges.items():
         has, alternate = current.exchanges.get(name), exchange.get("alternate", "")
@@ -95,7 +95,7 @@ def change_exchanges(current: Definitions, wanted: Definitions) -> Iterator[Chan
 
 
 def compare_records(has: Definition, exchange: Definition) -> list[str]:
-    """Return the EXCHANGE_RECORD keys that differ. Files of earlier releases lack them, and always match."""
+    """Return the declaration attributes (EXCHANGE_RECORD) that differ. Those that the file omits are not compared."""
     return [key for key, unset in EXCHANGE_RECORD.items() if key in exchange and exchange[key] != has.get(key, unset)]
 
 
@@ -140,7 +140,7 @@ def delete_exchanges(current: Definitions, wanted: Definitions) -> Iterator[Chan
 
 
 def check_destinations(current: Definitions, wanted: Definitions) -> None:
-    """Reject a binding whose destination the same file would delete, and the binding with it.
+    """Reject a binding whose destination would be deleted by applying the same file.
 
     Raises:
         InvalidDefinitions: the file has such a binding.

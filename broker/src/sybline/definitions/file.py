@@ -135,7 +135,7 @@ def read_document(where: str, document: Document, read_file: ReadFile) -> Defini
 
 
 def read_queue_entry(where: str, entry: Definition) -> Definition:
-    """Return one queue that is written as in a file, or raise InvalidDefinitions."""
+    """Parse one queue entry in the format of a definitions file, or raise InvalidDefinitions."""
     return _read_queue(_Entry(where, Document(entry, lambda _: None), (), entry))
 
 

@@ -98,7 +98,7 @@ def show_differences(old: Mapping[str, str], new: Mapping[str, str]) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """One call that brings a cluster closer to a file."""
+    """One planned API call for making a cluster match a definitions file."""
 
     action: str  # such as "limits of queue orders"
     method: str
@@ -199,9 +199,11 @@ class Definitions:
     def with_exchanges(
         self, exchanges: Iterable[exchanges_pb2.Exchange], bindings: Iterable[exchanges_pb2.Binding]
     ) -> "Definitions":
-        """Return these definitions with the exchanges. Members of earlier releases cannot create auto-delete ones.
+        """Return a copy with these exchanges and bindings.
 
-        A binding is left out if one of its ends is not among them.
+        Auto-delete exchanges are omitted while the cluster has older members, which cannot create them.
+
+        A binding is omitted if its source or destination is not in the definitions.
         """
         defined: dict[str, Definition] = {}
         managers = dict(self.managers)
@@ -390,9 +392,9 @@ def define_queue(queue: queues_pb2.Queue, state_version: int) -> Definition:
 
 
 def _define_option_sources(definition: queues_pb2.QueueDefinition) -> Definition:
-    """Return the keys that record where a queue's options come from.
+    """Return the entry fields that a queue's options derive from: type, arguments, defaults and explicit options.
 
-    The values stay too, because existing scripts read them.
+    The export also keeps the resulting option values, because existing scripts read them.
     """
     origins = {
         "type": definition.type,

@@ -1,4 +1,4 @@
-"""Plans the calls that make a virtual host's queues match a file or a Kubernetes resource. Pure."""
+"""Plans the calls that make a virtual host's queues match a file or a Kubernetes resource. No I/O."""
 
 import json
 from collections.abc import Iterator
@@ -31,7 +31,7 @@ def change_queues(current: Definitions, wanted: Definitions) -> Iterator[Change]
     """Yield the changes that create or update the wanted queues, regardless of who manages them.
 
     Raises:
-        InvalidDefinitions: no calls can do that.
+        InvalidDefinitions: a definition is invalid, or changes an immutable property.
     """
     defaults = QueueOptions.from_settings({**current.settings, **wanted.settings})
     for name, given in wanted.queues.items():
@@ -61,8 +61,8 @@ def change_queues(current: Definitions, wanted: Definitions) -> Iterator[Change]
 def _define(name: str, given: Definition, has: Definition, defaults: QueueOptions) -> QueueDefinition:
     """Return the desired definition of a queue.
 
-    An entry without a type, as every earlier release wrote it, gives all options. The queue keeps its type and
-    arguments, because policies and the declarations of programs depend on them.
+    An entry without `type` (the legacy format) specifies all options. The existing type and arguments are kept, because
+    policies and client redeclarations depend on them.
     """
     try:
         wanted = read_queue_request(given).define(defaults)
@@ -83,7 +83,7 @@ def _define(name: str, given: Definition, has: Definition, defaults: QueueOption
 
 
 def warn_of_arguments(queue: Definition) -> Iterator[str]:
-    """Yield a warning for each argument of an entry that does not have the effect that it seems to have."""
+    """Yield a warning for each queue argument that would not have its apparent effect."""
     request = read_queue_request(queue)
     is_exported = "routing_keys" in queue and request.options.max_messages is not None  # Then it had every option.
     for name, value in request.read_arguments().specified().items():
@@ -194,7 +194,7 @@ def _redefine(name: str, has: Definition, wanted: QueueDefinition, changes: list
 
 
 def _show_option_sources(definition: QueueDefinition, options: set[str]) -> dict[str, str]:
-    """Return the parts of a queue's definition that its option values do not show, for a diff."""
+    """Return the type, durability, arguments and whether each option is explicit or implied, for a diff."""
     explicit = dict(definition.options)
     return {
         "type": definition.type or "none",
@@ -215,7 +215,7 @@ def _change_limits(name: str, has: Definition, queue: Definition) -> Iterator[Ch
 
 
 def _change_features(name: str, has: Definition, queue: Definition) -> Iterator[Change]:
-    """Yield the change of the options that are not limits. One that is left out returns to its default."""
+    """Yield the change to a queue's options other than limits. Omitted options are reset to their defaults."""
     old, new = (QueueOptions.from_keys(each).completed().features() for each in (has, queue))
     changed = [each for each in FEATURE_FIELDS if old[each.name] != new[each.name]]
     for each in (each for each in changed if each.is_fixed):

@@ -1,8 +1,8 @@
 """The two names of each queue limit in definitions, such as `max_attempts` and, before release 0.4.0, `deliveries`.
 
-A JSON export has both, and a script edits only the one that it knows. So the export also records the values that it
-wrote, and the name whose value differs from that record counts. Comparing with the cluster instead would undo the edit
-when the file is applied a second time.
+A JSON export has both names, and a script may edit only one. So the export also records the original values, and the
+name whose value differs from the original wins. Comparing with the cluster instead would undo the edit when the file is
+applied a second time.
 """
 
 import re

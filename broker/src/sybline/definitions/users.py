@@ -1,4 +1,4 @@
-"""Plans the calls that give a cluster the users of a file, with their roles, tags and permissions. Pure."""
+"""Plans the calls that give a cluster the users of a file, with their roles, tags and permissions. No I/O."""
 
 from collections.abc import Iterator
 
@@ -64,7 +64,7 @@ def change_user(name: str, has: Definition | None, user: Definition) -> Iterator
 
 
 def _change_tags(name: str, has: Definition, user: Definition) -> Iterator[Change]:
-    """Plan a change of tags.
+    """Plan a change of tags. Older files leave them unchanged. An import rewrites even equal tags, to activate them.
 
     Older files leave tags unchanged. Only an import sets equal tags again, to activate them.
     """
@@ -78,6 +78,9 @@ def _change_tags(name: str, has: Definition, user: Definition) -> Iterator[Chang
 
 def _change_identities(name: str, has: Definition, user: Definition) -> Iterator[Change]:
     """Plan a change of identities.
+
+    They are kept if the file omits `identities`, because an unbound subject would get the permissions in its token's
+    claims.
 
     Without the key they are kept, because an unbound subject gets what its claims allow.
     """

@@ -1,4 +1,4 @@
-"""Plans the calls that give a cluster the virtual hosts and policies of a file. Pure."""
+"""Plans the calls that give a cluster the virtual hosts and policies of a file. No I/O."""
 
 import json
 from collections.abc import Iterator
@@ -40,9 +40,10 @@ def check_vhosts(current: Definitions, wanted: Definitions) -> None:
 
 
 def change_vhost(cluster: Definitions, file: Definitions, name: str) -> tuple[list[Change], list[Change]]:
-    """Return the changes of a virtual host's options: those before the changes of its queues, and those after them.
+    """Return two lists of changes to a virtual host's options: to apply before its queue changes, and after them.
 
-    A lower limit removes no queue, so an export may have more queues than its `max_queues`. That limit then comes last.
+    An export may have more queues than its `max_queues`, because lowering a limit deletes nothing. In that case the
+    limit is set last.
     """
     if name not in file.vhosts or ("vhosts", name) in cluster.managers:
         return [], []
@@ -69,7 +70,7 @@ def _put_vhost(name: str, old: Definition | None, new: Definition) -> Iterator[C
 
 
 def show_options(options: Definition) -> dict[str, str]:
-    """Return the options of a virtual host as texts, with its limits among them."""
+    """Flatten a virtual host's options and limits into one mapping of strings."""
     flat = {key: value for key, value in options.items() if key != "limits"} | options.get("limits", {})
     return {key: show_names(value) if key == "tags" else str(value) for key, value in flat.items()}
 

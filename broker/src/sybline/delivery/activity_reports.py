@@ -43,7 +43,7 @@ def report_notes(reports: Iterable[Report]) -> Iterator[bytes]:
 
 
 def query_note(keys: Iterable[bytes]) -> bytes:
-    """Return the note that asks for the values of as many of the keys as fit."""
+    """Encode a query to the leader for these keys, truncated to fit into one note."""
     return _QUERY + next(encode_batches(keys))
 
 
@@ -82,7 +82,7 @@ class ReportedActivity:
         return b""
 
     def learn_backup(self, encoded: bytes) -> None:
-        """Keep a backup if it is the newest. `encoded` is empty if a leader that is too old has responded."""
+        """Record a reported backup if it is the newest so far. Older leaders send an empty `encoded`."""
         if encoded:
             self.backup = max(self.backup, _backups.decode(encoded))
 

@@ -115,7 +115,7 @@ class EntryBodies:
                 id_, offset = id_ + here, end
 
     def find(self, number: int, count: int, size_bytes: int) -> Iterator[tuple[int, int, int, int]]:
-        """Yield number, count, offset and size of the messages whose bodies are still in the entry."""
+        """Yield (first message number, count, byte offset, size) for the runs in a range that compaction kept."""
         any_size = has_own_sizes(size_bytes)
         end = min(number + count, self._count)
         run = bisect_right(self._firsts, number) - 1
@@ -194,7 +194,7 @@ class BodyReader:
         yield rows
 
     def _find_rows(self, part: _Part, entry: EntryBodies | None) -> list[Row] | None:
-        """Return the messages of a part, or None if one is missing although it was neither acked nor trimmed."""
+        """Return the rows of a delivery part, or None if a body that is still needed is missing from the entry."""
         _, first_id, count, position = part
         found = [] if entry is None else list(entry.rows(part))
         if sum([row.count for row in found]) < count:
@@ -236,7 +236,7 @@ class BodyReader:
         return self._machine().dead_letters(queue, deliveries)
 
     def _locate(self, queue: QueueKey, deliveries: Sequence[Delivery]) -> list[_Part]:
-        """Find the bodies of deliveries. An id is the position of its body, except that of a copy (D-10)."""
+        """Map message ids to the log positions of their bodies. They differ only for duplicate dead letters (D-10)."""
         parts: list[_Part] = []
         for each in deliveries:
             if each.position < COPY:
@@ -320,7 +320,7 @@ class BodyReader:
         return entry
 
     def _excerpt_numbers(self, queue: QueueKey, index: int) -> Sequence[int]:
-        """Return which messages to keep of an entry that is not cached, or none if it should be kept whole.
+        """Return the message numbers to cache from a log entry, or none if the whole entry should be cached.
 
         A queue that reads an entry from start to end misses it only once. A second miss shows that its messages are
         due in a scattered order, and that the whole entries do not fit.

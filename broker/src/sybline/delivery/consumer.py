@@ -65,7 +65,7 @@ class _Settlement:
 
 
 class _RateEstimate:
-    """Estimates how many messages a consumer handles in the time that one lease takes.
+    """Estimates how many messages a consumer processes during the round trip of one lease command.
 
     An idle consumer may take that many at once, even if others are idle too. It saves a lease and a response for each
     further message, and delays it by less than another lease would. A slow consumer gets only its equal share.
@@ -219,7 +219,7 @@ class Consumer:
             self._multiplexer.scheduler.offer(self.key, self)
 
     def _enter_standby_if_inactive(self) -> bool:
-        """Return whether another consumer is the queue's active one, and if so, wait for this one's turn (F-9)."""
+        """Register as a standby and return True if another consumer is the queue's single active one (F-9)."""
         active = self._machine().active_consumer(self.key)
         if active is None or active == self.holder.consumer:
             return False

@@ -213,7 +213,7 @@ class Consumers:
         self._multiplexer.submit(command, on_closed)
 
     def _linger_ms(self, consumer: Consumer, *, is_broken: bool) -> int:
-        """Return how long a subscription waits for its client.
+        """Return how long a closed consumer's subscription is kept for its client to reconnect.
 
         A broken connection does not delay a standby consumer.
         """
@@ -269,7 +269,7 @@ class Consumers:
         self._renew_subscriptions()
 
     def _renew_subscriptions(self) -> None:
-        """Renew and add the subscriptions of the consumers that are served, and drain those that have lost theirs."""
+        """Renew or create the subscriptions of open consumers, and drain consumers whose subscription has ended."""
         machine = self._machine()
         subscribed = machine.subscriptions_of_process(self._process)
         for holder, (queue, has_gone) in subscribed.items():

@@ -30,7 +30,8 @@ def split_by_consumers(held: Sequence[tuple[bytes, int]]) -> Iterator[tuple[byte
 def split_by_keys(keys: Collection[int]) -> Iterator[tuple[int, int]]:
     """Split one consumer's leased ranges into batches, and yield each batch's first key and end key.
 
-    They are equally large: a message that is renewed alone would count as delivered alone if its lease expired (N-5).
+    Batches have equal sizes, to avoid a final batch of one message. If its lease expired, that message would count as
+    delivered alone, and so as a failed attempt (N-5).
     """
     ordered, parts = sorted(keys), -(-len(keys) // BATCH_WEIGHT_MAX)
     # An ack of the beginning of the last range moves its key, so the last interval is open.

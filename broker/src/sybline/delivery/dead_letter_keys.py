@@ -1,7 +1,7 @@
-"""Finds the routing keys of dead letters whose queue has not kept them, because it had no dead-letter exchange (D-8).
+"""Recovers the routing keys of dead letters that were enqueued before their queue had a dead-letter exchange (D-8).
 
-The state holds no key that it may never need, and no headers, on which some routes depend (R-11). The log entry of each
-message has both, and the leader reads them there.
+The state stores routing keys only when needed, and never headers, on which some routes depend (R-11). The leader reads
+both from each message's log entry.
 """
 
 import asyncio
@@ -53,7 +53,7 @@ async def supply_routing_keys(replicated: ReplicatedLog, machine: Callable[[], S
 async def _read_keys(
     replicated: ReplicatedLog, wanted: list[tuple[int, int]], version: int
 ) -> tuple[tuple[int, str, bytes], ...]:
-    """Return the rows of `RouteDeadLetters` for order keys and positions, except for messages that have left."""
+    """Read (order key, routing key, headers) from the log for each parked message, skipping unreadable entries."""
     found: list[tuple[int, str, bytes]] = []
     header_bytes = 0
     for index, of_entry in groupby(wanted, lambda each: each[1] // limits.BATCH_MESSAGES_MAX):

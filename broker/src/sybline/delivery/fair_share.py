@@ -66,7 +66,7 @@ class FairShare:
     ) -> int:
         """Return how many of the available messages this member may lease.
 
-        `own` is the number of its consumers and their highest priority. `announced` is that of `Queue`.
+        `own` is (local consumer count, their highest priority). `announced` is `Queue.announced`.
         """
         consumers, priority = own
         total, leased = max(0, delivered - self._delivered), self.leased - self._own

@@ -1,6 +1,6 @@
 """One lease for a client that polls: GetMessages, FetchMessages and basic.get.
 
-A `Consumer` leases whenever it has credit. A fetch is a `LeaseRequester` too, but one that asks only once.
+A `Consumer` requests leases whenever it has credit. A `Fetch` is a `LeaseRequester` that requests only one.
 """
 
 import asyncio

@@ -192,7 +192,7 @@ class Multiplexer:
     def flush_if_stalled(self, queue: QueueKey) -> None:
         """Flush without lingering if a queue's consumers cannot ack anything more until they get new leases.
 
-        It does so only while no commands of consumers are in flight, so it adds at most one commit for each round trip.
+        This happens only while no consumer command is in flight, so it adds at most one commit per round trip.
         """
         if self.scheduler.is_stalled(queue) and not (self._commands.has_in_flight or self._is_flushing):
             self._log.request_flush(is_urgent=True)
@@ -213,7 +213,7 @@ class Multiplexer:
         self.scheduler.scan()
 
     def replied(self, reply: object) -> None:
-        """Keep the future of an applied command until the log has applied the entries of this turn."""
+        """Buffer an applied command's future, to be handled after the current batch of entries is applied."""
         self._replies.append(reply)
 
     def proposed(self, command: AnyCommand) -> None:

@@ -31,7 +31,7 @@ class EntryBudget:
         self.cost = 0.0
 
     def spend(self, destination: tuple[str, str, bytes], runs: float) -> bool:
-        """Add runs for the arguments of `Vhost.route`, and return whether the entry is still within its limits."""
+        """Charge for `runs` runs to (exchange, key, headers), and return whether the entry is still in budget."""
         cost = self._costs.get(destination)
         if cost is None:
             exchange, key, headers = destination
@@ -96,9 +96,9 @@ def build_batch(
 def _join_marked_rows(
     rows: Sequence[EnqueueRun], delivery_options: Sequence[DeliveryOptions]
 ) -> tuple[list[EnqueueRun], bytes, tuple[DeliveryOptions, ...]]:
-    """Like `join_rows`, and return the options of each run, or none if the batch does not need state version 3.
+    """Like `join_rows`, but also return each run's delivery options, or () if there are no options or empty bodies.
 
-    Empty bodies get runs of their own, because in a run with own sizes, readers take the size 0 for a removed message.
+    Empty bodies get separate runs, because in a mixed-size run the size 0 marks a removed message.
     """
     runs: list[EnqueueRun] = []
     run_options: list[DeliveryOptions] = []

@@ -264,13 +264,16 @@ class LeaseScheduler:
 
     # --- messages that are about to enter the log ---
     def expect(self, queues: Iterable[QueueKey], messages: int) -> None:
-        """Count messages that these queues gain ahead of the next flush, or lose if the number is negative."""
+        """Adjust the number of messages that these queues are expected to have by the next flush.
+
+        It may be negative.
+        """
         for queue in queues:
             if queue in self._demands:
                 self._due[queue] = self._due.get(queue, 0) + messages
 
     def observe(self, command: AnyCommand) -> None:
-        """Count what another caller's command publishes or leases ahead of the next flush."""
+        """Update the expected message counts for another caller's publish or lease that precedes the next flush."""
         if not self._demands:
             return
         published: dict[tuple[int, tuple[str, str]], int] = {}  # By virtual host and destination.

@@ -29,5 +29,5 @@ class VhostCounts:
         return shares.check_share(self._what, most, self._machine().vhost(vhost).max_share, self._counts[vhost] + 1)
 
     def has_room(self, vhost: int, most: int) -> bool:
-        """Return whether one more fits into the member's maximum, or into its reserve."""
+        """Return whether the virtual host may open one more, within the limit `most` or the reserve for light users."""
         return shares.fits(most, own=self._counts[vhost] + 1, total=self._total + 1)

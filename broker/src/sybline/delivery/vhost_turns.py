@@ -125,7 +125,10 @@ class VhostTurns:
         self.publish = publish  # With a single virtual host, no publish passes through this class.
 
     def survey(self) -> None:
-        """Find the active virtual hosts in the state, because their clients may use other members. Call it often."""
+        """Detect the active virtual hosts from the replicated traffic counters, which cover all members.
+
+        Call it often.
+        """
         if (now_s := self._now_s()) < self._survey_s:
             return
         self._survey_s = now_s + _SURVEY_S

@@ -65,5 +65,5 @@ def quote_key(key: str) -> str:
 
 
 def cut_unknown_key(key: str) -> str:
-    """Return an unknown key without the value that a typo has joined to it, as in `{password:secret}`."""
+    """Strip a value that a typo has joined to an unknown key, as in `{password:secret}`, to keep it out of errors."""
     return re.sub(r"(?s)([:=\s])\s*\S.*", r"\1...", key)

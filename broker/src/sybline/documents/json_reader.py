@@ -43,7 +43,7 @@ class _NumberError(Exception):
 
 
 class _Float(float):
-    """A number whose `str` is as it was written, for a setting that is text: 1.10 is not 1.1 there."""
+    """A float that keeps its source text as `str`, so that a text setting of 1.10 does not become 1.1."""
 
     __slots__ = ("text",)
     text: str

@@ -143,7 +143,7 @@ class _Builder:
         return root
 
     def find_line(self, path: KeyPath) -> int | None:
-        """Return the line of an entry; for one that an alias repeats, the line of the nearest entry above it."""
+        """Return an entry's line number. Inside a YAML alias, use the line of the nearest enclosing entry."""
         above = (tuple(path[:length]) for length in range(len(path), 0, -1))
         return next((self._lines[each] for each in above if each in self._lines), None)
 

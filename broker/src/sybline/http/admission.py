@@ -56,7 +56,7 @@ class RequestsInFlight:
 
 
 def announced_bytes(request: Request) -> int | None:
-    """Return the size of a request's body, if the client has announced it. Chunking overrides that."""
+    """Return a request's Content-Length, if it has one and does not use chunked encoding."""
     length = request.headers.get("content-length", "")
     return int(length) if length.isdecimal() and "transfer-encoding" not in request.headers else None
 

@@ -152,7 +152,7 @@ class _Slots:
         self._overflow[connection] = self._now_s()
 
     def take(self, connection: _Connection) -> bool:
-        """Return whether a connection has a slot, after giving it a free one."""
+        """Give a connection a slot if possible, evicting an idle connection if needed. Return whether it has one."""
         if connection in self._overflow:
             while self._idle and len(self._taken) >= self._capacity:
                 del self._idle[idle := next(iter(self._idle))]
@@ -167,7 +167,7 @@ class _Slots:
         return connection in self._taken
 
     def offer(self, connection: _Connection) -> None:
-        """Give a connection the slot of an idle one, so that a client that leaks connections cannot hold all slots."""
+        """Mark an idle connection as evictable, so that a client that leaks connections cannot hold all slots."""
         if connection in self._taken:
             self._idle[connection] = None
 

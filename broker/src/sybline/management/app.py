@@ -283,7 +283,7 @@ def _unsupported(request: Request, methods: Sequence[str]) -> ManagementError:
 
 
 class _RequestContext(HttpContext):
-    """The part of a `Context` that a `Call` reads."""
+    """The minimal `Context` implementation that a `Call` needs for a management request."""
 
     def __init__(self, request: Request, authorization: Authorization) -> None:
         super().__init__(authorization.password)

@@ -23,7 +23,7 @@ _UNREPORTED: Final = ConnectionChannels(0, [])
 
 # --- connections ---
 async def find_connections(request: ManagementRequest) -> list[bytes]:
-    """Catch up, and return the sessions of the connections that the user may see, and that the path selects."""
+    """After a read barrier, return the connection sessions that match the URL path and that the user may see."""
     numbers = {each.call.caller.vhost for each in await request.list_scopes(are_monitored=True)}
 
     def is_wanted(session: bytes) -> bool:
@@ -116,7 +116,7 @@ def show_connection(request: ManagementRequest, nodes: dict[int, str], session: 
 
 # --- consumers ---
 async def list_consumers(request: ManagementRequest) -> Response:
-    """List the consumers that do not poll. Those of other members are as of their last report."""
+    """List the push consumers. Those on other members reflect their member's last report."""
     queues = await collect(await request.list_scopes(are_monitored=True), list_queue_names)
     directory, nodes, sees_others = (
         request.context.services.directory,

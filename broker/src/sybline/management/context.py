@@ -75,10 +75,10 @@ def _decode_path(request: Request) -> Mapping[str, str]:
 
 
 class ManagementRequest:
-    """An authenticated request, in one virtual host. That is the default one until `enter` or `list_scopes`."""
+    """An authenticated request, scoped to the default virtual host. `enter` and `list_scopes` select others."""
 
     def __init__(self, context: ManagementContext, request: Request, call: Call) -> None:
-        """Decode the parameters of the path. It was routed as it was sent, because a name may contain `/`."""
+        """Percent-decode the path parameters. Routing uses the raw path, because a name may contain `/`."""
         self.context = context
         self.http = request
         self.call = call
@@ -172,7 +172,7 @@ class ManagementRequest:
         self._check_session()
 
     async def admit(self, action: Action) -> None:
-        """Check a permission. That needs no leader unless the local state denies it."""
+        """Check a permission locally, and catch up with the leader only before denying it."""
         await self.context.services.gate.admit(self.call, action)
 
     async def select(self, items: Iterable[T], is_wanted: Callable[[T], object], size: int = _BATCH_ITEMS) -> list[T]:

@@ -1,4 +1,4 @@
-"""Publishes one message, and gets a few. Both are for people and scripts, not for throughput."""
+"""The routes that publish one message and get a few. They are for debugging and scripts, not for throughput."""
 
 import base64
 import json

@@ -10,7 +10,7 @@ from sybline.state_machine.permissions.privileges import USE_POLICY_ROUTES
 
 
 async def list_parameters(request: ManagementRequest) -> Response:
-    """List the parameters of all components or of one. The others, such as shovels, never have any."""
+    """List the runtime parameters of one component or of all. Unsupported components, such as shovels, have none."""
     request.check_tag(USE_POLICY_ROUTES)
     found = await collect(await request.list_scopes(), _find_parameters)
     return await respond_with_items(request, [each for _, each in found])

@@ -64,7 +64,7 @@ async def respond_with_list(
 ) -> Response:
     """Return the response with a list. `show` returns None for an item that has gone in the meantime.
 
-    Only a list with `name_of` has pages. As in RabbitMQ, only a page can be filtered by name.
+    Pagination requires `name_of`. As in RabbitMQ, the name filter applies only to paginated requests.
     """
     total = len(keys)
     paging = None if name_of is None else _read_paging(request)

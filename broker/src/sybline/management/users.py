@@ -141,7 +141,8 @@ async def set_user(request: ManagementRequest, name: str, body: UserBody) -> boo
 def _should_have_root(request: ManagementRequest, name: str, tags: tuple[str, ...]) -> bool:
     """Return whether a user should have ROOT.
 
-    The administrator tag preserves it, but grants it only while tags have no effect.
+    The `administrator` tag preserves an existing ROOT role. It grants ROOT only in state versions that do not evaluate
+    tags.
     """
     machine = request.machine
     was_root = request.names.may(name, ACT_AS_ROOT)
@@ -157,7 +158,7 @@ def _should_have_root(request: ManagementRequest, name: str, tags: tuple[str, ..
 async def _find_new_password(
     request: ManagementRequest, name: str, body: UserBody, imported: commands.PasswordHash | None
 ) -> commands.PasswordHash | None:
-    """Return the hash to store, or None if the password stays. Tools repeat a PUT, which must close no connection."""
+    """Return the hash to store, or None if the password is unchanged, so that a repeated PUT closes no connections."""
     credentials, call = Credentials(request.api_context), request.call
     current = credentials.of(name)
     if current is not None and body.password is None and body.password_hash is None:

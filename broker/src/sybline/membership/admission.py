@@ -91,7 +91,7 @@ def judge(context: AdmissionContext, peer: Introduction) -> Rejection | None:
 def _check_empty_disk(configuration: Configuration, peer: Introduction) -> Rejection | None:
     """Check a member with an empty disk after the cluster has formed.
 
-    It has no configuration to show, so it must be known here.
+    Only a learner in the local configuration is accepted. A voter with an empty disk has lost its data.
     """
     if peer.member in configuration.learners:
         return None

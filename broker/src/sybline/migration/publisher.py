@@ -41,7 +41,7 @@ class _Content(NamedTuple):
 
 
 class QueuePublisher:
-    """The publishes of one connection."""
+    """Publishes moved messages over one connection, with publisher confirms."""
 
     def __init__(self, connection: BrokerConnection) -> None:
         self._connection = connection
@@ -52,8 +52,8 @@ class QueuePublisher:
     def publish(self, queue: str, messages: Sequence[Message]) -> Iterator[MoveOutcome]:
         """Publish in order, until the queue takes no more.
 
-        A rejection closes the channel, and with it go the confirms of earlier messages, which are then duplicated. So
-        a message that is unlike those accepted so far is published alone.
+        A rejection closes the channel and loses the pending confirms, so retrying duplicates messages. A message is
+        therefore published alone if it is larger than, or has another user than, those accepted so far.
 
         Raises:
             ChannelClosed: the cause is not one message, but for example a permission.
@@ -76,7 +76,7 @@ class QueuePublisher:
                 return
 
     def list_replaced_exchanges(self, queue: str, messages: Sequence[Message]) -> set[tuple[str, str]]:
-        """Return the (old, new) exchanges of Celery tasks whose exchange the move replaces, as named in permissions."""
+        """Return the (old, new) exchange names for the Celery tasks among these messages, for checking permissions."""
         found = set()
         with self._connection.using() as client:
             for each in () if client.server_capabilities.get(ORIGIN_HEADER) else messages:

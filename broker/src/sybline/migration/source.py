@@ -33,7 +33,7 @@ def _is_quorum(connection: BrokerConnection, listed: RunningQueue) -> bool:
 def needs_keepalive(connection: BrokerConnection, listed: RunningQueue, used_s: float) -> bool:
     """Return whether a queue needs a consumer soon to avoid expiry.
 
-    Only that, or an unacked message, renews a quorum queue.
+    Only a consumer or an unacked message resets a quorum queue's expiry timer.
     """
     expires_s = (listed.limit("expires") or math.inf) / 1000
     return time.monotonic() - used_s > expires_s / _RENEWALS and _is_quorum(connection, listed)
@@ -70,14 +70,14 @@ class SourceQueue:
         self.depth = Depth(ready, max(0, consumers - own))
 
     def visit(self) -> None:
-        """Like `keep_alive`, for a queue that has no batch to move now."""
+        """Keep an idle source queue from expiring, and requeue any message that was consumed to do so."""
         if self.keep_alive():
             self.release()
 
     def keep_alive(self) -> bool:
         """Update `depth`, and prevent queue expiry and an ack timeout on a message's last delivery attempt.
 
-        Return whether that took a consumer. The caller must then move or release the message that it may have got.
+        Return whether a consumer had to be started. The caller must then move or release any message that it received.
         """
         self._measure()
         if time.monotonic() > self._checked_s + _OVERDUE_S:

@@ -43,7 +43,7 @@ class MoveOptions:
 
 
 class QueueShare(NamedTuple):
-    """The queues of a virtual host that one worker moves. Workers mostly wait for commits, so several help."""
+    """The hash partition of a virtual host's queues that one worker moves."""
 
     vhost: str
     worker: int

@@ -340,7 +340,7 @@ class QueueOptions:
         return cls(**named | {each.name: values.get(each.name) for each in FEATURE_FIELDS})
 
     def to_keys(self) -> dict[str, Any]:
-        """Return the definition of a queue. It leaves out default features, so that release 0.2.0 can read it."""
+        """Return the options as a definitions file entry. Default non-limit options are omitted, for release 0.2.0."""
         by_key = {each.key: value for each in LIMITS if (value := getattr(self, each.name)) is not None}
         return by_key | self.custom_features()
 
@@ -352,7 +352,7 @@ class QueueOptions:
 
     @classmethod
     def from_limits(cls, message: Any) -> "QueueOptions":
-        """Return the options in the proto message QueueLimits, where only a mandatory limit can be unspecified."""
+        """Convert a QueueLimits message. A 0 means unspecified for limits that cannot be disabled."""
         values: dict[str, Any] = {
             each.name: getattr(message, each.key) or (0 if each.zero else None) for each in LIMITS
         }
@@ -377,8 +377,8 @@ class QueueOptions:
     def to_request(self, defaults: "QueueOptions | None" = None) -> dict[str, Any]:
         """Return the fields of a CreateQueueRequest, which can have only limits.
 
-        Members of release 0.2.0 read only `limits`, which cannot leave a single limit unspecified. They get
-        `defaults` for the others, or else no limit.
+        Members of release 0.2.0 read only `limits`, which must set all limits or none. Unspecified ones are filled in
+        from `defaults`, or else are unlimited.
         """
         if not (specified := self.specified()):
             return {}

@@ -301,7 +301,7 @@ class ReplicatedState(Protocol):
 
     @property
     def wants_checkpoint(self) -> bool:
-        """Return whether the state needs a checkpoint, even if the log since the last one is short."""
+        """Return whether the state requests a checkpoint before the usual thresholds are reached."""
 
     def restore(self, saved: SavedState) -> None:
         """Replace the state by a saved one. An exception stops the member: never go on with an empty state."""

@@ -289,7 +289,7 @@ class Member(ReplicatedLog):
         return self._engine is not None and self._engine.journal.span(index) is None
 
     async def read_ahead(self, indexes: Sequence[int]) -> int:
-        """Prefetch the first of these entries for `payload`, and return how many; see `ReplicatedLog`."""
+        """Prefetch a prefix of these entries for `payload`, and return its length; see `ReplicatedLog`."""
         return await self._running_engine().storage.read_ahead(indexes)
 
     def status(self) -> ReplicationStatus:

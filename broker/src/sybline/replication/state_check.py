@@ -154,7 +154,7 @@ class StateCheck:
                 send_message(self._wire, peer, message)
 
     def _end_round(self) -> None:
-        """Report a mismatch. Its slice is compared again, so that the alert lasts as long as the difference."""
+        """Finish a comparison round, and report any mismatch. A differing slice is rechecked until it matches."""
         ended, self._round = self._round, None
         if ended is None:
             return

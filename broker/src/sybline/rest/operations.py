@@ -1,6 +1,6 @@
 """Declares what each route accepts, and rejects everything else before the route runs.
 
-Input that is ignored is misread: `purge?ids=7` must not become a purge of all messages.
+Ignoring unknown input is dangerous: `purge?ids=7` must not purge all messages.
 """
 
 import asyncio

@@ -41,7 +41,7 @@ class AccountOperations:
 
     # --- users ---
     async def create_user(self, call: Call, name: str, password: PasswordHash, *, same_as_epoch: int = 0) -> None:
-        """Create a user. For `same_as_epoch`, see the command."""
+        """Create a user. `same_as_epoch` lets a retry succeed; see `commands.CreateUser`."""
         check_user_name(name)
         await self._gate.admit(call, Action.CREATE_USER)
         await self._gate.execute(call, commands.CreateUser(call.caller, name, password, same_as_epoch))

@@ -145,7 +145,7 @@ class ActivityDirectory:
 
     # --- reading ---
     async def find_channels(self, call: Call, sessions: Sequence[bytes]) -> dict[bytes, ConnectionChannels]:
-        """Return the channels of connections, by their sessions. One that is not reported yet is left out.
+        """Return the channels of each connection, keyed by session. Connections not reported yet are omitted.
 
         Raises:
             NoLeader: No leader responded in time.

@@ -305,7 +305,8 @@ class ConsumerDirectory:
     def _show_holder(self, holder: Caller, listed: dict[bytes, pb.Consumer], members: Mapping[int, str]) -> pb.Consumer:
         """Describe a consumer that is known only from its leases.
 
-        A connection polls under its own session and leases under another, which then replaces it in `listed`.
+        A connection uses separate sessions for polling and for leases, so its polling entry is removed from `listed`
+        and merged into the result.
         """
         shown = pb.Consumer()
         if (connection := self._machine().connection_of(holder.consumer)) is not None:

@@ -143,7 +143,7 @@ class ApiContext:
     def find_vhost(self, name: str) -> int | None:
         """Return the number of a virtual host in the local state. An empty name means the default one.
 
-        If `default_vhost` was changed to the name of another one, that one keeps the name, and so its clients.
+        If `default_vhost` is set to the name of an existing virtual host, the existing one takes precedence.
         """
         found = self.machine().vhost_number(name)
         return DEFAULT_VHOST if found is None and name == self.default_vhost else found
@@ -168,5 +168,5 @@ class ApiContext:
 
     @property
     def read_bytes_max(self) -> int:
-        """Return the size up to which requests are read."""
+        """Return the transport's request size limit, which may exceed the largest request that is accepted."""
         return max(self.request_bytes_max, self.refused_request_bytes_max)

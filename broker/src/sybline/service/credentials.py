@@ -103,7 +103,10 @@ class Credentials:
         return is_right
 
     async def is_current(self, call: Call, password: str, stored: Credential) -> bool:
-        """Return whether this is the user's newest password. It is not throttled: the caller may replace it anyway."""
+        """Return whether `password` matches the current hash.
+
+        It is not throttled, as the caller may reset it anyway.
+        """
         return await self._hasher.verify(password, stored.password, deadline_s=call.remaining_s())
 
     async def match_password(self, call: Call, username: str, password: str, stored: Credential | None) -> str | None:

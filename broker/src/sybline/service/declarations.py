@@ -77,7 +77,7 @@ class QueueDeclarations:
         Args:
             name: A valid name.
             key: A valid routing key.
-            request: What it leaves out matches any value, so that a program keeps working after a default has changed.
+            request: Omitted options match any value, so that a program keeps working after a default has changed.
             retry_limit: The encoding of the attempt limit, if the protocol has one of its own.
 
         Raises:
@@ -213,7 +213,10 @@ def _apply_option_changes(own: StoredOptions, changes: Options) -> StoredOptions
 
 
 def _resolve_limits(queue: QueueStats, requested: Options) -> QueueConfig:
-    """Return the limits to propose for a redeclaration. If they differ, the state machine names the difference."""
+    """Return the limits to propose for a redeclaration: the current or original ones if they match the request.
+
+    Otherwise return the requested ones, so that the state machine reports the conflict.
+    """
     own, first = queue.declared.own, queue.declared.first
     matching = (each for each in (own, first) if not any(_compare(requested, each.by_name())))
     return (next(matching, None) or _apply_option_changes(own, requested)).config

@@ -63,7 +63,10 @@ class ExchangeRecord(NamedTuple):
         return {**self.others, **{name: value for name, value in named.items() if value}}
 
     def _encode(self, state_version: int) -> bytes:
-        """Return the `declaration` of a command. Members of release 0.4.0 could not list the other arguments."""
+        """Encode the record for a command's `declaration`.
+
+        Extra arguments are omitted while members of 0.4.0 remain.
+        """
         others = write_arguments(self.others) if state_version >= versions.EXCHANGE_ARGUMENTS else b""
         named = self._replace(others={}).amqp_arguments
         return write_declaration({"durable": self.durable is not False, **named, "arguments": others or None})

@@ -113,7 +113,7 @@ class Gate:
         return None if denied else caller.in_vhost(number)
 
     async def read_vhost(self, call: Call) -> VhostReads:
-        """Like `admit_current`, for a call that needs only a session."""
+        """Catch up with the leader, check that the session is valid, and return the caller's virtual host."""
         return await self.admit_current(call, HAVE_SESSION)
 
     async def _look_up(self, token_hash: bytes, user: str | None) -> Caller | None:
@@ -133,7 +133,7 @@ class Gate:
         return until_ms
 
     async def admit(self, call: Call, action: Action, names: Sequence[str] = ()) -> None:
-        """Like `admit_to`, for a plain action."""
+        """Like `admit_to`, but take a role action instead of an operation."""
         if self._machine().decide(call.caller, operation := Perform(action, names)) is not None:
             await self.admit_current(call, operation, names)
 

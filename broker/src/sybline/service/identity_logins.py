@@ -149,7 +149,7 @@ class IdentityLogins:
         return caller or await self.open_session(call, await self._admit_token(call, verified), token_hash, token_hash)
 
     async def open_session(self, call: Call, proof: Proof, token_hash: bytes, resume_token_hash: bytes) -> Caller:
-        """Open a session with a token, or renew the one that has the older token (J-4)."""
+        """Open a session for a verified identity, or renew the session of `resume_token_hash` (J-4)."""
         try:
             await self._admit(call, proof, needs_permissions=True)  # For a connection, its virtual host decides that.
         except CallError:

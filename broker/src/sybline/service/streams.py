@@ -68,7 +68,7 @@ class StreamOperations:
         return found
 
     async def start(self, caller: Caller, name: str, options: ReadOptions) -> tuple[ReaderStart, bytes]:
-        """Return where a reader starts. A named one replaces its predecessor, and gets a fencing token.
+        """Return a stream reader's start position and, for a named reader, the token that fences its predecessor.
 
         Raises:
             CallError, SyblineError: it cannot start.

@@ -80,7 +80,7 @@ def check_exchange_name(name: str, *, field: str, what: str = "exchange name") -
 
 
 def check_new_exchange_name(name: str, *, field: str) -> None:
-    """Check the name of an exchange that is to be created. Two names stand for the default exchanges."""
+    """Validate the name of a new exchange, rejecting the two names reserved for the default exchanges."""
     check_exchange_name(name, field=field)
     if name in (BY_QUEUE_NAME, ROUTING_KEYS_ALIAS):
         raise invalid(field, "exchange name {} is reserved: choose another one", name)

@@ -39,7 +39,10 @@ class VhostOperations:
         self._gate = gate
 
     def list_visible(self, call: Call) -> dict[str, int]:
-        """Return the number of each virtual host that the caller may access, sorted by name. Catch up first."""
+        """Return name -> number for the caller's accessible virtual hosts, sorted by name.
+
+        Call it after a read barrier.
+        """
         machine, caller = self._machine(), call.caller
         if not machine.has_session(caller):
             raise rejection_error(Rejected(Reason.UNAUTHENTICATED))

@@ -115,7 +115,7 @@ def messages_of(command: AnyCommand) -> Enqueue | None:
 
 
 def _headers_of(publishes: Sequence[Enqueue], frames: Sequence[EnqueueFrame]) -> HeaderColumns:
-    """Return the headers of a batch. `frames` are those of its publishes that can have any."""
+    """Merge the header columns of a batch's publishes. Only those in `frames` can have headers."""
     distinct = {each.headers.sets for each in frames}
     if not any(distinct):
         return NO_HEADERS

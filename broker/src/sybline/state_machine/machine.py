@@ -242,7 +242,7 @@ class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads, sus
         return {number: (each.vhost, each.name) for number, each in self._state.numbers.items()}
 
     def messages_with_bodies(self, number: int, bodies: Range) -> tuple[list[Range], list[Range]]:
-        """Return the ids, and the offsets in its history, of a queue's messages whose bodies have these positions."""
+        """Return the message ids and stream offsets in a queue whose bodies are in this range of log positions."""
         if (queue := self._state.numbers.get(number)) is None or not queue.total or queue.last_key < bodies[0]:
             return [], []
         offsets = [] if queue.history is None else lost_messages.list_offsets(queue.history, bodies)

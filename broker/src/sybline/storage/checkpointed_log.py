@@ -227,7 +227,7 @@ class CheckpointedLog(SegmentedLog):
         warm_page_cache(self._files, spans)
 
     def hot_files(self) -> dict[Path, int]:
-        """Return the files of the log and of the newest checkpoint, each with the length that no write will change."""
+        """Map each file of the log and the newest checkpoint to its stable length, excluding any write in progress."""
         found = {self._path / name: size for name, size in self.checkpoints.newest.names()}
         found |= {segment.path: segment.length for segment in self._index.segments}
         if (batch := self._batch) is not None:

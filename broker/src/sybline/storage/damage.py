@@ -49,7 +49,7 @@ class Damage:
             log.error("bodies_missing", entry=index)
 
     def add_hole(self, entries: range) -> None:
-        """Record the entries of a damaged file, so that they are not forgotten when the file is replaced."""
+        """Record a range of entries to repair, so that it is still tracked after its damaged file is replaced."""
         if not any(each.start <= entries.start and entries.stop <= each.stop for each in self.holes):
             self.holes.append(entries)
 

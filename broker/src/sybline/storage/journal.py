@@ -143,7 +143,10 @@ class Journal(CheckpointedLog):
         return self._index.segments[0].header.sequence
 
     def report_hole(self, index: int) -> None:
-        """Report that a needed body of an entry is missing. Within the log, it was already reported as damage."""
+        """Report a missing message body in a cold entry.
+
+        Entries still in the log are already reported as file damage.
+        """
         if index < self.first:
             self.damage.report_hole(index, self.cold.tier.region(index, self.first)[1])
 
@@ -263,7 +266,7 @@ class Journal(CheckpointedLog):
             self._leftovers.add(installation.path)
 
     def _files_up_to(self, base: EntryId) -> list[ColdFile]:
-        """Return the files with all bodies that the state needed as of an entry, or none if that is not certain."""
+        """Return the local files for an incremental snapshot based on `base`, or [] if they may lack needed bodies."""
         term, index = base
         if not self.checkpoint_index <= index <= min(self.committed, self.durable) or self.term(index) != term:
             return []

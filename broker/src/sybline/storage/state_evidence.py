@@ -41,7 +41,7 @@ class StateEvidence:
         return self._directory / f"{_PREFIX}{index:020}.txt"
 
     def save(self, index: int, lines: Sequence[str]) -> None:
-        """Write a slice. The oldest file stays beside the newest ones, because it is closest to the cause."""
+        """Save a state slice. Pruning keeps the newest files and the oldest one, which is closest to the cause."""
         replace_file(self._files, self.path_of(index), ["".join(f"{line}\n" for line in lines).encode()])
         names = sorted(name for name in self._files.names(self._directory) if name.startswith(_PREFIX))
         for name in names[1 : 1 - SLICES_KEPT]:

@@ -189,7 +189,7 @@ class StorageThreads:
         return is_full
 
     async def read_ahead(self, indexes: Sequence[int]) -> int:
-        """Bring the first of these entries into the page cache, and return how many can be read without waiting."""
+        """Prefetch a prefix of these entries, up to READ_AHEAD_BYTES, into the page cache, and return its length."""
         spans: list[Span] = []
         ready = size = 0
         for index in indexes:

@@ -281,7 +281,7 @@ def _split_by_series_limit(
 ) -> tuple[list[QueueStats], list[QueueStats]]:
     """Return the queues with series of their own, at most QUEUE_METRIC_SERIES_MAX, and the others.
 
-    Virtual hosts take turns, so one with very many queues leaves the others their series.
+    Series are assigned round-robin across virtual hosts, so that one with many queues cannot take them all.
     """
     listed, counts, ranks = list(queues), Counter[int](), dict[int, int]()
     for at, queue in enumerate(listed):
@@ -332,7 +332,7 @@ class _OtherCounters:
     def count(
         self, shown: list[QueueStats], others: list[QueueStats], deleted: Mapping[int, QueueCounters]
     ) -> QueueCounters:
-        """Return the totals as of now. `others` and `deleted` are all queues without series of their own."""
+        """Return the monotonic totals for `_other`, which cover the queues in `others` and `deleted`."""
         now = {queue.number: queue.counters for queue in others}
         if self._seen is None:
             self._correction = _negate_counters(_sum_counters(now.values()))

@@ -25,8 +25,8 @@ def peer_identity(cluster_id: str) -> str:
 def peer_identities(cluster_id: str) -> tuple[str, ...]:
     """Return the URIs that identify a member certificate. New certificates get the first one.
 
-    Not every cluster id can be the host of a URI: `orders.` and `a..b` cannot. Such an id stands in a URI without a
-    host, which every TLS library reads. Certificates that were made before that have the id as the host all the same.
+    Some cluster ids, such as `orders.` and `a..b`, are not valid URI hosts, and get a URI without a host. The form with
+    the id as the host is still accepted, for older certificates.
     """
     with_host = f"sybline://{cluster_id}/peer"
     if all(map(_LABEL.fullmatch, cluster_id.split("."))):

@@ -51,7 +51,7 @@ class TlsStore:
 
     @property
     def ends_soon(self) -> bool:
-        """Return whether the certificate should have been replaced by now."""
+        """Return whether the certificate is close enough to expiry to warrant a warning."""
         certificate = self.material.certificate
         lasts_s = certificate.not_after_s - certificate.not_before_s
         return self.left_s <= min(limits.TLS_EXPIRY_WARNING_S, limits.TLS_EXPIRY_WARNING_SHARE * lasts_s)

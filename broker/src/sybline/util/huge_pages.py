@@ -38,7 +38,7 @@ def use_huge_pages() -> int:
 
 
 def _anonymous_ranges(mappings: str) -> Iterator[int]:
-    """Yield the start of each aligned range of a huge page's size in private, writable memory without a file."""
+    """Yield the address of each aligned huge-page range in the private, writable, anonymous mappings."""
     for line in mappings.splitlines():
         addresses, permissions, _offset, _device, inode, *_ = line.split()
         if permissions == "rw-p" and inode == "0":

@@ -20,7 +20,7 @@ _GRPC_SLICE_BYTES: Final = 64 * limits.KIB  # gRPC receives a large message in b
 
 
 def largest_request_bytes(body_bytes_max: int) -> int:
-    """Return the size of the largest request: a batch of the usual size, or one message with the largest body."""
+    """Return the request size limit: MESSAGE_BYTES_MAX, or more if the largest allowed body needs it."""
     return max(limits.MESSAGE_BYTES_MAX, body_bytes_max + limits.MESSAGE_OVERHEAD_BYTES)
 
 

@@ -24,7 +24,7 @@ Step = Callable[[], None]
 class Lane:
     """A FIFO of one listener's pending steps. Lanes run round-robin, so a burst at one port does not delay a probe.
 
-    A connection has at most one step waiting, and a listener accepts in steps too. That bounds a lane.
+    Its length is bounded, because each connection has at most one pending step, and accepting is a step too.
     """
 
     def __init__(self) -> None:

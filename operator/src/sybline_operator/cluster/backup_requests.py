@@ -55,9 +55,10 @@ class Requests:
                 raise
 
     def expire(self, result: Json, *, since: str) -> None:
-        """Mark the SyblineBackups that are no longer in the store, as listed by a later backup's Job.
+        """Mark completed SyblineBackups as Expired if a later backup Job's `result` no longer lists them.
 
-        Release 0.3.0 recorded neither location nor cluster UID. Its backups count as this cluster's from `since` on.
+        Release 0.3.0 recorded neither location nor cluster UID. Its backups are attributed to this cluster if they were
+        taken at or after `since`.
         """
         if not (remaining := result.get("remaining")):
             return

@@ -68,7 +68,7 @@ class Backups:
         self._rejected: dict[str, ApiError] = {}  # by component
 
     def reconcile(self, *, is_bootstrapped: bool, is_available: bool, too_old: str) -> BackupReport:
-        """Apply `spec.backup`, and report. `too_old` says why the members have no online backup, or is empty."""
+        """Apply `spec.backup` and return the backup status. `too_old` is the result of `too_old_for_backups`."""
         backup = self._wanted.spec.backup
         if backup is None:
             self._requests.hold("NotConfigured", "the cluster has no spec.backup")
@@ -149,7 +149,7 @@ class Backups:
                 raise
 
     def _serve_requests(self, backup: Backup, jobs: Sequence[JobSeen], *, is_available: bool, too_old: str) -> None:
-        """Report on each SyblineBackup, and start the oldest one if no backup is running."""
+        """Update the status of unfinished SyblineBackups, and start the oldest one if no backup is running."""
         by_name = {job.name: job for job in jobs}
         running = next((job.name for job in jobs if job.phase == "Running" and job.component == BACKUP), "")
         for request in self._requests.unfinished:
@@ -175,7 +175,7 @@ class Backups:
                 report("Running", "Running", "", job=name)
 
     def _clean_up(self, jobs: Sequence[JobSeen]) -> None:
-        """Expire the requests whose backups are gone, and end the Jobs that only a sidecar keeps running."""
+        """Expire SyblineBackups whose backup was pruned, and delete finished Jobs that a sidecar keeps running."""
         awaited = {self._names.backup_job(each["metadata"]["uid"]) for each in self._requests.unfinished}
         for job in jobs:
             self._requests.expire(job.result, since=self._before.get("since", self._now))
@@ -214,7 +214,7 @@ class Backups:
 def too_old_for_backups(seen: Observed) -> str:
     """Return why members cannot be backed up, or "".
 
-    One old member is enough, so that a pre-upgrade backup does not wait.
+    A single old member fails the check, so that a pre-upgrade backup fails instead of waiting.
     """
     old = sorted(pod for pod, status in seen.statuses.items() if status.version.startswith(("0.1.", "0.2.")))
     return f"online backups need release 0.3.0 or newer, but these members are older: {', '.join(old)}" if old else ""

@@ -35,10 +35,10 @@ class BrokerAdmin(Protocol):
     refused_at: set[str]  # Pod addresses whose members rejected the operator's credentials.
 
     def membership(self) -> MembershipSeen | None:
-        """Return the leader's confirmed view, or None if no leader responds."""
+        """Return the quorum-confirmed membership, or None if no leader responds."""
 
     def identify(self, address: str) -> IdentitySeen | None:
-        """Return the identity of the disk at a peer address, or None if no member responds there."""
+        """Return the member ID, name and cluster UID at a peer address, or None if nothing responds."""
 
     def member_status(self, pod_address: str) -> MemberStatusSeen | None:
         """Return the status of the member at the client address "host:port", or None if it does not respond."""
@@ -75,7 +75,7 @@ class GrpcAdmin:
 
     # --- reads ---
     def membership(self) -> MembershipSeen | None:
-        """Return the leader's confirmed view, or None if no leader responds."""
+        """Return the quorum-confirmed membership, or None if no leader responds."""
         try:
             answer = self._call("ListMembers", admin_pb2.ListMembersRequest())
         except AdminError as error:
@@ -85,7 +85,7 @@ class GrpcAdmin:
         return _membership(seen) if seen.confirmed else None
 
     def identify(self, address: str) -> IdentitySeen | None:
-        """Return the identity of the disk at a peer address, or None if no member responds there."""
+        """Return the member ID, name and cluster UID at a peer address, or None if nothing responds."""
         try:
             answer = self._call("IdentifyMember", admin_pb2.IdentifyMemberRequest(address=address))
         except AdminError:
@@ -95,7 +95,7 @@ class GrpcAdmin:
     def member_status(self, pod_address: str) -> MemberStatusSeen | None:
         """Return the status of the member at the client address "host:port", or None if it does not respond.
 
-        Without a leader there is no login, so the member checks the first administrator's password.
+        Creating a session needs a leader, so this call authenticates with the initial administrator's password.
         """
         request = admin_pb2.MemberStatusRequest()
         try:
@@ -150,7 +150,7 @@ class GrpcAdmin:
 
     # --- calls ---
     def _call(self, method: str, request: Any, *, at: str = "", timeout_s: float = limits.ADMIN_TIMEOUT_S) -> Any:
-        """Call a method on the connected member, or on the member `at`, which needs no session."""
+        """Call an admin RPC on the connected member or, without a session, on the member at address `at`."""
         try:
             return self._session.call_once(method, request, at=at, timeout_s=timeout_s)
         except BrokerError as error:

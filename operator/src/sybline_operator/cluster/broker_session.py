@@ -48,7 +48,7 @@ class Credentials:
 
 
 def is_login_rejected(error: BrokerError) -> bool:
-    """Return whether members reject the credentials. After many failures, they do so without checking the password."""
+    """Return whether an error means wrong credentials, or login throttling after repeated failures."""
     return isinstance(error, AuthenticationError) or error.reason == "TOO_MANY_FAILED_LOGINS"
 
 
@@ -65,14 +65,14 @@ class BrokerSession:
         return self._loop.run(lambda: self._connection.call(method, request, vhost=vhost, timeout_s=timeout_s))
 
     def list_all(self, method: str, request: Any, found: M, *, vhost: str = "") -> M:
-        """Return all pages of a list."""
+        """Call a paginated list RPC, and return all pages merged into one response."""
         listed: M = self._loop.run(
             list_all, functools.partial(self._connection.call, vhost=vhost), method, request, found
         )
         return listed
 
     def call_once(self, method: str, request: Any, *, at: str, timeout_s: float) -> Any:
-        """Make one attempt on the connected member, or on the member `at`, which needs no session."""
+        """Call an RPC without retries, on the connected member or, without a session, at address `at`."""
         return self._loop.run(self._ask, method, request, at, timeout_s)
 
     def close(self) -> None:

@@ -1,4 +1,4 @@
-"""Reads a cluster's PersistentVolumeClaims, and their record in the status.
+"""Reads a cluster's PersistentVolumeClaims, and the PVC UIDs recorded in `status.members`.
 
 The uid of a claim identifies its disk. A claim that is recreated under the same name is a different disk.
 """
@@ -70,7 +70,7 @@ def resize_patch(claim_uid: str, size: str) -> Json:
 
 
 def recorded(status: Mapping[str, Any]) -> dict[int, Recorded]:
-    """Return the record of the members in the status, by their ids."""
+    """Return the name and PVC UID recorded in `status.members`, by member ID."""
     return {
         int(row["memberId"]): Recorded(row["name"], row.get("claimUid", ""))
         for row in status.get("members", ())

@@ -52,7 +52,7 @@ def reconcile_console(api: KubernetesApi, wanted: Wanted, now: str) -> Condition
 
 
 def console_condition(api: KubernetesApi, names: Names, now: str) -> Condition:
-    """Return whether a pod of the console is ready, and why the desired one is not.
+    """Return the Console condition: whether a console pod is ready, and why the newest one is not.
 
     Raises:
         ApiError: the API server does not respond.
@@ -97,7 +97,7 @@ def _explain_unready(status: Json, pods: Iterable[Json], now: str) -> str:
 
 
 def _delete_if_selector_differs(api: KubernetesApi, wanted: Wanted) -> None:
-    """Delete a Deployment of release 0.2.0, whose pods have the members' label. A selector is immutable."""
+    """Delete the Deployment if its immutable selector is outdated (as in release 0.2.0), so it is recreated."""
     found = api.get(*console.DEPLOYMENT, wanted.names.namespace, wanted.names.console)
     if found is not None and found["spec"]["selector"] != {"matchLabels": wanted.names.console_selector}:
         delete_if_owned(api, wanted, *console.DEPLOYMENT, wanted.names.console)

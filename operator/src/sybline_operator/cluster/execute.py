@@ -151,7 +151,7 @@ def _blocks_all_evictions(api: KubernetesApi, wanted: Wanted, seen: Observed) ->
 
 
 def _delete_with_disk(api: KubernetesApi, namespace: str, victim: FenceTarget) -> None:
-    """Delete the claim first, so that the next pod does not find this disk."""
+    """Delete a pod and its PVC. The PVC goes first, so that the replacement pod cannot reuse it."""
     if victim.claim_uid:
         api.delete("v1", "PersistentVolumeClaim", namespace, victim.claim, uid=victim.claim_uid)
         reach("claim-deleted")

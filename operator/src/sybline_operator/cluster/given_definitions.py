@@ -1,4 +1,4 @@
-"""Reads the file that `spec.definitions` names, and validates it as members would, before they get it."""
+"""Reads the file referenced by `spec.definitions`, and validates it before it is rolled out to members."""
 
 import base64
 import hashlib

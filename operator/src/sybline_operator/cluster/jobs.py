@@ -39,7 +39,7 @@ class JobSeen:
         return component_of(self.body)
 
     def matches_template(self, desired: Json) -> bool:
-        """Return whether its pods are those of a Job or a Job template that was built from the current spec."""
+        """Return whether this Job has the same pod template hash as `desired`, a Job or a Job template."""
         hashes = {each["metadata"].get("annotations", {}).get(TEMPLATE_ANNOTATION) for each in (self.body, desired)}
         return len(hashes) == 1
 
@@ -56,7 +56,7 @@ def component_of(job: Json) -> str:
 
 
 def observe_job(api: KubernetesApi, job: Json, pods: Sequence[Json], now: str) -> JobSeen:
-    """Return the outcome of a Job. List `pods` after reading it; they may include those of other Jobs.
+    """Return the outcome of a Job. `pods` must be listed after `job` was read, and may include unrelated pods.
 
     Raises:
         ApiError: the API server does not respond.
@@ -113,7 +113,7 @@ def _has_running_container(pod: Json) -> bool:
 
 
 def _report(pod: Json, container: str) -> Json:
-    """Return the command's result file. Without one, the termination message is the end of the log."""
+    """Parse the container's termination message as the JSON result, or build an error from its last log line."""
     text = _terminated_state(pod, container).get("message", "").strip()
     try:
         found = json.loads(text)

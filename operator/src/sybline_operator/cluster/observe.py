@@ -60,8 +60,9 @@ def observe(
 ) -> Iterator[tuple[Observed, BrokerAdmin | None]]:
     """Yield the observed state of the cluster, and an admin client if a member is running.
 
-    `resource` is the SyblineCluster with the status of the last reconcile. Objects of an earlier resource with the same
-    name count as being deleted. Dry runs check whether the volumes and their template can become what `spec` asks for.
+    `resource` is the SyblineCluster with the status of the last reconcile. Objects owned by a deleted resource of the
+    same name are treated as terminating. Dry runs check whether the PVCs can be expanded and the StatefulSet recreated
+    as `spec` requires.
 
     Raises:
         ApiError: the API server does not respond.
@@ -159,7 +160,7 @@ def _workload(found: Json | None, owner_uid: str) -> WorkloadSeen | None:
 def _dry_run_recreation(api: KubernetesApi, found: Json) -> str:
     """Return why the StatefulSet could not be recreated after deletion, such as a newer policy, or "" if it could.
 
-    A dry run asks all quotas and policies, although a StatefulSet with this name exists.
+    A dry-run create passes through quotas and admission policies even if the StatefulSet already exists.
     """
     kept = ("name", "namespace", "labels", "annotations")
     about = {key: value for key, value in found["metadata"].items() if key in kept}
@@ -314,10 +315,10 @@ def _describe_lockout(names: Names, credentials: Credentials | None, admin: Brok
 def _identities(
     admin: BrokerAdmin, names: Names, membership: MembershipSeen, pods: Iterable[PodSeen]
 ) -> dict[str, IdentitySeen]:
-    """Return the identities on the disks of pods whose members are not connected. Connected members have proved theirs.
+    """Query the member identity of each running pod whose member is not connected to the leader.
 
-    DNS may still return an old address that now belongs to another pod. So a response counts only if it has the pod's
-    name.
+    Connected members are already identified. Stale DNS may point to another pod, so a response is accepted only if its
+    name matches the pod.
     """
     found = {
         pod.name: admin.identify(names.peer_address(pod.name))

@@ -1,4 +1,4 @@
-"""Reads the events of Kubernetes itself, which are the only place for some causes, such as an exceeded quota."""
+"""Reads Kubernetes Events, the only source for some failure causes, such as an exceeded quota."""
 
 from http import HTTPStatus
 

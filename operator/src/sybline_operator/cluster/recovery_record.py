@@ -1,7 +1,7 @@
-"""Reads and builds the ConfigMap that records a recovery and later contains the survivor's recovery file (its order).
+"""Reads and builds the ConfigMap that holds a quorum recovery's progress and the survivor's recovery file.
 
-The broker reads the order as a file at its start (`replication/recovery/recovery_order.py`). The rest of the ConfigMap
-is the operator's record.
+The broker reads the recovery file at startup (`replication/recovery/recovery_order.py`). The other keys are used only
+by the operator.
 """
 
 import json
@@ -68,7 +68,7 @@ def order_patch(record: RecoveryRecord) -> Json:
 
 
 def cancel_patch(request: str) -> Json:
-    """Return the patch that removes a cancelled recovery and keeps its request."""
+    """Return the patch that clears the recovery record and file, and marks `request` as cancelled."""
     return {"data": {RECORD_KEY: None, ORDER_KEY: None, CANCELLED_KEY: request}}
 
 

@@ -43,7 +43,7 @@ def cron_job(wanted: Wanted, backup: Backup) -> Json:
 
 
 def verify_cron_job(wanted: Wanted, backup: Backup, *, has_backup: bool) -> Json:
-    """Return the CronJob that verifies the backup which a restore would choose. It waits for the first backup."""
+    """Return the CronJob that verifies the latest backup. It is suspended until a backup exists."""
     arguments = [BACKUP, VERIFY, f"--from={backup.s3.url}", f"--source-cluster={wanted.names.cluster_id}"]
     spec = _job_spec(_pod(wanted, VERIFY, backup.s3, arguments, []), backup.timeout)
     job = _job(wanted, wanted.names.cron_job(VERIFY), spec)
@@ -94,7 +94,7 @@ def restore_claim(wanted: Wanted) -> Json:
 
 
 def restore_job(wanted: Wanted, source: RestoreSource, *, voters: int) -> Json:
-    """Return the Job that fills the first member's disk. The cluster accepts publishes once it has `voters`."""
+    """Return the Job that restores into the first PVC. Publishes stay disabled until there are `voters` voters."""
     spec, names = wanted.spec, wanted.names
     s3 = source.s3 or (spec.backup.s3 if spec.backup else None)
     assert s3 is not None, "the spec was validated"
@@ -130,7 +130,7 @@ def restore_job(wanted: Wanted, source: RestoreSource, *, voters: int) -> Json:
 
 
 def _hold_state_version(template: Json, version: int) -> None:
-    """Pass the state version cap in an optional file, because a rolled-back image would reject it as an argument."""
+    """Pass `max_state_version` in an optional config file, because older images would reject it as a flag."""
     files = {CONFIG_KEY: "{}", OPTIONAL_CONFIG_KEY: f"member: {{max_state_version: {version}}}"}
     template["metadata"]["annotations"] |= {f"{GROUP}/{name}": text for name, text in files.items()}
     items = [{"path": name, "fieldRef": {"fieldPath": f"metadata.annotations['{GROUP}/{name}']"}} for name in files]
@@ -189,7 +189,7 @@ def _backup_spec(wanted: Wanted, backup: Backup, flags: list[str]) -> Json:
 
 
 def _store_access(s3: S3) -> tuple[list[str], list[Json], list[Json]]:
-    """Return the arguments, variables and volumes for a store. Options that are not set need no newer image."""
+    """Return the arguments, env vars and volumes for S3. Unset options are omitted, to support older images."""
     arguments = [f"--endpoint={s3.endpoint}"] if s3.endpoint else []
     variables: list[Json] = []
     volumes = []
@@ -211,7 +211,7 @@ def _store_access(s3: S3) -> tuple[list[str], list[Json], list[Json]]:
 
 
 def _resources(wanted: Wanted) -> Json:
-    """Return a Job's configured resources, or else the defaults that it needs under the same quota as the members."""
+    """Return a Job's configured resources, or else default requests with the members' limits, to satisfy quotas."""
     spec = wanted.spec
     if own := spec.job_template.resources or (spec.backup and spec.backup.resources):
         return own
@@ -222,7 +222,7 @@ def _resources(wanted: Wanted) -> Json:
 
 
 def _pod_metadata(wanted: Wanted, component: str) -> Json:
-    """Return the pod's metadata. It gets few of the members' labels, because a user's Service may select by them."""
+    """Return a Job pod's metadata. Most member labels are omitted, so that user Services do not select it."""
     members, given, own = wanted.spec.pod_template, wanted.spec.job_template, pod_metadata(wanted, component)
     labels = {key: value for key, value in members.labels.items() if "inject" in key}
     annotations = {key: value for key, value in members.annotations.items() if not key.startswith(_MEMBERS_ONLY)}

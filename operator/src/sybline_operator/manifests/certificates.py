@@ -19,7 +19,7 @@ _TLS_TYPE: Final = "kubernetes.io/tls"
 
 
 def host_names(wanted: Wanted) -> list[str]:
-    """Return every name and address at which clients and members reach a member. One certificate has all of them."""
+    """Return the subject alternative names (DNS names and IP addresses) of the members' shared certificate."""
     names = wanted.names
     namespace = names.namespace
     services = [names.client_service, *([names.http_service] if wanted.spec.service.needs_http_service else [])]
@@ -38,14 +38,14 @@ def host_names(wanted: Wanted) -> list[str]:
 
 
 def needed_names(wanted: Wanted) -> list[str]:
-    """Return the names that every certificate needs, so that members and clients accept each other."""
+    """Return the host names that a member certificate must cover, whatever its source."""
     names = wanted.names
     pods = (names.peer_host(names.pod(ordinal)) for ordinal in range(wanted.spec.replicas))
     return [names.client_host, *pods, *wanted.spec.tls.extra_names]
 
 
 def ca_secret(wanted: Wanted, data: dict[str, str], *, request: str) -> Json:
-    """Return the operator's CA. It outlives the resource, so that a resource recreated has the same CA."""
+    """Return the CA Secret. It has no owner reference, so that a recreated cluster keeps the same CA."""
     body = _secret(wanted, wanted.names.ca_secret, data, {REQUEST_ANNOTATION: request})
     del body["metadata"]["ownerReferences"]
     return body
@@ -57,7 +57,7 @@ def issued_secret(wanted: Wanted, data: dict[str, str]) -> Json:
 
 
 def tls_secret(wanted: Wanted, data: dict[str, str], *, trusted_since: str) -> Json:
-    """Return the Secret that every pod mounts."""
+    """Return the TLS Secret that every member pod mounts."""
     return _secret(wanted, wanted.names.tls_secret, data, {SINCE_ANNOTATION: trusted_since})
 
 

@@ -1,4 +1,4 @@
-"""Builds the objects that members read: configuration file, peer secret, first administrator and seed."""
+"""Builds the members' configuration ConfigMap, peer Secret, admin Secret and bootstrap seed ConfigMap."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -68,7 +68,7 @@ def _trimmed(settings: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _tls_settings(wanted: Wanted) -> dict[str, Any]:
-    """Return the paths of the mounted Secret, whose content may change at any time."""
+    """Return the broker's `tls` settings, which point to the files of the mounted TLS Secret."""
     if not wanted.spec.tls.enabled:
         return {"enabled": False}
     return {
@@ -81,7 +81,7 @@ def _tls_settings(wanted: Wanted) -> dict[str, Any]:
 
 
 def drain_s(wanted: Wanted) -> float:
-    """Return a terminating member's drain time: for accepting connections, plus any extra wait for acks."""
+    """Return the shutdown drain time in seconds: the gRPC drain, plus any AMQP drain beyond its default."""
     chosen = wanted.spec.config.get("grpc", {}).get("drain_s")
     amqp_s = (wanted.spec.amqp.drain_seconds or 0) if wanted.spec.amqp.enabled else 0
     return (DRAIN_S_DEFAULT if chosen is None else float(chosen)) + max(0.0, amqp_s - AMQP_DRAIN_S_DEFAULT)
@@ -143,12 +143,12 @@ def _is_live(section: str, name: str) -> bool:
 
 
 def _merged(one: Json, other: Json) -> Json:
-    """Merge two trees. A section of `one` may be null, because earlier versions accepted that in a spec."""
+    """Merge two settings dicts by section; `other` wins. Older operators allowed null sections in `one`."""
     return {key: {**(one.get(key) or {}), **other[key]} if key in other else one[key] for key in {**one, **other}}
 
 
 def _read(text: str) -> Json:
-    """Return the settings in a text, which a user may have edited."""
+    """Parse YAML settings, or return {} if the text is invalid, for example after a manual edit."""
     try:
         found = yaml.safe_load(text)
     except yaml.YAMLError:
@@ -209,7 +209,7 @@ def admin_secret(wanted: Wanted, password: str) -> Json:
 
 
 def _secret(wanted: Wanted, name: str, values: dict[str, str]) -> Json:
-    """Return a Secret that outlives the resource, because the disks do and cannot be used without it."""
+    """Return a Secret without an owner reference, because retained volumes are unusable without it."""
     fields = metadata(wanted, name)
     del fields["ownerReferences"]
     return {"apiVersion": "v1", "kind": "Secret", "type": "Opaque", "metadata": fields, "stringData": values}

@@ -42,7 +42,7 @@ def _rest_port(wanted: Wanted) -> Json:
 
 
 def _optional_port(wanted: Wanted, name: str, *, plain: str) -> list[Json]:
-    """Return a port if it is enabled. Its target is a name, so that a rollout sends no client to a pod without it."""
+    """Return the Service port, or [] if disabled. A named targetPort skips pods that lack it during a rollout."""
     port, protocol = wanted.spec.optional_ports.get(name), _protocol(wanted, plain=plain)
     if port is None:
         return []
@@ -94,7 +94,7 @@ def external_service(wanted: Wanted, service: ExternalService, *, is_open: bool 
 
 
 def http_service(wanted: Wanted, *, is_open: bool = True) -> Json:
-    """Return the Service with the ports that an external client Service leaves out."""
+    """Return the internal Service for REST and the management API, used if the client Service omits them."""
     service = Service(ip_family_policy=wanted.spec.service.ip_family_policy)
     return _service(wanted, wanted.names.http_service, service, _api_ports(wanted), is_open=is_open)
 
@@ -128,7 +128,7 @@ def is_open(service: Json) -> bool:
 
 
 def read_endpoints(services: Sequence[Json]) -> dict[str, str | None]:
-    """Return the addresses of `status.endpoints` that depend on the Services. The first Service with a port counts."""
+    """Return the `status.endpoints` addresses. If several Services expose a port, the first one wins."""
     inside: dict[str, str] = {}
     outside: dict[str, str] = {}
     for service in services:
@@ -196,7 +196,7 @@ def network_policy(wanted: Wanted) -> Json:
 
 
 def _sidecar_ports(wanted: Wanted) -> list[Json]:
-    """Return the ports that sidecars declare, because a declared port is meant to be reached."""
+    """Return the sidecars' declared container ports as NetworkPolicy ports."""
     return [
         {"protocol": port.get("protocol", "TCP"), "port": port["containerPort"]}
         for container in wanted.spec.pod_template.containers
@@ -213,7 +213,7 @@ def _backup_peer(wanted: Wanted) -> Json:
 
 
 def _operator_peer(wanted: Wanted) -> list[Json]:
-    """Return the operator's pods in its own namespace. Pods elsewhere could have the same label."""
+    """Return the NetworkPolicy peer for the operator's pods, matched by both namespace and label."""
     if not wanted.operator_namespace:
         return []
     return [

@@ -15,7 +15,7 @@ _SECTIONS: Final = ("labels", "annotations")
 
 
 def with_user_metadata(about: Json, given: Metadata, *, overridden_by: Metadata | None = None) -> Json:
-    """Return the metadata `about` with the entries of `given`, and without those of an earlier merge.
+    """Return the metadata `about` with the labels and annotations of `given` replacing previously merged ones.
 
     The keys of `overridden_by` are left as they are, because a more specific field of the spec sets them.
     """

@@ -236,7 +236,7 @@ def _spread(wanted: Wanted) -> list[Json]:
 
 
 def _anti_affinity(wanted: Wanted) -> Json:
-    """Return an anti-affinity that repeats the preference for different nodes.
+    """Return a preferred pod anti-affinity across nodes, as a fallback for the topology spread constraints.
 
     The scheduler ignores nodes that lack the label of any spread constraint. Many clusters have no zones, so it would
     ignore all of their nodes.
@@ -294,7 +294,7 @@ def _container(wanted: Wanted) -> Json:
 
 
 def pepper_variables(wanted: Wanted) -> list[Json]:
-    """Return the variable with the pepper, if the cluster has one."""
+    """Return the environment variable for the password pepper, or [] if none is configured."""
     secret = wanted.spec.pepper_secret_ref
     if secret is None:
         return []
@@ -386,7 +386,7 @@ RESTRICTED: Final[Json] = {
 
 
 def restricted(container: Json) -> Json:
-    """Return a sidecar with the broker's restrictions. Validation has already rejected looser settings."""
+    """Return a sidecar with the restricted security context applied. Validation has rejected looser settings."""
     given = container.get("securityContext") or {}
     own = {key: value for key, value in given.items() if value is not None}  # Null means unset.
     added = own.get("capabilities", {}).get("add")

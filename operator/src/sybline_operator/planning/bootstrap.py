@@ -41,8 +41,8 @@ def next_bootstrap_step(goal: Goal, seen: Observed) -> Plan | None:
 def _await_deletion(goal: Goal, seen: Observed) -> Plan | None:
     """Wait while objects of an earlier resource with this name are being deleted.
 
-    Their pods may still serve, on disks that are deleted with them. If that cluster was recorded, the operator would
-    wait for it forever. If a disk stays, the cluster that responds is this one, and only its record was lost.
+    Their pods may still be running on terminating volumes. If that cluster's UID were recorded, the operator would wait
+    for it forever. If a volume is retained, the running cluster is adopted, because only its status was lost.
     """
     workload = seen.workload
     if workload is not None and workload.deleting:
@@ -61,10 +61,10 @@ def _await_deletion(goal: Goal, seen: Observed) -> Plan | None:
 
 
 def _inspect_disks(goal: Goal, seen: Observed) -> Plan | None:
-    """Inspect disks that exist although no bootstrap is recorded.
+    """Plan the bootstrap when volumes exist but the status has no cluster UID: adopt their cluster, if any.
 
-    The record is deleted with the resource, but disks and messages stay. Permitting a bootstrap before all disks are
-    read could create a second cluster beside the first.
+    The status is deleted with the resource, but volumes are retained. Bootstrapping before every volume is known to be
+    empty could create a second cluster.
     """
     uids = recovery.known_uids(seen)
     if len(uids) == 1:
@@ -105,7 +105,7 @@ def _may_respond_soon(name: str, seen: Observed) -> bool:
 
 
 def _replace_first_disk(seen: Observed) -> Plan:
-    """Replace the first pod's disk, because with the old one its member would wait to join instead of bootstrapping."""
+    """Plan to recreate the first pod's empty volume, on which its member waits to join instead of bootstrapping."""
     pod = seen.pod(0)
     claim = seen.claims.get(seen.names.claim(0))
     if pod is None or claim is None or pod.running_s < limits.BOOTSTRAP_S:

@@ -18,7 +18,7 @@ from sybline_operator.planning.steps import ExpandClaim, ReplaceWorkload
 
 
 def next_step(size: str, seen: Observed) -> ExpandClaim | ReplaceWorkload | None:
-    """Return the next step towards the size, or None if there is none now."""
+    """Return the next step in expanding the volumes to `size`, or None if done, blocked or waiting."""
     small = _undersized_claims(size, seen)
     if expansion_blocker(size, seen):
         return None  # grow all disks or none
@@ -31,7 +31,10 @@ def next_step(size: str, seen: Observed) -> ExpandClaim | ReplaceWorkload | None
 
 
 def relabel_step(seen: Observed) -> ReplaceWorkload | None:
-    """Return the step that gives future claims the user's metadata, because a policy may reject them without it."""
+    """Return the step that recreates the StatefulSet if its claim template has outdated metadata, or None.
+
+    An admission policy may reject new PVCs that lack the user's labels.
+    """
     workload = seen.workload
     if workload is None or workload.deleting or workload.refused or not workload.has_old_claim_metadata:
         return None
@@ -82,7 +85,7 @@ def _undersized_claims(size: str, seen: Observed) -> list[ClaimSeen]:
 
 
 def _claims_in_use(seen: Observed) -> list[ClaimSeen]:
-    """Return the disks of present and desired pods by ordinal. Disks that scaling down left are not included."""
+    """Return the expandable PVCs of current and desired pods, excluding those left over from a scale-down."""
     if seen.workload is None and not seen.retained_pods:  # all pods were deleted, and all come back
         return [claim for claim in seen.claims.values() if claim.is_growable]
     wanted = range(seen.workload.replicas) if seen.workload is not None else ()
@@ -106,9 +109,9 @@ def owner_patches(wanted: Wanted, seen: Observed) -> Iterator[tuple[str, Json]]:
 
 
 def _belongs_to_member(claim: ClaimSeen, seen: Observed) -> bool:
-    """Return whether the disk belongs or belonged to a member. Other disks were created by users.
+    """Return whether a PVC belongs to a current or former member, rather than being user-created.
 
-    Before the cluster is bootstrapped, its pods may have found disks of another program under their names.
+    Before the bootstrap, a matching name proves nothing, because the PVC may belong to another application.
     """
     ordinal = seen.names.ordinal_of_claim(claim.name)
     has_pod = seen.workload is not None and ordinal is not None and ordinal < seen.workload.replicas

@@ -94,9 +94,9 @@ def may_accept_clients(replicas: int, seen: Observed) -> bool:
 
 
 def was_open(status: Json) -> bool:
-    """Return whether the status of an earlier reconcile says that clients could connect.
+    """Return whether the stored status shows that the client Service was already opened to clients.
 
-    Operators before this rule let clients connect from the beginning, and wrote no such reason.
+    Older operators opened it immediately and never wrote TOO_FEW_VOTERS, so their clusters count as open.
     """
     reported = next((each for each in status.get("conditions", ()) if each["type"] == "Available"), None)
     return bool(status.get("clusterUid")) and reported is not None and reported["reason"] != TOO_FEW_VOTERS
@@ -139,7 +139,7 @@ def _ready_without_member(membership: MembershipSeen, seen: Observed) -> int:
 
 
 def _count_hidden_unhealthy(membership: MembershipSeen, seen: Observed) -> int:
-    """Count the unhealthy or lagging voters that Kubernetes misses, because their pods are ready or absent."""
+    """Count unhealthy or lagging voters that the disruption budget misses: those with ready pods, and external ones."""
     ready = {pod.name for pod in seen.pods if pod.ready}
     return sum(
         (voter.name in ready or voter not in seen.own_members) and not voter.is_healthy_and_caught_up

@@ -11,10 +11,9 @@ from sybline_operator.planning.steps import BeginRecovery, PermitFounding, Resta
 def await_secrets(plan: Plan, missing: Sequence[str], seen: Observed, *, has_certificate: bool = True) -> Plan:
     """Return the plan, but hold back the first pods, restarts and recoveries while Secrets are missing.
 
-    No pod starts without them, so a member that is restarted would not come back. The user has to create some of them.
-    The others are generated, and a quota may prevent that. Once there are disks, they are not generated again, because
-    members may use the old ones. A recovery must wait before it fences the other members, because it cannot continue
-    without the Secrets.
+    Pods cannot start without the Secrets, so a restarted member would stay down. Some are user-provided. The others are
+    generated, which a quota may block, and are not regenerated once volumes exist, because members may use the old
+    values. A recovery waits before fencing, because it could not finish without the Secrets.
 
     `has_certificate`: the Secret that pods mount for TLS exists, or is not needed. Until the first certificate exists,
     the condition TLSReady says why it is missing.

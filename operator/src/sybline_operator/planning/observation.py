@@ -96,7 +96,7 @@ class IdentitySeen:
 
 @dataclass(frozen=True, slots=True)
 class Recorded:
-    """The record of a member in the status."""
+    """A member's name and PVC UID, as last recorded in `status.members`."""
 
     name: str
     claim_uid: str  # Empty if not known yet.
@@ -144,7 +144,7 @@ class MemberSeen:
 
 @dataclass(frozen=True, slots=True)
 class MembershipSeen:
-    """The leader's view, confirmed by a quorum."""
+    """The cluster membership as reported by the leader and confirmed by a quorum."""
 
     version: int
     cluster_uid: int
@@ -166,7 +166,7 @@ class MembershipSeen:
 
 @dataclass(frozen=True, slots=True)
 class ConfiguredSeen:
-    """A member in a configuration."""
+    """A member as listed in a Raft configuration."""
 
     id: int
     name: str
@@ -281,7 +281,7 @@ class Observed:
 
     @property
     def has_leader(self) -> bool:
-        """Return whether a quorum confirms a leader. If the operator cannot log in, ready members are the proof."""
+        """Return whether there is a confirmed leader. If the operator cannot log in, any ready pod implies one."""
         return self.membership is not None or (bool(self.locked_out) and any(pod.ready for pod in self.pods))
 
     @property
@@ -312,7 +312,7 @@ class Observed:
 
     @property
     def serving(self) -> int:
-        """Return how many pods serve clients. Kubernetes calls a pod ready for a while after its node lost power."""
+        """Count ready pods, excluding unresponsive members, since pod readiness lags behind a node failure."""
         silent = {member.name for member in self.members if not (member.healthy or member.unhealthy_because)}
         return sum(pod.ready and pod.name not in silent for pod in self.pods)
 
@@ -343,7 +343,7 @@ class Observed:
         return self.is_claim_deleting(pod) and self.needs_disk_of(pod)
 
     def needs_disk_of(self, pod: str) -> bool:
-        """Return whether the cluster cannot do without the disk of a pod.
+        """Return whether losing this pod's volume could cost the quorum or the only copy of the data.
 
         Of three voters, two can replace the third disk. Two voters need both disks, and a single one has the only copy.
         """

@@ -133,7 +133,7 @@ def _report_blocked_expansion(goal: Goal, seen: Observed) -> Plan | None:
 
 
 def _await_expansion(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
-    """Wait for disks last, because no other step depends on them."""
+    """Wait for volume expansion to finish. This rule has low priority, because no other step depends on it."""
     waited_for = disks.waited_for(goal.storage_size, seen)
     return _report_blocked_expansion(goal, seen) or (Plan(waiting=waited_for) if waited_for else None)
 
@@ -193,7 +193,7 @@ def _has_restored_disk(member: MemberSeen, seen: Observed) -> bool:
 
 
 def _explain_disk_change(seen: Observed, member: MemberSeen) -> str:
-    """Return why a member has another disk, as far as its claim shows it."""
+    """Explain why a member's volume has changed, by comparing its current and recorded PVC UIDs."""
     claim = seen.claims.get(seen.names.claim_of(member.name))
     known = seen.recorded.get(member.id)
     if claim is None or known is None or not known.claim_uid:
@@ -357,12 +357,12 @@ def _grow(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None
 
 
 def _owner_of(found: IdentitySeen, membership: MembershipSeen) -> MemberSeen | None:
-    """Return the present member whose identity is on a disk, or None if there is none."""
+    """Return the current member with the ID in `found`, or None."""
     return next((member for member in membership.members if member.id == found.id), None)
 
 
 def _reject_member_disk(owner: MemberSeen, name: str, seen: Observed) -> Plan:
-    """Reject a new pod that has the disk of a member. Advise to delete the disk only if that member has its own."""
+    """Block a new pod whose volume holds an existing member's ID. Advise deletion only if the volume is a clone."""
     text = f"the disk of {name} belongs to member {owner.name}, but has another name: it is in use, keep it"
     if seen.own_status(owner.id, owner.name) is not None:
         text = (
@@ -373,7 +373,7 @@ def _reject_member_disk(owner: MemberSeen, name: str, seen: Observed) -> Plan:
 
 
 def _await_new_pod(name: str, seen: Observed) -> Plan:
-    """Wait for a pod that is to join. If it takes too long, say where the reason can be found."""
+    """Wait for a joining pod to start. After a timeout, report it as blocked, with a debugging hint."""
     pod, workload = seen.pod_named(name), seen.workload
     assert workload is not None
     if pod is not None and (pod.trouble or pod.stuck_s < limits.START_S):

@@ -1,6 +1,7 @@
-"""The closed list of reasons in events and conditions. Pure.
+"""Enumerates the reasons used in events and conditions. Pure.
 
-A step's event has the name of the step. A refusal is the reason of a condition, and has an event when it appears there.
+A step's event uses the step's name as its reason. A `Refusal` is a condition reason for a blocking problem, and emits
+an event when it first appears.
 """
 
 from enum import StrEnum

@@ -1,9 +1,9 @@
 """Plans the recovery from quorum loss: finds the most up-to-date survivor and makes it the only voter. Pure.
 
-A recovery begins only when an administrator asks for it. The request names one state of one disk. Then:
-1. The other members are fenced: their pods and claims are deleted, and the recovery waits until they are gone.
-2. The survivor gets its order, and continues alone at its next start.
-The progress is in a ConfigMap and in the objects themselves, so every step is idempotent.
+Recovery starts only on an administrator's request, which identifies the survivor and its log position. First the other
+members are fenced: their pods and PVCs are deleted, and the recovery waits until they are gone. Then the recovery file
+is written, and the survivor restarts as the sole voter. Progress is stored in a ConfigMap and in the objects
+themselves, so every step is idempotent.
 """
 
 from collections.abc import Iterable, Iterator
@@ -35,7 +35,7 @@ COMPLETED = "Completed"
 
 @dataclass(frozen=True, slots=True)
 class Survivor:
-    """A member that responds, with its own status."""
+    """A member that is still reachable after quorum loss, with its self-reported status."""
 
     pod: str
     status: MemberStatusSeen
@@ -163,7 +163,7 @@ def _describe_rejected_login(seen: Observed) -> str:
 
 
 def known_uids(seen: Observed) -> set[int]:
-    """Return the ids of the clusters to which the members that respond belong. Removed members belong to none."""
+    """Return the cluster UIDs reported by reachable members, ignoring removed members."""
     return {status.cluster_uid for status in seen.statuses.values() if _is_member(status)} - {0}
 
 
@@ -267,7 +267,7 @@ def next_step(requested: str, seen: Observed) -> Plan | None:
 
 
 def why_rejected(requested: str, seen: Observed) -> str:
-    """Return why a request is rejected, or "" if it is not, or there is none."""
+    """Return why the recovery request is rejected, or "" if it is valid or absent."""
     if seen.recovery.is_unreadable:
         return f"the ConfigMap {seen.names.recovery_config_map} was not written by the operator: delete it"
     if not requested or seen.recovery.record is not None or requested == seen.recovery.completed:

@@ -48,12 +48,11 @@ def _has_rejected_pods(seen: Observed, workload: WorkloadSeen) -> bool:
 def _is_stuck(pod: PodSeen, goal: Goal, seen: Observed) -> bool:
     """Return whether a pod cannot start and may be deleted.
 
-    - A pod whose container does not run serves no client, so it may go.
-    - A container that is in a crash loop and runs only for moments. Its pod may go if the other members can do without
-      it, if they are too few to continue anyway, or if different templates prevent a quorum.
-    - A pod that has not been ready for long, without a known reason, may go if its template is outdated: the new
-      template may repair a volume or a sidecar. A member that catches up, or waits for another member, is fine.
-    - A pod on a node that does not respond may still run, so it stays.
+    A pod whose container is not running can be deleted, because it serves no client. A crash-looping pod can be deleted
+    if the quorum does not need it, is lost anyway, or is prevented by differing templates. A pod that stays unready for
+    no known reason can be deleted if its template is outdated, since the new one may fix a volume or sidecar; this
+    excludes members that are catching up or waiting for a peer. A pod on an unreachable node is never deleted, because
+    it may still be running.
     """
     limit_s = limits.START_S if pod.running else limits.STUCK_S  # a running member may be reading a long log
     is_late = pod.template != goal.template_hash and pod.stuck_s >= limit_s
@@ -91,8 +90,8 @@ def _waits_for_stopped_peer(pod: PodSeen, seen: Observed) -> bool:
 def _may_start_again(pod: PodSeen, goal: Goal) -> bool:
     """Return whether to wait until the kubelet starts the container again.
 
-    A crash loop is a reason to apply a change that waits for approval, but a single crash is not. `unready_s` shows the
-    difference, because each start of a container resets `stuck_s`.
+    A crash loop bypasses restart approval, but a single crash does not. They are distinguished by `unready_s`, because
+    each container start resets `stuck_s`.
     """
     return not goal.may_restart and bool(pod.node) and pod.unready_s < limits.STUCK_S
 

@@ -1,7 +1,7 @@
-"""Decides when members may be restarted for a change, and describes a change that waits. Pure: the time is an argument.
+"""Decides when a rolling restart is allowed, and describes a pending one. Pure: the time is an argument.
 
-A window opens at a wall-clock time of its zone. It stays open for its hours of real time, also over midnight and over a
-change of the clocks. If the clocks skip the opening time, it opens equally long after the skip.
+A maintenance window opens at a local time and lasts a fixed number of elapsed hours, even across midnight or a DST
+change. A start time in a DST gap is shifted forward by the length of the gap.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -39,7 +39,7 @@ class DesiredTemplate:
 
 @dataclass(frozen=True, slots=True)
 class PendingRestart:
-    """Pods that do not have the desired template."""
+    """A pending rolling restart: its cause, the outdated pods, and whether it may proceed."""
 
     cause: Cause
     changes: tuple[str, ...]
@@ -109,11 +109,10 @@ def assess_restart(
 def _previous_summary(
     wish: DesiredTemplate, workload: WorkloadSeen, outdated: Sequence[PodSeen]
 ) -> TemplateSummary | None:
-    """Return the template summary of the oldest outdated pod, or that of the previous template.
+    """Return the template summary to compare with: the oldest outdated pod's, or else the StatefulSet's.
 
-    The current template alone is not enough, because an upgrade of the operator during a user's change would stop that
-    change. If the pods have the current template, use its description, because different specs may lead to the same
-    pods.
+    Using only the StatefulSet's summary would let an operator upgrade halt a user's rollout. It is still preferred for
+    pods that have its template, because different specs can produce identical pods.
     """
     applied = read_template_summary(workload.made_of)
     behind = [pod for pod in outdated if pod.template != workload.template_hash and not pod.terminating]
@@ -184,7 +183,7 @@ def next_opening(windows: Iterable[Window], now: datetime) -> datetime | None:
 
 
 def _window_starts(window: Window, now: datetime) -> Iterator[datetime]:
-    """Yield when a window opens around now, in UTC."""
+    """Yield the UTC start times of a maintenance window for the days around `now`."""
     zone = ZoneInfo(window.time_zone)
     start = time.fromisoformat(window.start)
     today = now.astimezone(zone).date()

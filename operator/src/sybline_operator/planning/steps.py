@@ -25,7 +25,7 @@ class RecordFounding:
 
 @dataclass(frozen=True, slots=True)
 class WithdrawFounding:
-    """Delete the seed, because existing disks may belong to a cluster."""
+    """Delete the bootstrap seed ConfigMap, because existing volumes may already hold a cluster."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +79,7 @@ class RemoveMember:
 
 @dataclass(frozen=True, slots=True)
 class UpdateMember:
-    """Restore the address of a member's pod, which was changed by hand."""
+    """Reset a member's manually changed peer address to that of its pod."""
 
     id: int
     pod: str

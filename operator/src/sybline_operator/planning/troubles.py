@@ -57,7 +57,7 @@ def troubles(seen: Observed, replicas: int, *, may_share_nodes: bool = False) ->
 
 
 def _urgency(trouble: Trouble) -> tuple[bool, bool]:
-    """Return a sort key. Problems that need an administrator come first, because the condition has the first reason."""
+    """Return a sort key that puts problems needing manual action first. The first one sets the condition's reason."""
     return trouble.reason in DegradedReason, trouble.reason is Refusal.POD_CANNOT_START
 
 
@@ -71,7 +71,7 @@ def report_missing_stateful_set(seen: Observed) -> list[Trouble]:
 
 
 def _disks_deleted(seen: Observed, replicas: int) -> Iterator[Trouble]:
-    """Yield the deleted claims whose disks the cluster still needs. Each disk is deleted when its pod ends."""
+    """Yield problems for terminating PVCs that are still in use. Each volume is lost when its pod terminates."""
     advice = "wait until all other members serve, then delete the pod"
     if replicas < 3:
         advice = "scale up to 3, wait until all members serve, then delete the pod"
@@ -88,14 +88,14 @@ def _disks_deleted(seen: Observed, replicas: int) -> Iterator[Trouble]:
 
 
 def _holds_needed_disk(pod: str, seen: Observed) -> bool:
-    """Return whether the cluster needs the disk that is deleted with a pod. A recovery wants fenced disks deleted."""
+    """Return whether the pod has a terminating PVC that the cluster needs, unless a recovery is fencing it."""
     record = seen.recovery.record
     is_fenced = record is not None and pod in {victim.pod for victim in record.fence}
     return seen.would_lose_needed_disk(pod) and not is_fenced
 
 
 def _most_disks_deleted(seen: Observed) -> list[Trouble]:
-    """Report that the claims of most members were deleted: their pods may end one by one, but not together."""
+    """Report if terminating PVCs threaten the quorum, so that their pods must be deleted one at a time."""
     voters = [member.name for member in seen.voters]
     going = [name for name in voters if seen.is_claim_deleting(name)]
     if len(voters) > 2 and 2 * (len(voters) - len(going)) <= len(voters):
@@ -108,7 +108,7 @@ def _most_disks_deleted(seen: Observed) -> list[Trouble]:
 
 
 def _spare_disks_deleted(seen: Observed) -> Iterator[Trouble]:
-    """Yield the deleted claims whose disks other members can replace. The user may want to save the disk first."""
+    """Yield a problem for each terminating PVC whose data can be replicated again from other members."""
     for voter in seen.voters:
         name = voter.name
         if not seen.is_claim_deleting(name) or _holds_needed_disk(name, seen):
@@ -176,7 +176,10 @@ def _logins_rejected(seen: Observed) -> Iterator[Trouble]:
 
 
 def _settings_rejected(seen: Observed) -> Iterator[Trouble]:
-    """Yield the members that reject their file, except those to be restarted: it may name files of the new pods."""
+    """Yield a problem for each member that rejects its configuration file.
+
+    Outdated pods are skipped, because the configuration may refer to files that only new pods mount.
+    """
     workload = seen.workload
     outdated = {pod.name for pod in seen.pods if workload is not None and pod.template != workload.template_hash}
     for pod, status in seen.statuses.items():
@@ -186,7 +189,7 @@ def _settings_rejected(seen: Observed) -> Iterator[Trouble]:
 
 
 def _too_old_for_amqp(seen: Observed) -> Iterator[Trouble]:
-    """Report an image that ignores `spec.amqp`. Only a member that runs it can say which release an image has."""
+    """Report an image too old for `spec.amqp`, judged by the version reported by members that run it."""
     workload = seen.workload
     if workload is None or amqp_port_of(workload.template) is None:
         return
@@ -261,7 +264,7 @@ def diagnose_pod(pod: PodSeen, seen: Observed) -> Trouble | None:
 
 
 def _explain_unbound_claim(pod: PodSeen, seen: Observed) -> str:
-    """Explain an unbound claim, which the scheduler does not, or return "" if the pod waits for no disk."""
+    """Explain why a pod's PVC is unbound, or return "" if the pod is not waiting for its PVC."""
     claim = seen.claims.get(seen.names.claim_of(pod.name))
     if claim is None or claim.bound or NO_DISK_YET not in pod.trouble:
         return ""
@@ -303,7 +306,7 @@ def _explain_volume_affinity(pod: PodSeen, seen: Observed) -> Trouble:
 
 
 def _explain_cordoned_node(pod: PodSeen, seen: Observed) -> str:
-    """Return advice about the node with the disk of a missing pod. Usually the node was only drained."""
+    """Return advice for a pod whose volume is on an unschedulable node, usually cordoned by a drain."""
     claim = seen.claims.get(seen.names.claim_of(pod.name))
     node = claim.node if claim is not None else ""
     if not node:

@@ -69,7 +69,7 @@ async def watch(
 
 
 async def _exit_if_stuck(is_over: asyncio.Event) -> None:
-    """Exit if kopf does not, because after an error in one watch it may wait forever for the others."""
+    """Force the process to exit if kopf's shutdown hangs, as it can after an error in one watch."""
     await is_over.wait()
     await asyncio.sleep(limits.STOP_S)
     log.critical("stuck", reason="the watches have not ended")
@@ -158,7 +158,7 @@ for _name in KINDS:
 
 @kopf.on.event(GROUP, VERSION, plural(BACKUP_KIND))
 async def on_backup_event(namespace: str | None, spec: Mapping[str, Any], memo: Memo, **_: Any) -> None:
-    """Handle a SyblineBackup, which the reconcile of its cluster serves, even if that cluster does not exist."""
+    """Enqueue a reconcile of the cluster that a SyblineBackup refers to, even if that cluster does not exist."""
     assert namespace is not None
     memo.queue.add(namespace, spec["cluster"]["name"])
 

@@ -130,7 +130,7 @@ class Lease:
         return self._api.get(API_VERSION, KIND, self._candidate.namespace, self._candidate.name)
 
     def _body(self, found: Json, *, transitions: int) -> Json:
-        """Return the Lease with this process as its holder. `found` has the version that the Lease must still have."""
+        """Return the Lease object with this process as holder, and `found`'s resourceVersion as a precondition."""
         now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")  # noqa: TID251 - for people; no decision depends on it
         before = found.get("spec", {})
         goes_on = before.get("holderIdentity") == self._candidate.identity
@@ -177,5 +177,5 @@ def _holder(found: Json) -> str:
 
 
 def _now_s() -> float:
-    """Return the seconds of a clock that also counts while this machine is suspended, as other replicas' clocks do."""
+    """Return monotonic seconds including system suspend, so that a suspended holder notices its Lease expired."""
     return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))  # macOS has only CLOCK_MONOTONIC.

@@ -27,7 +27,7 @@ Reconcile = Callable[[str, str], float | None]
 
 @dataclass(slots=True)
 class _Entry:
-    """The state of one cluster in the queue. No reconcile depends on it."""
+    """The scheduling state of one cluster in the work queue."""
 
     succeeded_s: float  # when the last reconcile succeeded, or the cluster was added
     changed: asyncio.Event = field(default_factory=asyncio.Event)
@@ -50,7 +50,7 @@ class ReconcileQueue:
     ) -> None:
         """`on_gone` is called after the last reconcile of a cluster that does not exist any more.
 
-        Of several queues, only one `owns_cluster_metrics`, which are the series of each cluster.
+        `owns_cluster_metrics` makes this queue maintain the per-cluster metrics. Set it on only one queue.
         """
         self._reconcile = reconcile
         self._metrics = metrics

@@ -44,7 +44,7 @@ class TopologyController:
             self.queue.add(*resource.cluster)
 
     def _discover(self) -> set[Key]:
-        """Return the clusters that have resources. No watch reports those whose CRD was installed after the start."""
+        """List topology resources and return their clusters. Watches miss kinds whose CRD was installed later."""
         clusters = set()
         for namespace in self._namespaces or ("",):
             for kind in KINDS:

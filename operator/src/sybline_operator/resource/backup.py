@@ -151,7 +151,7 @@ class Backup(Part):
 
 
 class RestoreSource(Part):
-    """The backup that a new cluster begins with."""
+    """The backup from which a new cluster is restored."""
 
     s3: S3 | None = field("Where the backup is stored. Defaults to backup.s3.", None)
     backup: str = field(
@@ -184,7 +184,7 @@ class RestoreSource(Part):
 
 
 class Bootstrap(Part):
-    """How a new cluster begins."""
+    """The `spec.bootstrap` section, which optionally restores a new cluster from a backup."""
 
     source: RestoreSource | None = field(
         "Restores a backup instead of starting empty. The source cluster may have had another name, but must have "

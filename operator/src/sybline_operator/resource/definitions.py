@@ -76,7 +76,7 @@ def _column(name: str, path: str, kind: str = "string", *, is_wide: bool = False
 def _immutable_field_rule(name: str, default: str, message: str) -> Rule:
     """Return the rule for an immutable field of the spec.
 
-    A default that is spelled out or removed does not count as a change.
+    An omitted field is treated as equal to `default`.
     """
     new, old = (f"(has({each}.spec.{name}) ? {each}.spec.{name} : {default})" for each in ("self", "oldSelf"))
     return Rule(f"{new} == {old}", message)
@@ -259,7 +259,7 @@ _KINDS: Final = (
 
 
 class _Dumper(yaml.SafeDumper):
-    """Writes without anchors, and only lists of scalars on one line."""
+    """A YAML dumper that emits no anchors, and uses flow style only for lists of scalars."""
 
     def ignore_aliases(self, data: object) -> bool:
         return True

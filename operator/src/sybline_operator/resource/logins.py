@@ -27,7 +27,7 @@ class ClientSecretRef(SecretKeyRef):
 
 
 class GroupRole(Part):
-    """A role for the tokens that have a group."""
+    """Maps an OIDC group claim value to a broker role."""
 
     group: Name = field("A value of the claim that rolesClaim names.")
     role: Name = field("The role that it stands for.")
@@ -75,7 +75,7 @@ class ServiceAccounts(Part):
 
 
 class ConsoleOidc(Part):
-    """The console as a client of the provider."""
+    """The console's OIDC client settings."""
 
     client_id: ClaimText = field("Client ID. Register the console's URL, with a trailing slash, as its redirect URI.")
     client_secret_ref: ClientSecretRef | None = field("Secret with the client secret. A public client has none.", None)

@@ -215,7 +215,10 @@ def _is_host(name: str) -> bool:
 
 
 def _check_resources(spec: ClusterSpec) -> Iterator[str]:
-    """Yield the requests above their limits. Before 1.34, Kubernetes reports them only for the first pod."""
+    """Yield errors for resource requests above their limits, and for memory limits below 1Mi.
+
+    Before 1.34, Kubernetes reports an excessive request only when it creates the first pod.
+    """
     beside = [
         (f"spec.podTemplate.containers.{container['name']}.resources", container["resources"])
         for container in spec.pod_template.containers
@@ -265,7 +268,10 @@ def _check_external_service(spec: ClusterSpec) -> Iterator[str]:
 
 
 def _check_optional_ports(spec: ClusterSpec) -> Iterator[str]:
-    """Yield sidecars that have an enabled port. It is reserved only while in use, because older specs may have it."""
+    """Yield errors for sidecars that use the AMQP or management port while that listener is enabled.
+
+    The ports are not always reserved, because older specs may use them.
+    """
     for name, number in spec.optional_ports.items():
         for container in spec.pod_template.containers:
             if any(port["containerPort"] == number or port.get("name") == name for port in container.get("ports", ())):
@@ -314,14 +320,14 @@ def _check_config(spec: ClusterSpec) -> list[str]:
 
 
 def _with_field(problem: str) -> str:
-    """Name the field of the spec in a problem with a setting that does not come from `spec.config`."""
+    """Rewrite `spec.config` paths in an error to the `spec.amqp` or `spec.sessions.redis` fields they came from."""
     for name, field in Amqp.model_fields.items():
         problem = problem.replace(f"spec.config.amqp.{name}", f"spec.amqp.{field.alias}")
     return problem.replace("spec.config.redis.", "spec.sessions.redis.")
 
 
 def _check_scraping(spec: ClusterSpec) -> Iterator[str]:
-    """Yield why members would reject Prometheus."""
+    """Yield an error if metrics require a client certificate, but the PodMonitor has none."""
     metrics = spec.config.get("metrics")
     asked = isinstance(metrics, dict) and str(metrics.get("require_client_cert", "")).lower()
     if spec.monitoring.pod_monitor and asked == "true" and not spec.monitoring.secret_name:

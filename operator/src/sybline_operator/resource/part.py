@@ -12,7 +12,7 @@ from sybline_operator.resource.schema import Rule, Schema, field
 
 
 def parse_duration(text: Any) -> Any:
-    """Convert a text such as "2160h" to a time. Pydantic rejects everything else."""
+    """Convert a string such as "2160h" to a timedelta. Other values are passed through for pydantic to validate."""
     milliseconds = parse_duration_ms(text) if isinstance(text, str) else None
     return text if milliseconds is None else timedelta(milliseconds=milliseconds)
 
@@ -50,7 +50,7 @@ class Part(BaseModel):
 
 
 class OpenPart(Part):
-    """A section that has further fields of Kubernetes, which the API server keeps unchecked."""
+    """A spec section that allows extra Kubernetes fields, which the API server preserves without validation."""
 
     model_config = ConfigDict(extra="allow")
 

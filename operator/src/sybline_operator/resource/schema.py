@@ -28,7 +28,7 @@ class Rule(NamedTuple):
 
 
 class Keywords(TypedDict, total=False):
-    """The keywords of a schema, in snake case."""
+    """OpenAPI schema keywords, in snake case."""
 
     format: str
     enum: list[str]
@@ -50,7 +50,7 @@ class Keywords(TypedDict, total=False):
 
 
 class Schema:
-    """Keywords of a type, as in `Annotated[str, Schema(max_length=63)]`."""
+    """Attaches OpenAPI schema keywords to a type, as in `Annotated[str, Schema(max_length=63)]`."""
 
     def __init__(self, **keywords: Unpack[Keywords]) -> None:
         self.keywords = keywords

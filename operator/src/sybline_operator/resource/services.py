@@ -59,7 +59,7 @@ class Service(Part):
 
     @property
     def needs_http_service(self) -> bool:
-        """Return whether pods need another Service for the HTTP APIs, because this one would expose them."""
+        """Return whether an internal Service is needed, because this one is external and omits the HTTP APIs."""
         return self.type != "ClusterIP" and not self.has_http_apis
 
 

@@ -1,4 +1,4 @@
-"""The parts of a spec that the operator passes on to Kubernetes as JSON, as far as the CRD checks them. Pure."""
+"""CRD schemas for the spec fields that are passed through to Kubernetes as raw JSON. Pure."""
 
 from typing import Annotated, Final, Literal
 

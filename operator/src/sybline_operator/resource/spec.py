@@ -59,7 +59,7 @@ def _group_by_section(config: Any) -> Any:
 
 
 class Retention(Part):
-    """What happens to the disks, which contain the messages."""
+    """The PVC retention policy for cluster deletion and scale-down."""
 
     on_delete: Literal["Retain", "Delete"] = field(
         "What happens to the claims when the resource is deleted. With Retain, a new resource of the same name "
@@ -207,7 +207,7 @@ class IssuerRef(Part):
 
 
 class PepperRef(SecretKeyRef):
-    """The secret key for all password hashes."""
+    """A reference to the Secret value with the pepper for password hashes."""
 
     key: ObjectName = field("Key of the pepper in the Secret.", "pepper")
 
@@ -567,7 +567,7 @@ class ClusterSpec(Part):
 
     @property
     def optional_ports(self) -> dict[str, int]:
-        """Return the enabled ports of members and Services, by name. Each name is also that of a field."""
+        """Return the enabled AMQP and management ports by port name, which is also the name of their spec field."""
         has_tls = self.tls.enabled
         return {
             **({AMQP_PORT_NAME: default_amqp_port(has_tls=has_tls)} if self.amqp.enabled else {}),

@@ -26,7 +26,7 @@ class LastFailure(Part):
 
 
 class LastVerification(Part):
-    """A check that a backup restores."""
+    """The result of the last backup verification."""
 
     finished_at: Time | None = field("When its Job ended.", None)
     id: str | None = field("The backup that restores. Empty if the verification failed.", None)
@@ -81,14 +81,14 @@ class Endpoints(Part):
 
 
 class AcceptedAmqp(Part):
-    """The last accepted `spec.amqp`, as far as the users' Secrets need it."""
+    """The fields of the last valid `spec.amqp` that are needed to build SyblineUser Secrets."""
 
     enabled: bool | None = field("Whether AMQP is enabled.", None)
     virtual_host: str | None = field("Name of the default virtual host.", None)
 
 
 class Secrets(Part):
-    """The objects that clients need."""
+    """The names of the cluster's admin Secret, TLS Secret and client CA ConfigMap."""
 
     admin: str | None = field("The Secret with the name and password of the first administrator.", None)
     tls: str | None = field("The Secret with the certificate of the members.", None)

@@ -372,7 +372,7 @@ class UserSpec(InVhost):
 
 
 def default_vhost(cluster: Json) -> str:
-    """Return the name of the default virtual host of a SyblineCluster. Members get the setting only with AMQP."""
+    """Return the default virtual host's name: `spec.amqp.virtualHost` if AMQP is enabled, otherwise "/"."""
     amqp = cluster.get("spec", {}).get("amqp", {})
     return str(amqp.get("virtualHost", "/")) if amqp.get("enabled") else "/"
 

@@ -73,7 +73,7 @@ class Backlogs:
         return await asyncio.get_running_loop().run_in_executor(self._threads, function, *values)
 
     def _forget_unused(self) -> None:
-        """Log out of the clusters that no trigger names any more."""
+        """Close the sessions of clusters that have not been queried for SCALER_IDLE_S."""
         before_s = self._now_s() - limits.SCALER_IDLE_S
         for key, cluster in list(self._clusters.items()):
             if cluster.expires_s < before_s and not cluster.lock.locked():

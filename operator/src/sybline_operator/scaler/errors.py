@@ -4,7 +4,7 @@ import grpc
 
 
 class ScalerError(Exception):
-    """A call fails with this status, and KEDA logs the text."""
+    """An error returned to KEDA as a gRPC status code and message."""
 
     def __init__(self, code: grpc.StatusCode, text: str) -> None:
         super().__init__(text)

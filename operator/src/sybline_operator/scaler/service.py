@@ -47,7 +47,7 @@ class _Scaler:
         self._read_backlog = read_backlog
 
     async def GetMetricSpec(self, request: keda_pb2.ScaledObjectRef, context: _Context) -> Any:
-        """Return the target. It needs no cluster, so KEDA keeps its autoscaler during an outage."""
+        """Return the target backlog per replica. The cluster is not queried, so the HPA survives an outage."""
         async with _trigger(request, context) as trigger:
             spec = keda_pb2.MetricSpec(metric_name=METRIC, target_size=trigger.target, target_size_float=trigger.target)
             return keda_pb2.GetMetricSpecResponse(metric_specs=[spec])
@@ -65,7 +65,7 @@ class _Scaler:
     async def StreamIsActive(self, request: keda_pb2.ScaledObjectRef, context: _Context) -> None:
         """Report each activation. An error ends the stream, and KEDA opens a new one.
 
-        KEDA finds the end of activity by polling. If it is pushed, KEDA before 2.18 scales down despite other triggers.
+        Deactivations are left to polling, because pushing one makes KEDA before 2.18 scale down despite other triggers.
         """
         async with _trigger(request, context) as trigger:
             was_active = False

@@ -57,7 +57,7 @@ class Material:
 
     @property
     def bundle(self) -> bytes:
-        """Return all CAs as PEM, in an order that depends only on them."""
+        """Return all CAs as a PEM bundle, in a deterministic order."""
         ordered = sorted(self.authorities, key=lambda ca: (ca.mark, ca.pem))
         return b"".join(ca.pem for ca in ordered)
 

@@ -33,12 +33,12 @@ _CHUNK_BYTES: Final = 64 * 1024
 
 
 class _ProbeError(Exception):
-    """A member's response does not show its certificate and its CAs. The text says why."""
+    """A member's certificate and trusted CAs could not be determined from its response."""
 
 
 @dataclass(frozen=True, slots=True)
 class Probe:
-    """Asks members over connections that `context` verifies. The certificates must have the name `host`."""
+    """Probes members' TLS state, verifying their certificates with `context` against the name `host`."""
 
     context: ssl.SSLContext
     host: str

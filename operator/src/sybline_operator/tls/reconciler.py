@@ -157,7 +157,7 @@ class CertificateReconciler:
 
     # --- the replacement ---
     def _advance(self, members: Mapping[str, MemberTls]) -> tuple[Replacement | None, str]:
-        """Return the plan, and the error of its step, which is "" unless a step failed."""
+        """Plan and execute the next rotation step. Return the plan and the step's error, or "" if there was none."""
         if not (isinstance(self._given, Given) and self._may_write):
             return None, ""
         source = self._given.material
@@ -293,30 +293,30 @@ class CertificateReconciler:
 
 
 def verifying_authorities(given: Material, applied: Material) -> frozenset[Ca]:
-    """Return the CAs that must be enough to verify what members serve.
+    """Return the CAs with which to verify members' certificates when probing.
 
-    These are the source's own CAs as soon as members have the source's certificate, because the others will be dropped.
-    The comparison includes the intermediates: with a new root, the same leaf is valid only together with them.
+    Once the source's certificate is applied, only the source's CAs are used, because the others will be dropped. Whole
+    chains are compared, because the same leaf may need new intermediates under a new root.
     """
     is_given = given.certificate == applied.certificate
     return given.authorities if is_given else applied.authorities
 
 
 def _waits_for_lost_nodes(plan: Replacement, seen: Observed) -> bool:
-    """Return whether the plan waits only for pods on unreachable nodes. Their next event starts a pass."""
+    """Return whether the rotation waits only for pods on unreachable nodes, whose next event triggers a reconcile."""
     lost = {pod.name for pod in seen.pods if pod.is_lost}
     return plan.act is None and bool(plan.behind) and plan.behind.keys() <= lost
 
 
 def _with_pod_state(found: MemberTls, name: str, seen: Observed) -> MemberTls:
-    """Return `found` with the state of the member's pod and vote added."""
+    """Return `found` with `votes` (the member is a voter) and `is_gone` (its pod is down) filled in."""
     membership = seen.membership
     votes = membership is None or any(each.voter for each in membership.named(name))
     return replace(found, votes=votes, is_gone=bool(found.trouble) and _is_gone(name, seen))
 
 
 def _is_gone(name: str, seen: Observed) -> bool:
-    """Return whether no process runs in the member's pod, or only one that its kubelet will end.
+    """Return whether the member is disconnected and its pod is missing, not running or terminating.
 
     A pod on an unreachable node may keep running, cut off from the other members. It comes back unchanged, unless
     it is being deleted.

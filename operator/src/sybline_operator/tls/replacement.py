@@ -28,7 +28,7 @@ TRUSTED_AUTHORITIES_MAX: Final = 16  # Members report no more than this in their
 
 @dataclass(frozen=True, slots=True)
 class MountedMaterial:
-    """The material that every pod mounts."""
+    """The TLS material in the Secret that member pods mount, and when its CAs last changed."""
 
     material: Material
     trusted_since_s: float  # when the latest CA was added, or came into use
@@ -67,7 +67,7 @@ def plan_replacement(
     now_s: float,
     clients_follow_s: float,
 ) -> Replacement:
-    """Return the next step towards the source's material. `members` are all that may serve now or soon."""
+    """Return the next step in rotating to `source`. `members` includes every running or starting member."""
     if composed is None:
         return Replacement(CertificateStep.ISSUE, MountedMaterial(source, now_s))
     current = composed.material
@@ -128,7 +128,7 @@ def _switch_ca(
 
 
 def _expires_soon(composed: MountedMaterial, now_s: float) -> bool:
-    """Return whether the current certificate expires soon; a short-lived one does after half its lifetime."""
+    """Return whether the certificate expires within TLS_EXPIRING_S, or within half its period of use if shorter."""
     ends_s = _expires_s(composed.material)
     return ends_s - now_s <= min(limits.TLS_EXPIRING_S, (ends_s - composed.trusted_since_s) / 2)
 

@@ -46,7 +46,7 @@ def read_authority(data: Mapping[str, str]) -> Authority:
     """Return the CA in the data of a Secret.
 
     Raises:
-        TlsFileError: the CA is damaged, or its key is of a kind that cannot sign here.
+        TlsFileError: the CA is malformed, or its key is not an elliptic-curve key.
     """
     pem = decode(data, PRIVATE_KEY)
     certificate, *_ = parse_certificates(decode(data, CERTIFICATE_KEY), Path(CERTIFICATE_KEY))
@@ -71,7 +71,7 @@ def authority_data(authority: Authority) -> dict[str, str]:
 
 
 def make_material(authority: Authority, terms: CertificateParameters, now: datetime) -> Material:
-    """Return a new key with a certificate of the CA."""
+    """Generate a private key and a member certificate signed by the CA."""
     key = make_key()
     plan = LeafPlan(terms.subject, subject_names(terms.hosts, terms.identity), now + terms.duration, is_server=True)
     leaf = sign_leaf(key, plan, authority, now=now)

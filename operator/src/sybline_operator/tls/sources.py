@@ -27,7 +27,7 @@ from sybline_operator.tls.self_signed import CertificateParameters, DueRenewals
 
 
 class SourceUnusable(Exception):
-    """The source has no material that members could use. They keep the current material."""
+    """The certificate source has no usable TLS material. Members keep their current certificate."""
 
     def __init__(self, reason: Refusal, text: str) -> None:
         super().__init__(text)
@@ -40,7 +40,7 @@ ISSUER_ANNOTATION: Final = "cert-manager.io/issuer-name"  # … and this one, wi
 
 @dataclass(frozen=True, slots=True)
 class Given:
-    """The material that a source provides."""
+    """The TLS material obtained from a certificate source."""
 
     material: Material
     request: str = ""  # the value of spec.tls.rotateCA that led to this CA
@@ -48,7 +48,7 @@ class Given:
 
 
 class Source:
-    """The source that the spec names. With `may_write`, it also creates or requests missing certificates."""
+    """The certificate source selected by `spec.tls.mode`. With `may_write`, it issues or requests certificates."""
 
     def __init__(self, api: KubernetesApi, wanted: Wanted, recorder: EventRecorder, *, now: datetime) -> None:
         self._api = api
@@ -163,7 +163,7 @@ class Source:
         return authority, annotations.get(certificates.REQUEST_ANNOTATION, "")
 
     def _new_authority(self, terms: CertificateParameters, found: Json | None, request: str) -> Authority:
-        """Write a new CA in place of the one that was found. Its first certificate starts the replacement."""
+        """Generate a CA and store it, replacing the Secret `found`. Rotation starts once it issues a certificate."""
         if found is not None:
             self._check_ours(found, self._wanted.names.ca_secret)
         made = self_signed.make_authority(terms, self._now)
@@ -206,7 +206,7 @@ class Source:
 
 
 def put(api: KubernetesApi, body: Json, found: Json | None) -> None:
-    """Write an object only if it has not changed since it was read. Otherwise the decision may be wrong.
+    """Create an object, or update it with the resourceVersion of `found` as a precondition.
 
     Raises:
         ApiError: with status 409, the object changed.

@@ -1,7 +1,7 @@
 """Applies the changes of several resources atomically, in one call (ADR-0038).
 
-The pass then handles each resource from its earlier listing, as if nothing had happened. That repeats the calls without
-effect, claims the objects, and reports the error of each resource that was left out here.
+The reconcile then applies each resource individually, using its listing from before the batch. The repeated calls are
+no-ops, but that pass records ownership, and reports the errors of resources left out of the batch.
 """
 
 from collections.abc import Iterable, Sequence
@@ -37,10 +37,10 @@ def joins_batch(topology: Topology, resource: Resource) -> bool:
 
 
 def apply_together(topology: Topology, vhost: Vhost, resources: Sequence[Resource], deleted: Sequence[Owned]) -> None:
-    """Apply resources and delete policies and bindings, except for those that the broker would reject.
+    """Apply `resources` and delete `deleted` in one atomic batch, skipping changes that the broker would reject.
 
     Raises:
-        ClusterUnavailable: it does not respond.
+        ClusterUnavailable: the cluster does not respond.
     """
     kinds = [each.kind for each in resources] + [each.kind for each in deleted]
     if len(kinds) <= 1 and {QUEUE_KIND, POLICY_KIND}.isdisjoint(kinds):
@@ -83,7 +83,7 @@ def _plan_resources(topology: Topology, vhost: Vhost, resources: Iterable[Resour
 
 
 def _select_accepted(vhost: Vhost, groups: list[list[Change]]) -> list[Change]:
-    """Return the changes of the groups that pass a dry run. Bisection finds the others."""
+    """Return the changes of the groups that pass a dry run, bisecting to exclude the rejected groups."""
     changes, middle = [each for group in groups for each in group], len(groups) // 2
     try:
         _call(vhost, changes, is_dry_run=True)

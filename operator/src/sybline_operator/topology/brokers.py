@@ -47,7 +47,7 @@ class Rejected(NotReady):
 
 
 def unreachable(names: Names, why: str) -> ClusterUnavailable:
-    """Return the error for a cluster that cannot be asked. `why` must not vary, or the status would be rewritten."""
+    """Return the error for an unreachable cluster. `why` must be stable, to avoid needless status writes."""
     return ClusterUnavailable(Reason.CLUSTER_UNREACHABLE, f"cluster {names.namespace}/{names.cluster}: {why}")
 
 
@@ -70,7 +70,7 @@ class Broker:
             return self._session.call(method, request, vhost=vhost, timeout_s=timeout_s)
 
     def list_all(self, method: str, request: Any, found: M, *, vhost: str = "") -> M:
-        """Return all pages of a list, or raise as `call` does."""
+        """Return all pages of a list RPC merged into one response. Raises the same errors as `call`."""
         with self._errors():
             return self._session.list_all(method, request, found, vhost=vhost)
 

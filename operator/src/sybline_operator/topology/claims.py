@@ -1,4 +1,4 @@
-"""Virtual hosts, exchanges, bindings and policies as resources. The broker records their owners as claims."""
+"""Reconciles vhost, exchange, binding and policy resources. A claim is the broker's record of an object's owner."""
 
 import json
 from abc import ABC, abstractmethod
@@ -33,7 +33,7 @@ class Applied(NamedTuple):
 
 
 class Claimed(ABC):
-    """An object in the broker. A claim's name identifies it, so it can be deleted after its resource is gone."""
+    """A broker object identified by its ownership claim, so that it can be deleted after its resource is gone."""
 
     # Users of a virtual host can write its claims. So an object that they may not delete is deleted only if a watch
     # has seen its resource go.
@@ -44,7 +44,7 @@ class Claimed(ABC):
 
     @abstractmethod
     def check_scope(self, scope: Scope, spec: Json) -> Iterator[str]:
-        """Yield why a namespace may not have this object. `spec` is empty if the resource is gone."""
+        """Yield violations of the namespace's tenant scope. `spec` is empty if the resource was deleted."""
 
     @abstractmethod
     def apply(self, topology: Topology, vhost: Vhost, spec: Json) -> Applied:
@@ -221,7 +221,7 @@ class _Policy(Claimed):
         return Applied(found is None, changes)
 
     def confine(self, vhost: Vhost, scope: Scope) -> None:
-        """Delete the policy if the namespace now shares the virtual host: it could divert others' dead letters."""
+        """Delete the policy if its tenant is now limited to a prefix, as it could divert others' dead letters."""
         is_shared = bool(scope.prefixes) and not scope.allows("")
         if is_shared and not self.is_administrative and (self.name, False) in vhost.policies:
             self.delete(vhost)
@@ -252,7 +252,7 @@ def read_claim(claim: str) -> Claimed:
     """Return the object that a claim such as "exchange/orders" names.
 
     Raises:
-        ValueError: the operator does not write such a claim.
+        ValueError: the claim does not have a format that the operator uses.
     """
     noun, name = split_claim(claim)
     if noun not in _BY_NOUN:
@@ -273,7 +273,7 @@ def confine_claimed(topology: Topology, resource: Resource, scope: Scope) -> Non
 
 
 def change_claimed(topology: Topology, vhost: Vhost, resource: Resource) -> Applied:
-    """Make an object match its resource, without claiming it, or raise NotReady."""
+    """Create or update a resource's broker object without recording ownership, or raise NotReady."""
     if len(resource.key.encode()) > _CLAIM_BYTES_MAX:
         raise NotReady(
             Reason.INVALID_SPEC,
@@ -287,7 +287,7 @@ def change_claimed(topology: Topology, vhost: Vhost, resource: Resource) -> Appl
 
 
 def apply_claimed(topology: Topology, resource: Resource, outcome: Outcome) -> None:
-    """Make an object match its resource, and then claim it: a resource that never applied must not delete it.
+    """Create or update a resource's broker object, then record ownership, so that a failed resource owns nothing.
 
     Raises:
         NotReady: it cannot be applied.
@@ -307,7 +307,7 @@ def apply_claimed(topology: Topology, resource: Resource, outcome: Outcome) -> N
 
 
 def _differences(found: Message, wanted: Message, *fields: str) -> list[str]:
-    """Describe the fields in which two messages differ."""
+    """Return "field: old -> new" for each of `fields` that differs between two protobuf messages."""
     has, gets = (MessageToDict(each, preserving_proto_field_name=True) for each in (found, wanted))
     return [
         f"{to_camel(each)}: {has.get(each) or 'none'} -> {gets.get(each) or 'none'}"

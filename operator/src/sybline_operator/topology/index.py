@@ -93,7 +93,7 @@ class Index:
             self._deleted.get(cluster, {}).pop(owned, None)
 
     def prune(self, cluster: Key, *, listed: Collection[Owned], owned: Collection[Owned], before_s: float) -> None:
-        """Forget older entries: resources that were not `listed`, and deletions of objects that are not `owned`."""
+        """Drop entries older than `before_s`, except resources in `listed` and deletions of objects in `owned`."""
         with self._lock:
             seen, deleted = self._seen.pop(cluster, {}), self._deleted.pop(cluster, {})
             if seen := {key: each for key, each in seen.items() if key in listed or each.at_s >= before_s}:

@@ -43,13 +43,13 @@ class Outcome:
 
 
 class Vhost:
-    """One listing of a virtual host.
+    """A snapshot of a virtual host's objects, cached for one reconcile.
 
     Objects that record no owner are listed lazily, when a resource first needs them.
     """
 
     def __init__(self, broker: Broker, name: str, about: vhosts_pb2.Vhost) -> None:
-        """The name of the default virtual host is ""."""
+        """`name` is "" for the default virtual host."""
         self._broker = broker
         self.name = name
         self.about = about
@@ -76,7 +76,7 @@ class Vhost:
             self._recorded = None
 
     def read_owners(self, *, has_claims: bool) -> None:
-        """List the queues and the claims."""
+        """Load the queues and ownership claims from the broker."""
         self.queues = {each.name: each for each in self._list("Queues.ListQueues", queues_pb2).queues}
         if has_claims:
             self.claims = {each.name: each.owner for each in self._list("Vhosts.ListClaims", vhosts_pb2).claims}
@@ -103,7 +103,7 @@ class Vhost:
         return self.claims.get(name, accounts_pb2.Owner())
 
     def set_claim(self, name: str, owner: accounts_pb2.Owner) -> None:
-        """Replace the listed owner of a claim. An owner with an empty name releases the claim."""
+        """Set a claim's owner if it is unchanged since it was read. An empty owner name releases the claim."""
         self.call(
             "Vhosts.SetClaim", vhosts_pb2.SetClaimRequest(name=name, owner=owner, expected_owner=self.claim(name).name)
         )
@@ -116,13 +116,13 @@ class Vhost:
 
 
 class Topology:
-    """One listing of a cluster.
+    """A snapshot of a cluster's virtual hosts, users and roles, cached for one reconcile.
 
-    Resources are listed after it, so a missing resource was deleted rather than not yet seen.
+    Kubernetes resources are listed afterwards, so an owner missing from that list has really been deleted.
     """
 
     def __init__(self, cluster: Json, broker: Broker) -> None:
-        """List the cluster.
+        """Read the cluster's topology from the broker.
 
         Raises:
             NotReady: the cluster cannot be listed, or does not support owners.
@@ -162,16 +162,16 @@ class Topology:
                 yield vhost
 
     def resolve(self, vhost: str) -> str:
-        """Return the key in `vhosts` for a name in a spec."""
+        """Return the key in `vhosts` for a spec's vhost name: "" for the default one, otherwise the name."""
         return resolve_vhost(self.cluster, vhost)
 
     def require_vhosts(self) -> None:
-        """Raise NotReady unless the members have virtual hosts and claims."""
+        """Raise NotReady unless the cluster's state version supports virtual hosts and ownership claims."""
         if not self._has_vhosts:
             raise NotReady(Reason.MEMBERS_TOO_OLD, _too_old("0.4.0"))
 
     def require_tags(self, tags: Collection[str]) -> None:
-        """Raise NotReady unless these tags of a user have an effect on the members."""
+        """Raise NotReady unless the cluster's state version supports these user tags."""
         if {*tags} - {"monitoring"} and self._settings.state_version < _TAGS_VERSION:
             raise NotReady(Reason.MEMBERS_TOO_OLD, _too_old("0.5.0"))
         self.require_vhosts()
@@ -213,7 +213,7 @@ class Topology:
         return define(queues, (), accounts_pb2.ListUsersResponse(), self._settings)
 
     def owned(self) -> dict[Owned, accounts_pb2.Owner]:
-        """Return the objects that resources own."""
+        """Return the broker objects owned by Kubernetes resources, each with its owner record."""
         found = [
             ("", user.name, user.owner) for user in self.users.values() if _is_owner_of_kind(user.owner, USER_KIND)
         ]
@@ -228,9 +228,9 @@ class Topology:
         return {Owned(owner.name, vhost, key): owner for vhost, key, owner in found}
 
     def locate(self, resource: Resource) -> Owned:
-        """Return the object of a resource.
+        """Return the reference to a resource's broker object, with its virtual host resolved.
 
-        A virtual host that does not exist may be an earlier name of the default one, whose object is then no orphan.
+        An unknown virtual host resolves to the default one, so that renaming the default does not orphan its objects.
         """
         owned = resource.owned
         return owned._replace(vhost=self.resolve(owned.vhost) if owned.vhost in self.vhosts else "")
@@ -240,21 +240,21 @@ class Topology:
         return [owned] if owned.vhost else [owned, owned._replace(vhost=default_vhost(self.cluster))]
 
     def is_orphan(self, owned: Owned) -> bool:
-        """Return whether a successful list has shown that the resource that owns an object is gone."""
+        """Return whether an object's owning resource is missing from a namespace that was listed successfully."""
         return (owned.kind, namespace_of(owned.owner)) in self.listed_namespaces and owned not in self.existing
 
     def check_owner(self, resource: Resource, owner: str) -> None:
-        """Check that a resource may take its object from this owner, which is "" if there is none.
+        """Check that the resource's broker object is unowned (`owner` is ""), orphaned, or already its own.
 
         Raises:
-            NotReady: it may not.
+            NotReady: the object belongs to another owner.
         """
         if owner not in ("", resource.owner) and not self.is_orphan(self.locate(resource)._replace(owner=owner)):
             raise NotReady(Reason.CONFLICT, f"{resource.target} belongs to {owner}; delete one of the two resources")
 
     # --- Owner.data ---
     def build_owner(self, name: str, on_delete: OnDelete, *, is_waiting: bool = False) -> accounts_pb2.Owner:
-        """Return an owner whose data records what to do once its resource is gone."""
+        """Return the owner record to store in the broker, with the deletion policy and the cluster's identity."""
         data = {"onDelete": on_delete, "cluster": self._incarnation, **({"waiting": True} if is_waiting else {})}
         return accounts_pb2.Owner(name=name, data=json.dumps(data))
 
@@ -269,7 +269,7 @@ class Topology:
     def is_from_backup(self, owner: accounts_pb2.Owner) -> bool:
         """Return whether an object came with a restore or a forced recovery, and no resource has been applied since.
 
-        A user that was held back under a recreated SyblineCluster is treated alike.
+        This includes a user that was disabled because its SyblineCluster was recreated.
         """
         data = read_owner_data(owner)
         recorded = str(data.get("cluster", ""))

@@ -29,7 +29,7 @@ class Event(NamedTuple):
 def collect(
     topology: Topology, owned: Owned, owner: accounts_pb2.Owner, final: OnDelete | None, resources: Sequence[Resource]
 ) -> Event | None:
-    """Delete or release an object, or go on waiting until it is empty.
+    """Apply an orphaned object's deletion policy: delete it, release ownership, or wait until it is empty.
 
     `final` is the policy of the deleted resource, if a watch saw the deletion. `resources` are those that exist.
 
@@ -79,7 +79,7 @@ def choose_policy(topology: Topology, owned: Owned, owner: accounts_pb2.Owner, f
 
 
 def _awaits_replacement(topology: Topology, owned: Owned, resources: Sequence[Resource]) -> bool:
-    """Return whether the resource of a binding now describes another one, which is not applied yet."""
+    """Return whether a SyblineBinding was edited and its new binding is not applied yet, so the old one must stay."""
     if owned.kind != BINDING_KIND:
         return False
     for resource in (each for each in resources if each.owner == owned.owner):
@@ -89,7 +89,7 @@ def _awaits_replacement(topology: Topology, owned: Owned, resources: Sequence[Re
 
 
 def _find_resource_in(topology: Topology, vhost: str, resources: Sequence[Resource]) -> Resource | None:
-    """Return a resource in a virtual host. Only namespaces with access to it count, so others cannot block it."""
+    """Return a resource that blocks deletion of `vhost`, or None. Namespaces without access to it are ignored."""
     named = (each for each in resources if each.vhost == vhost)
     return next((each for each in named if Scope.of(topology.cluster, each.namespace, vhost).prefixes), None)
 
@@ -132,7 +132,7 @@ def _collect_user(topology: Topology, owned: Owned, owner: accounts_pb2.Owner, f
 
 
 def _delete_unowned_user(topology: Topology, name: str) -> None:
-    """Delete a user that was recreated by hand, and its own role unless another user has that."""
+    """Delete a manually recreated user, and its per-user role unless that is assigned to another user."""
     topology.broker.call("Accounts.DeleteUser", accounts_pb2.DeleteUserRequest(username=name))
     try:
         topology.broker.call("Accounts.DeleteRole", accounts_pb2.DeleteRoleRequest(name=own_role(name)))

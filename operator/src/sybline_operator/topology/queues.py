@@ -24,7 +24,7 @@ _ORDER = {"Queues.SetQueueAccess": -2, "Queues.BindQueue": -1, "Queues.UnbindQue
 
 
 def check_queue_scope(resource: Resource, scope: Scope) -> Iterator[str]:
-    """Yield the names that the namespace may not use. A binding to another key would read another team's messages."""
+    """Yield errors for queue names, routing keys and dead-letter targets outside the tenant's prefixes."""
     yield from scope.check("spec.name", [resource.target])
     yield from scope.check("spec.routingKeys", resource.spec.get("routingKeys", ()))
     # Dead letters are published, so a target outside the scope would reach another team's queues.
@@ -128,7 +128,7 @@ def _change_or_undo(topology: Topology, vhost: Vhost, name: str, changes: list[C
 
 
 def _undo(topology: Topology, vhost: Vhost, name: str) -> None:
-    """Return a queue and its dead-letter queue to their state in the listing."""
+    """Roll back a queue and its dead-letter queue to their definitions from the start of the reconcile."""
     names = filter(None, (name, vhost.queues[name].dead_letter_queue))
     before = {each: topology.definitions(vhost).queues[each] for each in names}
     now = topology.define([vhost.call("Queues.GetQueue", pb.GetQueueRequest(name=each)).queue for each in before])
@@ -137,7 +137,7 @@ def _undo(topology: Topology, vhost: Vhost, name: str) -> None:
 
 
 def _warn(vhost: Vhost, resource: Resource, outcome: Outcome) -> None:
-    """Keep the warnings about the options in the status, and report each new one."""
+    """Add queue option warnings to the status, and emit an event for each new one."""
 
     def has_exchange(name: str) -> bool:
         return name in vhost.exchanges or name in vhost.created_exchanges

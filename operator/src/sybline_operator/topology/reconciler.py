@@ -54,7 +54,7 @@ _CONFINEMENTS: Final = {QUEUE_KIND: confine_queue, USER_KIND: confine_user}
 
 @dataclass(slots=True)
 class _Round:
-    """The progress of one cluster. Losing it only repeats work."""
+    """The progress of one cluster's periodic drift check. It is kept in memory; losing it only repeats work."""
 
     checked: set[object] = field(default_factory=set)  # The resources that are done, each with the cluster's spec.
     failed: set[object] = field(default_factory=set)  # Those of them that the next reconcile tries again.
@@ -232,7 +232,7 @@ class _Reconcile:
         return resource.version, about["uid"], about["generation"]
 
     def _iterate_due(self, resources: list[Resource]) -> Iterator[Resource]:
-        """Yield the due resources: new objects, edits, new users, those without a change, and the slow ones."""
+        """Yield unchecked resources in order: new objects, edits, new users, unchanged ones, timed-out ones."""
         live = (each for each in resources if "deletionTimestamp" not in each.metadata)
         due = sorted((each for each in live if self._version_key(each) not in self._round.checked), key=_rank)
         edits = {
@@ -268,7 +268,7 @@ class _Reconcile:
             return  # Its own turn reports that.
 
     def _check_pending(self, resource: Resource) -> None:
-        """Raise NotReady for a new user whose programs would publish before their queues and bindings exist."""
+        """Raise NotReady for a new user while its namespace has pending resources that its clients may need."""
         if _is_new_user(resource):
             for each in (each for each in self._pending.values() if each.namespace == resource.namespace):
                 raise NotReady(
@@ -276,9 +276,9 @@ class _Reconcile:
                 )
 
     def _apply_batches(self, edits: list[Resource], resources: list[Resource]) -> Iterator[Resource]:
-        """Apply the edits of each virtual host together with its deletions, and yield them.
+        """Apply each virtual host's edits and deletions as one batch, and yield the edited resources.
 
-        Edits wait once for the delay of a policy or a binding that was deleted with them.
+        If a policy or binding was just deleted, the batch is deferred by up to ORPHAN_DELAY_S to include that deletion.
         """
         topology, progress, now_s = self._topology, self._round, self._index.clock()
         deleted = [*self._find_deletions(resources)] if topology.has_batches else []
@@ -318,7 +318,7 @@ class _Reconcile:
                         yield owned
 
     def _apply(self, resource: Resource, outcome: Outcome) -> NotReady | ApiError | None:
-        """Apply a resource, and return why it is not ready. An ApiError means that its Secret changed meanwhile."""
+        """Apply a resource. Return None, why it is not ready, or an ApiError for a write conflict on its Secret."""
         topology, confine = self._topology, _CONFINEMENTS.get(resource.kind, confine_claimed)
         scope = Scope.of(topology.cluster, resource.namespace, resource.vhost)
         try:
@@ -361,9 +361,9 @@ class _Reconcile:
 
     # --- objects without a resource ---
     def _disable_restored(self, name: str) -> None:
-        """Disable a restored user.
+        """Disable a user that was restored from a backup.
 
-        This needs no listing of its namespace, because applying its resource enables it again.
+        It is safe without checking for a SyblineUser, because applying one enables the user again.
         """
         user = self._topology.users.get(name)
         if user is None or not self._topology.is_from_backup(user.owner):
@@ -407,7 +407,7 @@ class _Reconcile:
         return self._topology.owned() | {owned: user.owner for owned, user in users if user and not user.owner.name}
 
     def _find_orphans(self, resources: list[Resource]) -> Iterator[tuple[Owned, accounts_pb2.Owner]]:
-        """Yield the objects without a resource, except those that another resource names, as after a rename.
+        """Yield objects whose owning resource is gone, unless another resource declares them, as after a rename.
 
         A user is yielded even if that other resource fails, or if its namespace can no longer be listed.
         """
@@ -422,7 +422,7 @@ class _Reconcile:
                 yield owned, owner
 
     def _final_policy(self, owned: Owned) -> OnDelete | None:
-        """Return the `onDelete` of the deleted resource, unless two deletions of the same object contradict."""
+        """Return the deleted resource's last `onDelete`, or None if no deletion was seen or two disagree."""
         found = {self._index.final_policy(self._key, each) for each in self._topology.equivalent_references(owned)} - {
             None
         }
@@ -446,6 +446,6 @@ def _is_new_user(resource: Resource) -> bool:
 
 
 def _rank(resource: Resource) -> tuple[bool, int, str]:
-    """Return a sort key: changed resources first, then by kind, then the older one, which wins a name."""
+    """Return a sort key: changed resources first, then by kind, then oldest first, so it wins name conflicts."""
     is_unchanged = resource.status.get("observedGeneration") == resource.metadata["generation"]
     return is_unchanged, KINDS.index(resource.kind), resource.metadata["creationTimestamp"]

@@ -1,4 +1,4 @@
-"""A resource that declares an object in the broker, as read from the API server, and why it may not be ready."""
+"""Wraps the custom resources that declare broker objects, and defines their not-ready reasons and errors."""
 
 import re
 from dataclasses import dataclass
@@ -56,7 +56,7 @@ class NotReady(Exception):
 
 
 class ClusterUnavailable(NotReady):
-    """No resource of a cluster can be applied, and nothing is known about its queues and users."""
+    """The cluster is unavailable, so its state is unknown and none of its resources can be applied."""
 
 
 class Owned(NamedTuple):
@@ -128,7 +128,7 @@ class Resource:
 
     @property
     def key(self) -> str:
-        """Return the name under which the broker records its owner: that of a queue, of a user or of a claim."""
+        """Return the key of its ownership record in the broker: a queue name, user name or claim name."""
         if self.kind not in CLAIMED_KINDS:
             return self.target
         noun = ClaimNoun.OPERATOR_POLICY if self.spec.get("operator") else _NOUNS[self.kind]
@@ -136,7 +136,7 @@ class Resource:
 
     @property
     def vhost(self) -> str:
-        """Return its `spec.vhost`, or "". That may also name the default virtual host."""
+        """Return `spec.vhost`, or "" if omitted. The default virtual host may also be named explicitly."""
         return str(self.spec.get("vhost", ""))
 
     @property

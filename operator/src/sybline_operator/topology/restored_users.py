@@ -1,4 +1,4 @@
-"""Keeps a restore from reviving logins: a user from a backup is disabled until a resource is applied to it.
+"""Disables users restored from a backup until their SyblineUser is applied, so that revoked logins stay revoked.
 
 Since state version 4 the restore itself disables it (M-6). This also covers older images and a forced recovery.
 Until a resource is applied, the user's owner keeps the UID of the old cluster, so a crash only repeats work.
@@ -44,7 +44,7 @@ def disable_restored_user(topology: Topology, user: pb.User) -> bool:
 
 
 def enable_restored_user(topology: Topology, user: pb.User, password_version: str) -> None:
-    """Enable a restored user that has its Secret's password now, and end the sessions of an older password."""
+    """Re-enable a restored user after its password was updated, and end its sessions if the password changed."""
     if user.password_version != password_version:
         topology.broker.call("Accounts.EndSessions", pb.EndSessionsRequest(username=user.name))
     data = read_owner_data(user.owner)

@@ -21,7 +21,7 @@ log = structlog.get_logger(__name__)
 
 
 class Reporter:
-    """Reports on the resources of one cluster."""
+    """Writes the status and events of one cluster's topology resources."""
 
     def __init__(self, api: KubernetesApi, now: Callable[[], str], resources: int) -> None:
         self._api = api
@@ -81,7 +81,10 @@ class Reporter:
         return {**_names(resource), **outcome.status, **applied, **observed}
 
     def _is_stalled(self, resource: Resource, problem: NotReady) -> bool:
-        """Return whether waiting will not help. A GitOps sync may create a resource just before its tenant entry."""
+        """Return whether a problem is permanent.
+
+        NotAllowed gets a grace period, because a GitOps sync may create a resource just before its tenant entry.
+        """
         if problem.reason is not Reason.NOT_ALLOWED:
             return problem.is_permanent
         ready = _ready(resource)

@@ -19,7 +19,7 @@ def _is_allowed(tag: str, scope: Scope) -> bool:
 
 
 def check_tags(resource: Resource, scope: Scope) -> Iterator[str]:
-    """Yield the tags that the namespace may not give."""
+    """Yield an error for each user tag that the namespace is not allowed to grant."""
     for tag in resource.spec.get("tags", ()):
         if not _is_allowed(tag, scope):
             yield f"spec.tags: a tenant may give only {' and '.join(_WITHIN_VHOST)}, with an empty prefix, not {tag!r}"
@@ -69,7 +69,7 @@ def demote(topology: Topology, user: pb.User, kept_tags: Iterable[str] = ()) -> 
 
 
 def undo_promotion(topology: Topology, resource: Resource, scope: Scope) -> list[str]:
-    """Demote the user of a resource, even if its spec is rejected, and describe what it loses."""
+    """Revoke a managed user's undeclared privileges, even if its spec is invalid, and describe each one."""
     user = topology.users.get(resource.target)
     if user is None or not resource.manages(user.owner.name):
         return []

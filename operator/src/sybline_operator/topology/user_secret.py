@@ -1,4 +1,4 @@
-"""The Secret of a SyblineUser, and the one that provides its password. Both are in the resource's own namespace."""
+"""Writes a SyblineUser's connection Secret and reads its `passwordFrom` Secret, both in the user's namespace."""
 
 import base64
 from collections.abc import Callable
@@ -70,14 +70,14 @@ class UserSecret:
 
     @property
     def version(self) -> str:
-        """Return a text that changes with every write. Unlike a digest, it reveals nothing about the password."""
+        """Return the Secret's UID and resourceVersion as the password version. A digest could leak the password."""
         if self._spec.service_account_name:
             return "no password"
         return f"{self._found['metadata']['uid']}/{self.resource_version}" if self._found else ""
 
     @property
     def is_rotation_due(self) -> bool:
-        """Return whether the spec asks for a new password. Removing the field does not."""
+        """Return whether `spec.rotatePassword` is set to a value that has not been applied yet."""
         return self._spec.rotate_password not in ("", self._annotation(ROTATION_ANNOTATION))
 
     def write(self, password: str, listeners: Listeners) -> bool:
@@ -92,7 +92,7 @@ class UserSecret:
         return written is not None
 
     def check_write(self, password: str, listeners: Listeners) -> None:
-        """Raise what `write` would raise, by a dry run."""
+        """Dry-run `write`, raising the same errors."""
         self._submit(self._api.preview_apply, password, listeners)
 
     def _submit(self, apply: Callable[[Json], Json], password: str, listeners: Listeners) -> Json | None:

@@ -30,7 +30,7 @@ Allowed = Mapping[str, frozenset[str]]  # Queues or routing keys, by action.
 
 
 def check_user_scope(resource: Resource, scope: Scope) -> Iterator[str]:
-    """Yield the names and permissions that the namespace may not have."""
+    """Yield errors for the user name, permissions, roles and tags that exceed the tenant's scope."""
     if resource.target != f"{resource.namespace}.{resource.name}":
         yield from scope.check("spec.username", [resource.target])
     for field in ACTIONS:
@@ -41,7 +41,7 @@ def check_user_scope(resource: Resource, scope: Scope) -> Iterator[str]:
 
 
 def _check_reserved(topology: Topology, resource: Resource) -> None:
-    """Raise NotReady if a tenant's empty prefix would take a default user name of another namespace."""
+    """Raise NotReady if the user name starts with "<other namespace>." and no explicit tenant prefix allows it."""
     cluster, (namespace, dot, _) = topology.cluster, resource.target.partition(".")
     scope = Scope.of(cluster, resource.namespace, resource.vhost)
     known = {cluster["metadata"]["namespace"], *(each["namespace"] for each in cluster["spec"].get("tenants", ()))}
@@ -66,7 +66,7 @@ def _check_spec(topology: Topology, resource: Resource, spec: UserSpec) -> None:
 
 
 def confine_user(topology: Topology, resource: Resource, scope: Scope) -> None:
-    """Revoke the permissions that a user's namespace has lost, such as all of them when it is no longer a tenant."""
+    """Revoke a user's permissions outside its namespace's current scope; all of them if it is no longer a tenant."""
     listed = topology.users.get(resource.target)
     if listed is None or listed.owner.name != resource.owner:
         return
@@ -102,7 +102,7 @@ def _unassign(topology: Topology, user: pb.User, roles: list[tuple[str, str]]) -
 
 
 def _confine_to_vhost(topology: Topology, resource: Resource, user: pb.User, vhost: str) -> list[str]:
-    """Remove a user's roles in other virtual hosts, and describe them. Its password would give access to them.
+    """Remove a user's roles in other virtual hosts, so that its Secret cannot access them, and describe each.
 
     Raises:
         NotReady: the resource may not adopt this user.
@@ -120,7 +120,7 @@ def apply_user(
 ) -> None:
     """Make the broker's user and its Secret match a resource, and fill in the outcome as far as that succeeds.
 
-    The broker accepts a password before the Secret has it, and learns afterwards that it was delivered (M-4).
+    A new password is set in the broker first, then written to the Secret, then confirmed to the broker (M-4).
 
     Raises:
         NotReady: it cannot be applied.
@@ -173,7 +173,7 @@ def apply_user(
 
 
 def create_without_secret(api: KubernetesApi, topology: Topology, resource: Resource) -> None:
-    """Create a new user, so that access lists can name it before it has a Secret. The errors are `apply_user`'s."""
+    """Create a user before its Secret, so that queue access lists can refer to it. Raises as `apply_user` does."""
     spec = UserSpec.model_validate(resource.spec)
     _check_spec(topology, resource, spec)
     vhost = topology.find_vhost(resource.vhost).name
@@ -191,7 +191,7 @@ def create_without_secret(api: KubernetesApi, topology: Topology, resource: Reso
 def _send(
     topology: Topology, resource: Resource, vhost: str, restored: pb.User | None, password: str, version: str
 ) -> None:
-    """Apply the spec with a password. A `restored` user keeps the owner's data from the backup."""
+    """Call ApplyUser with the spec and `password`. A `restored` user keeps its owner data from the backup."""
     name, request = resource.target, _build_request(resource, _allowed_by(resource))
     before = topology.users.get(name, pb.User())
     request.owner.CopyFrom(topology.build_owner(resource.owner, resource.on_delete))
@@ -253,7 +253,7 @@ def _read_allowed(topology: Topology, username: str) -> Allowed:
 
 
 def _read_roles(user: pb.User) -> set[str]:
-    """Return the roles that spec.roles governs."""
+    """Return the user's roles that `spec.roles` manages: all except its per-user role and DENY."""
     return set(user.roles) - {own_role(user.name), DISABLED}
 
 

@@ -136,7 +136,7 @@ async def test_a_stream_ends_at_its_deadline_even_if_the_client_does_not_cancel_
 
 @pytest.mark.usefixtures("queue")
 @pytest.mark.parametrize("by_reset", [True, False])
-async def test_a_handler_is_cancelled_when_its_client_leaves(api: Api, client: Client, by_reset: bool) -> None:
+async def test_handler_is_cancelled_when_its_client_disconnects(api: Api, client: Client, by_reset: bool) -> None:
     api.log.released.clear()
     async with raw_client(api.server.port) as raw:
         raw.send(h2.call(1, SUBMIT, submit(b"x"), client.metadata))
@@ -177,7 +177,7 @@ async def test_corrupt_or_oversized_compressed_request_is_rejected(api: Api, cli
 
 # --- backpressure ---
 @pytest.mark.usefixtures("queue")
-async def test_a_stream_that_is_not_read_gets_no_credit_and_blocks_no_other(api: Api, client: Client) -> None:
+async def test_unread_stream_gets_backpressure_without_blocking_other_streams(api: Api, client: Client) -> None:
     frames = b"".join(h2.message(frame(n, bytes(10_000)).SerializeToString()) for n in range(1, 500))
     api.log.released.clear()
     async with raw_client(api.server.port) as raw:

@@ -170,7 +170,7 @@ async def test_a_stream_outlives_the_cancellation_of_many_other_calls(
     assert [(each["log_level"], each["reason"]) for each in logs] == [("warning", "too_many_control_frames")]
 
 
-async def test_the_data_of_calls_that_were_rejected_early_does_not_end_the_connection(api: Api) -> None:
+async def test_late_data_frames_of_a_rejected_call_do_not_close_the_connection(api: Api) -> None:
     """libnghttp2 1.67 and 1.68 tolerate only 1,000 such frames by default."""
     async with serving(api, echo) as port, raw_client(port) as raw:
         raw.send(h2.headers(1, "/nobody/Serves"))

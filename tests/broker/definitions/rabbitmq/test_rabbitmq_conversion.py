@@ -23,7 +23,7 @@ def binding(source: str, key: str = "", destination: str = "q", kind: str = "que
     return {"source": source, "routing_key": key, "destination": destination, "destination_type": kind}
 
 
-def test_queues_get_the_type_the_flags_and_the_arguments_of_a_real_export() -> None:
+def test_import_preserves_queue_type_flags_and_arguments_of_a_real_export() -> None:
     wanted, _ = imported(WHOLE_BROKER.read_bytes())
     exported = {each["name"]: each for each in json.loads(ONE_VHOST.read_bytes())["queues"]}
     assert wanted.queues.keys() == exported.keys()
@@ -146,7 +146,9 @@ def test_entries_unsupported_by_older_members_are_reported() -> None:
 
 
 @pytest.mark.parametrize(("count", "matched"), [(1, ["q", "q.later"]), (200, ["q"])])
-def test_a_policy_is_narrowed_so_that_it_spares_the_queues_outside_the_export(count: int, matched: list[str]) -> None:
+def test_imported_policy_pattern_is_narrowed_to_exclude_existing_queues_not_in_the_export(
+    count: int, matched: list[str]
+) -> None:
     own = {f"q.(own){number}": {"routing_keys": ["k"], **NO_LIMITS} for number in range(count)}
     export = {"queues": [{"name": "q"}], "policies": [policy("a", {"message-ttl": 90})]}
     wanted, reasons = imported(export, replace(EMPTY, queues=own))
@@ -156,7 +158,7 @@ def test_a_policy_is_narrowed_so_that_it_spares_the_queues_outside_the_export(co
     assert "q.(own)0" in reasons["policy a"]
 
 
-def test_the_policies_and_limits_of_the_cluster_stay_as_they_are() -> None:
+def test_import_does_not_overwrite_existing_policies_or_vhost_limits() -> None:
     limited = replace(EMPTY, options={"limits": {"max_queues": 7}})
     current = replace(EMPTY, policies={"a": {"pattern": "^q", "definition": {"expires": 9000}}}, vhosts={"/": limited})
     vhost = {"name": "/", "limits": {"max-queues": 1, "max-connections": 0}}
@@ -303,7 +305,7 @@ def test_every_omission_is_reported(sections: dict[str, Any], item: str, reason:
     assert reason in imported({"queues": [{"name": "q"}], **sections})[1][item]
 
 
-def test_an_internal_exchange_stays_internal_and_a_difference_from_the_cluster_is_listed() -> None:
+def test_import_keeps_the_internal_flag_and_reports_a_conflict_with_an_existing_exchange() -> None:
     export = {"exchanges": [{"name": "e", "type": "topic", "internal": True}]}
     wanted, reasons = imported(export)
     assert (wanted.exchanges, reasons) == (
@@ -315,7 +317,7 @@ def test_an_internal_exchange_stays_internal_and_a_difference_from_the_cluster_i
     assert (wanted.exchanges, "accepts publishes" in reasons["exchange e"]) == (ordinary, True)
 
 
-def test_an_exchange_that_is_auto_delete_in_the_cluster_is_listed_with_its_bindings() -> None:
+def test_import_skips_and_reports_an_existing_auto_delete_exchange_and_its_bindings() -> None:
     current = replace(EMPTY, managers={("exchanges", "e"): "a program"})
     export = {"queues": [{"name": "q"}], "exchanges": [{"name": "e", "type": "direct"}], "bindings": [binding("e")]}
     wanted, reasons = imported(export, current)

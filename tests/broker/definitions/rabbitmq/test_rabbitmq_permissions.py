@@ -102,7 +102,7 @@ def test_translation_never_matches_more_than_its_expression() -> None:
 
 
 @pytest.mark.slow
-def test_no_role_allows_more_than_its_permissions() -> None:
+def test_converted_role_never_grants_more_than_the_rabbitmq_permissions() -> None:
     expressions = ("", ".*", r"^shop\.", r"^(amq\.default|events)$", "^ev|^ord", r"^a\*$", "s$", "^events/")
     exchanges = [{"name": name, "type": "topic", "internal": name == "hidden"} for name in EXCHANGES]
     topic = {"user": "u", "exchange": "events", "write": r"^ok\.", "read": "^ok$"}
@@ -171,7 +171,7 @@ def test_an_existing_user_keeps_its_roles_and_an_administrator_is_not_modified()
     assert "printable ASCII" in reasons["user a b"]
 
 
-def test_a_later_import_replaces_the_role_unless_the_file_lacks_its_topic_permissions() -> None:
+def test_reimport_replaces_a_legacy_role_unless_topic_permissions_would_be_lost() -> None:
     export = {
         "users": [{"name": "u", "password": "given", "tags": ["policymaker"]}],
         "exchanges": [{"name": "events", "type": "topic"}],

@@ -37,7 +37,9 @@ def test_a_hash_is_kept_even_if_the_export_names_no_algorithm(function: str, siz
         ({"password_hash": text(32), "hashing_algorithm": "bcrypt"}, "bcrypt"),
     ],
 )
-def test_a_user_without_a_usable_hash_is_listed(fields: dict[str, str], cause: str) -> None:
+def test_user_with_an_unusable_password_hash_is_imported_without_it_and_reported(
+    fields: dict[str, str], cause: str
+) -> None:
     user, reason = import_user(**fields)
     assert "password_hash" not in user
     assert cause in reason

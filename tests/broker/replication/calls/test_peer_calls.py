@@ -277,7 +277,7 @@ def test_follower_forwards_a_command_and_receives_its_rejection(bench: Bench) ->
     assert answer.done()
 
 
-def test_busy_follower_batches_commands_until_callers_return_or_the_linger_ends(bench: Bench) -> None:
+def test_busy_follower_forwards_a_batch_at_the_previous_batch_size_or_the_linger_timeout(bench: Bench) -> None:
     bench.lead(PEER)
     bench.propose_in_one_turn(CALLERS)
     assert len(bench.wire.sent) == CALLERS, "no others are expected: at once"
@@ -294,7 +294,7 @@ def test_busy_follower_batches_commands_until_callers_return_or_the_linger_ends(
     assert len(bench.wire.sent) == 2 * CALLERS + 1, "they do not wait for long"
 
 
-def test_commands_wait_at_a_busy_follower_for_the_reply_to_its_last_batch(bench: Bench) -> None:
+def test_busy_follower_buffers_commands_until_its_previous_batch_is_answered(bench: Bench) -> None:
     bench.lead(PEER)
     for _ in range(3):
         bench.propose()
@@ -317,7 +317,7 @@ def test_only_an_urgent_batch_requests_a_flush_and_only_if_the_leader_supports_i
     assert [type(message) for _, message in bench.wire.sent] == [Propose, Propose, *notice, Propose]
 
 
-def test_a_flush_request_ends_the_linger_of_the_commands_before_it(bench: Bench) -> None:
+def test_flush_request_ends_group_commit_linger_only_for_earlier_commands(bench: Bench) -> None:
     commit = bench.node.group_commit
     commit.on_flush(10, 0.0, in_flight=0)
     bench.frame(FlushRequest())

@@ -142,7 +142,7 @@ async def test_small_frames_are_coalesced_and_delivered(ports: dict[int, int]) -
     assert [struct.unpack("<I", body)[0] for _, _, body in two.inbox.frames] == list(range(20_000))
 
 
-async def test_a_write_that_closes_the_connection_ends_the_flush(ports: dict[int, int]) -> None:
+async def test_flush_stops_after_a_failed_write_closes_the_connection(ports: dict[int, int]) -> None:
     """uvloop closes a transport whose write fails, and raises an error at the next write."""
     async with listening(1, ports) as one, listening(2, ports) as two:
         await connected(one, two)

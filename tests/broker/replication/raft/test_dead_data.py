@@ -68,6 +68,6 @@ def test_data_is_kept_unless_every_deletion_condition_holds(doubt: str) -> None:
         ("_is_redundant", "and node.follower.leader_commit > node.journal.last", "a commit may have counted it"),
     ],
 )
-def test_mutation_without_a_deletion_condition_is_detected(function: str, condition: str, doubt: str) -> None:
+def test_mutation_test_catches_removal_of_each_deletion_guard(function: str, condition: str, doubt: str) -> None:
     with Edit(DeadDataWatch, function, condition, "").applied(), pytest.raises(FailStop):
         test_data_is_kept_unless_every_deletion_condition_holds(doubt)

@@ -39,5 +39,7 @@ def test_a_follower_rejects_a_payload_that_changed_in_the_memory_of_the_leader()
 
 
 @pytest.mark.parametrize(("written", "read"), [(SOUND, Entry(8, 2, COMMAND, b"pay 10")), (ALTERED, None)])
-def test_a_record_is_valid_only_with_the_payload_that_the_leader_appended(written: Entry, read: Entry | None) -> None:
+def test_record_checksum_fails_if_the_payload_changed_after_the_leader_appended_it(
+    written: Entry, read: Entry | None
+) -> None:
     assert decode_entry(b"".join(encode_records(77, 0, 0, [written])), RECORD_BYTES, 77) == read

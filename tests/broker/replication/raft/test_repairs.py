@@ -148,7 +148,7 @@ def test_all_members_repair_each_other_and_fetch_only_the_damaged_records(kind):
 
 @pytest.mark.parametrize("has_sidecar", [True, False])
 @pytest.mark.parametrize("kind", ["compacted", "segment", "header"])
-def test_a_start_notices_a_short_or_missing_file_and_repairs_it(kind, has_sidecar):
+def test_truncated_or_missing_file_is_detected_at_startup_and_repaired(kind, has_sidecar):
     scene = Scene()
     member = scene.followers[0]
     for how in ("truncate", "delete"):
@@ -256,7 +256,7 @@ def thinned(entry):
     ],
     ids=["of another term", "without a needed body"],
 )
-def test_unsuitable_copy_is_skipped(forge, monkeypatch):
+def test_repair_skips_an_invalid_entry_copy_from_a_peer(forge, monkeypatch):
     scene = Scene()
     damaged, first_asked = scene.followers
     stored = first_asked.journal.stored
@@ -338,7 +338,7 @@ def test_unrecoverable_messages_are_counted_until_they_are_acked(size):
 
 
 @pytest.mark.parametrize("size", [1, 3])
-def test_a_lost_page_of_a_stream_index_blocks_neither_checkpoints_nor_starts_and_can_be_discarded(size):
+def test_lost_stream_index_page_allows_checkpoints_and_restarts_and_can_be_discarded(size):
     scene = Scene(size)
     for member in scene.members:
         harm(member, *scene.place(member, "index", 1))
@@ -358,7 +358,7 @@ def test_a_lost_page_of_a_stream_index_blocks_neither_checkpoints_nor_starts_and
         assert member.findings() == []
 
 
-def test_the_only_voter_without_damage_is_not_removed():
+def test_removing_the_last_undamaged_voter_is_rejected():
     cluster = SteppedCluster()
     node, (damaged, sound) = cluster.leader.node, cluster.followers
     node.health.integrity = Integrity(damaged_files=1)
@@ -484,13 +484,13 @@ def test_a_checkpoint_finds_damage_in_a_page_file_that_it_reuses():
     scene.require_everything()
 
 
-def test_mutation_without_verification_of_reused_files_is_detected():
+def test_mutation_test_catches_skipped_verification_of_reused_page_files():
     edit = Edit(checkpoint_store.CheckpointStore, "_finish", "self._verify_reused(kept)", "pass")
     with edit.applied(), pytest.raises(AssertionError):
         test_a_checkpoint_finds_damage_in_a_page_file_that_it_reuses()
 
 
-def test_mutation_that_accepts_a_copy_without_a_needed_body_is_detected(monkeypatch):
+def test_mutation_test_catches_repair_accepting_an_entry_without_a_live_body(monkeypatch):
     edit = Edit(PeerCopies, "fetch_entries", "self._state.lacking(entry.payload, needed[index])", "False")
     with edit.applied(), pytest.raises(AssertionError):
-        test_unsuitable_copy_is_skipped(thinned, monkeypatch)
+        test_repair_skips_an_invalid_entry_copy_from_a_peer(thinned, monkeypatch)

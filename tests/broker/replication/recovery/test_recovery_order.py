@@ -200,7 +200,7 @@ def test_invalid_recovery_file_is_logged_and_ignored(tmp_path: Path, content: An
     assert files.steps == steps
 
 
-def test_without_a_file_nothing_is_logged(tmp_path: Path) -> None:
+def test_missing_recovery_file_logs_nothing(tmp_path: Path) -> None:
     with capture_logs() as logs:
         apply_order_file(tmp_path / "none", stored(), DATA, options=OPTIONS)
     assert logs == []

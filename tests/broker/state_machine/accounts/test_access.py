@@ -90,7 +90,7 @@ def denied(action: Action, entity: str = "") -> Rejected:
 
 # --- roles ---
 @pytest.mark.parametrize("name", BUILT_IN)
-def test_a_built_in_role_permits_what_the_contract_lists_and_nothing_else(replicas: Replicas, name: str) -> None:
+def test_built_in_role_grants_exactly_its_specified_actions(replicas: Replicas, name: str) -> None:
     caller = replicas.user("ann", name)
     for action in Action:
         entities = () if action in ADMIN_ACTIONS else ("anything",)
@@ -141,7 +141,7 @@ def test_deny_in_one_role_overrides_other_roles(replicas: Replicas) -> None:
     assert replicas.publish("q", by=caller)
 
 
-def test_a_whole_batch_is_denied_for_one_key(replicas: Replicas) -> None:
+def test_one_denied_routing_key_denies_the_whole_batch(replicas: Replicas) -> None:
     role(replicas, "some", allow(Action.SUBMIT_BATCHED_MESSAGES, "a", "b"))
     caller = replicas.user("ann", "some")
     for queue in ("a", "b", "c"):

@@ -147,7 +147,7 @@ def test_last_root_user_cannot_lose_the_role(replicas: Replicas) -> None:
 
 
 @pytest.mark.parametrize("role", ["DENY", "no-unassigning"])
-def test_some_root_user_can_always_revoke_any_role(replicas: Replicas, role: str) -> None:
+def test_last_root_user_able_to_unassign_roles_cannot_be_locked_out(replicas: Replicas, role: str) -> None:
     """Otherwise one assignment could lock out all users for ever."""
     admin = replicas.user("ann", "ADMIN")
     replicas.user("bob", "ROOT")
@@ -204,7 +204,7 @@ def test_only_one_of_two_concurrent_password_changes_succeeds(replicas: Replicas
     assert credential.epoch > checked
 
 
-def test_a_renewed_hash_keeps_the_epoch_and_the_sessions(replicas: Replicas) -> None:
+def test_password_rehash_keeps_the_credential_epoch_and_sessions(replicas: Replicas) -> None:
     ann, checked = replicas.user("ann"), epoch(replicas, "ann")
     assert replicas.apply(RenewPasswordHash("ann", checked, OTHER_PASSWORD)) == Done()
     credential = replicas.machine.credential("ann")
@@ -296,7 +296,7 @@ def test_assignment_error_names_the_missing_user_or_role(replicas: Replicas) -> 
 
 
 # --- repeats by the same session (G-4 b) ---
-def test_a_retried_deletion_succeeds_for_the_same_session_and_only_for_a_while(replicas: Replicas) -> None:
+def test_retried_deletion_succeeds_only_for_the_same_session_within_the_retry_window(replicas: Replicas) -> None:
     create_role(replicas, "r")
     replicas.user("ann", "CONSUMER")
     other = replicas.session("other")

@@ -130,7 +130,9 @@ def test_tick_closes_expired_connections_within_its_work_budget(
     assert (queues(replicas), replicas.tick()) == ([], 0)
 
 
-def test_a_login_at_the_limit_evicts_no_connection(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_session_limit_never_evicts_the_session_of_an_open_connection(
+    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "SESSIONS_PER_USER_MAX", 2)
     oldest = connect(replicas, "a")
     replicas.now_ms += 2_000

@@ -173,7 +173,7 @@ def test_publishing_to_an_exchange_needs_the_permission_on_exchange_and_key(repl
     assert (reason_of(rejected), replicas.stats("shop.q").ready) == (Reason.FORBIDDEN, 1)
 
 
-def test_an_exchange_with_the_name_of_a_reply_queue_is_not_open_to_everyone(replicas: Replicas) -> None:
+def test_exchange_with_the_reply_queue_prefix_still_requires_publish_permission(replicas: Replicas) -> None:
     ann, entity = replicas.user("ann", "CONSUMER"), "sybline.reply.x/key"
     assert replicas.machine.decide(ann, Perform(Action.SUBMIT_MESSAGE, (entity,))) is not None
 

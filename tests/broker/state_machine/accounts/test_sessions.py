@@ -215,7 +215,7 @@ def test_resume_does_not_shorten_the_old_tokens_lifetime(replicas: Replicas) -> 
 
 
 @pytest.mark.parametrize("token", ["old", "new"])
-def test_a_logout_with_either_token_ends_both(replicas: Replicas, token: str) -> None:
+def test_logout_of_a_resumed_session_revokes_both_old_and_new_token(replicas: Replicas, token: str) -> None:
     replicas.login("root", "old")
     replicas.login("root", "new", resume="old")
     caller = replicas.holder_of(token)
@@ -278,7 +278,7 @@ def test_session_expiry_ignores_evicted_tokens(replicas: Replicas, monkeypatch: 
 
 
 # --- limits (S-8) ---
-def test_in_version_1_a_login_over_the_limits_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_state_version_1_rejects_logins_above_the_session_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     replicas = Replicas(version=1)
     monkeypatch.setattr(limits, "SESSIONS_MAX", 4)
     monkeypatch.setattr(limits, "SESSIONS_PER_USER_MAX", 3)

@@ -110,9 +110,7 @@ def test_dead_lettering_by_queue_name_needs_a_wildcard_permission(replicas: Repl
 
 # --- exchanges ---
 @pytest.mark.parametrize("name", PREDECLARED)
-def test_a_predeclared_exchange_always_routes_and_is_stored_with_its_first_binding(
-    replicas: Replicas, name: str
-) -> None:
+def test_predeclared_exchange_exists_implicitly_and_is_stored_on_first_bind(replicas: Replicas, name: str) -> None:
     root, machine = replicas.root, replicas.machine
     replicas.declare("q")
     wrong = DeclareExchange(root, name, "topic" if name == "amq.direct" else "direct")
@@ -213,7 +211,7 @@ def test_delete_if_empty_ignores_only_leased_messages(replicas: Replicas) -> Non
     assert (replicas.apply(deletion), replicas.machine.queue("q")) == (Done(), None)
 
 
-def test_a_queue_keeps_its_first_declaration(replicas: Replicas) -> None:
+def test_redeclaration_does_not_overwrite_the_durable_flag(replicas: Replicas) -> None:
     first, second = write_declaration({"durable": True}), write_declaration({"durable": False})
     for declaration in (first, second):
         assert isinstance(

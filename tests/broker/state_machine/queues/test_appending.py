@@ -157,7 +157,9 @@ def test_plain_publishes_are_merged_despite_policy_quota_and_permissions() -> No
 
 
 @pytest.mark.parametrize("has_options", [False, True])
-def test_overflowing_frame_needs_few_admission_checks(monkeypatch: pytest.MonkeyPatch, has_options: bool) -> None:
+def test_frame_that_overflows_a_queue_avoids_per_message_capacity_checks(
+    monkeypatch: pytest.MonkeyPatch, has_options: bool
+) -> None:
     replicas = Replicas()
     root = replicas.root
     replicas.apply(DeclareQueue(root, "latest", "key", 10, 3, False, 0, QueueFeatures(overflow="drop_oldest")))

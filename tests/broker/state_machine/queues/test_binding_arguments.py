@@ -34,7 +34,7 @@ def test_non_amqp_unbind_removes_all_argument_sets() -> None:
     assert not routes_after_unbind(replicas, None)
 
 
-def test_binding_from_before_the_upgrade_is_the_fallback_match_for_unbind() -> None:
+def test_unbind_with_unmatched_arguments_removes_the_pre_upgrade_binding() -> None:
     replicas = bound(3)
     replicas.apply(RaiseVersion(4))
     assert replicas.apply(AddBinding(replicas.root, *BINDING)) == Done(changed=False)
@@ -43,7 +43,9 @@ def test_binding_from_before_the_upgrade_is_the_fallback_match_for_unbind() -> N
 
 
 @pytest.mark.parametrize("limit", ["BINDING_VARIANTS_MAX", "BINDINGS_MAX"])
-def test_arguments_count_against_the_limits(limit: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_binding_argument_set_counts_toward_the_binding_limits(
+    limit: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     replicas = bound(4)
     monkeypatch.setattr(limits, limit, 3)
     replies = [replicas.apply(AddBinding(replicas.root, *BINDING, b"%d" % number)) for number in range(3)]

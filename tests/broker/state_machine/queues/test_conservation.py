@@ -118,7 +118,7 @@ def test_redrive_stops_at_a_full_drop_oldest_queue(replicas):
         (write_declaration({"durable": True}), "failures", ["failures", "other"]),
     ],
 )
-def test_a_dead_letter_key_reaches_the_queue_of_that_name(replicas, declaration, other_key, reached):
+def test_dead_letter_routing_key_can_address_a_queue_by_name(replicas, declaration, other_key, reached):
     declare(replicas, "failures", key="shop.failures")
     declare(replicas, "other", key=other_key)
     declare(replicas, "orders", declaration=declaration, dead_letter_routing_key="failures")
@@ -127,7 +127,7 @@ def test_a_dead_letter_key_reaches_the_queue_of_that_name(replicas, declaration,
     assert [name for name in ("failures", "other") if replicas.stats(name).ready] == reached
 
 
-def test_naming_a_queue_as_the_target_needs_a_permission_on_that_queue(replicas):
+def test_dead_lettering_to_a_queue_by_name_needs_permission_on_that_queue(replicas):
     declare(replicas, "failures", key="shop.failures")
     permissions = (c.Permission("CreateQueue", ("mine",), ()), c.Permission("SubmitMessage", ("failures",), ()))
     assert replicas.apply(c.CreateRole(replicas.root, "narrow", "{}", permissions, has_names=True)) == Done()

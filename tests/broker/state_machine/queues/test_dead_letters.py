@@ -35,7 +35,7 @@ def dead_letter_info_of(replicas: Replicas, queue: str) -> list[DeadLetterInfo |
 
 
 # --- the limit (N-3) ---
-def test_at_max_attempts_without_a_target_lease_expiry_keeps_and_nack_drops(replicas: Replicas) -> None:
+def test_at_max_attempts_without_dead_lettering_lease_expiry_requeues_but_nack_drops(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1)
     sent = replicas.publish("q")
     for _ in range(3):
@@ -58,7 +58,7 @@ def test_nack_never_drops_without_max_attempts(version: int, left: int) -> None:
     assert replicas.counts("q") == (left, 0, 0)
 
 
-def test_old_queue_without_max_attempts_keeps_messages_from_version_2() -> None:
+def test_nack_with_retry_limit_0_requeues_after_upgrade_to_state_version_2() -> None:
     replicas = Replicas(version=1)
     replicas.declare("q", retry_limit=0)
     sent = replicas.publish("q")
@@ -119,7 +119,7 @@ def test_poison_message_does_not_dead_letter_its_batch(version: int, good_ones_l
     assert sorted(done) == [message for message in good if message not in dead]
 
 
-def test_messages_that_expire_together_are_redelivered_in_shrinking_batches(replicas: Replicas) -> None:
+def test_messages_whose_leases_expire_together_are_redelivered_in_shrinking_batches(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1, dead_letter=True)
     sent = replicas.publish("q", 250)
     for group in (250, 25, 2, 1):
@@ -310,14 +310,16 @@ def test_empty_dead_letter_queue_is_deleted_with_its_source_queue(replicas: Repl
     assert replicas.machine.vhost(0).queues_of("letters") is None
 
 
-def test_a_dead_letter_queue_may_lose_its_last_binding(replicas: Replicas) -> None:
+def test_last_binding_of_a_dead_letter_queue_can_be_removed(replicas: Replicas) -> None:
     replicas.declare("q", dead_letter=True)
     replicas.apply(Bind(replicas.root, "q-dlq", "letters"))
     assert replicas.apply(Unbind(replicas.root, "q-dlq", "letters")) == Done()
     assert replicas.machine.vhost(0).queues_of("letters") is None
 
 
-def test_overfull_adopted_queue_accepts_dead_letters_once_drained(replicas: Replicas) -> None:
+def test_dead_letter_queue_over_its_limit_after_source_recreation_accepts_messages_once_drained(
+    replicas: Replicas,
+) -> None:
     replicas.declare("q", size=5, retry_limit=1, dead_letter=True)
     old = publish_dead_letters(replicas, count=3)
     replicas.apply(DeleteQueue(replicas.root, "q"))

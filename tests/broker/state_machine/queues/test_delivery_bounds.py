@@ -97,7 +97,7 @@ def backlog_of_dead_letters(replicas, name, messages, after_ms):
 @pytest.mark.parametrize(
     "backlog", [backlog_of_delays, backlog_of_expiries, backlog_of_retries, backlog_of_leases, backlog_of_dead_letters]
 )
-def test_an_older_backlog_delays_the_work_of_another_queue_by_two_ticks_at_most(replicas, backlog, monkeypatch):
+def test_timer_backlog_of_one_queue_delays_another_queue_by_at_most_two_ticks(replicas, backlog, monkeypatch):
     monkeypatch.setattr(requeuing, "DELAYS_PER_TICK_MAX", 4)
     monkeypatch.setattr(limits, "EXPIRIES_PER_TICK_MAX", 4)
     declare(replicas, "busy")
@@ -110,7 +110,7 @@ def test_an_older_backlog_delays_the_work_of_another_queue_by_two_ticks_at_most(
     assert (other(), busy() > 10) == (0, True)
 
 
-def test_scattered_due_messages_of_mixed_sizes_keep_their_order_and_sizes_through_acks(replicas, monkeypatch):
+def test_delayed_messages_are_delivered_in_due_order_with_correct_sizes_across_acks(replicas, monkeypatch):
     monkeypatch.setattr(storing, "RELEASED_PER_TICK_MAX", 100)
     monkeypatch.setattr(moves, "CHUNK_RECORDS", 4)
     declare(replicas, "q")

@@ -22,7 +22,7 @@ def publish(replicas: Replicas, key: str, marks: DeliveryOptions) -> int:
     return reply.index * limits.BATCH_MESSAGES_MAX
 
 
-def test_a_dead_letter_that_its_full_target_drops_at_once_leaves_no_record() -> None:
+def test_dead_letter_dropped_on_arrival_by_target_overflow_leaks_no_state() -> None:
     replicas = Replicas()
     declare(replicas, "target", 1, QueueFeatures(overflow="drop_oldest", max_priority=1))
     declare(replicas, "source", 9, QueueFeatures(dead_letter_routing_key="target"))
@@ -68,7 +68,7 @@ def test_consumers_of_a_temporary_queue_and_its_dead_letter_queue_expire_togethe
     assert not replicas.machine.vhost(0).queue_names()
 
 
-def test_a_queue_drops_its_oldest_again_once_its_dead_letter_route_is_removed() -> None:
+def test_drop_oldest_resumes_after_an_unroutable_dead_letter_key_is_removed() -> None:
     replicas = Replicas()
     declare(replicas, "q", 2, QueueFeatures(overflow="drop_oldest", dead_letter_routing_key="nowhere"))
     replicas.publish("q", 2)

@@ -72,7 +72,9 @@ def test_a_paused_queue_does_not_expire_and_needs_no_tick() -> None:
 
 
 @pytest.mark.parametrize(("limit", "unacked"), [(0, 6), (1, 6), (3, 18)])
-def test_a_changed_group_limit_holds_while_ticks_apply_it(monkeypatch, limit: int, unacked: int) -> None:
+def test_changed_group_max_unacked_is_enforced_while_it_is_applied_incrementally(
+    monkeypatch, limit: int, unacked: int
+) -> None:
     monkeypatch.setattr(flow_control, "SWEPT_PER_TICK_MAX", 1)
     replicas = filled("abcdef", group_max_unacked=2)
     replicas.fetch(replicas.root, "q", 4)
@@ -133,7 +135,7 @@ def test_autoscaling_keeps_one_worker_while_a_group_awaits_a_retry() -> None:
     assert count_backlog(replicas.stats("q")) == 1
 
 
-def test_ungrouped_messages_keep_their_turn_between_two_groups_that_share_a_range() -> None:
+def test_ungrouped_messages_are_delivered_fairly_between_groups_published_in_one_batch() -> None:
     replicas = filled(group_max_unacked=1)
     root = replicas.root
     frames = [frame(root, ("q", b"job"), delivery_options=(c.DeliveryOptions(group=group),)) for group in "abab"]

@@ -123,7 +123,7 @@ def test_session_without_permission_stores_nothing(replicas: Replicas) -> None:
     assert replicas.counts("q") == (0, 0, 0)
 
 
-def test_renewing_leases_keeps_the_messages(replicas: Replicas) -> None:
+def test_lease_renewal_prevents_redelivery(replicas: Replicas) -> None:
     replicas.publish("q", 3)
     one, other = replicas.session("one"), replicas.session("other")
     replicas.fetch(one, "q", 2)

@@ -182,7 +182,7 @@ def test_sole_session_gets_its_nacked_message_back_immediately(replicas: Replica
 
 
 # --- an answer that is repeated (G-4) ---
-def test_an_ack_after_a_nack_is_not_a_duplicate(replicas: Replicas) -> None:
+def test_ack_after_nack_fails_with_message_not_found(replicas: Replicas) -> None:
     """Success would imply that the message is gone, although it will be redelivered."""
     (sent,) = replicas.publish("q")
     replicas.fetch(replicas.root, "q")
@@ -193,7 +193,7 @@ def test_an_ack_after_a_nack_is_not_a_duplicate(replicas: Replicas) -> None:
     assert replicas.fetch(replicas.root, "q") == [sent]
 
 
-def test_a_nack_after_an_ack_is_not_a_duplicate(replicas: Replicas) -> None:
+def test_nack_after_ack_fails_with_message_not_found(replicas: Replicas) -> None:
     """Success would imply a redelivery, although the message is gone."""
     (sent,) = replicas.publish("q")
     replicas.fetch(replicas.root, "q")

@@ -82,7 +82,7 @@ def test_a_change_of_the_option_applies_to_messages_that_are_leased_already(repl
 
 
 @ROOM_FOR_ONE
-def test_a_requeue_keeps_all_messages_above_the_limit(
+def test_requeue_may_exceed_the_queue_limit_without_dropping_messages(
     replicas: Replicas, ann: Caller, size: int, max_bytes: int
 ) -> None:
     declare(replicas, size, max_bytes)

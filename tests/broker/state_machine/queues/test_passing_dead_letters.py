@@ -100,7 +100,9 @@ def test_upgrade_releases_messages_blocked_by_an_unroutable_dead_letter() -> Non
     assert delays.take("mail") == [mail]
 
 
-def test_above_the_route_limit_dead_letters_wait_until_a_route_is_purged(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dead_letters_beyond_the_parked_route_limit_block_later_ones_until_a_purge(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(limits, "PARKED_ROUTES_MAX", 2)
     delays = DelayQueue()
     delays.bind("mail", "mail")

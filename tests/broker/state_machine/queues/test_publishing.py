@@ -78,7 +78,7 @@ def test_first_of_several_rejection_reasons_is_reported(replicas: Replicas) -> N
     assert reason_of(replicas.apply(batch(replicas.root, ("full", b"x")))) is Reason.QUEUE_FULL
 
 
-def test_runs_inconsistent_with_the_bodies_are_an_internal_error(replicas: Replicas) -> None:
+def test_publish_whose_declared_sizes_mismatch_its_bodies_is_an_internal_error(replicas: Replicas) -> None:
     good = batch(replicas.root, ("q", b"four"))
     for runs in ((EnqueueRun(0, 1, 5),), (EnqueueRun(0, 2, 4),), (EnqueueRun(1, 1, 4),), (EnqueueRun(0, -1, -4),), ()):
         bad = type(good)(good.caller, good.routing_keys, runs, good.bodies, True)

@@ -237,7 +237,7 @@ def test_a_batch_over_several_keys_keeps_the_order_of_the_request(replicas: Repl
     assert replicas.fetch(replicas.root, "q") == list(range(first, first + len(messages)))
 
 
-def test_a_message_at_the_limit_is_parked_while_the_dead_letter_queue_is_full(replicas: Replicas) -> None:
+def test_message_at_max_attempts_is_parked_while_the_dead_letter_queue_is_full(replicas: Replicas) -> None:
     replicas.declare("q", size=2, retry_limit=1, dead_letter=True)
     old = replicas.publish("q", 2)
     replicas.fetch(replicas.root, "q")

@@ -50,6 +50,6 @@ def test_large_message_after_small_ones_goes_in_the_next_response(replicas: Repl
     assert len(fetch(replicas)) == 1
 
 
-def test_every_member_applies_the_largest_body(replicas: Replicas) -> None:
+def test_state_machine_accepts_a_body_of_the_maximum_size(replicas: Replicas) -> None:
     publish(replicas, bytes(limits.BODY_BYTES_MAX))
     assert replicas.counts("q") == (1, 0, 0)

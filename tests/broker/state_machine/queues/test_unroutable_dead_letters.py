@@ -105,7 +105,9 @@ def test_a_cycle_is_not_counted_as_unroutable(replicas: Replicas) -> None:
 
 
 @pytest.mark.parametrize("drops", [True, False])
-def test_overflow_drops_unroutable_messages_only_with_the_option(replicas: Replicas, drops: bool) -> None:
+def test_drop_oldest_with_unroutable_dead_letters_rejects_publishes_unless_dropping_is_enabled(
+    replicas: Replicas, drops: bool
+) -> None:
     declare(replicas, "q", 1, drops=drops, overflow="drop_oldest", dead_letter_exchange="missing")
     first = replicas.publish("q")
     assert isinstance(replicas.apply(batch(replicas.root, ("q", b"body"))), Enqueued if drops else Rejected)

@@ -222,7 +222,7 @@ def leftovers(names: set[str]) -> Iterator[set[str]]:
     yield from (set(ordered[::2]), set(ordered[1::2]), names)
 
 
-def test_removed_files_that_come_back_after_a_power_loss_change_nothing() -> None:
+def test_deleted_files_that_reappear_after_power_loss_are_cleaned_up_at_startup() -> None:
     broker = broker_on()
     gone: dict[str, bytes] = {}
     stuck: dict[int, bytes] = {}
@@ -307,7 +307,7 @@ def checkpoint_only_when_wanted(broker: LoneBroker) -> None:
 
 
 @pytest.mark.usefixtures("little_may_be_dead")
-def test_files_freed_by_one_entry_are_all_deleted_without_further_writes() -> None:
+def test_one_bulk_ack_deletes_all_dead_cold_files_without_further_writes() -> None:
     broker = broker_on()
     positions = publish_all_then_lease(broker, 80)
     checkpoint_only_when_wanted(broker)
@@ -336,7 +336,7 @@ def test_dead_files_are_deleted_even_if_a_file_vanishes_during_the_scan(monkeypa
 
 
 @pytest.mark.usefixtures("little_may_be_dead")
-def test_files_that_an_open_snapshot_holds_cause_no_checkpoint_loop() -> None:
+def test_files_pinned_by_an_open_snapshot_do_not_trigger_repeated_checkpoints() -> None:
     """The leader keeps a snapshot's files while the follower has no space for it."""
     broker = broker_on()
     positions = publish_all_then_lease(broker, 60)

@@ -105,7 +105,9 @@ def headers_of(payload: bytes, numbers: Iterable[int]) -> list[bytes]:
 
 @settings(deadline=None)
 @given(st.lists(st.binary(min_size=2, max_size=2), min_size=1, max_size=40), st.data())
-def test_a_body_that_was_removed_is_never_replaced_by_another_one(messages: list[bytes], data: st.DataObject) -> None:
+def test_reading_a_compacted_entry_never_returns_the_wrong_body_for_a_removed_message(
+    messages: list[bytes], data: st.DataObject
+) -> None:
     """A response may still be read while its messages are acked and the file is rewritten."""
     kept = sorted(data.draw(st.sets(st.integers(0, len(messages) - 1), min_size=1)))
     thinned = codec.thin(published([("a", body) for body in messages]), runs_of(kept))
@@ -152,7 +154,7 @@ def read_back(payload: bytes, messages: list[Published]) -> dict[int, Published]
     st.lists(st.tuples(LABELS, st.sampled_from((b"", b"one")), st.binary(max_size=2)), min_size=1, max_size=12),
     st.data(),
 )
-def test_live_messages_keep_labels_and_empty_bodies_differ_from_removed_ones(
+def test_compaction_keeps_message_metadata_and_distinguishes_empty_from_removed_bodies(
     messages: list[Published], data: st.DataObject
 ) -> None:
     payload = codec.encode_request(3, 4, 5, EnqueueBatch(tuple(publish_of(*each) for each in messages)))

@@ -116,7 +116,7 @@ def test_damaged_member_does_not_start_with_a_lost_vote_or_foreign_files(name: s
 
 
 @pytest.mark.parametrize("sector", range(1, 4))
-def test_a_last_write_that_lacks_a_sector_is_dropped_with_a_warning(sector: int) -> None:
+def test_torn_last_write_is_dropped_with_a_warning(sector: int) -> None:
     disk = stored_log()
     journal = start(disk)
     journal.append([Entry(11, 2, COMMAND, b"x" * 1_500)])

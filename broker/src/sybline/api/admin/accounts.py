@@ -46,7 +46,7 @@ _CHANNEL_MODES: Final = {
 
 
 class AccountAdministration:
-    """The methods of the service."""
+    """The RPC handlers of sybline.v1.Accounts."""
 
     def __init__(
         self, api_context: ApiContext, gate: Gate, accounts: AccountMethods, activity: ActivityDirectory
@@ -250,7 +250,7 @@ class AccountAdministration:
 
     # --- sessions ---
     async def list_sessions(self, call: Call, request: pb.ListSessionsRequest) -> bytes:
-        """Return a page of the sessions, sorted by user. The consumers of a connection follow it."""
+        """Return a page of sessions, sorted by user. Each connection is followed by its consumers' sessions."""
         found = {_session_key(each): each for each in await self._find_sessions(call, request.username)}
         page, following = paginate_names(sorted(found), request.page_size, request.page_token)
         members = member_names(self._log)
@@ -263,7 +263,7 @@ class AccountAdministration:
         return pb.ListSessionsResponse(sessions=shown, next_page_token=following, total=len(found)).SerializeToString()
 
     async def _find_sessions(self, call: Call, user: str) -> Iterable[ListedSession]:
-        """Return the sessions that the caller may see. A monitor sees the clients, as in the management API."""
+        """Return the sessions that the caller may see. Monitoring users see only connections and lease holders."""
         await self._gate.catch_up(call)
         machine = self._machine()
         if user == call.caller.user or machine.decide(call.caller, Perform(Action.LIST_ACCOUNTS)) is None:

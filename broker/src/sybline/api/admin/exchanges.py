@@ -279,7 +279,7 @@ def _show_binding(binding: Binding, arguments: bytes) -> pb.Binding:
 
 
 def _encode_page_token(last: Binding) -> str:
-    """Encode a page token. Release 0.3.0 accepts only commas as separators. No name contains a line feed."""
+    """Join a binding's fields into a page token: with commas, as 0.3.0 expects, or line feeds if one has a comma."""
     fields = last.exchange, last.routing_key, last.destination, str(int(last.to_exchange))
     return ("\n" if any("," in each for each in fields) else ",").join(fields)
 

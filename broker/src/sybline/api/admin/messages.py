@@ -46,7 +46,7 @@ _SCANNED_AT_ONCE: Final = 10_000  # Messages to scan before yielding to the even
 
 
 class MessageAdministration:
-    """The methods about messages."""
+    """The handlers for peek, purge and redrive."""
 
     def __init__(self, api_context: ApiContext, gate: Gate, bodies: BodyReader, streams: StreamAdministration) -> None:
         self._streams = streams
@@ -192,7 +192,10 @@ class MessageAdministration:
         return uncounted + reply.count
 
     def _find(self, queue: QueueKey, reason: str, after: int, amount: int) -> tuple[tuple[PositionRange, ...], int]:
-        """Return ready dead letters with this reason, or any, after the key `after`, and a cursor (0 at the end)."""
+        """Scan for ready dead letters after the key `after`, and return their ranges and a cursor (0 at the end).
+
+        An empty `reason` matches all.
+        """
         found: list[int] = []
         if self._machine().queue(queue) is None:
             raise queue_not_found(name_of(queue))

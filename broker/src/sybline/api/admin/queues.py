@@ -255,7 +255,7 @@ class QueueAdministration:
     def _check_users_and_roles_exist(self, queue: QueueKey, entries: Iterable[str]) -> None:
         """Reject new entries that name no user or role, because a typo would silently lock a user out.
 
-        Names that are on the list may stay, because their users or roles may have been deleted since.
+        Existing entries are not checked, because their users or roles may have been deleted since.
         """
         machine = self._machine()
         listed = (entry for side in machine.access_list(queue) or () for entry in side)
@@ -347,7 +347,7 @@ def _age_ms(at_ms: int | None, now_ms: int) -> int:
 
 
 def _require_field(request: Message, field: str) -> None:
-    """Reject a change without its new value, so that a forgotten field cannot remove a limit or a restriction."""
+    """Reject a request that omits `field`, so that a forgotten field cannot remove a limit or a restriction."""
     if not request.HasField(field):
         raise invalid(field, f"{field} is required")
 

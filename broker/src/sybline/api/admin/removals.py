@@ -1,4 +1,4 @@
-"""The response of a method that removes something, and also succeeds if it does not exist."""
+"""Encodes the responses of idempotent delete RPCs."""
 
 from collections.abc import Callable
 

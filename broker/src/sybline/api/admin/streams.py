@@ -40,7 +40,7 @@ class StreamAdministration:
         return self._streams.find(call.caller, name, action)
 
     async def _read(self, call: Call, name: str, found: Sequence[Retained]) -> AsyncIterator[tuple[int, Row, Retained]]:
-        """Yield each message's offset, with the row that has its body and the range that it belongs to."""
+        """Read stream messages, and yield (offset, row with the body, retained range) for each."""
         async for read in self._streams.bodies.read(call.caller.key(name), found, within_s=call.remaining_s()):
             for row in read.rows:
                 assert isinstance(row.delivery, Retained)

@@ -299,7 +299,7 @@ class ConsumeStream:
                 await self._writer.wait()
 
     def _is_confirm_due(self) -> bool:
-        """Return whether committed acks need a separate response now, which costs as much as a delivery."""
+        """Return whether committed acks must be confirmed now, instead of piggybacking on the next delivery."""
         consumer = self._consumer
         if isinstance(consumer, StreamReader) and consumer.missed != self._missed:
             return True

@@ -84,7 +84,7 @@ def _delays_ms(request: pb.ConsumeRequest, returned: Sequence[PositionRange]) ->
 
 
 def write_session(first: pb.ConsumeRequest, caller: Caller, holder: bytes) -> bytes:
-    """Return the id by which a client resumes a session or a named reader. Only this user's consumer can use it."""
+    """Encode the id with which a client resumes a session or named reader. It is bound to the user and subscription."""
     return lineage.derive(caller.account, caller.key(first.queue), first.subscription) + holder
 
 

@@ -73,7 +73,7 @@ def read_frame(
 ) -> FrameContent:
     """Parse a frame whose first message has the sequence number `first`.
 
-    With `is_split`, this member has derived it from a valid one, and it may have more destinations.
+    `is_split` marks a frame that this member derived from a valid one, so the destination limit is not checked.
 
     Raises:
         CallError: the columns are inconsistent, or a field is unknown.

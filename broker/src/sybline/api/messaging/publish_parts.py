@@ -59,7 +59,10 @@ def is_cheap_frame(vhost: VhostReads, command: EnqueueFrame) -> bool:
 
 
 def find_split_point(vhost: VhostReads, content: FrameContent, start: int) -> int:
-    """Return the end of the part that begins with the row `start`. It has at least one row."""
+    """Return the row index at which the part beginning at `start` must end to fit one log entry's budget.
+
+    A part has at least one row.
+    """
     command, destinations = content.command, vhost.destinations(content.command)
     budget, key_number = EntryBudget(vhost, command.caller, is_marked=bool(command.delivery_options)), None
     for at in range(start, len(content.rows)):
@@ -74,7 +77,7 @@ def find_split_point(vhost: VhostReads, content: FrameContent, start: int) -> in
 def cut(
     request: pb.PublishRequest, bodies: memoryview, rows: Sequence[EnqueueRun], start: int, end: int
 ) -> tuple[pb.PublishRequest, memoryview]:
-    """Return the rows from `start` to before `end` as a frame with the same key numbers, and its bodies."""
+    """Return rows [start, end) as a new frame with the same routing key table, together with their bodies."""
     fields = {name: getattr(request, name) for name in _SHARED_FIELDS}
     fields |= {name: getattr(request, name)[start:end] for name in _ROW_FIELDS}
     sizes = [row.count * row.size_bytes for row in rows[:end]]

@@ -46,7 +46,7 @@ def build_messaging_service(services: MemberServices, dispatcher: Dispatcher) ->
 
 
 class _Messaging:
-    """The methods of the service."""
+    """The RPC handlers of sybline.v1.Messaging."""
 
     def __init__(self, services: MemberServices) -> None:
         self._api_context = services.api_context

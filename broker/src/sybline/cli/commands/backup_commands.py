@@ -95,7 +95,7 @@ def _take_backup(repository: Repository, arguments: Namespace) -> CommandResult:
 
 
 def _describe_remaining(listed: Sequence[ListedBackup]) -> dict[str, Any]:
-    """Return the log indexes of the oldest backups. An unlisted backup with an index up to `until` was deleted."""
+    """Summarize the oldest remaining backups by log index. Any other backup up to the index `until` was deleted."""
     indexes = sorted(each.index for each in listed)[:_REMAINING_MAX]
     return {"indexes": indexes, "until": max(indexes, default=0)}
 
@@ -217,7 +217,7 @@ def _pin(repository: Repository, arguments: Namespace) -> CommandResult:
 def _choose_for_restore(repository: Repository, arguments: Namespace, own_id: str) -> Manifest | None:
     """Return the backup to restore, or None for an empty cluster.
 
-    If an empty one is allowed, another cluster's backup is used only on request.
+    With `--if-none empty`, another cluster's backup is used only if it is requested explicitly.
     """
     may_be_empty = arguments.if_none == "empty" and arguments.backup == history.LATEST
     source = arguments.source_cluster or (own_id if may_be_empty else "")

@@ -75,7 +75,7 @@ async def apply(client: MemberClient, arguments: Namespace) -> CommandResult:
 
 
 async def import_export(client: MemberClient, arguments: Namespace) -> CommandResult:
-    """Add what a RabbitMQ export has and the cluster lacks, and return the changes and the report."""
+    """Import the missing objects from a RabbitMQ definitions export, and return the changes and the report."""
     plan, converted = await _plan_import(client, arguments, arguments.logins, is_dry_run=arguments.dry_run)
     changes = plan.changes
     await _print_effects(client, arguments, plan, with_matches=arguments.dry_run)

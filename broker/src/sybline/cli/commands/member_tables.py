@@ -1,4 +1,4 @@
-"""Formats the results of `sybline members …` for people. Pure."""
+"""Formats the results of `sybline members …` for people. No I/O."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -14,7 +14,7 @@ _ROLES: Final = {
 
 
 def describe_member(member: admin.Member) -> str:
-    """Return how a line of text names a member."""
+    """Format a member as `member ID (NAME)`."""
     name = f" ({member.name})" if member.name else ""
     return f"member {member.id}{name}"
 
@@ -72,7 +72,7 @@ def _row(view: admin.Membership, each: admin.MemberView) -> tuple[str, ...]:
 
 
 def state_of(view: admin.Membership, each: admin.MemberView) -> str:
-    """Return the label for a member's state, as far as the observer of the view knows it."""
+    """Return a member's state label, such as Leader or Catching up. Only the leader's view has follower details."""
     if each.unhealthy_because:
         return f"{'Leader, unhealthy' if each.leads else 'Unhealthy'}: {each.unhealthy_because}"
     if each.leads:
@@ -160,7 +160,7 @@ def describe_change(configuration: admin.Configuration, member: admin.Member | N
 
 
 def describe_forced_removal(verdict: admin.MayStopResponse, member: int) -> str:
-    """Return the warning before a forced removal, from the leader's present view of the other members."""
+    """Return the warning to show before a forced removal, based on the leader's view of the other members."""
     evidence = verdict.evidence
     fit = ", ".join(map(str, evidence.fit_without_it)) or "none"
     return (

@@ -95,7 +95,7 @@ async def _show(client: MemberClient, arguments: Namespace) -> CommandResult:
     partial(add_option_flags, fields=FIELDS, is_change=False),
 )
 async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
-    """Create a queue. An option without a flag has its default, or stays as the existing queue has it."""
+    """Create a queue. Omitted options get their defaults, or keep their values if the queue exists."""
     response = await _call_with_options(client, *await _plan_creation(client, arguments))
     return CommandResult(response.queue, describe_queue(response.queue))
 
@@ -139,7 +139,7 @@ async def _update(client: MemberClient, arguments: Namespace) -> CommandResult:
     "set-limits", "like update, for the limits only", _NAME, partial(add_option_flags, fields=LIMITS, is_change=True)
 )
 async def _set_limits(client: MemberClient, arguments: Namespace) -> CommandResult:
-    """Change the limits that have a flag, as release 0.2.0 did."""
+    """Update only the queue limits given as flags, as release 0.2.0 did."""
     queue = await _get_queue(client, arguments.name)
     options = _read_options(arguments)
     await print_effects(client, configure_queue={"name": arguments.name, "options": options.specified()})

@@ -194,7 +194,7 @@ async def _personal_role_name(client: MemberClient, user: str) -> str:
 
 
 async def _allow(client: MemberClient, arguments: Namespace, name: str, role: pb.Role | None) -> None:
-    """Create the personal role of a user, or add to `role`."""
+    """Grant the requested publish and consume permissions in a user's personal role, creating it if `role` is None."""
     rights = {right.action: right for right in role.rights} if role is not None else {}
     for actions, entities in ((_PUBLISHING, arguments.publish), (_CONSUMING, arguments.consume)):
         for action in actions if entities else ():

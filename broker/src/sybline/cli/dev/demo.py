@@ -37,7 +37,7 @@ async def show(fleet: Fleet, username: str, password: str, *, say: Say) -> None:
     Raises:
         DemoRejected: the cluster does not let the demo begin.
         DemoFailed: a step took too long, or a message was missing.
-        MemberEnded: a member ended that the demo had not killed.
+        MemberExited: a member ended that the demo had not killed.
     """
     plans = [member.plan for member in fleet.members.values()]
     tls = None if plans[0].ca_path is None else Certificates(plans[0].ca_path.read_bytes())

@@ -159,7 +159,7 @@ class Fleet:
         """Wait until the named members, by default all, are ready. A member that was removed is stopped instead.
 
         Raises:
-            MemberEnded: one of them ended.
+            MemberExited: one of them ended.
             TimeoutError: one did not get ready in time; the text names it.
         """
         asked = [self.members[member] for member in ids or self.members]

@@ -134,7 +134,7 @@ class Watcher:
 
 
 def _queue_rows(history: History, vhost: str, queues: Sequence[queues_pb2.Queue]) -> list[_QueueRow]:
-    """Return a row for each queue. A dead-letter queue is a column, and a row only if it has other trouble."""
+    """Return a row for each queue. A dead-letter queue appears in its source's row, unless it has other problems."""
     totals = {queue.name: count_messages(queue.counts) for queue in queues}
     troubles = {queue.name: [each.kind for each in history.troubles(queue)] for queue in queues}
     for queue in queues:

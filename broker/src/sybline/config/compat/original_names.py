@@ -91,7 +91,7 @@ _BOOL: Final = TypeAdapter(bool)
 
 
 def original_name_of(key: str) -> str | None:
-    """Return the variable that users of earlier versions know for a key."""
+    """Return the legacy environment variable for a setting."""
     return next((name for name, aliased in (*ALIASES, *REDIS_ALIASES) if aliased == key), None)
 
 
@@ -245,7 +245,7 @@ def _read_replica_count(present: Mapping[str, str], reading: Reading) -> int | N
 
 
 def names_that_set(keys: Iterable[str]) -> frozenset[str]:
-    """Return every variable that sets one of the keys, or a key that excludes it."""
+    """Return the environment variables that set these keys or, for a `_file` key, its inline alternative."""
     wanted = set(keys)
     wanted |= {plain for plain, file in ALTERNATIVES.items() if file in wanted}
     names = {KEYS[key].environment_name for key in wanted}

@@ -53,7 +53,7 @@ class Choice:
 
 
 def choose_paths(given: Mapping[str, Given], *, overriding: Given | None = None) -> Choice:
-    """Return the given values, with the path that release 0.1.0 used wherever only that one is in use.
+    """Resolve the path settings, falling back to release 0.1.0's path where only that one has data.
 
     `overriding` is the container image's data directory, if it overrode the given one in that release.
     """

@@ -125,7 +125,7 @@ class RabbitAccounts:
     def _add_certificate_user(self, user: RabbitUser) -> None:
         """Add a user named by a certificate subject.
 
-        That is not a valid user name, so it is bound to a user with another name.
+        A subject is not a valid user name, so it is bound as an identity to a user with a sanitized name.
         """
         subject, users = user.name, self._current.users
         bound = [name for name, each in users.items() if subject in each.get("identities", {}).get(CERTIFICATES, ())]

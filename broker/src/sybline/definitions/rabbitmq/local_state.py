@@ -48,7 +48,7 @@ def read_referenced_objects(machine: StateMachine, vhost: int, part: RabbitVhost
 
 
 def _add_policies(found: Definitions, names: VhostReads, queue: str) -> None:
-    """Add the policies that may explain the options of a queue that needs a repair."""
+    """Add the policies that could match a queue to `found`, for repairing an earlier import of that queue."""
     for kind in DEFAULT_TYPES:
         for section, policy in zip(POLICY_SECTIONS, names.queue_policies(queue, kind), strict=True):
             if policy is not None:

@@ -144,7 +144,7 @@ class RabbitPolicies:
         return self._afterwards.match(name, kind).definition()
 
     def find_imported(self, name: str, kind: str) -> dict[str, Any]:
-        """Like `find_effective`, with the export's values of the policies that the cluster has changed."""
+        """Like `find_effective`, but use the exported version of any policy that was since changed in the cluster."""
         return self._imported.match(name, kind).definition()
 
     def find_in_rabbitmq(self, name: str, kind: str) -> dict[str, Any]:

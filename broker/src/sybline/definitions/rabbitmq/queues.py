@@ -99,7 +99,7 @@ class ConvertedQueue:
         return QueueOptions(**own).to_keys()
 
     def repair(self, has: Definition) -> Definition | None:
-        """Return the new entry of a queue that an earlier release imported, or None if it is no such queue.
+        """Return the corrected entry for a queue that an earlier release imported, or None if no repair applies.
 
         Raises:
             ValueError: under the cluster's policies, it could then lose messages that it keeps now.
@@ -128,9 +128,9 @@ class ConvertedQueue:
         return has | {"arguments": self.entry["arguments"]} if is_incomplete else None
 
     def _restore_type(self, has: Definition) -> Definition | None:
-        """Restore the type of a queue whose import turned arguments, defaults and policies into options.
+        """Restore the type of a queue that an earlier import flattened into plain options.
 
-        Keep other options.
+        Options that its arguments, defaults and policies do not explain are kept.
         """
         entry, options, name = self.entry | {"defaults": {}}, _effective_options(has), self._queue.name
         if self.kind == "quorum" and options.items() >= _QUORUM_DEFAULTS.items():
@@ -172,7 +172,7 @@ def _list_arguments(queue: Definition) -> dict[str, Any]:
 
 
 def _describe(queue: Definition) -> dict[str, Any]:
-    """Return the declared values, without the default delivery limit, which only the import command adds."""
+    """Return a queue's type, options and arguments for comparison, ignoring the import's default delivery limit."""
     options = _effective_options(queue) | ({"max_attempts": 0} if queue.get("defaults") == _QUORUM_DEFAULTS else {})
     return {"type": queue.get("type"), **options, **_list_arguments(queue)}
 

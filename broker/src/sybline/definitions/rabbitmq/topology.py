@@ -53,7 +53,7 @@ class _Names(Stored, frozen=True):
 class RabbitTopology:
     """The queues, exchanges and policies to add to a virtual host.
 
-    An exchange that the cluster has is listed as it is, with the new bindings after its own.
+    Existing exchanges keep their settings, and imported bindings are appended.
     """
 
     def __init__(self, export: RabbitVhost, current: Definitions, *, is_in_member: bool = False) -> None:
@@ -259,7 +259,7 @@ class RabbitTopology:
         self._bindings += 1
 
     def _find_kind(self, exchange: str) -> str:
-        """Return the kind of an exchange that can take imported bindings."""
+        """Return the kind of a predeclared, imported or existing exchange, or raise _MissingError."""
         if exchange in PREDECLARED:
             return PREDECLARED[exchange]
         has = None if exchange in self._exported_exchanges else self._current.exchanges.get(exchange)

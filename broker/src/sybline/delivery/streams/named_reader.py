@@ -41,7 +41,7 @@ class OffsetStoringReader(StreamReader):
     def begin(self, token: bytes, *, may_stand_by: bool) -> None:
         """Start reading with the fencing token of this reader's `OpenReader` command. Call this first.
 
-        With `may_stand_by`, it outlasts an instance that replaces it, and then continues at the stored offset (T-13).
+        With `may_stand_by`, a replaced reader becomes a standby, and later continues at the stored offset (T-13).
         """
         self.token = token
         self._may_stand_by = may_stand_by

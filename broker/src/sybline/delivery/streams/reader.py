@@ -1,4 +1,4 @@
-"""A consumer of a stream. Adapters treat it like any other, but its leases are only a cursor in this member."""
+"""A stream consumer. Adapters use it like a queue consumer, but it keeps only a local cursor instead of leases."""
 
 from collections.abc import AsyncIterator, Callable, Sequence
 from math import inf
@@ -135,7 +135,7 @@ class StreamReader(Consumer):
 
     # --- bodies ---
     def read_now(self, queue: QueueKey, deliveries: Sequence[Delivery]) -> Rows | None:
-        """Like `BodyReader.read_now`. What the filter leaves out counts as missing."""
+        """Like `BodyReader.read_now`, but omit the messages that the reader's filter excludes."""
         if (read := self._turns.bodies.read_now(queue, deliveries)) is None:
             return None
         return self._select(read, deliveries[0].position, _end_of(deliveries))

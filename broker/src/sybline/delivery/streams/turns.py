@@ -24,7 +24,7 @@ class ScheduledReader(Protocol):
     is_catching_up: bool  # Its last turn had old messages, and reduced its lag.
 
     def take_turn(self, *, is_short: bool) -> int:
-        """Take the next messages, and return how many."""
+        """Deliver the next batch of messages, a smaller one if `is_short`, and return their count."""
 
 
 class ReaderTurns:

@@ -146,7 +146,7 @@ def thin(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
 
 
 def lacking(payload: bytes, live: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
-    """Return the parts of the runs in `live` that a payload does not have. For `live`, see `thin`."""
+    """Return the (first, count) message ranges in `live` that compaction has removed from a payload."""
     command = messages_of(decode_command(payload))
     gaps, end = [], 0
     for run in () if command is None else command.runs:
@@ -164,7 +164,7 @@ def _count_present(runs: Iterable[EnqueueRun]) -> int:
 
 
 def _live_headers(rows: HeaderRows, runs: Iterable[EnqueueRun]) -> Iterator[tuple[int, bytes]]:
-    """Yield numbers of messages and their headers; none for removed messages."""
+    """Yield (message count, header set) pairs for the runs. Removed messages get empty headers."""
     number = 0
     for run in runs:
         if run.key_number == REMOVED:
@@ -175,7 +175,7 @@ def _live_headers(rows: HeaderRows, runs: Iterable[EnqueueRun]) -> Iterator[tupl
 
 
 def _live_parts(command: Enqueue, live: Iterable[tuple[int, int]]) -> Iterator[tuple[int, int, int, int, Label]]:
-    """Yield number, count, body size, offset and label of the needed messages, divided where the runs end."""
+    """Yield (first message number, count, body size, offset, label) for the live ranges, split at run boundaries."""
     first = offset = 0  # of the current run
     labels = LabelRows(command)
     runs = iter(plain_runs(command))

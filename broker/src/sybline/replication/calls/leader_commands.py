@@ -100,7 +100,7 @@ class LeaderCommands:
             self._set_clock(wanted_ms, by_ms=wanted_ms - (current_ms or 0))
 
     def _measure_offset_ms(self) -> int:
-        """Return the offset that a correction would set now."""
+        """Measure wall time minus log time, less CLOCK_LAG_MS, for a `SetClock` command."""
         for _ in range(_READINGS_MAX):  # The thread may be paused between two clocks.
             before_ms, wall_ms, after_ms = self._log_time.stamp_ms(), self._clock.wall_ms(), self._log_time.stamp_ms()
             if before_ms == after_ms:

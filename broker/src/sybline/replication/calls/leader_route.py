@@ -239,7 +239,7 @@ class LeaderRoute:
         return True
 
     def expect_proposal(self, *, callers: int = 0, is_urgent: bool = False) -> None:
-        """Count a caller for group commit. Its command is pending now, or `before_forward` will propose it."""
+        """Count a proposal for group commit. It is either pending already, or `before_forward` will add it."""
         self._group_commit.on_proposal(in_flight=self._count_forwarded(callers), is_urgent=is_urgent)
 
     def _count_forwarded(self, callers: int) -> int:
@@ -248,7 +248,7 @@ class LeaderRoute:
 
     @property
     def is_lingering(self) -> bool:
-        """Return whether a turn is scheduled to forward the lingering commands."""
+        """Return whether commands are lingering for group commit, with their forwarding already scheduled."""
         return self._group_commit.is_lingering
 
     @property

@@ -152,7 +152,7 @@ class MachineState(ReplicatedState):
         self.is_mid_entry, self.applying_index, self._slices = False, None, iter(())
 
     def live_bodies(self, start: int, end: int, runs_max: int) -> LiveRuns:
-        """Return which messages the queues need between two positions, or in a first part of this range."""
+        """Return the live messages with a position in [start, end). The result may cover only a prefix of the range."""
         return self.machine.live_bodies(start, end, runs_max)
 
     def needs_body(self, start: int, end: int) -> bool:

@@ -64,7 +64,7 @@ class _Waiter:
         return self.sends > self.rejections
 
     def wait_for_leader(self, now_s: float) -> None:
-        """Give up after LEADER_WAIT_S, but early enough to tell the caller that nothing was done."""
+        """Set the timeout for finding a leader: LEADER_WAIT_S, or less to report the failure before the deadline."""
         timeout_s = (self.deadline_s - self.started_s) * limits.SHARE_OF_DEADLINE
         self.give_up_s = min(self.started_s + timeout_s, now_s + limits.LEADER_WAIT_S)
 
@@ -207,7 +207,7 @@ class Proposals:
         self._fail_all(NotProposed("this member is shutting down"))
 
     def exclude(self, reason: str) -> None:
-        """Fail all waiting and new commands for this reason. An empty one admits commands again."""
+        """Fail all pending and future commands with NoLeader(`reason`). An empty `reason` accepts commands again."""
         self._excluded_because = reason
         if reason:
             self._fail_all(NoLeader(reason))

@@ -65,7 +65,7 @@ class Checkpointing:
     def force(self) -> Callable[[], bool | None]:
         """Ask for a checkpoint even if nothing was applied since the last one.
 
-        The result returns whether it was written, or None until that is known.
+        Return a function that reports whether the checkpoint was written, or None while it is pending.
         """
         self._forced = number = self._begun + 1
         self._not_before_s = -math.inf
@@ -113,7 +113,10 @@ class Checkpointing:
         return min((each.first_needed for each in lagging if self._may_retain_for(each)), default=None)
 
     def _may_retain_for(self, follower: Progress) -> bool:
-        """Return whether to keep the log that a follower lacks. It may take half of the spare disk space."""
+        """Return whether to retain log entries for a lagging follower.
+
+        They may use up to half of the spare disk space.
+        """
         journal, now_s = self._core.journal, self._core.now_s()
         size = journal.log_bytes - journal.bytes_before(follower.first_needed)
         allowed = journal.bytes_total - size  # beyond this, even a full snapshot is smaller

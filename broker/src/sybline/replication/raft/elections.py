@@ -49,7 +49,7 @@ class Elections:
     def is_participating(self) -> bool:
         """Return whether this member participates in Raft.
 
-        It does not while its disk is empty and may have been wiped.
+        A member with an empty disk does not until it has met enough peers, because the disk may have been wiped.
         """
         return len(self._met) >= self._must_meet
 

@@ -206,7 +206,7 @@ class Follower:
     def _reject_snapshot(self, snapshot: ReceivedSnapshot) -> None:
         """Reject a snapshot, and stop offering the incremental base if that may be the cause.
 
-        The leader may first repair damage.
+        After a corruption error the same base is tried once more, because the leader may repair the damage.
         """
         base, error = snapshot.installation.base, snapshot.error
         log.warning("snapshot_failed" if base == NO_ENTRY else "incremental_snapshot_failed", error=str(error))

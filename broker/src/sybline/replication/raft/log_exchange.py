@@ -83,7 +83,7 @@ class LogExchange:
         return runs
 
     def all_runs(self) -> list[EntryRun]:
-        """Return the entries that this member or a peer has."""
+        """Return the runs of intact log entries that this member has or its peers have reported."""
         return [*self._own_runs(), *(run for report in self.reports.values() for run in report.runs)]
 
     # --- serving ---

@@ -97,7 +97,7 @@ class LogRecovery:
         return awaits_report or self.exchange.wanted(now_s) is not None
 
     def save_peers(self) -> None:
-        """Store a second copy of the configuration if it is committed."""
+        """Persist a backup copy of the committed configuration, for finding the peers if the log is damaged."""
         core, configuration = self._core, self._core.configuration
         is_news = core.is_configuration_committed and configuration.version > self._saved.version
         if is_news and self._salvage.is_enabled:
@@ -136,7 +136,7 @@ class LogRecovery:
             self._end_term_of_older_leader()
 
     def _end_term_of_older_leader(self) -> None:
-        """Cause an election under a leader of release 0.5.0, which cannot report where its log ends."""
+        """Force an election if recovery is stuck under a 0.5.0 leader, which cannot report its last log index."""
         core, floor = self._core, self._elections.floor
         is_older = (
             core.leader is not None and core.leader in self._connected and not self._supports_reports(core.leader)

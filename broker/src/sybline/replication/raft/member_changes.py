@@ -94,7 +94,7 @@ class MemberChanges:
     def _may_have_last_copy(self, member: int, after: Configuration) -> bool:
         """Return whether a member may hold the last intact copy of damaged data.
 
-        A member that is down does not count, or a loss could never be declared.
+        A member that is down does not count; otherwise the data could never be declared lost.
         """
         reports = (self._health.report_of(each).integrity for each in after.voters)
         is_up = (

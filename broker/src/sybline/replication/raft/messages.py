@@ -168,7 +168,7 @@ class EntriesRequest(Struct, frozen=True):
 
 
 class EntriesReply(Struct, frozen=True):
-    """The first of the requested entries, or none if the sender cannot read them."""
+    """A prefix of the requested entries, which is empty if the sender cannot read them."""
 
     term: int
     entries: tuple[Entry, ...]

@@ -384,12 +384,12 @@ class RaftNode(RaftCore):
             self.queue_command(payload, lambda _result, error: rejected(_obstacle_of(error)))
 
     def expect_proposal(self, *, is_urgent: bool = False) -> None:
-        """Count a caller for group commit. Its command is queued now, or `before_append` will propose it."""
+        """Count a proposal for group commit. It is either queued already, or `before_append` will add it."""
         self.group_commit.on_proposal(in_flight=self.journal.last - self.commit_index, is_urgent=is_urgent)
 
     @property
     def is_lingering(self) -> bool:
-        """Return whether a tick is scheduled to append the queued proposals. If not, one must follow a proposal."""
+        """Return whether proposals are lingering for group commit. If not, the caller must tick after proposing."""
         return self.group_commit.is_lingering
 
     def _append_proposals(self, now_s: float) -> None:

@@ -380,7 +380,7 @@ class Replicator:
                 progress.install(self._open_transfer(transfer.snapshot.base), progress.paused_until_s)
 
     def _progress_of(self, peer: int, term: int, round_: int, match: int) -> Progress | None:
-        """Return the progress of a follower whose response counts, and record the heartbeat round it acknowledges."""
+        """Record a response's heartbeat round and return the follower's progress, or None if it must be ignored."""
         if self._core.role_number != LEADER or term != self._core.term:
             return None
         progress = self.progress.get(peer)

@@ -16,8 +16,8 @@ def is_up_to_date(*, last: int, last_term: int, own_last: int, own_last_term: in
 def term_after_restart(term: int, *, wall_ms: int) -> int:
     """Return a term that no leader has used, even if this disk was restored and has lost later terms (ADR-0014).
 
-    It is the wall clock, so it is also above the forgotten terms. If the clock is behind the term, the remainder still
-    makes a collision unlikely.
+    The term is the wall clock in milliseconds, which exceeds any lost term. If the clock is behind the stored term, a
+    clock-derived increment still makes a collision unlikely.
     """
     return wall_ms if wall_ms > term else term + 1 + wall_ms % 1000
 

@@ -29,7 +29,7 @@ class Timing:
         return 2 * self.election_s
 
     def allowance_s(self, write_s: float) -> float:
-        """Return how long an election may take if storing a vote takes `write_s`, because the voters store one, too."""
+        """Return the extra election time for voters to persist their votes, given a vote write latency of `write_s`."""
         return min(WRITES_AWAITED * write_s, WAITS_MAX * self.election_s)
 
     @property

@@ -65,7 +65,7 @@ class Upkeep:
         self.wants_checkpoint = False  # whether dead files alone justify a checkpoint
 
     def checkpointed(self) -> None:
-        """A checkpoint is on disk: from now on only the bodies that its state needs must stay."""
+        """Handle a durable checkpoint: schedule a new scan for live bodies, and recheck the reclaimable space."""
         self._survey_again_s = -math.inf
         self.wants_checkpoint = False
         self._check_dead_bytes()

@@ -1,6 +1,7 @@
 """Forced recovery from damaged logs: joins the survivors' intact entries, and replaces the lost ones by no-ops.
 
-A no-op is not the entry that its index and term stand for, so such a log may exist only in a new cluster.
+These no-ops differ from the original entries with the same index and term, which violates Raft's log matching. The
+result is therefore valid only in a new cluster.
 """
 
 import contextlib
@@ -29,7 +30,7 @@ class JoinedLog:
 
 
 def join_logs(chosen: Survivor, survivors: Sequence[Survivor]) -> JoinedLog:
-    """Return the longest log that the survivors' entries add up to, across all gaps."""
+    """Merge the survivors' entries into the longest possible log, and record the gaps to fill with no-ops."""
     runs, gaps = merged(run for each in survivors for run in each.runs), []
     while True:
         log = best_log(chosen.checkpoint, runs)

@@ -61,7 +61,7 @@ class Survivor:
 
     @property
     def position(self) -> tuple[int, int]:
-        """Return term and index of the last entry. The larger position has more committed entries (paper 5.4.1)."""
+        """Return (term, index) of the last entry. The greater pair is the more up-to-date log (Raft paper 5.4.1)."""
         return self.last_term, self.last_index
 
 

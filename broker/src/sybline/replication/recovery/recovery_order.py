@@ -118,8 +118,8 @@ def execute_order(
 def _find_mismatch(order: RecoveryOrder, found: Survivor) -> str:
     """Return why the recovery request does not match the state of the disk, or "" if it matches.
 
-    The cluster UID is compared with the one in the configuration. An interrupted start may have changed the other one
-    already, and the order must be finished.
+    The cluster UID is taken from the configuration, not from the vote file. An interrupted recovery may already have
+    changed the latter, and must still be completed.
     """
     configuration = found.configuration
     ordered = (order.cluster_uid, order.configuration_version, order.last_term, order.last_index)

@@ -55,7 +55,7 @@ async def declare_exchange(client: Actor, method: methods.ExchangeDeclare) -> me
 
 
 def is_public(client: Actor, name: str) -> bool:
-    """Return whether the local state has an exchange, and it is not internal."""
+    """Return whether an exchange exists in the local state and is not internal."""
     if name in _DEFAULTS:
         return True
     found = client.vhost().declared_exchange(name)
@@ -85,7 +85,7 @@ def _build_declaration(client: Actor, method: methods.ExchangeDeclare) -> comman
 
 
 def _compare(client: Actor, found: DeclaredExchange, method: methods.ExchangeDeclare) -> None:
-    """Compare an exchange with its declaration.
+    """Check that a redeclaration matches the existing exchange.
 
     If an administrator has created it, only the requested values are compared.
     """

@@ -135,7 +135,10 @@ def _read_delay_ms(headers: FieldTable) -> int:
 
 # --- delivering ---
 def delivered_properties(stored: bytes) -> bytes:
-    """Negate a delay that has passed, as RabbitMQ's plugin does, so that a forwarded copy is not delayed again."""
+    """Return the properties to deliver, with `x-delay` negated as in RabbitMQ's plugin.
+
+    A republished copy is then not delayed again.
+    """
     properties = read_properties(stored)
     if _DELAY_NAME not in stored or not is_amqp_set(stored):
         return properties
@@ -154,7 +157,7 @@ def add_group(properties: bytes, group: str) -> bytes:
 
 
 def shown_exchange(exchange: str) -> str:
-    """Return the name that clients know for an exchange in the log."""
+    """Convert an exchange's stored name to the name that AMQP clients see."""
     return "" if exchange == BY_QUEUE_NAME else exchange
 
 

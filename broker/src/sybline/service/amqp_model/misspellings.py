@@ -14,12 +14,12 @@ DELAY_MISSPELLINGS: Final = frozenset({"X-Delay", "X-DELAY", "X-delay", "x-Delay
 
 
 def warn_of_arguments(queue: str, names: Iterable[str]) -> None:
-    """Log the arguments of a new queue that look like known ones."""
+    """Log a warning for each queue argument that looks like a misspelling of a known one."""
     for name, meant in list_misspellings(names):
         log.warning("amqp_name_ignored", queue=queue, argument=name, did_you_mean=meant)
 
 
 @cache
 def warn_of_delay_header() -> None:
-    """Log a header in DELAY_MISSPELLINGS, once in the life of the process."""
+    """Warn about a misspelled delay header, at most once per process."""
     log.warning("amqp_name_ignored", header="one that differs in case or separator", did_you_mean=DELAY)

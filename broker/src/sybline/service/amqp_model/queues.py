@@ -35,7 +35,7 @@ from sybline.state_machine.replies import Done, Moved, Reason, Rejected
 
 
 class QueueMethods:
-    """The handlers of one channel or request."""
+    """The queue method handlers for one AMQP channel or management request."""
 
     def __init__(self, client: Actor) -> None:
         self._client = client
@@ -53,7 +53,7 @@ class QueueMethods:
         return self._machine().queue(self._client.login.key(name))
 
     async def _count_consumers(self, queue: str) -> int:
-        """Catch up with the leader, and return the queue's consumers."""
+        """Catch up with the leader, and return the queue's consumer count."""
         return await self._client.directory.count_streams(self._client.new_call(), self._client.login.key(queue))
 
     # --- declare ---

@@ -58,7 +58,10 @@ def decide_bootstrap_admin(state: State, meta: Meta, command: BootstrapAdmin) ->
 
 # --- users ---
 def decide_create_user(state: State, meta: Meta, command: CreateUser) -> Decision:
-    """Decide CreateUser. It is a retry only if the API found the password to be the current one (G-4)."""
+    """Decide CreateUser.
+
+    For an existing user, it counts as a retry only if the API verified the same password (G-4).
+    """
     rejected = authorise(state, command.caller, Action.CREATE_USER, ())
     if rejected is not None:
         return rejected
@@ -119,8 +122,8 @@ def decide_delete_user(state: State, meta: Meta, command: DeleteUser) -> Decisio
 def decide_change_password(state: State, meta: Meta, command: ChangePassword) -> Decision:
     """Decide ChangePassword. Of two concurrent changes, the first wins. The user's other sessions end.
 
-    The API compared the passwords at an epoch. If the old password was wrong and the new one is current, this may be a
-    retry by the same session.
+    The API verified the passwords against the password version `checked_epoch`. If only the new one matched, the
+    command is accepted only as a retry by the same session.
     """
     caller = command.caller
     rejected = authorise(state, caller, Action.CHANGE_PASSWORD, ())

@@ -42,9 +42,10 @@ NO_PERMISSIONS: Final = VhostPermissions()
 
 # --- what operations need ---
 def required_permissions(action: Action, name: str, *, is_first: bool = True) -> tuple[Need, ...]:
-    """Return the permissions that an action requires on one entity, or () if no expression can allow it.
+    """Return the RabbitMQ permissions that an action needs on `name`, or () if no permission pattern can allow it.
 
-    After the queue, the entities of a redrive have its target, and those of a binding its routing keys.
+    `is_first` marks the action's first name, which is the queue. Later names are a redrive's target or a binding's
+    routing keys.
     """
     if action in QUEUE_ACTIONS:
         if action is Action.REDRIVE_QUEUE:

@@ -1,7 +1,7 @@
 """Sessions that a JWT or a client certificate opens, and the binding of such identities to users (J-1 to J-5).
 
-A member has verified the token or the certificate. Apply decides who that is, so log order settles a race between a
-login and a change of the binding.
+The member verifies the token or certificate, and the state machine maps the identity to a user. Log order therefore
+resolves any race between a login and a change of that mapping.
 """
 
 from msgspec import structs
@@ -24,9 +24,9 @@ from sybline.state_machine.vhosts.names import DEFAULT_VHOST, token_user_name
 
 
 def find_user(state: State, verified: VerifiedLogin) -> User | Rejected:
-    """Return the user that a login acts as. A new `TokenUser` is not stored yet, and has its account's name.
+    """Resolve a verified login to a stored user, or to a new `TokenUser` that is not stored yet.
 
-    The subject of the rejection says why, for the member's log.
+    On failure, `Rejected.subject` holds the cause, for the member's log.
     """
     accounts, identity = state.accounts, verified.identity
     user = accounts.bound_user(identity)
@@ -102,9 +102,9 @@ def _check_renewal(state: State, session: Session, user: User) -> Rejected | Non
 
 
 def _check_size(state: State, user: User) -> Rejected | None:
-    """Check the size limits of scopes.
+    """Return a rejection if a token's scopes would exceed the per-subject or cluster-wide size limit.
 
-    A renewal that does not grow always fits; a subject's sessions count as equal in size.
+    A renewal with no larger scopes is always accepted. All sessions of a subject are assumed to have the same size.
     """
     before = state.accounts.acting_user(user.name)
     if not isinstance(user, TokenUser) or (isinstance(before, TokenUser) and user.size_bytes <= before.size_bytes):

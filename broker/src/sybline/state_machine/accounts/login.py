@@ -153,7 +153,7 @@ def decide_close_session(state: State, meta: Meta, command: CloseSession) -> Dec
 def _can_record_revocation(state: State, user: str) -> bool:
     """Return whether another revocation fits within the limit or its reserve.
 
-    Sessions have no virtual host, so the reserve is for users with few (V-8).
+    The reserve is shared per user rather than per virtual host, and serves users with few revocations (V-8).
     """
     own, total = state.outside.count_ended(user)
     if state.version < versions.SHARES:
@@ -283,7 +283,7 @@ def expire(state: State, now_ms: int, budget: int) -> int:
 
 
 def _end(state: State, session: Session, budget: int, *, counted: bool) -> int:
-    """Delete the queues and requeue the leases of an ended session, remove it after the last, and return the work done.
+    """Clean up an ended session's exclusive queues and leases, remove it when done, and return the budget used.
 
     With `counted`, each lease counts as a failed attempt.
     """

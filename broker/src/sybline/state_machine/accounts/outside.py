@@ -97,17 +97,17 @@ class Revocations:
         return int.from_bytes(caller.consumer[:_BEGIN_BYTES]) <= cut_ms and caller.consumer != spared
 
     def count_ended(self, user: str) -> tuple[int, int]:
-        """Return the number of single revocations of a user, and of all users."""
+        """Return the number of individually revoked sessions as (this user's, total)."""
         return self._counts[user], len(self._ended)
 
     # --- mutations ---
     def cut(self, user: str, now_ms: int, *, spared: bytes = b"") -> None:
-        """End all sessions of a user, except that of one consumer."""
+        """Revoke all of a user's external sessions that began before now, except `spared`."""
         self._newest_cut_ms = self.next_begin_ms(now_ms)
         self._cuts.put(user, (self._newest_cut_ms, spared))
 
     def forget_user(self, user: str) -> None:
-        """Remove a deleted user. If the name is reused, a cutoff is set first."""
+        """Drop a deleted user's revocation cutoff. A new cutoff is set before the name is reused."""
         if user in self._cuts:
             self._cuts.remove(user)
 

@@ -29,7 +29,10 @@ def fill_in_vhost(scopes: Iterable[Scope], vhost: str) -> list[Scope]:
 
 
 def select_scopes(scopes: Iterable[Scope], vhost: str) -> list[Scope]:
-    """Return the scopes that apply in a virtual host. In RabbitMQ, a slash in `{vhost}` makes a scope malformed."""
+    """Return the scopes that apply in a virtual host.
+
+    As in RabbitMQ, scopes that use `{vhost}` are dropped if its name contains a slash.
+    """
     if "/" in vhost:
         scopes = (each for each in scopes if VHOST_VARIABLE not in each.vhost + each.name + each.key)
     return [each for each in fill_in_vhost(scopes, vhost) if matches(_join([each.vhost]), vhost)]
@@ -55,7 +58,7 @@ def list_widest_expressions(scopes: Sequence[Scope], vhost: str) -> tuple[list[s
 
 
 def _find_heaviest_keys(scopes: Sequence[Scope], vhost: str) -> Iterable[str]:
-    """Find the costliest key expressions.
+    """Return the costliest set of routing key patterns that could apply to one exchange.
 
     Two scopes share an exchange only if one's literal prefix starts with the other's.
     """
@@ -81,7 +84,7 @@ class ScopedTopics:
         self._found: dict[str, TopicExpressions] = {}
 
     def get(self, exchange: str) -> TopicExpressions:
-        """Return the keys that are allowed on an exchange. Without a scope for it, only roles decide."""
+        """Return the routing key patterns allowed on an exchange. Without a matching scope, keys are unrestricted."""
         if exchange not in self._found:
             if len(self._found) >= _CACHED_EXCHANGES_MAX:
                 self._found.clear()

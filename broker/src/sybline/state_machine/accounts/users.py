@@ -57,7 +57,7 @@ class User:
         return self.other_roles.get(vhost, {}) if vhost else self.roles
 
     def effective_roles(self, vhost: int) -> list[Role]:
-        """Return the roles that decide about queues in a virtual host. ROOT and DENY apply in all of them (V-3)."""
+        """Return the roles assigned in a virtual host, plus ROOT and DENY, which apply in all of them (V-3)."""
         everywhere = (self.roles[name] for name in (roles.ROOT, roles.DENY) if vhost and name in self.roles)
         return [*self.roles_in(vhost).values(), *everywhere]
 
@@ -89,9 +89,9 @@ class User:
 
 
 class TokenUser(User):
-    """The user of one session whose subject is bound to no stored user (J-2). It is derived from that session.
+    """A per-session user built from the claims of a token whose subject maps to no stored user (J-2).
 
-    Two tokens of one subject may have different scopes, so they cannot share a user.
+    It is not shared between sessions, because tokens of one subject may have different scopes.
     """
 
     __slots__ = ("_claimed", "_vhost_name", "size_bytes")

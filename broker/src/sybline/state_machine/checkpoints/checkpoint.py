@@ -241,7 +241,7 @@ def dump(state: State) -> bytes:
 
 
 def dump_without_owners(state: State, expand: Expand) -> tuple[object, ...]:
-    """Dump the state for comparison, with queues and virtual hosts represented only by their numbers."""
+    """Dump the state for comparison, with queues and virtual hosts replaced by their counts."""
     return _dump(state, expand, len(state.queues), len(state.vhosts))
 
 

@@ -100,7 +100,7 @@ class Capture:
         return stored is not None and any(each < self._first_page and each not in stored for each in pages)
 
     def include_known(self, pages: "array[int]") -> None:
-        """Include the pages that an unchanged page references."""
+        """Keep already stored pages in this checkpoint, because an unchanged page references them."""
         self._needed.extend(pages)
 
     def set_root(self, root: bytes) -> None:
@@ -163,7 +163,7 @@ class PageReader:
         self._is_kept = is_kept
 
     def adopt(self, part: Paged, number: int) -> None:
-        """Record that the part matches this page."""
+        """Record the page that a part was loaded from, so that the next checkpoint can reuse it."""
         part.page = number if self._is_kept else 0
         if self.read_later is not None:
             part.on_saved(self.read_later)
@@ -295,7 +295,7 @@ class Table(Generic[K, V]):
             self.put(key, self.remove(key), alone=alone)
 
     def renew(self, key: K, value: V) -> None:
-        """Replace the value of a row that has a page for itself, and move it to the end."""
+        """Replace a row's value and move it to the end. The row must be alone on its page."""
         chunk = self._chunk_of[key]
         chunk.changes()
         chunk.rows[key] = value

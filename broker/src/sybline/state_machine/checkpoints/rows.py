@@ -1,6 +1,6 @@
 """Unbounded lists in the state. A dump includes all their rows, and a digest one window at a time.
 
-Windows are counted in rows, because the cuts between chunks depend on when a member has restarted.
+Windows are measured in rows rather than chunks, because chunk boundaries differ between members after restarts.
 """
 
 from bisect import bisect_right

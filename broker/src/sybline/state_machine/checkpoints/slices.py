@@ -1,7 +1,7 @@
 """Cuts the state into slices of bounded size, which members compare (ADR-0036). Equal states give equal slices.
 
-The owners of lists are the state itself, its virtual hosts and its queues. A pass visits each owner: first its dump
-without the lists, then one window of each list.
+A pass visits the top-level state, each virtual host and each queue. For each, it takes the dump without its long lists,
+and then one window of each list.
 """
 
 from collections.abc import Callable, Iterator

@@ -52,7 +52,7 @@ ConsumerCommand: TypeAlias = (
 class ConsumerBatch(Command, frozen=True, tag=10):
     """The commands of many consumers in one entry. Each is decided separately, in order (ADR-0015).
 
-    It has no publishes, because the messages that it dead-letters take their keys from the entry's positions.
+    It cannot contain publishes, because dead-lettered messages use the entry's positions as their order keys.
     """
 
     commands: tuple[ConsumerCommand, ...]

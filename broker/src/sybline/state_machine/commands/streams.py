@@ -76,7 +76,7 @@ class ReplayedMessage(Stored, frozen=True):
 
 
 class Replay(StreamCall, frozen=True, tag=164):
-    """Copy a stream's messages from `offset` on into a queue. The reply counts those now in the queue."""
+    """Copy a stream's messages from `offset` on into a queue. The reply counts how many of them the queue now has."""
 
     target: str
     offset: int

@@ -96,7 +96,7 @@ def to_arguments(definition: Definition) -> dict[str, Any]:
 
 
 def list_kinds(apply_to: str, definition: Definition) -> tuple[str, ...]:
-    """Return what a policy can match: EXCHANGE, and the types of queues."""
+    """Return the kinds of objects that a policy can apply to: EXCHANGE and queue types."""
     kinds = [kind for kind in APPLY_TO.get(apply_to, ()) if _FOREIGN_KEYS[kind].isdisjoint(definition)]
     # Flow control must neither displace the policy that has a stream's retention, nor take that policy off the stream.
     skips_streams = "max-length-bytes" not in definition and not FLOW_KEYS.keys().isdisjoint(definition)

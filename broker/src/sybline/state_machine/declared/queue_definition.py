@@ -86,7 +86,7 @@ class QueueDefinition(Struct, frozen=True, kw_only=True, omit_defaults=True, for
         return {**self.translated, **dict(self.options)}
 
     def with_defaults(self, defaults: Options) -> "QueueDefinition":
-        """Return the definition with these defaults for the limits that it does not state."""
+        """Return a copy that uses `defaults` for the limits that were not declared."""
         stated = self.stated
         kept = ((name, value) for name, value in defaults.items() if name not in stated and value != BUILT_IN[name])
         return structs.replace(self, defaults=tuple(sorted(kept)))
@@ -187,7 +187,7 @@ def _policy_retention(definition: QueueDefinition, policy: PolicyKeys, above: Op
 
 
 def _lower_limits(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
-    """For each limit of the policy, return the lower of it and the stated one. The built-in value means no limit."""
+    """For each limit in the policy, return the lower of it and the declared one. The built-in value means no limit."""
     of_policy = arguments.queue_options({f"x-{key}": policy.get(key) for key in policy_keys.LIMIT_KEYS})
     stated = definition.stated
     return {
@@ -229,7 +229,7 @@ def _explicit_options(definition: QueueDefinition, policy: PolicyKeys, above: Op
 
 
 def _rabbitmq_overflow(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
-    """Return what `x-overflow`, or else the policy's `overflow`, or else RabbitMQ's default means for this type."""
+    """Derive the overflow options from `x-overflow`, else the policy, else RabbitMQ's default for the queue type."""
     if not _has_length_limit({**definition.stated, **above}):
         return {}
     queue_type, of_policy = TYPES[definition.type], policy.get("overflow", "")
@@ -244,7 +244,7 @@ def _rabbitmq_overflow(definition: QueueDefinition, policy: PolicyKeys, above: O
 
 
 def _rabbitmq_strategy(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
-    """Return what `x-dead-letter-strategy`, or else the policy's, or else RabbitMQ's default means for this type."""
+    """Derive `drop_unroutable_dead_letters` from `x-dead-letter-strategy`, else the policy, else the queue type."""
     stated = definition.stated
     if stated.get("dead_letter_exchange") or stated.get("dead_letter_routing_key"):
         applies = definition.table.get("x-dead-letter-exchange") is not None

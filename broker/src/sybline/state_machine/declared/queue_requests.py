@@ -27,7 +27,7 @@ from sybline.state_machine.declared.queue_definition import TYPES, QueueDefiniti
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QueueRequest:
-    """The fields of a QueueDefinition as a user gives them. An option that equals its default here is not explicit."""
+    """A user's request for a QueueDefinition. An option that equals its default here does not count as explicit."""
 
     type: str = ""
     durable: bool = True
@@ -98,7 +98,8 @@ class QueueRequest:
 def _write_arguments(arguments: Mapping[str, Any]) -> bytes:
     """Encode the arguments.
 
-    Existing programs may send any unknown ones, so those above the size limit become a digest.
+    If they exceed the size limit, only those with an effect are kept, plus a digest of all. They are not rejected,
+    because existing programs may send arbitrary unknown arguments.
     """
     encoded = write_json(arguments)
     if len(encoded) <= limits.QUEUE_ARGUMENTS_BYTES_MAX:

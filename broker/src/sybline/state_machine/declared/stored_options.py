@@ -105,7 +105,7 @@ class StoredOptions(NamedTuple):
         return cls(QueueConfig(size, attempts or NO_RETRY_LIMIT, dead_letters, max_bytes), QueueFeatures(**others))
 
     def by_name(self) -> dict[str, Any]:
-        """Return the options. In the original API, 0 with a dead-letter queue means one attempt (N-4)."""
+        """Return the options by name. A legacy retry limit of 0 with a dead-letter queue becomes one attempt (N-4)."""
         config = self.config
         attempts = max(0, config.retry_limit or int(config.dead_letter))
         named = {"max_messages": config.size, "max_bytes": config.max_bytes, "max_attempts": attempts}

@@ -96,7 +96,7 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
         self.rows.put(name, row, alone=True)
 
     def advance(self, user: str, producer: bytes, after: int, sequence: int, now_ms: int) -> bool:
-        """Record a frame that is stored whole, or return False if it is not the next one of a known producer."""
+        """Advance a producer's sequence for a fully stored frame. Return False if it is unknown or out of order."""
         name = _name(user, producer)
         row = self.rows.get(name)
         if row is None or not sequence > after == row.sequence:

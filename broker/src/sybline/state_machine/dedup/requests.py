@@ -121,7 +121,7 @@ class ReplyCache(ExpiringTable[int, _ProcessReplies]):
     def repeated(self, meta: Meta) -> AnyReply | None:
         """Return the reply to a duplicate command, or None if the command is new.
 
-        Below the floor the reply was evicted, so the outcome is unknown here.
+        If the sequence number is below `floor`, the cached reply was evicted, and the reply reports an unknown outcome.
         """
         known = self.rows.get(meta.origin)
         if known is None:
@@ -144,7 +144,10 @@ class ReplyCache(ExpiringTable[int, _ProcessReplies]):
         known.keep(meta.sequence, reply)
 
     def dump(self, expand: Expand = expand_rows) -> object:
-        """Return all rows, but only their number for a digest: error texts may differ between Python versions."""
+        """Dump the cache for comparison.
+
+        A digest gets only the row count, as error texts vary between Python versions.
+        """
         return super().dump() if expand is expand_rows else len(self.rows)
 
     def check_invariants(self) -> None:

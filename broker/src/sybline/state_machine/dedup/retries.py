@@ -48,7 +48,7 @@ class OutcomeRange(NamedTuple):
 
 
 class RangesRow(Stored, frozen=True):
-    """The ranges of one session, oldest first, column by column."""
+    """The checkpoint record of one session's recent ack, nack and reject ranges, as columns, oldest first."""
 
     consumer: bytes
     scopes: bytes

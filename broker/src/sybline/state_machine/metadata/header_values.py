@@ -1,6 +1,6 @@
 """Reads the values in a stored header set, for the routes that depend on them (R-11 to R-13).
 
-A set is an encoded protobuf `Headers`, or AMQP properties behind a byte with which no protobuf message begins.
+A set is either an encoded protobuf `Headers`, or AMQP properties prefixed by a marker byte that is invalid in protobuf.
 """
 
 from collections.abc import Iterator, Mapping

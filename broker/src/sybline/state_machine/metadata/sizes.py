@@ -37,7 +37,7 @@ def average_size(size_bytes: int) -> int:
 
 
 def join_sizes(runs: Iterable[tuple[int, int]]) -> "Iterator[tuple[int, int, array[int] | None]]":
-    """Join consecutive (count, size) runs, and yield the count, size and own sizes of each result.
+    """Merge consecutive (count, size) runs, and yield (count, size field, per-message sizes or None) for each result.
 
     One run is far cheaper to lease and ack than one for each message. But memory is reserved by the average size of a
     run, so large bodies stay apart. So do empty ones, which readers would take for removed messages.

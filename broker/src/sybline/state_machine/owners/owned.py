@@ -163,8 +163,8 @@ def _check_roles(state: State, command: ApplyUser) -> Rejected | None:
 def _set_password(state: State, meta: Meta, user: User, command: ApplyUser) -> None:
     """Store the owner and rotate the password.
 
-    Only a delivered password becomes the previous one. An owner that crashes before it delivers a new password tries
-    again with another, and that must not displace the password that clients have.
+    The old password becomes the previous one only if the controller delivered it to clients. A controller that crashes
+    before delivery retries with another password, which must not displace the one that clients use.
     """
     owned = state.ownership.users.get(user.name)
     is_delivered = owned is None or bool(owned.password_version)
@@ -198,7 +198,7 @@ def _enable_restored_user(state: State, user: User) -> None:
 
 
 def _set_roles(state: State, user: User, own: Role, others: tuple[str, ...], vhost: int) -> None:
-    """Give a user exactly these roles in a virtual host. DENY stays, because it may be an incident response."""
+    """Set a user's roles in a virtual host. DENY is kept, because the user may have been disabled after an incident."""
     existing = state.accounts.role(own.name)
     if existing is None:
         state.accounts.add_role(own)

@@ -111,7 +111,7 @@ _programs: Final = _Programs()
 
 
 def _weigh(node: Node) -> tuple[int, int]:
-    """Return a bound of the size and time of a node's steps: outside a loop, and inside one."""
+    """Return a regex node's worst-case cost as (outside a loop, inside a loop)."""
     match node:
         case Group(branches):
             parts = [_weigh(each) for branch in branches for each in branch] + [(1, _LOOP_WEIGHT)] * len(branches)
@@ -241,7 +241,7 @@ def _choose(steps: Sequence[_Step], at: int, subject: _Subject) -> int:
 
 
 def _loop(body: _Step, identity: object, at: int, subject: _Subject) -> int:
-    """Return only the positions that this loop has not returned before, so that nested loops do not multiply."""
+    """Match a repeated group. Only newly reached positions are returned, to bound the cost of nested loops."""
     reached = before = subject.known.get(identity, 0)
     while at := at & ~reached:
         reached |= at

@@ -50,7 +50,7 @@ def compile_pattern(expression: str) -> NamePattern:
 
 
 def _split_lookaheads(atoms: list[str]) -> list[tuple[list[str], bool]]:
-    """Return expressions without lookaheads, each with whether a name must match it or must not."""
+    """Split leading lookaheads into separate patterns, and return (atoms, must match) pairs."""
     parts: list[tuple[list[str], bool]] = []
     while atoms[:1] == ["^"] and atoms[1:] and atoms[1] in _LOOKAHEADS:
         depths = _find_depths(atoms)

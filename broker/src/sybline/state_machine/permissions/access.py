@@ -60,11 +60,10 @@ def authenticate(state: State, caller: Caller) -> Rejected | None:
 
 
 def has_session(state: State, caller: Caller, user: str) -> bool:
-    """Return whether the session of a caller, whose user this is, has a valid token.
+    """Return whether the caller has a valid session as `user`.
 
-    For an external session, the member checked the token before proposing, so only a revocation since then matters. A
-    valid token implies that its user exists (U-3). Its consumer id is never empty, so it cannot match a message without
-    a holder (N-7).
+    External tokens were verified before the proposal, so only revocation is checked. A valid session implies an
+    existing user (U-3) and a non-empty consumer id, which cannot match an unleased message (N-7).
     """
     # `is_external`, without a call per message.
     if len(caller.consumer) == EXTERNAL_BYTES and state.version >= versions.EXTERNAL_SESSIONS:

@@ -115,7 +115,10 @@ class DeclareReplyQueue(Struct):
 
 
 def _may_use_reply_queue(who: Subject, action: Action, name: str) -> bool:
-    """Return whether the user may reply to this queue or read its replies. If it is gone, the user may learn that."""
+    """Return whether the user may publish to or consume from a reply queue.
+
+    A missing reply queue passes too, so that the user gets "not found" instead of "denied".
+    """
     if action not in _MESSAGE_ACTIONS or not _is_open_reply_name(who, action, name):
         return False
     queue, bound = who.vhost.queues.get(name), who.vhost.routing.keys.get(name)

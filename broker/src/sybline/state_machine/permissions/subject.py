@@ -48,10 +48,10 @@ class Subject(Struct, gc=False):
     def check(
         self, action: Action, name: str, needs: Sequence[Need] | None = None, by_roles: Verdict | UnsetType = UNSET
     ) -> Verdict:
-        """Combine roles and expressions: one of them must allow an operation, and no role may deny it.
+        """Return a rejection unless a role or a permission pattern allows the action, and no role denies it.
 
-        `needs` is what the expressions must match, and `by_roles` the verdict of the roles. Both default to those for
-        the action on the name.
+        `needs` overrides the permissions that the patterns must grant, and `by_roles` the verdict of the roles. By
+        default both are derived from `action` and `name`.
         """
         grant, expressions = self.grants.get(action), self.grants.expressions
         if by_roles is UNSET and grant is not None:
@@ -128,7 +128,7 @@ class Subject(Struct, gc=False):
         return forbidden(action, entity, f"topic {access}", key)
 
     def check_list(self, action: Action, queue: str, entries: frozenset[str] | None) -> Verdict:
-        """Deny an action if one side of a queue's access list has neither the user nor one of its roles (A-5)."""
+        """Deny an action if the queue's producer or consumer list has neither the user nor one of its roles (A-5)."""
         if entries is None or self.user.name in entries:
             return None
         if any(ROLE_PREFIX + role.name in entries for role in self.user.effective_roles(self.vhost.number)):

@@ -109,7 +109,7 @@ def _check_forwarding(who: Subject, source: str, exchange: str, by_roles: Verdic
 
 
 def _check_target(who: Subject, exchange: str, key: str) -> Verdict:
-    """Return whether roles allow forwarding to this target. Without a key, messages keep their own."""
+    """Return a rejection unless roles allow forwarding to this target. An empty `key` needs all routing keys."""
     if exchange == BY_QUEUE_NAME:  # Any queue may get that name later, whatever its routing keys are.
         key, may_create = "", who.role_covers(_CREATE, "")
     else:
@@ -163,8 +163,8 @@ class ChangeBinding(Struct):
 class SendMethod(Struct):
     """The permission check for any AMQP declare or bind. An actual change also needs its command's permission.
 
-    Roles let a client repeat a declaration that it could not make, and an administrator may declare for an import.
-    RabbitMQ allows neither, so a user without a role needs the expressions.
+    A user with a role may redeclare an object that it could not create, and an administrator may declare objects for an
+    import. RabbitMQ allows neither, so a user without a role needs matching permission patterns.
     """
 
     action: Action
@@ -196,5 +196,5 @@ class ManageAllQueues(Struct):
 
 
 def change_policy(*, is_operator: bool) -> Perform | ManageAllQueues:
-    """Return the operation that changes a policy. An operator policy also constrains those who manage all queues."""
+    """Return the permission check for a policy change. Operator policies need the permission to manage the cluster."""
     return Perform(Action.MANAGE_CLUSTER) if is_operator else ManageAllQueues(by_policy=True)

@@ -1,4 +1,4 @@
-"""Deletes queues, on request or because they are temporary (Q-4, Q-5, F-10, F-11). These are parts of an effect."""
+"""Deletes queues, on request or because they are temporary (Q-4, Q-5, F-10, F-11). These functions mutate the state."""
 
 from typing import Final
 
@@ -16,7 +16,7 @@ RETIRED_PER_ENTRY_MAX: Final = 200  # Each takes up to 100 us.
 def retire(state: State, queue: Queue, reason: str = removal.QUEUE_DELETED) -> bool:
     """Delete a temporary queue, or return False if a later log entry has to try again.
 
-    From version 4 on, its dead letters that can move go first, so that no backlog of the cluster loses them.
+    From version 4 on, its movable dead letters are moved first, so that they are not lost when ticks fall behind.
     """
     if state.version >= versions.QUEUE_EXPIRY_WAITS:
         if state.retired_queues >= RETIRED_PER_ENTRY_MAX:

@@ -1,6 +1,6 @@
 """Updates a queue's throttle and group scheduling from its options (F-14 to F-18). `leasing.py` enforces them.
 
-These functions are parts of an effect and cannot fail.
+These functions mutate the state while a command is applied, and cannot fail.
 """
 
 from itertools import islice

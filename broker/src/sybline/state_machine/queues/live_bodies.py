@@ -53,11 +53,14 @@ class _LiveRunCollector:
 
     @property
     def runs_max(self) -> int:
-        """Return how many runs the next message list may add. Too low a limit would waste the other lists' scans."""
+        """Return how many runs the next message list may add.
+
+        There is a minimum, because a list that is cut short also cuts the results of all others.
+        """
         return max(self.left, self.budget // (len(self.parts) + 1), _RUNS_EACH_MIN)
 
     def add(self, rows: list[_Row]) -> None:
-        """Add the rows of one list. The caller stops at one more than `runs_max`, which shows that there are more."""
+        """Add one message list's live runs. An extra row beyond `runs_max` marks truncation, and lowers `end`."""
         if len(rows) > self.runs_max:
             self.end = min(self.end, rows.pop()[0])
         if rows:
@@ -160,7 +163,7 @@ def _without_discarded(discarded: Sequence[tuple[int, int]], part: BodyPart, sta
 
 
 def _estimate_retained(segments: list[IndexSegment], start: int, end: int) -> tuple[int, int]:
-    """Count the segments that lie within the range, and a share of those that cross one of its ends."""
+    """Estimate the retained runs and bytes in [start, end), prorating the segments that overlap it only partly."""
     runs = body_bytes = 0
     for each in (segment.summary for segment in segments):
         inside, width = min(end, each.ceiling) - max(start, each.lowest), each.ceiling - each.lowest

@@ -27,7 +27,7 @@ from sybline.util.ranges import Range, join_ranges, parts_outside
 
 
 def list_ids(queue: Queue, bodies: Range) -> list[Range]:
-    """Return the ids of the messages with these bodies, without those in the history of a stream."""
+    """Return the id ranges of the messages with bodies in this range, excluding a stream's retained messages."""
     return [(first := queue.moves.position(key), first + end - key) for key, end in _find_keys(queue, *bodies)]
 
 

@@ -1,6 +1,6 @@
 """Keeps the effective options of a queue in step with its definition and its policies (Q-9, V-6).
 
-These functions are parts of an effect and cannot fail.
+These functions mutate the state while a command is applied, and cannot fail.
 """
 
 from typing import Final

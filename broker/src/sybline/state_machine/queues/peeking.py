@@ -76,7 +76,7 @@ def _merge_all(queue: Queue, start: int) -> Iterator[tuple[MessageRange, str]]:
 
 
 def messages_at(queue: Queue, positions: Iterable[PositionRange]) -> Iterator[MessageRange]:
-    """Yield those of these messages that are in the queue. The caller may remove each before the next is yielded."""
+    """Yield the queue's messages at these positions, one by one. The caller may remove each one while iterating."""
     for position in (each.position + number for each in positions for number in range(each.count)):
         key = queue.moves.key_of(position)
         if key >= 0 and (span := next(queue.ranges(key, key + 1), None)) is not None:

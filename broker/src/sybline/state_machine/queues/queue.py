@@ -344,7 +344,7 @@ class Queue(QueueMessages):
         return _encoder.encode(trimmed(page))
 
     def _encode_options(self) -> dict[str, Any]:
-        """Return the fields of the page that `declared` and `policies` fill."""
+        """Return the checkpoint page fields for the queue's declaration and applied policies."""
         declared = self.declared
         fields: dict[str, Any] = (
             {"policies": AppliedPolicies(*declared.own, *self.policies)} if any(self.policies) else {}

@@ -1,6 +1,7 @@
 """Removes messages from a queue and counts the reason (G-3), or parks them as dead letters (D-4).
 
-These functions are parts of an effect and cannot fail. Their callers have already taken the ranges out of their lists.
+These functions mutate the state while a command is applied, and cannot fail. Their callers have already taken the
+ranges out of their lists.
 """
 
 from typing import Final, Literal

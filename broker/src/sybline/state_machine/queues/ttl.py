@@ -78,7 +78,8 @@ def _expire_first(state: State, queue: Queue, budget: int) -> int:
 def _size_expiry_step(state: State, queue: Queue, key: int, messages: int, budget: int) -> tuple[int, int]:
     """Return how many messages from `key` on expire in one step, and the units of work that this takes.
 
-    From version 4 on, dead letters beyond the entry's moves are parked as a range, so later messages need not wait.
+    From version 4 on, dead letters beyond the entry's move budget are parked as one range, so they do not delay later
+    expiries.
     """
     if messages == 1:
         return 1, 1

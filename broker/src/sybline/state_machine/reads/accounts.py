@@ -80,7 +80,7 @@ class AccountReads:
         return Caller(session.user, session.consumer)
 
     def login_of(self, consumer: bytes) -> VerifiedLogin | None:
-        """Return the JWT or certificate of a session, or None if it has ended or a password has opened it."""
+        """Return a session's verified JWT or certificate identity, or None for an ended or password-based session."""
         session = self._state.sessions.get(consumer)
         return None if session is None else session.login
 
@@ -102,7 +102,7 @@ class AccountReads:
         return NO_PERMISSION if needs_permissions and access.decide(self._state, identity, LOG_IN) else None
 
     def preview_login(self, login: VerifiedLogin) -> dict[int, tuple[listing.ListedUser, list[str]]] | Rejected:
-        """Return an identity's user in each virtual host, and its permissions where it may connect."""
+        """Map each virtual host to the user and operations that a login would get, or return a rejection."""
         state = self._state
         if isinstance(found := identity_login.find_user(state, login), Rejected):
             return found

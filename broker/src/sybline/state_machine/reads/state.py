@@ -210,7 +210,7 @@ class StateReads:
         return wait_lists.ROUTING_KEYS in self._state.waits.lists
 
     def unknown_routing_keys(self, most: int) -> tuple[int, list[tuple[int, int]]]:
-        """Return the number of the next queue that lacks keys, and the order keys and positions to look up."""
+        """Return the next queue whose dead letters await routing keys, and their (order key, position) pairs."""
         number = next(iter(self._state.waits.lists[wait_lists.ROUTING_KEYS]))
         return number, dead_letter_routes.unknown_keys(self._state, self._state.numbers[number], most)
 
@@ -230,7 +230,7 @@ class StateReads:
         return None if found is None else found.ready if found.turns is None else found.deliverable
 
     def supply(self, queue: QueueKey) -> tuple[int, int, Mapping[bytes, tuple[int, int, int]], bool] | None:
-        """Return `ready_messages`, the count of leases, `Queue.announced`, and whether `allowance` applies.
+        """Return (ready count, total deliveries, announced consumers, has flow control) for the lease scheduler.
 
         Return None if the queue is unknown.
         """
@@ -241,9 +241,9 @@ class StateReads:
         return ready, found.counted.delivered, found.announced, found.throttle is not None
 
     def allowance(self, queue: QueueKey, now_ms: int) -> tuple[int, int]:
-        """Return how many messages of an existing queue to ask for at this log time, and when to check again.
+        """Return (messages that flow control allows now, milliseconds until the next check) for an existing queue.
 
-        The latter is in milliseconds from now. It is 0 unless the rate limit is exhausted.
+        The delay is 0 unless the rate limit is exhausted.
         """
         found = self._state.queues[queue]
         if (throttle := found.throttle) is None:
@@ -340,7 +340,7 @@ class StateReads:
         return access.list_entries(found.producers), access.list_entries(found.consumers)
 
     def queue_owner(self, queue: QueueKey) -> Owner | None:
-        """Return the controller that manages a queue, or the queue whose dead letters it receives."""
+        """Return the controller that manages a queue. A dead-letter queue has the controller of its source queue."""
         found = self._state.queues.get(queue)
         return None if found is None else self._state.ownership.queues.get((found.source or found).key)
 

@@ -208,9 +208,9 @@ class VhostReads:
         return found is not None and found.traits.auto_delete and found.bindings > 0 and found.kept_until_ms <= at_ms
 
     def is_bound(self, command: AddBinding) -> bool:
-        """Return whether a command only repeats a binding to a named exchange.
+        """Return whether the binding that a command would add already exists.
 
-        Other arguments make no difference for a user who may not bind, and who relies on an administrator's binding.
+        Arguments are ignored if the user may not bind, because it then relies on a binding made by an administrator.
         """
         binding = Binding(command.exchange, command.routing_key, command.destination, command.to_exchange)
         if self._vhost.exchanges.has_variant(binding, command.arguments):

@@ -80,7 +80,7 @@ _readers_decoder = msgpack.Decoder(dict[str, NamedReader])
 
 
 class _SegmentRows:
-    """The segments as `LongList`. A window is one segment, because its page may have to be read from disk."""
+    """A stream's segments as a `LongList`. Each digest window is one segment, which may have to be read from disk."""
 
     def __init__(self, segments: list[IndexSegment]) -> None:
         self._segments = segments
@@ -138,7 +138,7 @@ class StreamHistory:
         return structs.replace(config, size=min(config.size, messages), max_bytes=max_bytes)
 
     def append(self, run: Run, index: int, now_ms: int, options: QueueFeatures, capacity: Capacity) -> None:
-        """Give the next offsets to messages that enter with the log entry `index`."""
+        """Append the messages of log entry `index`, and assign them the next offsets."""
         if is_new_batch := index != self.last_batch[0]:
             self.last_batch = index, self.next_offset
         if not self.segments:
@@ -158,7 +158,7 @@ class StreamHistory:
         self.segments.append(IndexSegment(Summary(self.next_offset, now_ms, now_ms, run.position, ceiling)))
 
     def trim_due_ms(self, options: QueueFeatures, body_bytes: int) -> int | None:
-        """Return the timer time at which the first segment is outside the retention, given the retained bytes."""
+        """Return when, in timer time, the oldest segment exceeds the retention. `body_bytes` is the retained size."""
         if not self.segments:
             return None
         first = self.segments[0].summary
@@ -208,7 +208,7 @@ class StreamHistory:
         return self.segments[at].offset_at(time_ms) if at < len(self.segments) else self.next_offset
 
     def segment_of(self, page: IndexPage) -> IndexSegment | None:
-        """Return the segment with exactly these offsets, if there is one."""
+        """Return the segment with the same offset range as `page`, or None."""
         at = bisect_left(self.segments, page.offset, key=_offset)
         found = (each for each in self.segments[at : at + 1] if each.summary.offset == page.offset)
         return next((each for each in found if each.summary.messages == page.messages), None)

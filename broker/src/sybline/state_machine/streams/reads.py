@@ -53,7 +53,7 @@ class StreamView:
     def seek(self, start: Start, now_ms: int, *, is_end: bool = False) -> int:
         """Return the offset of a start position, clamped to the retained range. `now_ms` is the log time.
 
-        Messages are stamped slightly early, so a time errs toward a longer range.
+        Message timestamps are slightly early, so a start time is moved back by SEEK_MARGIN_MS to miss no message.
         """
         history, calendar = self._history, self._state.calendar
         if start.kind == "time":
@@ -128,7 +128,7 @@ class StreamReads:
 
     @property
     def stream_appends(self) -> int:
-        """Return how often this object has appended to any stream."""
+        """Return a local counter of appends to any stream, for use with `grown_streams`."""
         return self._state.stream_appends
 
     def grown_streams(self, since: int) -> set[int] | None:
@@ -149,9 +149,10 @@ class StreamReads:
         return StreamView(self._state, found.number, found.history)
 
     def find_grace_periods(self, began_by_ms: int | None) -> Iterator[int]:
-        """Yield the streams whose grace period had begun by a log time, or with None, all that have one.
+        """Yield the numbers of the streams whose grace period began by the log time `began_by_ms` (None: at any time).
 
-        The period of an upgrade is over once the stream's virtual host has rejected a publish for lack of room.
+        A grace period from an upgrade has no start time. It qualifies once its virtual host has recently rejected a
+        publish for being full.
         """
 
         @cache

@@ -1,4 +1,4 @@
-"""How messages enter a stream, and how retention deletes them. These functions are parts of an effect."""
+"""Appends messages to streams and enforces retention. These functions mutate the state while a command is applied."""
 
 from array import array
 from typing import Final
@@ -38,7 +38,7 @@ def append(
 
 
 def trim_due(state: State) -> None:
-    """Delete the segments that have been outside the retention of their streams longest."""
+    """Delete segments that exceed their stream's retention, most overdue first, up to the per-tick limit."""
     if state.is_expiry_suspended:
         return
     for _ in range(TRIMMED_PER_TICK_MAX):
@@ -78,7 +78,7 @@ def update_grace_period(state: State, stream: Queue, options: QueueFeatures) -> 
 
 
 def begin_counting_headers(state: State) -> None:
-    """Start counting headers toward size retention, sparing for now the messages that this would delete at once."""
+    """Start counting headers toward size retention, with a grace period for messages that would be deleted at once."""
     for stream in state.streams.values():
         history = stream.history
         assert history is not None

@@ -131,7 +131,7 @@ def decide_store_offset(state: State, meta: Meta, command: StoreOffset) -> Decis
 
 
 def decide_reset_reader(state: State, meta: Meta, command: ResetReader) -> Decision:
-    """Decide a new offset for a named reader. Its instance may reconnect, and then continues there."""
+    """Decide ResetReader. The active consumer is fenced, and continues at the new offset if it reconnects."""
     if isinstance(history := _find_history(state, command, Action.PURGE_QUEUE), Rejected):
         return history
     if (known := history.readers.get(command.name)) is None:

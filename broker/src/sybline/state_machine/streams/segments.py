@@ -27,7 +27,7 @@ _info_decoder = msgpack.Decoder(DeadLetterInfo)
 
 
 class Retained(Delivery, frozen=True):
-    """Consecutive messages of a stream. Their `position`, which is their id, is their offset."""
+    """Consecutive messages of a stream. Here `position` is the stream offset, which also serves as the message id."""
 
     shift: int  # What to add to an offset to get the position of its body. It stays valid if the range is split.
     entered_ms: int  # In timer time.
@@ -143,7 +143,7 @@ class IndexSegment(Paged):
         self.is_closed = True
 
     def replace_runs(self, page: bytes) -> None:
-        """Take the runs from a peer's page. With b"", the runs are lost, and the offsets stay without bodies."""
+        """Replace the runs with a peer's copy of the page. With b"", the offsets remain, but their bodies are lost."""
         self.changes()
         self._runs = _Runs.decode(page)
 
@@ -159,7 +159,7 @@ class IndexSegment(Paged):
         return _Runs.decode(self._read_page(self.page))
 
     def read(self, offset: int) -> Iterator[Retained]:
-        """Yield the messages from one of its offsets on."""
+        """Yield the segment's messages from `offset` on."""
         firsts, positions, counts, sizes, times_ms, dead_letters = self._load()
         base = self.summary.offset
         if not firsts:  # No entry has the index 0, so readers find these bodies missing.

@@ -1,7 +1,7 @@
 """How a user or a queue is identified across virtual hosts (V-1).
 
-Commands, replies and the tables of a virtual host have plain names. Only what spans virtual hosts uses these. In the
-default virtual host both equal the plain name, so everything that earlier releases wrote belongs to it.
+Commands, replies and per-vhost tables use plain names; only cluster-wide tables use these qualified names. In the
+default virtual host the two are equal, so data from earlier releases belongs to it.
 """
 
 from functools import lru_cache

@@ -1,7 +1,7 @@
-"""How virtual hosts share the maxima of a cluster or a member (V-8, ADR-0028).
+"""Divides cluster-wide and per-member limits among virtual hosts (V-8, ADR-0028).
 
-One rule covers them all. A virtual host with `max_share` may use only that percentage of each. And beyond each maximum
-lies a reserve for those that use little, so that a leak in one without `max_share` does not stop the others.
+A virtual host with `max_share` may use only that percentage of each limit. Each limit also has an extra reserve for
+virtual hosts with low usage, so that a leak in one without `max_share` does not block the others.
 """
 
 from collections.abc import Callable

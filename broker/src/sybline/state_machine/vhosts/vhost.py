@@ -98,7 +98,10 @@ class Vhost:
         return tuple(queues[number] for number in sorted(queues)) or routes[0]
 
     def separate_keys(self, exchange: str, headers: bytes) -> list[str]:
-        """Return the keys in CC and BCC that are routed one by one. A named exchange matches all at once (R-13)."""
+        """Return the CC and BCC keys that need separate route lookups.
+
+        A named exchange matches all in one pass (R-13).
+        """
         is_named = exchange not in ("", BY_QUEUE_NAME)
         return [] if is_named and self.exchanges.matches_copies else header_values.read_copies(headers)
 

@@ -112,9 +112,9 @@ class CheckpointInfo:
         return self.root_bytes + sum(file.total_bytes for file in self.files)
 
     def has_in_history(self, index: int, term: int) -> bool | None:
-        """Return whether this entry is among those that the checkpoint covers, or None if its term is too old to tell.
+        """Return whether the checkpoint's history contains this entry, or None if its term is too old to tell.
 
-        A leader appends only one entry at each index, and what was committed of its term is a prefix of them.
+        The last committed index of each term is enough, because a term's committed entries are a prefix of its entries.
         """
         at = bisect_left(self.term_ends, (term, index))
         if at < len(self.term_ends) and self.term_ends[at].term == term:

@@ -338,7 +338,7 @@ class CheckpointStore:
     def _verify_reused(self, kept: list[PageFileInfo]) -> None:
         """Read reused page files from the device, because the log that could rebuild them is about to be compacted.
 
-        The files of a large state take turns, so that the cost of a checkpoint stays bounded.
+        For a large state, each checkpoint verifies only some files, in rotation, to bound its cost.
         """
         left = limits.CHECKPOINT_VERIFIED_BYTES
         for info in sorted(kept, key=lambda each: (each.number <= self._verified_file, each.number)):

@@ -56,7 +56,7 @@ class ColdName:
 
 
 def parse_cold_name(name: str) -> ColdName | None:
-    """Return the segments in the name of a rewritten file, or None if the name does not match."""
+    """Parse the name of a rewritten cold file, or return None if it is not one."""
     parts = name.removeprefix(PREFIX).split("-")
     if not name.startswith(PREFIX) or len(parts) != 3 or not all(p.isdecimal() for p in parts):
         return None

@@ -31,7 +31,7 @@ SegmentRanges = tuple[tuple[int, int], ...]
 
 
 def needed_ranges(names: Iterable[ColdName], first_of_log: int) -> SegmentRanges:
-    """Return the ranges that a checkpoint needs: these cold files, and the log from a segment on."""
+    """Return the segment ranges that a checkpoint needs: these cold files, and the log from `first_of_log` on."""
     ranges: list[tuple[int, int]] = []
     for name in names:
         if ranges and ranges[-1][1] + 1 == name.first:
@@ -66,7 +66,7 @@ class ColdTier:
         return self.files[at]
 
     def region(self, index: int, first_of_log: int) -> tuple[ColdFile | None, range]:
-        """Return the last file that begins at or before an entry, and the entries from there up to the next file."""
+        """Return the cold file at or before `index` (or None), and the index range from its start to the next file."""
         at = bisect_right(self.files, index, key=lambda file: file.base)
         end = self.files[at].base if at < len(self.files) else first_of_log
         return (self.files[at - 1], range(self.files[at - 1].base, end)) if at else (None, range(end))
@@ -195,7 +195,7 @@ class ColdStore:
     # ------------------------------------------------------------------ with a checkpoint
 
     def plan(self, leaving: list[Segment], first_of_log: int, has_live: HasLive) -> TierPlan:
-        """Decide which files the checkpoint that begins now needs. The segments `leaving` leave the log with it."""
+        """Plan which `leaving` log segments become cold files at a new checkpoint, and which files are dead."""
         becoming_cold = tuple(
             ColdFile.of_segment(segment)
             for segment in leaving
@@ -361,7 +361,7 @@ class ColdStore:
 
     @property
     def has_no_pending_cleanup(self) -> bool:
-        """Return whether the removal of replaced files has begun, and the new ones have their sidecars."""
+        """Return whether no replaced file is queued for removal, and no sidecar is waiting to be written."""
         return not self._to_remove and (
             self._is_full or all(file.has_sidecar or self.is_damaged(file) for file in self.tier)
         )

@@ -1,4 +1,4 @@
-"""Opens the cold files of a generation by their headers and sidecars, which shows those that are short or missing."""
+"""Opens a generation's cold files from their headers and sidecars, and detects truncated or missing files."""
 
 import contextlib
 from array import array
@@ -24,8 +24,8 @@ def choose_cold(
 ) -> tuple[list[ColdName], list[CorruptData]]:
     """Return the files to use for the needed segments, and an error for each gap. The other files are leftovers.
 
-    Several files may have the same segment. The widest one was made from the narrower ones, so it is used. Of equally
-    wide ones it is the newest.
+    If several files cover a segment, the one with the widest segment range wins, because it was compacted from the
+    others. Ties go to the newest.
     """
     ordered = sorted(names, key=lambda name: (name.first, -name.last, -name.number))
     chosen: list[ColdName] = []
@@ -75,7 +75,7 @@ def open_tier(
 
 
 def _cut_uncommitted(files: ReadableFiles, cold: ColdFile, checkpoint: CheckpointInfo) -> None:
-    """Drop the last entries of a segment if a leader has replaced them. The file with the replacements may be gone."""
+    """Drop a cold segment's trailing entries that a later leader overwrote, according to the checkpoint's history."""
     with contextlib.closing(SegmentReader(files)) as reader:
         while cold.offsets:
             last = reader.entry(cold, cold.next_index - 1)

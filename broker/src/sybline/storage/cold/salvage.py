@@ -45,7 +45,7 @@ def find_intact(files: ReadableFiles, cold: ColdFile, within: range, checkpoint:
 
 
 def merge_entries(files: ReadableFiles, intact: ColdFile | None, fetched: Mapping[int, Entry]) -> Iterator[Entry]:
-    """Yield the entries of a repaired file in order. A fetched entry replaces an intact one, which lacks bodies."""
+    """Merge intact and fetched entries in index order. A fetched entry wins, because the local one lacks bodies."""
     if intact is None:
         yield from (fetched[index] for index in sorted(fetched))
         return

@@ -36,8 +36,8 @@ class SegmentWriter:
     ) -> None:
         """`sequence` is the number of the tail. Both callbacks run in the writing thread.
 
-        `announce` prepares to store the number of the next segment, and may find the disk full. `named` stores it, when
-        the segment has its name, and needs no disk space.
+        `announce` preallocates the record of the next segment's number, and may fail on a full disk. `named` persists
+        that number once the segment file exists, and needs no disk space.
         """
         self._files = files
         self._file = file

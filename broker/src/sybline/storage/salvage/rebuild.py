@@ -63,7 +63,7 @@ def _shared_names(remains: SalvagedGeneration) -> Iterator[str]:
 
 
 def _committed_runs(remains: SalvagedGeneration) -> list[EntryRun]:
-    """Return the runs that are certain to precede the checkpoint, in order."""
+    """Return the salvaged entry runs that are known to be in the checkpoint's committed history, in order."""
     checkpoint, runs = remains.checkpoint, merged(remains.runs)
     ends = {**dict(checkpoint.term_ends), checkpoint.term: checkpoint.index}
     for run in reversed(runs):  # Checkpoints of releases up to 0.4.0 have no `term_ends`.

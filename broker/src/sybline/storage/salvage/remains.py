@@ -1,7 +1,7 @@
 """Finds what is intact in a damaged generation. Nothing is changed.
 
-A gap may hide a truncation, so the intact entries are not a log: some may have been replaced later. Each one is still
-the only entry with its index and term.
+A gap may hide a truncation record, so some intact entries may have been overwritten by a later leader. Index and term
+still identify each entry uniquely.
 """
 
 import contextlib
@@ -148,7 +148,7 @@ class SalvagedGeneration:
                         yield reader.entry(file, index)
 
     def _open_cold(self) -> list[ColdFile]:
-        """Return the rewritten cold files, unless the next generation takes them over with the checkpoint."""
+        """Open the rewritten cold files if no checkpoint survived. Otherwise the rebuilt generation inherits them."""
         names = (
             []
             if self.checkpoint.index

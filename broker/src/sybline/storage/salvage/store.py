@@ -86,7 +86,7 @@ class Salvage:
             yield from remains.copies(index)
 
     def configuration(self) -> Configuration:
-        """Return the newest configuration outside the generation in use."""
+        """Return the newest membership configuration that can be found without the current generation."""
         return newest_configuration(self._place, self.generations.values())
 
     def save_peers(self, configuration: Configuration) -> None:

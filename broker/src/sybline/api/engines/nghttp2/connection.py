@@ -62,7 +62,7 @@ class Connection:
         self._set_timer("alive", limits.GRPC_HANDSHAKE_S, partial(self._on_handshake_timeout, 0.0))
 
     def _on_handshake_timeout(self, granted_s: float) -> None:
-        """Drop a client whose handshake has timed out, unless this member itself has delayed new clients."""
+        """Abort a timed-out handshake, after extending its timeout by this member's own queueing delay."""
         delay_s = self.shared.lane.delay_s
         if delay_s > granted_s:
             self._set_timer("alive", delay_s - granted_s, partial(self._on_handshake_timeout, delay_s))

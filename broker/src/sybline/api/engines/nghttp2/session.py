@@ -76,7 +76,7 @@ class StreamEvents(Protocol):
     def on_half_close(self) -> None: ...
 
     def fill(self, room: memoryview) -> tuple[int, bool]:
-        """Write the next bytes of the response. Return their number, and whether more are waiting."""
+        """Copy the next response bytes into `room`. Return the byte count, and whether more bytes are pending."""
 
 
 class SessionEvents(Protocol):
@@ -168,7 +168,7 @@ class Http2Session:
         _check(_submit_headers(self._handle, is_last, stream_id, None, block.address, block.count, None))
 
     def submit_data(self, stream_id: int) -> None:
-        """Have the stream's `fill` called, as flow control allows, until nothing more is waiting."""
+        """Queue DATA frames. libnghttp2 pulls their bytes from the stream's `fill` as flow control allows."""
         _check(_submit_data(self._handle, 0, stream_id, _PROVIDER_ADDRESS))
 
     def reset(self, stream_id: int, code: ErrorCode) -> None:

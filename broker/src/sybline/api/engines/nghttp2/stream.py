@@ -1,4 +1,4 @@
-"""One call: it runs the handler, is its context, and sends its responses and its status."""
+"""One gRPC call: runs its handler, serves as the handler's context, and sends the responses and the status."""
 
 import asyncio
 from collections import deque

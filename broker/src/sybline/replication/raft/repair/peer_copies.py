@@ -38,7 +38,10 @@ class PeerCopies:
 
     # --- fetching ---
     def fetch_entries(self, needed: Bodies) -> Steps[dict[int, Entry | None]]:
-        """Return the first of these entries, at least one. An entry is None if no peer has all its needed bodies."""
+        """Fetch a non-empty prefix of the needed entries, by index.
+
+        An entry is None if no copy has all needed bodies.
+        """
         found: dict[int, Entry | None] = dict.fromkeys(list(needed)[:ENTRIES_PER_REQUEST])
         for index in found:
             own = (self._core.journal.recent(index), *self._salvaged(index))
@@ -114,7 +117,7 @@ class PeerCopies:
         return reply
 
     def on_message(self, peer: int, message: RepairRequest | RepairReply) -> None:
-        """Serve a request, or take a response unless it comes too late."""
+        """Serve a peer's repair request, or accept its response unless that is stale."""
         if isinstance(message, RepairRequest):
             self._serve(peer, message)
         elif message.request == self._request:

@@ -232,7 +232,7 @@ class Repairs:
         raise DataDamaged("no checkpoint can be written now")
 
     def _count_lost(self) -> Steps[None]:
-        """Count as lost the data that no voter has, and that this member still needs after catching up with them."""
+        """Update `lost` with the data that no voter could supply and that is still needed after catching up."""
         core, copies, (bodies, pages, *_) = self._core, self.copies, self._unfilled
         if not (bodies or pages) or copies.undecided:
             self.lost = LostData()

@@ -38,7 +38,7 @@ def follows_copies(queue: Queue, key: int) -> bool:
 
 
 def routing_key(state: State, queue: Queue, key: int) -> str | None:
-    """Return the routing key with which a message goes to the dead-letter exchange, or None if only the log has it."""
+    """Return a message's dead-letter routing key, or None if it must first be read from the log."""
     if queue.options.dead_letter_routing_key or queue.options.empty_dead_letter_routing_key:
         return queue.options.dead_letter_routing_key
     own = queue.marks_of(key).routing_key
@@ -54,7 +54,7 @@ def routing_key(state: State, queue: Queue, key: int) -> str | None:
 
 
 def destination(state: State, queue: Queue, key: int) -> tuple[str, str, bytes] | None:
-    """Return the arguments of `Vhost.route` for a dead letter, or None if only the log has its key or its headers."""
+    """Return a dead letter's (exchange, routing key, headers), or None if they must first be read from the log."""
     exchange, name = queue.options.dead_letter_exchange, routing_key(state, queue, key)
     if name is None:
         return None
@@ -102,9 +102,9 @@ def targets(state: State, queue: Queue, key: int) -> Sequence[Queue] | None:
 
 
 def named_target(vhost: Vhost, name: str, source: QueueType) -> Queue | None:
-    """Return the queue that a routing key of the default exchange reaches only by its name, from state version 4 on.
+    """Return the queue called `name` if dead letters reach it by name, without a binding (state version 4 and later).
 
-    Unless the source's type always means the queue of that name, it stands in only if no queue is bound to the key.
+    This is a fallback for a routing key without bindings, unless the source queue always dead-letters by queue name.
     """
     named = vhost.queues.get(name)
     if named is None or name in named.keys or not (source.dead_letters_by_name or name not in vhost.routing.keys):

@@ -1,8 +1,8 @@
 """Dead-lettering: to the queue's own dead-letter queue or through an exchange (D-2 to D-5, D-8 to D-11).
 
-A dead letter moves at once, or is parked until it has a route and room. A queue may drop those without a route
-instead. These functions are parts of an effect and cannot fail. Their callers have already taken the ranges out of
-their lists.
+A dead letter moves at once, or is parked until it has a route and room. A queue may drop those without a route instead.
+These functions mutate the state while a command is applied, and cannot fail. Their callers have already taken the
+ranges out of their lists.
 """
 
 from collections.abc import Collection

@@ -42,7 +42,7 @@ class DeadLetterInfo(Stored, frozen=True):
     }
 
     def copied_through(self, queue: str) -> tuple[str, ...]:
-        """Return the value of `copied_to` after the message is dead-lettered from this queue."""
+        """Return `copied_to`, with this queue added if the dead letter has CC or BCC keys."""
         is_new = self.has_copies and queue not in self.copied_to
         return (queue, *self.copied_to)[: limits.DEATHS_MAX] if is_new else self.copied_to
 

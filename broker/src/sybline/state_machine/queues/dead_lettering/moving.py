@@ -1,6 +1,6 @@
 """Whether a dead letter can leave its queue now, and how it enters its targets (D-2, D-8 to D-10).
 
-These functions are parts of an effect and cannot fail.
+These functions mutate the state while a command is applied, and cannot fail.
 """
 
 from typing import Final, NamedTuple
@@ -37,8 +37,7 @@ class _Plan(NamedTuple):
 def moves_left(state: State, queue: Queue) -> int:
     """Return how many more messages may be dead-lettered while the current log entry is applied.
 
-    Before version 4, each dead-letter queue has a budget of its own. What the entry has moved there has the first free
-    keys, so the last key tells the number.
+    Before version 4, the budget is per dead-letter queue, and its use is derived from that queue's last order key.
     """
     target, moved = queue.dead_letters, state.moved_dead_letters
     if target is not None and state.version < versions.SHARED_MOVE_BUDGET:
@@ -47,7 +46,7 @@ def moves_left(state: State, queue: Queue) -> int:
 
 
 def waits_for(state: State, queue: Queue, first: Parked) -> Causes:
-    """Return what keeps the first message of a parked range from moving, if anything."""
+    """Return the events, such as room in a target, that the first parked message awaits, or () if it can move."""
     span = first.span
     size_bytes = queue.body_bytes(span.key, 1, span.size_bytes)
     if queue.dead_letters is not None:

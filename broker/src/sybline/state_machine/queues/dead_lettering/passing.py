@@ -1,7 +1,7 @@
 """Sets blocked dead letters aside in lanes (per-route FIFOs) and retries them, to avoid head-of-line blocking (D-11).
 
-Every check of a dead letter counts as a move, so the budget of an entry bounds this work too. These functions are parts
-of an effect and cannot fail.
+Every check of a dead letter counts as a move, so the budget of an entry bounds this work too. These functions mutate
+the state while a command is applied, and cannot fail.
 """
 
 from typing import Final

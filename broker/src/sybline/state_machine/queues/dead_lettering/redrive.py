@@ -149,7 +149,7 @@ def _redrive(state: State, source: Queue, target: str, amount: int) -> int:
 
 
 def _next_move(source: Queue, first: MessageRange, target: str, messages_max: int) -> tuple[str, int]:
-    """Return the queue that the first messages of a range move to, and how many of them move there together."""
+    """Return the redrive target of a range's first message, and how many consecutive messages share that target."""
     keys = range(first.key, first.key + min(first.count, messages_max))
     name, alike = next(groupby(_target_name(source, key, target) for key in keys))
     return name, sum(1 for _ in alike)

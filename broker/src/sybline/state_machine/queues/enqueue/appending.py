@@ -1,6 +1,7 @@
 """The fast path for single-run publishes that fit into all their queues (ADR-0031).
 
-It only accepts. Whatever it declines goes to the rules of `publishing.py`, which decide every rejection, skip and drop.
+It never rejects. Any publish that it cannot store falls back to `publishing.py`, which decides rejections, skips and
+drops.
 """
 
 from collections.abc import Sequence
@@ -192,7 +193,7 @@ class Appender:
 
 
 def _find_room(route: _Route) -> tuple[int, int, int]:
-    """Return how many messages and bytes each queue accepts, and its part of the virtual host's free bytes."""
+    """Return the messages and bytes that fit into all queues of a route, and the vhost's free bytes per queue."""
     messages = body_bytes = _NO_LIMIT
     for queue in route.queues:
         config = queue.config

@@ -14,7 +14,10 @@ from sybline.state_machine.state import State
 
 
 def fill(state: State, parts: Sequence[Part], loads: dict[Queue, Load]) -> KeyRejected | None:
-    """Add as many leading messages of a key to the loads as all its queues accept, and reject the rest."""
+    """Accept the longest prefix of a routing key's messages that fits into all its queues, and reject the rest.
+
+    The accepted messages are added to `loads`.
+    """
     if state.version < versions.BISECTED_OVERFLOW:
         return _fill_by_size(state, parts, loads)
     prefixes = _Prefixes(parts)
@@ -44,7 +47,7 @@ class _Prefixes:
 
 
 def _find_cut(state: State, prefixes: _Prefixes, loads: dict[Queue, Load]) -> tuple[int, Queue | None]:
-    """Return a number of messages that all queues accept, and a queue that rejects the next one."""
+    """Return how many leading messages all queues accept, and a queue that rejects the next one."""
 
     def max_accepted_by(queue: Queue, too_many: int) -> int:
         def rejects(messages: int) -> bool:
@@ -64,7 +67,7 @@ def _find_cut(state: State, prefixes: _Prefixes, loads: dict[Queue, Load]) -> tu
 
 
 def _fill_by_size(state: State, parts: Iterable[Part], loads: dict[Queue, Load]) -> KeyRejected | None:
-    """Like `fill`, before version 5. Every queue decides again at each change of size."""
+    """The variant of `fill` before state version 5, which checks the room for each run of equally sized messages."""
     stored = 0
     for part in parts:
         is_scheduled = part.due_ms > 0

@@ -125,7 +125,7 @@ def fitting(state: State, queue: Queue, load: Load, messages: int, size_bytes: i
 
 
 def _plan_drop(state: State, queue: Queue, load: Load, over: int, over_bytes: int) -> tuple[int, int, int] | None:
-    """Return the first key, the messages and the bytes that the queue would drop, or None if that makes no room."""
+    """Return (first key, count, bytes) of the messages to drop for the load, or None if dropping cannot make room."""
     if not queue.config.size:  # It keeps nothing, so a message need not fit.
         return None if load.scheduled else (END, load.messages, load.body_bytes)
     dropped = dropped_bytes = inspected = 0

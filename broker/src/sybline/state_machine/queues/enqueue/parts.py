@@ -90,12 +90,12 @@ def uncounted_header_bytes(state: State, vhost: Vhost) -> int | None:
 
 
 def counts_all_headers(queue: Queue) -> bool:
-    """Return whether a queue is a stream with a retention by bytes, which needs the size of even small headers."""
+    """Return whether all header bytes count toward a queue's size, as in a stream with size-based retention."""
     return queue.history is not None and queue.history.counts_headers and queue.options.retention_bytes > 0
 
 
 def count_headers(parts: list[Part], headers: HeaderColumns, uncounted_bytes: int) -> list[Part]:
-    """Return the runs with the average size of their headers. Those of up to `uncounted_bytes` count as none."""
+    """Return the parts with `header_bytes` set to their average header size, ignoring sets up to `uncounted_bytes`."""
     if max(map(len, headers.sets), default=0) <= uncounted_bytes:
         return parts
     rows, number, counted = HeaderRows(headers), 0, []
@@ -115,7 +115,7 @@ def _due_times_ms(state: State, delivery_options: Iterable[DeliveryOptions]) -> 
 
 
 def _read_own_sizes(command: EnqueueFrame) -> "list[array[int] | None]":
-    """Return `Part.own_sizes` of each run. Raise ValueError if the frame is malformed."""
+    """Return each run's per-message sizes, or None for a uniform run. Raise ValueError if the frame is malformed."""
     sizes = column_from(NUMBERS, command.sizes)
     found: list[array[int] | None] = []
     messages = total = at = 0
@@ -176,7 +176,7 @@ def store_parts(
 ) -> list[KeyRejected]:
     """Append the messages to the queues of their routes, and return which queues skipped some.
 
-    `first` limits the number of messages for some key numbers.
+    `first` maps a routing key number to how many of its leading messages to store.
     """
     position = meta.index * limits.BATCH_MESSAGES_MAX + meta.first_number
     vhost = state.vhost_of(destinations.command.caller)

@@ -1,6 +1,6 @@
 """How messages enter a queue: with their marks and their TTL, at once or after a delay (F-1 to F-3, F-6, F-8).
 
-These functions are parts of an effect and cannot fail. Their callers have checked the room.
+These functions mutate the state while a command is applied, and cannot fail. Their callers have checked the room.
 """
 
 from array import array

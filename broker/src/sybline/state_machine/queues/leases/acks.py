@@ -79,7 +79,7 @@ class _Classification:
                 self._failed.append(AckFailure(part.position, part.messages, reason))
 
     def decision(self, *, leased: _Step, former: _Step, is_final: bool = False) -> Decision:
-        """Return the reply, or an effect that applies `leased` or `former` to each accepted range."""
+        """Return the reply, or an effect that calls `leased` on each leased range and `former` on each expired one."""
         reply = AckResult(self._repeated + sum(n for _, n in self._named), tuple(self._failed))
         if not self._named:
             return reply

@@ -75,7 +75,7 @@ class _Capacity:
         return fits
 
     def take_own(self, count: int, sizes: "array[int]") -> int:
-        """Like `take`, for messages of different sizes. `sizes` has as many as the message limit allows."""
+        """Like `take`, for messages of different sizes. The caller has already cut `sizes` to the message limit."""
         fits, needed = len(sizes), sum(sizes) + len(sizes) * _OVERHEAD_MAX
         if needed > self.bytes:
             ends = list(accumulate((size + _OVERHEAD_MAX for size in sizes), initial=0))
@@ -95,7 +95,7 @@ class _Capacity:
 
 
 class _Plan:
-    """The ranges that a lease command renews and leases, with numbers of messages. Only the last may be partial."""
+    """The (range, message count) pairs that a lease command will renew and lease. Only the last may be partial."""
 
     __slots__ = ("for_turns", "fresh", "ready", "renewed")
 
@@ -289,7 +289,7 @@ def _renew(state: State, queue: Queue, keys: list[int], lease_ms: int, *, is_end
 
 
 def _plan_range(into: list[tuple[MessageRange, int]], queue: Queue, span: MessageRange, capacity: _Capacity) -> None:
-    """Plan as many messages of a range as fit."""
+    """Add as many messages of a range to the lease plan as fit into the response."""
     if span.size_bytes < OWN_SIZES:
         fits = capacity.take(span.count, span.size_bytes)
     else:
@@ -389,7 +389,7 @@ def _take_from_next_groups(
 
 
 def _fit(queue: Queue, span: MessageRange, messages: int, capacity: _Capacity) -> bool:
-    """Shorten a range to as many of its first `messages` as fit, and return whether any do."""
+    """Shorten `span` to at most `messages` that fit into the response, and return whether any fit."""
     fitting: list[tuple[MessageRange, int]] = []
     span.count = messages
     _plan_range(fitting, queue, span, capacity)

@@ -1,6 +1,7 @@
 """Failed attempts and requeues: the attempt limit, delays and backoff (N-3, O-3, F-4, F-5).
 
-These functions are parts of an effect and cannot fail. Their callers have already taken the ranges out of their lists.
+These functions mutate the state while a command is applied, and cannot fail. Their callers have already taken the
+ranges out of their lists.
 """
 
 from functools import partial

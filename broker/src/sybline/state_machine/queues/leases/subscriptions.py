@@ -189,7 +189,7 @@ def note_use(state: State, queue: Queue, *, grace_ms: int = 0) -> None:
 
 
 def note_fetch(state: State, queue: Queue) -> None:
-    """Record a fetch as a use of the queue, which also covers the unlogged empty fetches after it."""
+    """Restart a queue's idle timer after a fetch, with a grace period for later empty fetches, which are not logged."""
     note_use(state, queue, grace_ms=queue.options.expires_ms // _UNNOTED_SHARE)
 
 

@@ -1,4 +1,4 @@
-"""Where the messages of each routing key of a publish go, with the headers on which that depends (R-11 to R-13)."""
+"""Resolves each routing key of a publish to its exchange, key and routing-relevant headers (R-11 to R-13)."""
 
 from collections.abc import Collection
 from typing import NamedTuple
@@ -18,7 +18,7 @@ class Destinations(NamedTuple):
     mixed: Collection[int] = ()  # The key numbers whose messages differ in such headers, and so have no single route.
 
     def of(self, number: int) -> tuple[str, str, bytes]:
-        """Return the arguments of `Vhost.route` for a key number."""
+        """Return (exchange, routing key, headers) for an index into the publish's routing keys."""
         stored = self.headers.get(number, b"")
         if stored and type(self.command) is EnqueueMoved:  # CC has made its copies at the source (P-10).
             stored = b""
@@ -34,9 +34,9 @@ def may_route_by_headers(vhost: Vhost, sets: Collection[bytes]) -> bool:
 
 
 def find_destinations(vhost: Vhost, command: Enqueue) -> Destinations:
-    """Return the destinations.
+    """Return a publish's destinations, with their headers where routing depends on them.
 
-    A member gives each header set a key number of its own if its route depends on headers.
+    For such routes, the proposing member gives each header set its own routing key entry.
     """
     if not isinstance(command, EnqueueFrame) or not may_route_by_headers(vhost, command.headers.sets):
         return Destinations(command, {})

@@ -169,7 +169,7 @@ def _check_limits(state: State, caller: Caller, exchange: Exchange, routing_key:
 
 
 def decide_remove_binding(state: State, _meta: Meta, command: RemoveBinding) -> Decision:
-    """Decide the removal of a binding, or of one of the arguments that it was made with (R-10)."""
+    """Decide RemoveBinding. If the binding exists with several argument tables, a given one is removed alone (R-10)."""
     binding = _find_binding(state, command)
     if isinstance(binding, Rejected):
         return binding

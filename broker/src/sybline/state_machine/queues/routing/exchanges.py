@@ -111,7 +111,7 @@ class Exchange:
 
     @property
     def matches_keys(self) -> bool:
-        """Return whether a binding gets only the messages with certain routing keys."""
+        """Return whether this exchange filters by routing key, as direct and topic exchanges do."""
         return self.kind in ("direct", "topic")
 
     @property
@@ -375,7 +375,10 @@ class Exchanges:
         self._incoming.setdefault((binding.destination, binding.to_exchange), {})[binding] = None
 
     def unbind(self, binding: Binding, now_ms: int | None = None) -> None:
-        """Remove a binding that exists, and an auto-delete exchange with its last one unless it is kept at `now_ms`."""
+        """Remove an existing binding.
+
+        An auto-delete exchange is deleted with its last binding, unless `keep` protects it at `now_ms`.
+        """
         if self._unindex(binding, now_ms):
             self.remove(binding.exchange, now_ms)
 

@@ -18,7 +18,7 @@ class RouteCaches:
         self._cost = 0
 
     def make_room(self, cache: dict[Any, Any], queues: int, header_bytes: int) -> None:
-        """Count a route that is about to be added to a cache."""
+        """Account for a route that is about to be cached, first clearing all caches if the shared limit is reached."""
         if self._cost >= _COST_MAX:
             while self._caches:
                 self._caches.popitem()[1].clear()

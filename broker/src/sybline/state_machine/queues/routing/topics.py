@@ -24,7 +24,7 @@ def has_wildcards(pattern: str) -> bool:
 
 
 def exceeded_limit(pattern: str) -> tuple[str, int] | None:
-    """Return what a pattern has too many of, and the limit, or None if it is valid."""
+    """Return the name and value of the limit that a pattern exceeds, or None if it is within all limits."""
     words = _words(pattern)
     if words.count(ANY_WORDS) > limits.TOPIC_HASHES_MAX:
         return f"'{ANY_WORDS}' wildcards", limits.TOPIC_HASHES_MAX

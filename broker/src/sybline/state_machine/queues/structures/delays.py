@@ -1,7 +1,7 @@
 """The messages of a queue that were nacked with a delay (O-3, F-5). They keep their keys, and so their place.
 
-In memory, the due times are a column, so ranges that differ only in them share a history. Pages have the format of all
-other ranges.
+Due times are kept in a separate column in memory, so ranges with different due times can share their delivery metadata.
+Checkpoint pages use the ordinary range format.
 """
 
 from array import array

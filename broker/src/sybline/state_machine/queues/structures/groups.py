@@ -17,7 +17,7 @@ _KEY_BYTES: Final = _KEY.size
 
 
 def group_number(name: str) -> int:
-    """Return the 64 bits that stand for a group, or 0 for no group. Groups that collide are merely ordered together."""
+    """Hash a group name to 64 bits, or return 0 for no group. A collision only makes two groups share one order."""
     return int.from_bytes(blake2b(name.encode(), digest_size=8).digest(), "little") or 1 if name else 0
 
 
@@ -39,7 +39,7 @@ class MessageGroup(Struct, gc=False):
         return key
 
     def count_consecutive(self) -> int:
-        """Return how many of its blocked messages follow each other in the queue, from the first one on."""
+        """Return how many of the group's leading blocked messages have consecutive order keys."""
         first = self.key_at(self.slots)
         return bisect_left(range(self.blocked), True, key=lambda at: self.key_at(self.slots + at) > first + at)
 

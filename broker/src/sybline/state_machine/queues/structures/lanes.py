@@ -1,8 +1,7 @@
 """Lanes: per-route FIFOs of parked dead letters, so that a blocked route does not hold up the others (D-11).
 
-A lane holds the ranges of one route in order, and only its first one is ever tried. It is listed under each event that
-could let that one move. Ranges get rising tickets, and the lowest ticket is tried first, so lanes that are released
-together keep their common order.
+Only the head of a lane is retried, and the lane is indexed by each event that could unblock it. Ranges get increasing
+tickets and the lowest is retried first, which preserves the order across lanes that are woken together.
 """
 
 from bisect import bisect_left, insort

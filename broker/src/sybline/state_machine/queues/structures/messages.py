@@ -153,7 +153,10 @@ class QueueMessages(Paged):
 
     @property
     def deliverable(self) -> int:
-        """`ready`, plus the blocked messages whose groups have a free slot. No command may read it."""
+        """The count of `ready` messages, plus blocked ones whose groups have a free slot.
+
+        Commands must not depend on it.
+        """
         return self.ready + (0 if self.turns is None else self.turns.deliverable)
 
     @property
@@ -203,7 +206,7 @@ class QueueMessages(Paged):
             yield from self.marked.scheduled(key, end)
 
     def with_own_sizes(self) -> Iterator[tuple[int, int]]:
-        """Yield key and number of all messages that have their sizes in `own_sizes`."""
+        """Yield (first key, count) for each range that stores per-message sizes in `own_sizes`."""
         return ((span.key, span.count) for span in self.ranges() if span.size_bytes >= OWN_SIZES)
 
     def holds_position(self, position: int) -> bool:
@@ -264,7 +267,10 @@ class QueueMessages(Paged):
     def enter(
         self, key: int, messages: int, size_bytes: int, now_ms: int, own_sizes: "array[int] | None" = None
     ) -> None:
-        """Append unmarked messages. `own_sizes` has their sizes if `size_bytes` has the OWN_SIZES bit."""
+        """Append messages without delivery options.
+
+        With the OWN_SIZES bit in `size_bytes`, `own_sizes` has their sizes.
+        """
         self.fresh.append(key, messages, size_bytes, min(now_ms // 1000, SECOND_MAX))
         self.account_for_added(key, messages, size_bytes, own_sizes)
 

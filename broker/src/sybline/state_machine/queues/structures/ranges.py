@@ -73,7 +73,7 @@ class MessageRange(Struct, array_like=True, forbid_unknown_fields=True, gc=False
         return self.avoid_until_ms > now_ms and self.holder == consumer
 
     def drop(self, count: int) -> None:
-        """Leave out the first messages."""
+        """Remove the first `count` messages from this range."""
         self.key += count
         self.count -= count
 
@@ -303,7 +303,10 @@ class RangeSet:
         return chunk.span(at)
 
     def part(self, start: int, end: int) -> tuple[int, MessageRange | None]:
-        """Return where the first covered or uncovered stretch of [start, end) ends, and its range if covered."""
+        """Return (stop, range) for the stored range at `start`, clipped to [start, end).
+
+        If `start` is in a gap, return (the end of the gap, None).
+        """
         if not self._firsts:
             return end, None
         number, at = self._find(start)

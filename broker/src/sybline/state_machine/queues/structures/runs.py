@@ -204,7 +204,7 @@ class Runs:
         return self._chunks[0].keys[self._head] + self._taken if self._chunks else None
 
     def size_of(self, key: int) -> int | None:
-        """Return the size of the run that has a key, or None if no run has it."""
+        """Return the message size field of the run that contains `key`, or None if there is no such run."""
         first = self.first_key()
         if first is None or key < first:
             return None
