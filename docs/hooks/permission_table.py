@@ -21,9 +21,9 @@ from sybline.state_machine.permissions.actions import (
     NAMED_ACTIONS,
     Action,
 )
-from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.permissions.privileges import IMPERSONATE, SEE_CLIENTS, SEE_CLUSTER
-from sybline.state_machine.permissions.questions import Question
+from sybline.state_machine.permissions.questions import AccessQuery
 from sybline.state_machine.permissions.subject import GuardedOperation
 from sybline.state_machine.permissions.topology import DefineExchange, DefineQueue, change_policy
 from sybline.state_machine.state import State
@@ -40,38 +40,41 @@ def _declare(*, dead_letter: bool = False, policy: QueueFeatures | None = None) 
 
 
 _OPERATIONS: Final[Mapping[str, Sequence[GuardedOperation]]] = {
-    "Publish to an exchange": [Question(Action.SUBMIT_BATCHED_MESSAGES, "EXCHANGE/KEY")],
-    "Publish to a queue or its routing key": [Question(Action.SUBMIT_BATCHED_MESSAGES, "KEY")],
-    "Consume, and ack or nack": [Question(Action.GET_MESSAGES, "QUEUE", amqp=True)],
-    "Peek": [Question(Action.PEEK_QUEUE, "QUEUE")],
-    "Purge": [Question(Action.PURGE_QUEUE, "QUEUE")],
-    "Redrive": [Question(Action.REDRIVE_QUEUE, "QUEUE-dlq")],
-    "Redrive to another queue": [Question(Action.REDRIVE_QUEUE, "QUEUE-dlq", "TARGET")],
+    "Publish to an exchange": [AccessQuery(Action.SUBMIT_BATCHED_MESSAGES, "EXCHANGE/KEY")],
+    "Publish to a queue or its routing key": [AccessQuery(Action.SUBMIT_BATCHED_MESSAGES, "KEY")],
+    "Consume, and ack or nack": [AccessQuery(Action.GET_MESSAGES, "QUEUE", amqp=True)],
+    "Peek": [AccessQuery(Action.PEEK_QUEUE, "QUEUE")],
+    "Purge": [AccessQuery(Action.PURGE_QUEUE, "QUEUE")],
+    "Redrive": [AccessQuery(Action.REDRIVE_QUEUE, "QUEUE-dlq")],
+    "Redrive to another queue": [AccessQuery(Action.REDRIVE_QUEUE, "QUEUE-dlq", "TARGET")],
     "Declare or change a queue": [_declare()],
     "Declare it with a dead-letter queue": [_declare(dead_letter=True)],
     "Declare it with a dead-letter exchange": [_declare(policy=QueueFeatures(dead_letter_exchange="TARGET"))],
     "Declare or change an exchange": [DefineExchange("EXCHANGE", "")],
     "Declare it with an alternate exchange": [DefineExchange("EXCHANGE", "TARGET")],
-    "Delete a queue, or likewise an exchange": [Question(Action.DELETE_QUEUE, "QUEUE")],
-    "Bind": [Question(Action.ADD_ROUTING_KEY, "EXCHANGE/KEY", "QUEUE")],
-    "Unbind": [Question(Action.DELETE_ROUTING_KEY, "EXCHANGE/KEY", "QUEUE")],
-    "Add a routing key to a queue": [Question(Action.ADD_ROUTING_KEY, "KEY", "QUEUE")],
-    "Remove a routing key": [Question(Action.DELETE_ROUTING_KEY, "KEY", "QUEUE")],
+    "Delete a queue, or likewise an exchange": [AccessQuery(Action.DELETE_QUEUE, "QUEUE")],
+    "Bind": [AccessQuery(Action.ADD_ROUTING_KEY, "EXCHANGE/KEY", "QUEUE")],
+    "Unbind": [AccessQuery(Action.DELETE_ROUTING_KEY, "EXCHANGE/KEY", "QUEUE")],
+    "Add a routing key to a queue": [AccessQuery(Action.ADD_ROUTING_KEY, "KEY", "QUEUE")],
+    "Remove a routing key": [AccessQuery(Action.DELETE_ROUTING_KEY, "KEY", "QUEUE")],
     "Change policies": [change_policy(is_operator=False)],
-    "Change access lists": [Perform(Action.MANAGE_QUEUE_ACCESS)],
+    "Change access lists": [PerformAction(Action.MANAGE_QUEUE_ACCESS)],
     "Manage members, settings, virtual hosts and operator policies": [change_policy(is_operator=True)],
     "See the members": [SEE_CLUSTER],
     "See the connections of all users": [SEE_CLIENTS],
-    "List users, roles and sessions": [Perform(Action.LIST_ACCOUNTS)],
-    "Create a user": [Perform(Action.CREATE_USER)],
-    "Delete a user, or end its sessions": [Perform(Action.DELETE_USER)],
-    "Create a role": [Perform(Action.CREATE_ROLE)],
-    "Delete a role": [Perform(Action.DELETE_ROLE)],
-    "Assign a role, or set tags": [Perform(Action.ASSIGN_ROLE)],
-    "Unassign a role, or clear expressions": [Perform(Action.UNASSIGN_ROLE)],
-    "Set expressions, or change topic permissions": [Perform(Action.CREATE_ROLE), Perform(Action.ASSIGN_ROLE)],
-    "Change your own password": [Perform(Action.CHANGE_PASSWORD)],
-    "Set another user's password": [*map(Perform, SET_PASSWORD_NEEDS)],
+    "List users, roles and sessions": [PerformAction(Action.LIST_ACCOUNTS)],
+    "Create a user": [PerformAction(Action.CREATE_USER)],
+    "Delete a user, or end its sessions": [PerformAction(Action.DELETE_USER)],
+    "Create a role": [PerformAction(Action.CREATE_ROLE)],
+    "Delete a role": [PerformAction(Action.DELETE_ROLE)],
+    "Assign a role, or set tags": [PerformAction(Action.ASSIGN_ROLE)],
+    "Unassign a role, or clear expressions": [PerformAction(Action.UNASSIGN_ROLE)],
+    "Set expressions, or change topic permissions": [
+        PerformAction(Action.CREATE_ROLE),
+        PerformAction(Action.ASSIGN_ROLE),
+    ],
+    "Change your own password": [PerformAction(Action.CHANGE_PASSWORD)],
+    "Set another user's password": [*map(PerformAction, SET_PASSWORD_NEEDS)],
     "Publish with another user's `user_id`": [IMPERSONATE],
 }
 

@@ -14,7 +14,7 @@ from pydantic import SecretStr
 from structlog.testing import capture_logs
 
 from sybline.app import MemberProcess, StartError
-from sybline.config import Loaded, load_settings
+from sybline.config import LoadedSettings, load_settings
 from sybline.config.settings import with_values
 from sybline.v1 import mq_pb2
 from tests.support.client import Client, logged_in
@@ -23,7 +23,7 @@ from tests.support.ports import free_port
 SECRET = "s3cret\n"
 
 
-def load(directory: Path, secrets: Mapping[str, str]) -> Loaded:
+def load(directory: Path, secrets: Mapping[str, str]) -> LoadedSettings:
     environment = {
         "RAFT_NODE_ID": "1",
         "DATA_DIR": str(directory),
@@ -36,7 +36,7 @@ def load(directory: Path, secrets: Mapping[str, str]) -> Loaded:
     return load_settings(None, {**environment, **secrets})
 
 
-def as_release_0_1_0(loaded: Loaded) -> Loaded:
+def as_release_0_1_0(loaded: LoadedSettings) -> LoadedSettings:
     """Return the settings with the secrets that the release would have read."""
     raw = {key: SecretStr(texts[0]) for key, texts in loaded.earlier_secrets.items()}
     assert len(raw) == 2
@@ -44,7 +44,7 @@ def as_release_0_1_0(loaded: Loaded) -> Loaded:
 
 
 @asynccontextmanager
-async def running(loaded: Loaded) -> AsyncIterator[str]:
+async def running(loaded: LoadedSettings) -> AsyncIterator[str]:
     broker = MemberProcess(loaded)
     await broker.start()
     try:

@@ -10,12 +10,12 @@ from typing import Any
 from sybline import limits
 from sybline.state_machine import commands, replies, versions
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.metadata.header_values import read_copies
+from sybline.state_machine.metadata.header_values import read_cc_keys
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderRows
-from sybline.state_machine.metadata.sizes import has_own_sizes
+from sybline.state_machine.metadata.sizes import has_mixed_sizes
 from sybline.state_machine.reads.state import QueueStats
 from sybline.state_machine.replies import Reason
-from sybline.util.binary import NUMBERS, column_from
+from sybline.util.binary import NUMBERS, column_from_bytes
 from tests.conservation.checker import Checker
 from tests.conservation.options import Options, read_arguments
 from tests.conservation.routing import Binding, Exchange, Topology
@@ -164,7 +164,7 @@ def _read_publish(command: Any, reply: Any, first: int, now_ms: int, machine: St
                 max(now_ms + marks.delay_ms, at_ms),
                 marks.ttl_ms or math.inf,
                 marks.priority,
-                cc=tuple(read_copies(_headers_of(command, number))),
+                cc=tuple(read_cc_keys(_headers_of(command, number))),
                 is_unroutable=bool(reasons),
                 skipped_by=frozenset(each.subject for each in applying if each.reason is Reason.SKIPPED),
             )
@@ -175,11 +175,11 @@ def _headers_of(command: commands.Enqueue, number: int) -> bytes:
 
 
 def _messages_of(command: commands.Enqueue) -> Iterator[tuple[int, int, commands.DeliveryOptions]]:
-    sizes = iter(column_from(NUMBERS, getattr(command, "sizes", b"")))
+    sizes = iter(column_from_bytes(NUMBERS, getattr(command, "sizes", b"")))
     marks = getattr(command, "delivery_options", ()) or [commands.NO_DELIVERY_OPTIONS] * len(command.runs)
     for run, its_marks in zip(command.runs, marks, strict=True):
         for _ in range(run.count):
-            yield run.key_number, next(sizes) if has_own_sizes(run.size_bytes) else run.size_bytes, its_marks
+            yield run.key_number, next(sizes) if has_mixed_sizes(run.size_bytes) else run.size_bytes, its_marks
 
 
 def _ids(ranges: Iterable[Any]) -> frozenset[int]:

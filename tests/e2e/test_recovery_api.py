@@ -12,7 +12,7 @@ from sybline_operator.manifests.common import Owner, Wanted
 from sybline_operator.manifests.configuration import ORDER_KEY
 from sybline_operator.names import CLUSTER_LABEL, GROUP, KIND, VERSION, Names
 from sybline_operator.planning import recovery
-from sybline_operator.planning.observation import FenceTarget, Observed, RecoveryRecord, RecoverySeen
+from sybline_operator.planning.observation import FenceTarget, Observed, ObservedRecovery, RecoveryRecord
 from sybline_operator.planning.steps import (
     BeginRecovery,
     CancelRecovery,
@@ -43,7 +43,7 @@ class Place:
     def do(self, step: Step) -> str:
         return execute_step(step, self.api, None, self.wanted, Observed(self.names, None))
 
-    def seen(self) -> RecoverySeen:
+    def seen(self) -> ObservedRecovery:
         return read_recovery(self.api, self.names, {}, NOW)
 
     def resource(self) -> Json:
@@ -92,28 +92,28 @@ def test_recovery_steps_are_idempotent_and_the_record_round_trips(place: Place) 
     record = record_of(place, victim)
     for _ in range(2):
         place.do(BeginRecovery(record))
-        assert place.seen() == RecoverySeen(record)
+        assert place.seen() == ObservedRecovery(record)
     place.do(BeginRecovery(record_of(place, FenceTarget("another", "", "", ""))))
-    assert place.seen() == RecoverySeen(record), "what was begun stays"
+    assert place.seen() == ObservedRecovery(record), "what was begun stays"
     for _ in range(2):
         place.do(FenceMember(victim))
         assert not place.is_there("Pod", place.pod)
         assert not place.is_there("PersistentVolumeClaim", place.claim)
     for _ in range(2):
         place.do(OrderRecovery(record))
-        assert place.seen() == RecoverySeen(record, is_ordered=True)
+        assert place.seen() == ObservedRecovery(record, is_ordered=True)
     for _ in range(2):
         place.do(FinishRecovery(7, "r"))
-        assert place.seen() == RecoverySeen()
+        assert place.seen() == ObservedRecovery()
 
 
 def test_cancelled_recovery_request_stays_recorded_until_it_is_removed_from_the_spec(place: Place) -> None:
     place.do(BeginRecovery(record_of(place, FenceTarget("", "", "", ""))))
     for _ in range(2):
         place.do(CancelRecovery("a quorum answers", "r"))
-        assert place.seen() == RecoverySeen(cancelled_request="r")
+        assert place.seen() == ObservedRecovery(cancelled_request="r")
     place.do(CancelRecovery("its request is gone"))
-    assert place.seen() == RecoverySeen()
+    assert place.seen() == ObservedRecovery()
 
 
 def test_recreated_pod_and_volume_are_not_fenced(place: Place) -> None:
@@ -127,7 +127,7 @@ def test_recovery_file_is_not_written_before_a_recovery_begins(place: Place) -> 
     with pytest.raises(ApiError, match="not found"):
         place.do(OrderRecovery(record))
     place.do(CancelRecovery("nothing was begun"))
-    assert place.seen() == RecoverySeen()
+    assert place.seen() == ObservedRecovery()
 
 
 def test_beginning_a_recovery_does_not_write_the_recovery_file(place: Place) -> None:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from sybline_operator import limits
 from sybline_operator.planning import recovery
 from sybline_operator.planning.decision import Goal, Plan
-from sybline_operator.planning.observation import FenceTarget, Observed, RecoveryRecord, RecoverySeen
+from sybline_operator.planning.observation import FenceTarget, Observed, ObservedRecovery, RecoveryRecord
 from sybline_operator.planning.plan import make_plan
 from sybline_operator.planning.steps import (
     BeginRecovery,
@@ -130,7 +130,7 @@ class LostWorld(World):
         return replace(
             seen,
             pods=pods,
-            recovery=RecoverySeen(
+            recovery=ObservedRecovery(
                 self.record, self.is_ordered, False, self.without_quorum_s, self.completed, self.cancelled_request
             ),
         )

@@ -8,7 +8,7 @@ import pytest
 
 from sybline_operator.planning.decision import Goal
 from sybline_operator.planning.plan import make_plan
-from sybline_operator.status import describe, member_rows, settings_of
+from sybline_operator.status import describe, member_rows, settings_state_of
 from tests.operator.planner_loop import settle
 from tests.operator.world import World, own_status
 
@@ -53,8 +53,8 @@ def test_next_step_is_reported_before_it_runs() -> None:
     ],
 )
 def test_member_status_shows_whether_its_config_is_applied(changed: dict[str, Any], told: str) -> None:
-    assert settings_of(replace(STATUS, **changed), FILE) == told
+    assert settings_state_of(replace(STATUS, **changed), FILE) == told
 
 
 def test_unresponsive_member_has_no_config_status() -> None:
-    assert settings_of(None, FILE) == ""
+    assert settings_state_of(None, FILE) == ""

@@ -9,7 +9,7 @@ from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.cluster.observe import parse_pod
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.workload import pod_template, template_hash
-from sybline_operator.planning.memory import memory_trouble
+from sybline_operator.planning.memory import find_memory_warning
 from sybline_operator.planning.observation import Observed
 from sybline_operator.planning.troubles import diagnose_pod
 from sybline_operator.reconcile import Context, reconcile
@@ -55,18 +55,18 @@ def test_pod_problem_reports_an_oom_kill(container: Json) -> None:
 
 def test_an_oom_kill_is_reported_for_a_day_after_the_member_recovered() -> None:
     recovered = {"state": {"running": {}}, "ready": True, "lastState": {"terminated": KILLED}}
-    trouble = memory_trouble(seen_with(recovered, limit="1Gi", now="2026-01-01T23:00:00Z"), "1Gi")
+    trouble = find_memory_warning(seen_with(recovered, limit="1Gi", now="2026-01-01T23:00:00Z"), "1Gi")
     assert trouble is not None
     assert (trouble.reason, trouble.text) == (
         "OOMKilled",
         f"orders-0: OOMKilled, last at {NOW}; the memory limit is 1Gi: raise spec.resources.limits.memory",
     )
-    assert memory_trouble(seen_with(recovered, limit="1Gi", now="2026-01-02T00:00:00Z"), "1Gi") is None
+    assert find_memory_warning(seen_with(recovered, limit="1Gi", now="2026-01-02T00:00:00Z"), "1Gi") is None
 
 
 @pytest.mark.parametrize(("limit", "is_low"), [("128Mi", True), (limits.MEMORY_LIMIT_MIN, False), ("", False)])
 def test_low_memory_limit_from_a_limit_range_is_detected(limit: str, is_low: bool) -> None:
-    assert (memory_trouble(seen_with({}, limit=limit), "") is not None) is is_low
+    assert (find_memory_warning(seen_with({}, limit=limit), "") is not None) is is_low
 
 
 def test_low_memory_limit_in_the_spec_only_warns(kube: Kube) -> None:

@@ -35,7 +35,9 @@ class _InProcess(KubernetesApi):
         method = kubernetes_api._METHODS[verb]
         status, answer = self._kube.instead(method, path) or self._answer(method, path, query, body)
         if status >= 300:
-            raise (kubernetes_api._Absent if status == 404 else kubernetes_api.ApiError)(verb, status, "rejected")
+            raise (kubernetes_api._NotFoundError if status == 404 else kubernetes_api.ApiError)(
+                verb, status, "rejected"
+            )
         return answer
 
     def _answer(self, method: str, path: str, query: Any, body: Any) -> Any:

@@ -11,18 +11,18 @@ from typing import Any
 from sybline_operator.cluster.claims import recorded
 from sybline_operator.names import Names
 from sybline_operator.planning.observation import (
-    ClaimSeen,
-    ConfiguredSeen,
-    IdentitySeen,
-    MemberSeen,
-    MembershipSeen,
-    MemberStatusSeen,
+    ConfiguredMember,
     Observed,
-    PodSeen,
-    Recorded,
-    RecoverySeen,
+    ObservedClaim,
+    ObservedIdentity,
+    ObservedMember,
+    ObservedMembership,
+    ObservedMemberStatus,
+    ObservedPod,
+    ObservedRecovery,
+    ObservedStatefulSet,
+    RecordedMember,
     StopVerdict,
-    WorkloadSeen,
 )
 from sybline_operator.planning.steps import (
     AddMember,
@@ -109,7 +109,7 @@ class World:
     may_grow: bool = True  # the storage class allows it
     workloads: int = 0  # how many StatefulSets there were
     leaderless: int = 0  # rounds since there was a leader
-    recorded: dict[int, Recorded] = field(default_factory=dict)  # as the status has it
+    recorded: dict[int, RecordedMember] = field(default_factory=dict)  # as the status has it
     pods: dict[int, Pod] = field(default_factory=dict)
     members: list[Member] = field(default_factory=list)
     leader: int = 0
@@ -262,19 +262,21 @@ class World:
     def observe(self) -> Observed:
         membership = None
         if self.has_quorum and self.leader:
-            membership = MembershipSeen(
+            membership = ObservedMembership(
                 self.version, self.cluster_uid, True, 1, tuple(self._seen(m) for m in self.members)
             )
         workload = None
         if self.has_workload:
-            workload = WorkloadSeen(self.replicas, {}, self.template, f"{self.template_gib}Gi", str(self.workloads))
+            workload = ObservedStatefulSet(
+                self.replicas, {}, self.template, f"{self.template_gib}Gi", str(self.workloads)
+            )
         seen = Observed(
             names=NAMES,
             workload=workload,
             pods=tuple(self._pod_seen(o, pod) for o, pod in sorted(self.pods.items())),
             membership=membership,
             identities={
-                NAMES.pod(o): IdentitySeen(self.disks[o], NAMES.pod(o), self.cluster_uid)
+                NAMES.pod(o): ObservedIdentity(self.disks[o], NAMES.pod(o), self.cluster_uid)
                 for o in self.pods
                 if self.runs(o)
             },
@@ -285,13 +287,13 @@ class World:
             has_seed=self.has_seed,
             bootstrapped_uid=self.bootstrapped_uid,
             # Long enough for the status, and never long enough for the offer of a recovery.
-            recovery=RecoverySeen(without_quorum_s=min(self.leaderless * ROUND_S, 60.0)),
+            recovery=ObservedRecovery(without_quorum_s=min(self.leaderless * ROUND_S, 60.0)),
             degraded_s=1_000.0 if self.template in self.refused else 0.0,
         )
         self.recorded = recorded({"members": member_rows(seen)})
         return seen
 
-    def _status(self, ordinal: int) -> MemberStatusSeen:
+    def _status(self, ordinal: int) -> ObservedMemberStatus:
         """Return a member's own status. It names a cluster only if the member is in the configuration."""
         disk = self.disks[ordinal]
         member = next((m for m in self.members if m.id == disk), None)
@@ -306,12 +308,12 @@ class World:
             last_index=index,
             commit_index=index,
             last_log_term=term,
-            configured=tuple(ConfiguredSeen(m.id, m.name, m.voter) for m in self.members) if member else (),
+            configured=tuple(ConfiguredMember(m.id, m.name, m.voter) for m in self.members) if member else (),
             session_store_unreachable_because="no answer" if self.pods[ordinal].template == CUT_OFF else "",
         )
 
-    def _claim_seen(self, ordinal: int, claim: Claim) -> ClaimSeen:
-        return ClaimSeen(
+    def _claim_seen(self, ordinal: int, claim: Claim) -> ObservedClaim:
+        return ObservedClaim(
             NAMES.claim(ordinal),
             str(claim.uid),
             claim.asked_gib * GIB,
@@ -321,9 +323,9 @@ class World:
             refused="" if self.may_grow else "not allowed",
         )
 
-    def _seen(self, member: Member) -> MemberSeen:
+    def _seen(self, member: Member) -> ObservedMember:
         healthy = self.healthy(member)
-        return MemberSeen(
+        return ObservedMember(
             id=member.id,
             name=member.name,
             address=member.address or NAMES.peer_address(member.name),
@@ -335,7 +337,7 @@ class World:
             lag_entries=member.behind,
         )
 
-    def _pod_seen(self, ordinal: int, pod: Pod) -> PodSeen:
+    def _pod_seen(self, ordinal: int, pod: Pod) -> ObservedPod:
         runs = self.runs(ordinal)
         is_hindered = pod.template == BESIDE
         is_in_trouble = pod.template in (BAD, ENDS, BESIDE)
@@ -346,7 +348,7 @@ class World:
         late_s = 1_000.0 if is_leaderless or pod.template in (MUTE, IDLE) else 0.0
         if is_in_trouble:
             late_s = max(late_s, pod.rounds * ROUND_S)
-        return PodSeen(
+        return ObservedPod(
             NAMES.pod(ordinal),
             ordinal,
             str(pod.uid),
@@ -468,9 +470,9 @@ class World:
             self.version += 1
 
 
-def own_status(member: int, **told: Any) -> MemberStatusSeen:
+def own_status(member: int, **told: Any) -> ObservedMemberStatus:
     """Return the status that a healthy member reports about itself, with some fields replaced."""
-    status = MemberStatusSeen(
+    status = ObservedMemberStatus(
         id=member,
         cluster_uid=77,
         configuration_version=1,

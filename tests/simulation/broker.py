@@ -13,7 +13,7 @@ from typing import cast, get_args
 from sybline.delivery.batcher import Batcher
 from sybline.errors import NotApplied, OutcomeUnknown, SyblineError
 from sybline.membership.configuration import MemberChange
-from sybline.replication.calls.leader_route import Intake, LeaderRoute
+from sybline.replication.calls.leader_route import LeaderRoute, ProposalAdmission
 from sybline.replication.calls.log_time import LogTime
 from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.calls.peer_calls import PeerCalls
@@ -164,7 +164,7 @@ class BrokerClients:
         self._log_time = LogTime(host.clock)
         self._log_time.follow(self.state.machine.now_ms)
         self._is_stamped = False
-        self._intake = Intake(node=node, log_time=self._log_time, wire=wire, counters=self._counters)
+        self._intake = ProposalAdmission(node=node, log_time=self._log_time, wire=wire, counters=self._counters)
         self._route = LeaderRoute(
             node=node,
             wire=wire,

@@ -136,7 +136,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "a repair can use a peer's salvage",
-        off(PeerCopies, "_own_copy", " or next(self._salvaged(index), None)", ""),
+        off(PeerCopies, "_own_copy", " or next(self._quarantined_copies(index), None)", ""),
         ("last copy in a salvage",),
     ),
     # --- damaged logs (ADR-0035)
@@ -170,7 +170,7 @@ MUTATIONS: tuple[Mutation, ...] = (
         off(
             LogRecovery,
             "_lower_floor_if_all_reported",
-            "self._witnesses <= self.exchange.reports.keys()",
+            "self._recovery_peers <= self.exchange.reports.keys()",
             "self.exchange.reports",
         ),
         LAST_WRITE,

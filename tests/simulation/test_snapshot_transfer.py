@@ -76,7 +76,7 @@ def installs(stage: Stage) -> bool:
 def test_a_snapshot_transfer_that_cannot_fit_does_not_start_and_sends_no_data(stage: Stage) -> None:
     fill(stage.disks[BEHIND])
     pass_heartbeats(stage, 1)
-    assert stage.nodes[BEHIND].lacks_room
+    assert stage.nodes[BEHIND].is_out_of_disk_space
     later = pass_heartbeats(stage, 20)
     assert len(later) == 20, "chunks are the heartbeats of a member that takes an image"
     assert {chunk.data for chunk in later} == {b""}
@@ -105,7 +105,7 @@ def test_snapshot_is_installed_once_disk_space_is_free_and_the_retry_delay_has_p
     pass_heartbeats(stage, RETRY_HEARTBEATS)
     assert installs(stage)
     pass_heartbeats(stage, RETRY_HEARTBEATS)
-    assert not stage.nodes[BEHIND].lacks_room
+    assert not stage.nodes[BEHIND].is_out_of_disk_space
 
 
 def test_chunks_are_pipelined_and_not_resent_on_a_slow_link(stage: Stage) -> None:
@@ -168,7 +168,7 @@ def test_a_disk_that_fills_up_during_a_snapshot_transfer_loses_only_the_snapshot
     pass_heartbeats(stage, 1)  # begun
     fill(disk, but=100)
     stage.exchange(LEADER, BEHIND)
-    assert stage.nodes[BEHIND].lacks_room
+    assert stage.nodes[BEHIND].is_out_of_disk_space
     assert set(disk.durable_files(stage.journal(BEHIND)._path.parent)) == names
     disk.capacity = UNLIMITED
     pass_heartbeats(stage, RETRY_HEARTBEATS)
@@ -187,7 +187,7 @@ def test_new_snapshot_transfer_waits_until_files_of_the_superseded_one_are_delet
     pass_heartbeats(stage, 2)
     assert behind.snapshot_progress == (0, 0)
     while stage.journal(BEHIND).is_removing_files:
-        assert not behind.lacks_room
+        assert not behind.is_out_of_disk_space
         stage.finish_background(BEHIND)
         pass_heartbeats(stage, 1)
     assert installs(stage)
@@ -200,7 +200,7 @@ def test_a_disk_that_is_full_when_the_snapshot_is_verified_loses_only_the_snapsh
     with mock.patch("sybline.storage.snapshot.adopt_tail", side_effect=no_space) as adopt_tail:
         stage.finish_background(BEHIND)
     adopt_tail.assert_called_once()
-    assert stage.nodes[BEHIND].lacks_room
+    assert stage.nodes[BEHIND].is_out_of_disk_space
     pass_heartbeats(stage, RETRY_HEARTBEATS)
     assert installs(stage)
 

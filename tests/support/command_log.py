@@ -118,7 +118,7 @@ from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
 from sybline.state_machine.metadata.headers import join_headers
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.replies import SessionOpened
 from tests.support.delivery_options import changed_features, random_features, random_marks
 from tests.support.queue_definitions import declaration_of, random_definition, stream_declaration
@@ -274,7 +274,7 @@ class CommandLog:
         return caller.in_vhost(vhost) if vhost and len(self.log) // 25 % 2 else caller
 
     def _able(self) -> list[Caller]:
-        return [c for c in self._callers if not self._machine.decide(c, Perform(Action.CREATE_ROLE))]
+        return [c for c in self._callers if not self._machine.decide(c, PerformAction(Action.CREATE_ROLE))]
 
     def _some_positions(self) -> Iterable[int]:
         recent = self._positions[-30:]

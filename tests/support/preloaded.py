@@ -96,11 +96,11 @@ def _shrink_files() -> None:
 
 def _serve_requests(modules: Sequence[str]) -> int:
     """Fork a member for each request. In a member, return its exit status."""
-    from sybline.cli.commands.serve import load_program
+    from sybline.cli.commands.serve import import_member_modules
     from sybline.cli.main import main
 
     if not modules:
-        load_program()
+        import_member_modules()
     defaults = importlib.import_module("sybline.auth.passwords").PasswordHasher.__init__.__kwdefaults__
     defaults["cost_n"] = CHEAP_COST_N
     for module in modules:

@@ -7,7 +7,7 @@ from msgspec import structs
 from sybline import limits
 from sybline.queue_options import DEFAULTS, InvalidOption, QueueOptions
 from sybline.state_machine.commands import DeclareQueue
-from sybline.state_machine.declared.queue_definition import derive_own
+from sybline.state_machine.declared.queue_definition import derive_options_without_policy
 from sybline.state_machine.declared.queue_requests import QueueRequest
 
 KEYS = {
@@ -57,7 +57,7 @@ def random_definition(rng):
 
 
 def declaration_of(caller, name, definition, key=""):
-    config, features = derive_own(definition)
+    config, features = derive_options_without_policy(definition)
     return DeclareQueue(caller, name, key or name, features=features, definition=definition, **structs.asdict(config))
 
 

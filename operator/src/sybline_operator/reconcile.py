@@ -20,7 +20,7 @@ from sybline_operator.cluster.common_metadata import common_metadata_writes
 from sybline_operator.cluster.console import POLLED_REASONS, console_condition, reconcile_console
 from sybline_operator.cluster.execute import execute_step, repair_workload
 from sybline_operator.cluster.given_definitions import GivenDefinitions, read_definitions
-from sybline_operator.cluster.given_secrets import unusable_values
+from sybline_operator.cluster.given_secrets import find_secret_problems
 from sybline_operator.cluster.idempotent_apply import (
     apply_if_changed,
     delete_if_owned,
@@ -376,7 +376,7 @@ class _Reconcile:
     def _why_no_pod_starts(self, seen: Observed) -> Iterator[str]:
         """Create the generated Secrets, and yield each missing or invalid input that would keep pods from starting."""
         yield from self._apply_secrets(seen)
-        yield from unusable_values(self._api, self._wanted)
+        yield from find_secret_problems(self._api, self._wanted)
         yield from self._wrong_definitions
 
     # --- objects whose changes restart no member ---

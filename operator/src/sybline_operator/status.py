@@ -18,8 +18,14 @@ from sybline_operator.names import CLIENT_PORT
 from sybline_operator.planning import recovery
 from sybline_operator.planning.decision import Goal, Plan
 from sybline_operator.planning.losses import TOO_FEW_VOTERS, majority, may_accept_clients, tolerance
-from sybline_operator.planning.memory import memory_trouble
-from sybline_operator.planning.observation import IntegritySeen, MemberSeen, MemberStatusSeen, Observed, Recorded
+from sybline_operator.planning.memory import find_memory_warning
+from sybline_operator.planning.observation import (
+    Observed,
+    ObservedIntegrity,
+    ObservedMember,
+    ObservedMemberStatus,
+    RecordedMember,
+)
 from sybline_operator.planning.reasons import REFUSALS, Refusal, refused
 from sybline_operator.planning.restarts import PendingRestart
 from sybline_operator.planning.troubles import (
@@ -84,7 +90,7 @@ def describe(
     status: Json = {
         "observedGeneration": generation,
         "phase": _phase(seen, plan, goal, last_error, done),
-        "nextStep": _short(news if plan.step is None else type(plan.step).__name__),
+        "nextStep": _truncate(news if plan.step is None else type(plan.step).__name__),
         "image": None if seen.workload is None else image_of(seen.workload.template),
         "replicas": len(seen.pods),
         "readyReplicas": ready,
@@ -190,14 +196,14 @@ def with_unready_reason(phase: str, ready: Condition, *, is_done: bool = True) -
     if ready.is_true or (ready.message and ready.message in phase):
         return phase
     if is_done:
-        return _short(f"{phase}; {ready.message or ready.reason}")
-    return _short(f"{ready.message}; {phase[:1].lower()}{phase[1:]}") if _cause_rank(ready) == 0 else phase
+        return _truncate(f"{phase}; {ready.message or ready.reason}")
+    return _truncate(f"{ready.message}; {phase[:1].lower()}{phase[1:]}") if _cause_rank(ready) == 0 else phase
 
 
 def with_memory_warning(phase: str, facts: list[Condition]) -> str:
     """Add the warning about memory to the column STATUS. It does not affect Ready, because the members serve."""
     warnings = [fact.message for fact in facts if fact.type == "MemorySufficient" and not fact.is_true]
-    return _short("; ".join([phase, *warnings]))
+    return _truncate("; ".join([phase, *warnings]))
 
 
 def refresh_in_s(status: Mapping[str, Any], now: str) -> float:
@@ -217,7 +223,7 @@ def merge_conditions(facts: list[Condition], before: list[Json], *, generation: 
             "type": fact.type,
             "status": value,
             "reason": fact.reason,
-            "message": _short(fact.message),
+            "message": _truncate(fact.message),
             "observedGeneration": generation,
             "lastTransitionTime": changed,
         }
@@ -240,13 +246,13 @@ def _phase(seen: Observed, plan: Plan, goal: Goal, last_error: str, done: str) -
     if goal.paused:
         return "Paused"
     if goal.spec_refused:
-        return _short(f"The spec is invalid: {goal.spec_refused}")
+        return _truncate(f"The spec is invalid: {goal.spec_refused}")
     if last_error:
-        return _short(f"Retrying: {last_error}")
+        return _truncate(f"Retrying: {last_error}")
     if plan.step is not None:
-        return _short(done or f"In progress: {type(plan.step).__name__}")
+        return _truncate(done or f"In progress: {type(plan.step).__name__}")
     if plan.waiting:
-        return _short(f"Waiting: {plan.waiting}")
+        return _truncate(f"Waiting: {plan.waiting}")
     serving = f"{seen.serving} of {goal.replicas} members serve"
     return f"{serving}; a restart is pending" if plan.refusal is Refusal.RESTART_WAITS else serving
 
@@ -313,7 +319,7 @@ def _recovery_condition(seen: Observed, goal: Goal) -> Condition:
 
 
 def _memory_condition(seen: Observed, goal: Goal) -> Condition:
-    trouble = memory_trouble(seen, goal.memory_limit)
+    trouble = find_memory_warning(seen, goal.memory_limit)
     if trouble is None:
         return Condition("MemorySufficient", True, "NoWarning")
     return Condition("MemorySufficient", False, trouble.reason, trouble.text)
@@ -333,7 +339,7 @@ def _progress(plan: Plan, *, has_failed: bool) -> str:
     return "Waiting" if plan.waiting else "Done"
 
 
-def _short(text: str) -> str:
+def _truncate(text: str) -> str:
     return text[: limits.STATUS_TEXT_CHARACTERS_MAX]
 
 
@@ -347,7 +353,7 @@ def member_rows(seen: Observed) -> list[Json]:
     return rows + [_unconfirmed_row(seen, pod.name) for pod in seen.pods if pod.name not in named]
 
 
-def _integrity(seen: IntegritySeen) -> Json:
+def _integrity(seen: ObservedIntegrity) -> Json:
     return {
         "damagedFiles": seen.damaged_files,
         "repairs": seen.repairs,
@@ -358,7 +364,7 @@ def _integrity(seen: IntegritySeen) -> Json:
     }
 
 
-def _member(seen: Observed, member: MemberSeen) -> Json:
+def _member(seen: Observed, member: ObservedMember) -> Json:
     verdict = seen.verdicts.get(member.id)
     lag_entries = 0 if member.caught_up else member.rough_lag
     blocked_by = "NO_VERDICT" if verdict is None else ("" if verdict.allowed else verdict.reason)
@@ -375,7 +381,7 @@ def _member(seen: Observed, member: MemberSeen) -> Json:
     }
 
 
-def _unconfirmed_row(seen: Observed, name: str, member: int = 0, known: Recorded | None = None) -> Json:
+def _unconfirmed_row(seen: Observed, name: str, member: int = 0, known: RecordedMember | None = None) -> Json:
     """Return a `status.members` entry with role "unknown", for a leaderless member or a pod that has not joined."""
     own = {"memberId": str(member)} if known is not None else {}
     return {"name": name, "role": "unknown", **own, **_pod_fields(seen, member, name)}
@@ -389,18 +395,18 @@ def _pod_fields(seen: Observed, member: int, name: str) -> Json:
         "version": status.version if status is not None else "",
         "node": pod.node if pod is not None else "",
         "claimUid": _claim_uid(seen, member, name),
-        "settings": settings_of(status, seen.settings_file),
+        "settings": settings_state_of(status, seen.settings_file),
         "ready": pod is not None and pod.ready,
-        "trouble": _trouble(seen, member, name),
+        "trouble": _describe_problems(seen, member, name),
     }
 
 
-def settings_of(status: MemberStatusSeen | None, file: str) -> str:
+def settings_state_of(status: ObservedMemberStatus | None, file: str) -> str:
     """Return a member's config status: "inForce" (applied), "pending", its rejection reason, or "" if unknown."""
     if status is None or not status.config_sha256:
         return ""
     if status.settings_refused_because:
-        return _short(status.settings_refused_because)
+        return _truncate(status.settings_refused_because)
     digest = hashlib.sha256(file.encode()).hexdigest()
     return "pending" if status.config_sha256 != digest or status.settings_pending else "inForce"
 
@@ -420,7 +426,7 @@ def _claim_uid(seen: Observed, member: int, name: str) -> str:
     return known.claim_uid if known is not None else ""
 
 
-def _trouble(seen: Observed, member: int, name: str) -> str:
+def _describe_problems(seen: Observed, member: int, name: str) -> str:
     pod = seen.pod_named(name)
     trouble = None if pod is None else diagnose_pod(pod, seen)
     texts = ["it has no pod"] if pod is None else ([trouble.text] if trouble else [])

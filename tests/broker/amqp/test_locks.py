@@ -138,7 +138,7 @@ async def test_idle_exclusive_consumer_of_a_dead_member_is_removed_with_its_conn
 async def test_a_restarted_member_releases_only_its_own_earlier_locks(member: Amqp, at: int, is_released: bool) -> None:
     connect_at(member, at)
     member.api.log.apply(OWN_QUEUE)
-    await dead_members.release_earlier_locks(member.context)
+    await dead_members.release_locks_of_previous_processes(member.context)
     assert (member.api.log.machine.lock_holder("own") != LOGIN.consumer) == is_released
 
 

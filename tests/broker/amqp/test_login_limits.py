@@ -7,7 +7,7 @@ import pytest
 
 from sybline import limits
 from sybline.amqp import connection, server
-from sybline.amqp_codec.fields import encode_table, with_length
+from sybline.amqp_codec.fields import encode_table, with_length_prefix
 from tests.amqp_suites.differential.frames import METHOD, frame
 from tests.support.amqp import END, HEARTBEAT, PROTOCOL_HEADER, Amqp, AmqpClient, method_frame, serving_amqp
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
@@ -32,14 +32,16 @@ WANTS_CLOSE = encode_table({"capabilities": {"authentication_failure_close": Tru
 
 def start_ok(properties: bytes = WANTS_CLOSE, mechanism: bytes = b"PLAIN", response: bytes = b"") -> bytes:
     response = response or f"\0{ADMIN}\0{ADMIN_PASSWORD}".encode()
-    fields = with_length(properties, 4) + with_length(mechanism, 1) + with_length(response, 4) + b"\0"
+    fields = (
+        with_length_prefix(properties, 4) + with_length_prefix(mechanism, 1) + with_length_prefix(response, 4) + b"\0"
+    )
     return frame(METHOD, 0, b"\0\x0a\0\x0b" + fields)
 
 
 def nested(depth: int) -> bytes:
     table = b""
     for _ in range(depth - 1):
-        table = b"\0F" + with_length(table, 4)
+        table = b"\0F" + with_length_prefix(table, 4)
     return table
 
 

@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from pamqp import decode, encode
 
 from sybline import limits
-from sybline.amqp_codec.fields import MalformedData, decode_table, encode_table, split_table, with_length
+from sybline.amqp_codec.fields import MalformedData, decode_table, encode_table, split_table, with_length_prefix
 from tests.support.amqp_values import SENT_TABLES, TABLES, as_decoded, typed
 
 _SIZES = {"t": 1, "b": 1, "B": 1, "s": 2, "u": 2, "I": 4, "i": 4, "l": 8, "L": 8, "f": 4, "d": 8}
@@ -27,7 +27,7 @@ def test_tables_encoded_by_pamqp_are_decoded_and_split_correctly(table: dict[str
 @pytest.mark.slow
 @given(SENT_TABLES)
 def test_pamqp_decodes_an_encoded_table_to_its_values(table: dict[str, Any]) -> None:
-    data = with_length(encode_table(as_decoded(table)), 4)
+    data = with_length_prefix(encode_table(as_decoded(table)), 4)
     size, decoded = decode.field_table(data)
     assert (size, typed(decoded)) == (len(data), typed(table))
 
@@ -37,7 +37,7 @@ def test_every_type_of_number_has_the_size_and_sign_that_pamqp_reads() -> None:
     for code, size in _SIZES.items():
         for octets in (b"\0", b"\1", b"\x80\1", b"\xc0\xff", b"\x7e\xff"):
             data = b"\1a" + code.encode() + (octets * 8)[:size] + b"\1zV"
-            assert typed(decode_table(data)) == typed(decode.field_table(with_length(data, 4))[1]), data
+            assert typed(decode_table(data)) == typed(decode.field_table(with_length_prefix(data, 4))[1]), data
 
 
 def test_a_decimal_is_signed_as_pamqp_encodes_it() -> None:
@@ -61,7 +61,7 @@ def test_truncated_table_entry_is_malformed(table: dict[str, Any]) -> None:
 
 def test_value_extending_past_the_end_of_its_table_is_malformed() -> None:
     with pytest.raises(MalformedData, match="extends beyond"):
-        decode_table(b"\1aF" + with_length(b"\1bS\0\0\0\3", 4) + b"\1cV")
+        decode_table(b"\1aF" + with_length_prefix(b"\1bS\0\0\0\3", 4) + b"\1cV")
 
 
 def test_an_unknown_type_is_reported() -> None:

@@ -8,7 +8,7 @@ import pytest
 from sybline import limits
 from sybline.api.messaging import publish_options
 from sybline.api.messaging.publish_frame import RejectedMessages
-from sybline.api.messaging.publish_outcome import find_unstored
+from sybline.api.messaging.publish_outcome import find_rejected_and_skipped
 from sybline.delivery.scheduler import ready_runs
 from sybline.service.validation import invalid
 from sybline.state_machine import versions
@@ -179,7 +179,7 @@ def test_skipped_queues_are_reported_only_for_stored_messages() -> None:
         KeyRejected(0, Rejected(Reason.QUEUE_FULL, "large", (4, 4, 1)), stored=4),
     )
     invalid_row = RejectedMessages(12, 1, invalid("priority", "too high"))
-    rejected, skipped = find_unstored([PartRejected(9, 17, keys)], 10, rows, [invalid_row])
+    rejected, skipped = find_rejected_and_skipped([PartRejected(9, 17, keys)], 10, rows, [invalid_row])
     assert [(each.first, each.messages) for each in rejected] == [(12, 1), (16, 2)]
     assert skipped == [(11, 1, "small"), (14, 2, "small")]
 

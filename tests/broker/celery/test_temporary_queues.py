@@ -139,7 +139,7 @@ async def test_process_exit_deletes_own_result_queues_but_not_those_of_the_paren
         if is_forked:
             results._owned[f"temporary/{OID}"] = os.getppid(), connection.connection.broker
         RESULTS(connection.default_channel).declare()
-        results.delete_owned()
+        results.delete_own_result_queues()
 
     await use(api, program)
     assert api.log.machine.vhost(0).queue_names() == [f"temporary/{OID}"] * is_forked
@@ -152,7 +152,7 @@ async def test_a_process_that_still_consumes_results_exits_without_a_warning(
         Consumer(connection, [RESULTS], callbacks=[lambda *_: None]).consume()
         Producer(connection).publish(1, routing_key=OID)
         connection.drain_events(timeout=HANG_S)
-        results.delete_owned()
+        results.delete_own_result_queues()
 
     await use(api, program)
     assert api.log.machine.vhost(0).queue_names() == []

@@ -11,7 +11,7 @@ from structlog.testing import capture_logs
 
 import sybline
 from sybline.api.admin import service
-from sybline.api.admin.option_requests import read_requested
+from sybline.api.admin.option_requests import read_requested_options
 from sybline.api.dispatch import Method
 from sybline.cli.commands.queue_texts import list_messages_table
 from sybline.cli.main import build_parser
@@ -129,10 +129,10 @@ async def test_change_is_validated_against_the_unchanged_options(api: Api, broke
 
 def test_a_member_checks_ranges_and_rejects_an_option_that_it_does_not_know() -> None:
     with pytest.raises(CallError, match="retry_factor must be a whole number from 1 to 100, not 0") as raised:
-        read_requested(pb.QueueOptions(retry_factor=0))
+        read_requested_options(pb.QueueOptions(retry_factor=0))
     assert raised.value.field == "options.retry_factor"
     with pytest.raises(CallError, match="does not know the option with field number 99"):
-        read_requested(pb.QueueOptions.FromString(b"\x98\x06\x01"))
+        read_requested_options(pb.QueueOptions.FromString(b"\x98\x06\x01"))
 
 
 # --- members of release 0.2.0 ---

@@ -36,8 +36,8 @@ def test_leaders_configuration_applies_until_an_administrator_sets_a_value() -> 
     assert (leader.settings.lease_ms(), follower.settings.lease_ms()) == (60_000, 7_000), "nothing is adopted yet"
 
     def lead(member: Member) -> None:
-        replicas.apply(AdoptSettings(member.settings.to_adopt()))
-        assert member.settings.to_adopt() == ()
+        replicas.apply(AdoptSettings(member.settings.values_to_adopt()))
+        assert member.settings.values_to_adopt() == ()
 
     def leases() -> set[int]:
         return {leader.settings.lease_ms(), follower.settings.lease_ms()}
@@ -59,7 +59,7 @@ def test_member_reports_overridden_values_and_the_command_to_apply_them() -> Non
     replicas = Replicas()
     leader, follower = Member(replicas, lease_s=60), Member(replicas, lease_s=7)
     assert follower.settings.differences(leads=False) == ()
-    replicas.apply(AdoptSettings(leader.settings.to_adopt()))
+    replicas.apply(AdoptSettings(leader.settings.values_to_adopt()))
     (text,) = follower.settings.differences(leads=False)
     assert text.startswith("queues.lease_s: 7 here, 60 in the cluster")
     assert "`sybline settings set queues.lease_s=7`" in text
@@ -93,7 +93,7 @@ async def test_overridden_values_are_logged_at_startup_and_after_a_lasting_chang
 def test_members_use_local_values_until_the_state_version_supports_cluster_wide_settings() -> None:
     member = Member(Replicas(version=versions.FIRST), lease_s=7)
     assert member.settings.lease_ms() == 7_000
-    assert {each.source for each in member.settings.listed()} == {SettingSource.MEMBER}
+    assert {each.source for each in member.settings.list_settings()} == {SettingSource.MEMBER}
 
 
 def test_invalid_value_stored_by_another_release_is_ignored() -> None:

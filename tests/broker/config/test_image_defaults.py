@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from sybline.config import KEYS, ConfigError, Loaded, load_settings
+from sybline.config import KEYS, ConfigError, LoadedSettings, load_settings
 from sybline.config.compat import stored_paths
 from sybline.config.compat.original_names import NAMES
 from sybline.config.compat.stored_paths import MEMBER_FILES
@@ -34,7 +34,7 @@ class Container:
             {"SYBLINE_CONFIG": str(self.file)},
         )
 
-    def load(self, way: dict[str, str]) -> Loaded:
+    def load(self, way: dict[str, str]) -> LoadedSettings:
         return load_settings(None, {**self.environment, **way})
 
     def data_dir(self, way: dict[str, str]) -> Path:

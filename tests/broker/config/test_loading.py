@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from sybline.client.environment import URL_VARIABLE
-from sybline.config import ConfigError, Loaded, load_settings
+from sybline.config import ConfigError, LoadedSettings, load_settings
 from sybline.config.compat.original_names import NAMES
 from sybline.config.settings import KEYS, show_setting, value_of
 
@@ -19,7 +19,7 @@ AMQP, AMQP_PORT = {"SYBLINE_AMQP__ENABLED": "true"}, "SYBLINE_LISTEN__AMQP_PORT"
 ROOT = Path(__file__).resolve().parents[3]
 
 
-def load(environment: Mapping[str, str]) -> Loaded:
+def load(environment: Mapping[str, str]) -> LoadedSettings:
     return load_settings(None, environment)
 
 

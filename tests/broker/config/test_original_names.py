@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from sybline.auth.session_store import StoreOptions
-from sybline.config import ConfigError, Loaded, load_settings
+from sybline.config import ConfigError, LoadedSettings, load_settings
 from sybline.config.compat.original_names import ALIASES, NAMES, NEVER_READ, REDIS_ALIASES, WITHOUT_EFFECT
 from sybline.config.loader import PLAIN_TEXT_WARNING
 from sybline.config.redis_options import store_options
@@ -47,7 +47,7 @@ KEPT = {
 }
 
 
-def load(environment: dict[str, str]) -> Loaded:
+def load(environment: dict[str, str]) -> LoadedSettings:
     return load_settings(None, environment)
 
 

@@ -65,7 +65,7 @@ async def test_running_member_reloads_the_redis_password_and_ca(tmp_path: Path) 
 
     server = renew("first").start()
     followed = ReloadingSessionStore(load_settings(None, {**SETTINGS, **given, **address}).settings)
-    following = asyncio.create_task(followed.follow_files())
+    following = asyncio.create_task(followed.watch_files())
     try:
         await _until_stored(followed)
         server.stop()

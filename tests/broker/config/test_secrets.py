@@ -5,13 +5,13 @@ from pathlib import Path
 
 import pytest
 
-from sybline.config import ConfigError, Loaded, load_settings
+from sybline.config import ConfigError, LoadedSettings, load_settings
 
 ENOUGH = {"RAFT_NODE_ID": "3", "SYBLINE_ADMIN_PASSWORD": "password"}
 WITH_PEERS = {**ENOUGH, "NODES": "1,2", "ADDRESSES": "one:1111,two", "CLUSTER_SECRET": "s"}
 
 
-def load(environment: Mapping[str, str] = ENOUGH) -> Loaded:
+def load(environment: Mapping[str, str] = ENOUGH) -> LoadedSettings:
     return load_settings(None, environment)
 
 

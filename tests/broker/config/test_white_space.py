@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from sybline.config import KEYS, ConfigError, Loaded, load_settings
+from sybline.config import KEYS, ConfigError, LoadedSettings, load_settings
 from sybline.config.settings import show_setting, value_of
 from sybline.util.text import trim_path
 
@@ -12,7 +12,7 @@ ENOUGH = {"RAFT_NODE_ID": "1", "SYBLINE_ADMIN_PASSWORD": "password"}
 AROUND = "\r\n"
 
 
-def load(environment: dict[str, str], path: Path | None = None) -> Loaded:
+def load(environment: dict[str, str], path: Path | None = None) -> LoadedSettings:
     return load_settings(path, {**ENOUGH, **environment})
 
 

@@ -19,7 +19,7 @@ def test_charts_keep_their_time_span_at_lower_polling_rates() -> None:
     history.take([pb.Queue(name="orders", counts=pb.QueueCounts(ready=5))], 0.0)
     later = pb.Queue(name="orders", counts=pb.QueueCounts(ready=20), totals=pb.QueueTotals(published=30, acked=15))
     history.take([later], 6.0)
-    assert history.rings("orders") == ([5, 10, 15, 20], [5.0, 5.0, 5.0], [2.5, 2.5, 2.5])
+    assert history.time_series("orders") == ([5, 10, 15, 20], [5.0, 5.0, 5.0], [2.5, 2.5, 2.5])
 
 
 def test_there_is_no_rate_before_the_second_sample() -> None:

@@ -20,7 +20,7 @@ from sybline.definitions.planning import fetch_definitions, plan_changes
 from sybline.service.errors import CallError
 from sybline.state_machine.commands import OpenSession
 from sybline.state_machine.permissions.actions import ADMIN_ACTIONS, KEY_ACTIONS, QUEUE_ACTIONS
-from sybline.state_machine.permissions.questions import Question
+from sybline.state_machine.permissions.questions import AccessQuery
 from sybline.v1 import accounts_pb2 as accounts
 from sybline.v1 import admin_pb2, mq_pb2
 from sybline.v1 import queues_pb2 as pb
@@ -140,7 +140,7 @@ def describe(api: Api, *, orphans: set[str]) -> object:
     allowed = {
         (name, action, entity)
         for name, (action, entity) in product(machine.user_names(), questions)
-        if machine.vhost(0).may(name, Question(action, entity))
+        if machine.vhost(0).may(name, AccessQuery(action, entity))
     }
     return queues, allowed, {*machine.user_names()}
 

@@ -103,7 +103,7 @@ async def test_with_scope_permissions_disabled_only_groups_grant_access(tmp_path
 
 def test_console_detects_permission_scopes_and_rejects_invalid_parameters(tmp_path: Path) -> None:
     scopes = ("mq.tag:administrator", "read:*/*", "read:messages", "api://sybline/use", "profile")
-    assert SignOnOptions("", "", scopes=scopes).granting_scopes == [*scopes[:2]]
+    assert SignOnOptions("", "", scopes=scopes).permission_scopes == [*scopes[:2]]
     with Issuer(tmp_path) as provider:
         for each in ("state=1", "audience"):
             with pytest.raises(SystemExit):

@@ -76,7 +76,7 @@ def test_disk_headroom_is_the_minimum_of_the_leader_and_the_quorum_with_most_spa
     pressure = three()
     assert pressure.disk_headroom(1) == float("inf")
     for member, headroom in ((1, 9.0), (2, 2.0), (3, 5.0), (4, 1.0)):
-        pressure.reported_headroom(member, headroom)
+        pressure.record_headroom(member, headroom)
     assert [pressure.disk_headroom(leader) for leader in (1, 2, 3)] == [5.0, 2.0, 5.0]
     pressure.follow(frozenset({1}))
     assert pressure.disk_headroom(1) == 9.0

@@ -11,7 +11,7 @@ from sybline.service.errors import (
     NO_SESSION_TEXT,
     RESERVED_TEXTS,
     WITHHELD,
-    Word,
+    TrustedText,
     build_text,
     call_error,
     escape,
@@ -31,7 +31,7 @@ names = st.one_of(
     reserved_names.map(str.upper),
     reserved_names.map(lambda name: name.replace(" ", "\t \n")),
 )
-values = st.one_of(names, st.integers(), names.map(lambda name: Word(escape(name))))
+values = st.one_of(names, st.integers(), names.map(lambda name: TrustedText(escape(name))))
 
 
 def assert_is_a_text(text: str) -> None:
@@ -73,7 +73,7 @@ def test_name_with_a_reserved_phrase_is_redacted(reserved: str) -> None:
 
 
 def test_reserved_phrase_formed_by_concatenation_is_not_sent() -> None:
-    parts = (Word("no valid auth"), Word("token provided"))
+    parts = (TrustedText("no valid auth"), TrustedText("token provided"))
     assert build_text("{} {}", *parts) == "the request was refused"
 
 

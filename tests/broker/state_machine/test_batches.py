@@ -23,7 +23,7 @@ from sybline.state_machine.commands import (
     EnqueueRun,
     LeaseMessages,
     RenewAll,
-    plain_runs,
+    uniform_size_runs,
 )
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.metadata.headers import HeaderRows, join_headers
@@ -141,7 +141,7 @@ def test_the_messages_of_a_batch_are_read_with_their_own_keys_sizes_and_headers(
     mixed = frame(root, ("b", b"22"), ("b", b"333"), headers=join_headers([(1, b"x"), (1, b"y")]))
     nothing = EnqueueFrame(root, ("c",), (), b"")
     messages = messages_of(EnqueueBatch((batch(root, ("a", b"1")), mixed, nothing, batch(root, ("a", b"4444")))))
-    runs = [(messages.routing_keys[run.key_number], run.size_bytes) for run in plain_runs(messages)]
+    runs = [(messages.routing_keys[run.key_number], run.size_bytes) for run in uniform_size_runs(messages)]
     assert (runs, bytes(messages.bodies)) == ([("a", 1), ("b", 2), ("b", 3), ("a", 4)], b"1223334444")
     assert list(HeaderRows(messages.headers).of(0, 4)) == [(1, b""), (1, b"x"), (1, b"y"), (1, b"")]
 

@@ -23,7 +23,7 @@ from sybline.state_machine.commands import (
     SetQueueOwner,
 )
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.questions import Question
+from sybline.state_machine.permissions.questions import AccessQuery
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 from tests.support.replicas import PASSWORD, Replicas
 
@@ -122,10 +122,10 @@ def test_applying_a_user_sets_its_roles_and_keeps_it_disabled(replicas: Replicas
     assert apply_user(replicas, roles=("typo",)) == Rejected(Reason.ROLE_NOT_FOUND, "typo")
     assert apply_user(replicas, roles=("PRODUCER",)) == Done()
     assert machine.vhost(0).user("ann").roles == ("PRODUCER", "user.ann")
-    assert machine.vhost(0).may("ann", Question(Action.GET_MESSAGES, "orders"))
+    assert machine.vhost(0).may("ann", AccessQuery(Action.GET_MESSAGES, "orders"))
     assert apply_user(replicas, owner=TWO) == Rejected(Reason.OTHER_OWNER, "ann", ("one",))
     assert apply_user(replicas, None, permissions=()) == Done()
-    assert not machine.vhost(0).may("ann", Question(Action.GET_MESSAGES, "orders"))
+    assert not machine.vhost(0).may("ann", AccessQuery(Action.GET_MESSAGES, "orders"))
     replicas.apply(AssignRole(replicas.root, "ann", "DENY"))
     assert apply_user(replicas) == Done()
     assert machine.vhost(0).user("ann").roles == ("DENY", "user.ann")
@@ -137,12 +137,12 @@ def test_a_restored_user_is_disabled_until_its_owner_sends_a_password(replicas: 
     apply_user(replicas, SECOND)
     replicas.user("unowned", "CONSUMER")
     restore(replicas)
-    assert [machine.vhost(0).may(name, Question(Action.GET_MESSAGES, "orders")) for name in ("ann", "unowned")] == [
+    assert [machine.vhost(0).may(name, AccessQuery(Action.GET_MESSAGES, "orders")) for name in ("ann", "unowned")] == [
         False,
         True,
     ]
     assert apply_user(replicas, None) == Done()
-    assert not machine.vhost(0).may("ann", Question(Action.GET_MESSAGES, "orders"))
+    assert not machine.vhost(0).may("ann", AccessQuery(Action.GET_MESSAGES, "orders"))
     revoked = replicas.login("ann", "revoked")
     assert apply_user(replicas, THIRD) == Done()
     assert (machine.vhost(0).user("ann").roles, passwords(replicas)) == (("user.ann",), (THIRD, None))

@@ -130,7 +130,7 @@ def test_incremental_snapshot_waits_for_space_for_the_next_segment() -> None:
     with mock.patch.object(type(stage.journal(5)), "is_full", True):
         stage.remind(1, 5)
         stage.exchange(1, 5)
-    assert stage.nodes[5].lacks_room
+    assert stage.nodes[5].is_out_of_disk_space
 
 
 @pytest.mark.parametrize("has_links", [True, False])

@@ -7,7 +7,7 @@ import pytest
 from sybline_operator.cluster.kubernetes_api import ApiError
 from sybline_operator.cluster.pod_monitor import reconcile_pod_monitor
 from sybline_operator.json_object import Json
-from sybline_operator.planning.observation import Observed, PodSeen
+from sybline_operator.planning.observation import Observed, ObservedPod
 from sybline_operator.planning.reasons import REFUSALS
 from tests.operator.desired import NAMES, wanted
 from tests.operator.world import own_status
@@ -42,7 +42,7 @@ NEVER = {"scrapes": 0}
 def keep(server: Any, *members: Json, asked: bool = True, running_s: float = 600.0, interval: str = "30s") -> Any:
     statuses = {NAMES.pod(at): own_status(at + 1, **told) for at, told in enumerate(members)}
     pods = tuple(
-        PodSeen(name, at, "", "", "", ready=True, terminating=False, running=True, template="", running_s=running_s)
+        ObservedPod(name, at, "", "", "", ready=True, terminating=False, running=True, template="", running_s=running_s)
         for at, name in enumerate(statuses)
     )
     seen = Observed(NAMES, None, pods, statuses=statuses)

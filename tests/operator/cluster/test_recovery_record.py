@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from sybline_operator.cluster.recovery_record import config_map, order_patch, read_recovery
+from sybline_operator.cluster.recovery_record import config_map, read_recovery, recovery_file_patch
 from sybline_operator.manifests.configuration import ORDER_KEY
 from sybline_operator.planning import recovery
-from sybline_operator.planning.observation import FenceTarget, RecoveryRecord, RecoverySeen
+from sybline_operator.planning.observation import FenceTarget, ObservedRecovery, RecoveryRecord
 from tests.operator.desired import NAMES, wanted
 from tests.operator.recovery_world import lost, request_of
 
@@ -35,17 +35,17 @@ class OneConfigMap:
         return self._body
 
 
-def seen_in(body: dict[str, object] | None, status: dict[str, object]) -> RecoverySeen:
+def seen_in(body: dict[str, object] | None, status: dict[str, object]) -> ObservedRecovery:
     return read_recovery(OneConfigMap(body), NAMES, status, NOW)
 
 
 def test_recovery_record_round_trips_with_and_without_the_recovery_file() -> None:
     body = config_map(wanted(), RECORD)
-    assert seen_in(body, {}) == RecoverySeen(RECORD)
-    ordered = {**body, "data": {**body["data"], **order_patch(RECORD)["data"]}}
-    assert seen_in(ordered, {}) == RecoverySeen(RECORD, is_ordered=True)
-    assert seen_in({"data": {"takenBack": "r"}}, {}) == RecoverySeen(cancelled_request="r")
-    assert seen_in(None, {}) == RecoverySeen()
+    assert seen_in(body, {}) == ObservedRecovery(RECORD)
+    ordered = {**body, "data": {**body["data"], **recovery_file_patch(RECORD)["data"]}}
+    assert seen_in(ordered, {}) == ObservedRecovery(RECORD, is_ordered=True)
+    assert seen_in({"data": {"takenBack": "r"}}, {}) == ObservedRecovery(cancelled_request="r")
+    assert seen_in(None, {}) == ObservedRecovery()
 
 
 @pytest.mark.parametrize("data", [None, {}, {"record": "{}"}, {"record": "x"}, {"record": "[]"}, {ORDER_KEY: "{}"}])

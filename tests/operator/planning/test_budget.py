@@ -5,7 +5,14 @@ from dataclasses import replace
 import pytest
 
 from sybline_operator.planning.losses import pods_needed
-from sybline_operator.planning.observation import ClaimSeen, MemberSeen, MembershipSeen, Observed, PodSeen, WorkloadSeen
+from sybline_operator.planning.observation import (
+    Observed,
+    ObservedClaim,
+    ObservedMember,
+    ObservedMembership,
+    ObservedPod,
+    ObservedStatefulSet,
+)
 from tests.operator.world import NAMES
 
 
@@ -18,7 +25,7 @@ def members(voters: int, *, learners: int = 0, down: int = 0, lagging: int = 0, 
         lags = voters - down - lagging <= ordinal < voters - down
         name = NAMES.pod(ordinal)
         rows.append(
-            MemberSeen(
+            ObservedMember(
                 ordinal + 1,
                 name,
                 NAMES.peer_address(name),
@@ -31,9 +38,9 @@ def members(voters: int, *, learners: int = 0, down: int = 0, lagging: int = 0, 
             )
         )
         pods.append(
-            PodSeen(name, ordinal, name, "10.0.0.1", f"node{ordinal + 1}", not is_down, False, not is_down, "a")
+            ObservedPod(name, ordinal, name, "10.0.0.1", f"node{ordinal + 1}", not is_down, False, not is_down, "a")
         )
-    return Observed(NAMES, None, tuple(pods), MembershipSeen(1, 77, committed, 1, tuple(rows)))
+    return Observed(NAMES, None, tuple(pods), ObservedMembership(1, 77, committed, 1, tuple(rows)))
 
 
 def evictable(seen: Observed, needed: int) -> int:
@@ -126,7 +133,7 @@ def test_no_pod_may_be_evicted_while_the_membership_is_unknown() -> None:
 
 @pytest.mark.parametrize("voters", [2, 3, 5])
 def test_one_eviction_is_allowed_while_ready_members_reject_the_operators_password(voters: int) -> None:
-    workload = WorkloadSeen(voters, {}, "a", "10Gi")
+    workload = ObservedStatefulSet(voters, {}, "a", "10Gi")
     seen = replace(members(voters), membership=None, workload=workload, locked_out="no entry")
     wanted = 7  # no member joins meanwhile
     assert evictable(seen, pods_needed(wanted, seen) or 0) == 1
@@ -139,7 +146,7 @@ def test_one_eviction_is_allowed_while_ready_members_reject_the_operators_passwo
 @pytest.mark.parametrize("voters", [1, 2])
 def test_drain_cannot_evict_a_pod_with_a_needed_terminating_volume(voters: int) -> None:
     seen = members(voters)
-    claims = {NAMES.claim(0): ClaimSeen(NAMES.claim(0), "1", 1, 1, bound=True, deleting=True)}
+    claims = {NAMES.claim(0): ObservedClaim(NAMES.claim(0), "1", 1, 1, bound=True, deleting=True)}
     needed = pods_needed(voters, replace(seen, claims=claims))
     assert needed is not None
     assert evictable(seen, needed) == 0

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from sybline_operator.planning import disks
 from sybline_operator.planning.decision import Goal, Plan
-from sybline_operator.planning.observation import ClaimSeen, Observed, PodSeen, WorkloadSeen
+from sybline_operator.planning.observation import Observed, ObservedClaim, ObservedPod, ObservedStatefulSet
 from sybline_operator.planning.plan import make_plan
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import ExpandClaim, ReplaceWorkload, SetReplicas
@@ -15,16 +15,18 @@ from tests.operator.world import NAMES, World
 GIB = 1 << 30
 
 
-def claim(ordinal: int, asked: int, has: int | None = None) -> ClaimSeen:
+def claim(ordinal: int, asked: int, has: int | None = None) -> ObservedClaim:
     """Return a claim that requests the given GiB and, by default, has that capacity."""
     has_gib = asked if has is None else has
-    return ClaimSeen(NAMES.claim(ordinal), f"uid-{ordinal}", asked * GIB, has_gib * GIB, True)
+    return ObservedClaim(NAMES.claim(ordinal), f"uid-{ordinal}", asked * GIB, has_gib * GIB, True)
 
 
-def seen(*claims: ClaimSeen, template: str = "1Gi", replicas: int = 3) -> Observed:
+def seen(*claims: ObservedClaim, template: str = "1Gi", replicas: int = 3) -> Observed:
     """Return an observation of a StatefulSet with its pods and claims."""
     return Observed(
-        NAMES, WorkloadSeen(replicas, {}, "a", template, uid="first"), claims={each.name: each for each in claims}
+        NAMES,
+        ObservedStatefulSet(replicas, {}, "a", template, uid="first"),
+        claims={each.name: each for each in claims},
     )
 
 
@@ -38,7 +40,7 @@ def test_claims_are_expanded_before_the_statefulset_is_recreated() -> None:
 def test_equal_size_in_another_unit_changes_nothing() -> None:
     found = seen(claim(0, 1), claim(1, 1), claim(2, 1), template="1024Mi")
     assert disks.next_step("1Gi", found) is None
-    assert not disks.waited_for("1Gi", found)
+    assert not disks.describe_pending_expansion("1Gi", found)
     assert not disks.expansion_blocker("1Gi", found)
 
 
@@ -53,7 +55,9 @@ def test_statefulset_recreation_waits_for_the_resize_and_reports_the_provisioner
     slow = replace(claim(1, 2, has=1), resizing="ControllerResizeError: no space")
     found = seen(claim(0, 2), slow, claim(2, 2))
     assert disks.next_step("2Gi", found) is None
-    assert disks.waited_for("2Gi", found) == ("data-orders-1 grows to 2Gi, ControllerResizeError: no space")
+    assert disks.describe_pending_expansion("2Gi", found) == (
+        "data-orders-1 grows to 2Gi, ControllerResizeError: no space"
+    )
 
 
 def test_pending_or_terminating_claim_does_not_block_expansion() -> None:
@@ -85,9 +89,9 @@ def test_new_statefulset_ignores_an_unfulfilled_size_request() -> None:
         assert disks.template_size("9Gi", replace(asked, pods=pods)) == str(GIB)
 
 
-def pod(ordinal: int) -> PodSeen:
+def pod(ordinal: int) -> ObservedPod:
     """Return a ready pod."""
-    return PodSeen(NAMES.pod(ordinal), ordinal, f"pod-{ordinal}", "10.0.0.1", "node1", True, False, True, "a")
+    return ObservedPod(NAMES.pod(ordinal), ordinal, f"pod-{ordinal}", "10.0.0.1", "node1", True, False, True, "a")
 
 
 def test_volume_expansion_restarts_no_pod() -> None:

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from sybline_operator.planning.decision import Goal
-from sybline_operator.planning.observation import IdentitySeen
+from sybline_operator.planning.observation import ObservedIdentity
 from sybline_operator.planning.plan import make_plan
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import AddMember, HandOver, PromoteMember, RemoveMember, UpdateMember
@@ -237,7 +237,7 @@ def test_deletion_is_not_advised_for_a_volume_restored_under_another_name() -> N
     assert seen.membership is not None
     member, *_ = seen.membership.members
     membership = replace(seen.membership, members=(replace(member, name=NAMES.pod(1)),))
-    own = IdentitySeen(member.id, NAMES.pod(0), world.cluster_uid)
+    own = ObservedIdentity(member.id, NAMES.pod(0), world.cluster_uid)
     renamed = replace(seen, membership=membership, identities={NAMES.pod(0): own})
     plan = make_plan(Goal(2, "a"), renamed)
     assert plan.refusal is Refusal.FOREIGN_DISK

@@ -6,7 +6,7 @@ import pytest
 
 from sybline_operator import limits
 from sybline_operator.planning.decision import Goal, Plan
-from sybline_operator.planning.observation import PodSeen, StopVerdict
+from sybline_operator.planning.observation import ObservedPod, StopVerdict
 from sybline_operator.planning.plan import make_plan
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import HandOver, ReplaceWorkload, RestartPod, WriteTemplate
@@ -161,7 +161,7 @@ def test_only_a_persistently_crashing_pod_gets_a_new_template_without_approval(i
     follower = next(o for o in range(3) if world.disks[o] != world.leader)
     crashed = replace(seen.pods[follower], ready=False, running=is_running, trouble="OOMKilled", unready_s=1.0)
 
-    def plan_with(pod: PodSeen) -> Plan:
+    def plan_with(pod: ObservedPod) -> Plan:
         pods = tuple(pod if each.ordinal == follower else each for each in seen.pods)
         return make_plan(waits, replace(seen, pods=pods))
 

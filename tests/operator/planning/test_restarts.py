@@ -14,7 +14,7 @@ from sybline_operator.manifests import workload
 from sybline_operator.manifests.common import Wanted
 from sybline_operator.manifests.configuration import restart_settings
 from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION, made_of, read_template_summary
-from sybline_operator.planning.observation import Observed, PodSeen, WorkloadSeen
+from sybline_operator.planning.observation import Observed, ObservedPod, ObservedStatefulSet
 from sybline_operator.planning.restarts import (
     DAYS,
     Cause,
@@ -22,7 +22,7 @@ from sybline_operator.planning.restarts import (
     PendingRestart,
     assess_restart,
     is_in_window,
-    next_opening,
+    next_window_start,
 )
 from sybline_operator.resource.spec import Restarts, Window
 from sybline_operator.status import has_changed
@@ -82,7 +82,7 @@ MOMENTS = st.integers(0, 3 * 366 * 24 * 60).map(lambda minutes: datetime(2025, 1
 @given(windows=st.lists(WINDOWS, min_size=1, max_size=3), now=MOMENTS)
 @example([window("02:30", 1, zone="Europe/Berlin")], datetime(2026, 3, 29, tzinfo=UTC))
 def test_next_opening_returns_the_earliest_maintenance_window_start(windows: list[Window], now: datetime) -> None:
-    opening = next_opening(windows, now)
+    opening = next_window_start(windows, now)
     assert opening is not None
     assert now < opening <= now + timedelta(days=8)
     assert is_in_window(windows, opening)
@@ -95,7 +95,7 @@ def test_next_opening_returns_the_earliest_maintenance_window_start(windows: lis
 @settings(deadline=None, max_examples=60)
 @given(one=WINDOWS, now=MOMENTS)
 def test_maintenance_window_follows_local_time_and_weekdays(one: Window, now: datetime) -> None:
-    opening = next_opening([one], now)
+    opening = next_window_start([one], now)
     assert opening is not None
     zone = ZoneInfo(one.time_zone)
     local = opening.astimezone(zone)
@@ -109,7 +109,7 @@ def test_maintenance_window_follows_local_time_and_weekdays(one: Window, now: da
 
 def test_empty_window_list_never_opens() -> None:
     assert not is_in_window([], NOON)
-    assert next_opening([], NOON) is None
+    assert next_window_start([], NOON) is None
 
 
 # --- causes and changes ---
@@ -126,9 +126,9 @@ def running(*pods: Wanted, template: Wanted | None = None) -> Observed:
     made = [wish(pods[min(ordinal, len(pods) - 1)]) for ordinal in range(3)]
     return Observed(
         NAMES,
-        WorkloadSeen(3, {}, in_force.hash, "1Gi", made_of=in_force.made_of.annotation()),
+        ObservedStatefulSet(3, {}, in_force.hash, "1Gi", made_of=in_force.made_of.annotation()),
         tuple(
-            PodSeen(
+            ObservedPod(
                 NAMES.pod(o),
                 o,
                 str(o),

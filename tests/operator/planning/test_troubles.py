@@ -6,10 +6,16 @@ from typing import Any, cast
 
 import pytest
 
-from sybline_operator.cluster.observe import _statuses, _targets, parse_pod
+from sybline_operator.cluster.observe import _client_addresses, _statuses, parse_pod
 from sybline_operator.names import Names
 from sybline_operator.planning.decision import Goal, Plan
-from sybline_operator.planning.observation import ClaimSeen, Observed, PodSeen, Recorded, WorkloadSeen
+from sybline_operator.planning.observation import (
+    Observed,
+    ObservedClaim,
+    ObservedPod,
+    ObservedStatefulSet,
+    RecordedMember,
+)
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import SetReplicas
 from sybline_operator.planning.troubles import DegradedReason, troubles
@@ -37,8 +43,8 @@ def well(voters: int = 3) -> Observed:
     )
 
 
-def claim(name: str, uid: str) -> ClaimSeen:
-    return ClaimSeen(NAMES.claim_of(name), uid, 1, 1, True, node="node3")
+def claim(name: str, uid: str) -> ObservedClaim:
+    return ObservedClaim(NAMES.claim_of(name), uid, 1, 1, True, node="node3")
 
 
 def test_deleted_claim_of_a_single_member_is_reported_before_its_pod_stops() -> None:
@@ -83,7 +89,7 @@ def test_a_configuration_that_a_member_rejects_is_reported_with_its_reason() -> 
     [trouble] = troubles(replace(well(), statuses={NAMES.pod(1): refusing}), 3)
     assert trouble.reason is Refusal.SETTINGS_REFUSED
     assert trouble.text == "orders-1 rejects its configuration: limits.x: unknown key"
-    new = WorkloadSeen(replicas=3, template={}, template_hash="new", storage_size="1Gi")
+    new = ObservedStatefulSet(replicas=3, template={}, template_hash="new", storage_size="1Gi")
     assert troubles(replace(well(), workload=new, statuses={NAMES.pod(1): refusing}), 3) == [], "it is restarted soon"
 
 
@@ -225,26 +231,26 @@ def test_member_status_has_version_node_and_volume() -> None:
 
 
 def test_member_status_keeps_the_original_pvc_uid_after_the_pvc_is_recreated() -> None:
-    known = {2: Recorded(NAMES.pod(1), "old")}
+    known = {2: RecordedMember(NAMES.pod(1), "old")}
     away = replace(with_pod(well(), 1, ready=False, running=False), recorded=known)
     assert row(away, 1)["claimUid"] == "old"
     assert "its claim was created again" in row(away, 1)["trouble"]
 
 
 def test_single_member_status_uses_its_current_volume() -> None:
-    seen = replace(well(1), recorded={1: Recorded(NAMES.pod(0), "old")})
+    seen = replace(well(1), recorded={1: RecordedMember(NAMES.pod(0), "old")})
     assert row(seen, 0)["claimUid"] == "claim-orders-0"
 
 
 def test_response_with_another_member_id_is_ignored() -> None:
-    known = {2: Recorded(NAMES.pod(1), "old")}
+    known = {2: RecordedMember(NAMES.pod(1), "old")}
     other = replace(well(), recorded=known, statuses={NAMES.pod(1): own_status(9)})
     assert row(other, 1)["claimUid"] == "old"
     assert row(other, 1)["version"] == ""
 
 
 def test_member_records_are_kept_without_a_leader() -> None:
-    known = {each: Recorded(NAMES.pod(each - 1), f"claim-{each}") for each in (1, 2, 3)}
+    known = {each: RecordedMember(NAMES.pod(each - 1), f"claim-{each}") for each in (1, 2, 3)}
     seen = replace(well(), membership=None, statuses={}, recorded=known)
     rows = member_rows(seen)
     assert [each["memberId"] for each in rows] == ["1", "2", "3"]
@@ -307,14 +313,14 @@ def test_terminating_pod_is_not_ready() -> None:
 @pytest.mark.parametrize(("ip", "target"), [("10.0.0.1", "10.0.0.1:2221"), ("fd00::7", "[fd00::7]:2221")])
 def test_members_are_queried_at_their_ipv4_or_ipv6_pod_address(ip: str, target: str) -> None:
     [pod] = [replace(pod, ip=ip) for pod in members(1).pods]
-    assert _targets((pod,)) == [target]
+    assert _client_addresses((pod,)) == [target]
 
 
 @pytest.mark.parametrize(
     ("ready", "containers_ready", "lost"), [("True", "True", False), ("False", "False", False), ("False", "True", True)]
 )
 def test_unreachable_node_is_distinguished_from_an_unready_pod(ready: str, containers_ready: str, lost: bool) -> None:
-    found: PodSeen = parse_pod(pod_body(ready=ready, containers_ready=containers_ready), 2, NOW)
+    found: ObservedPod = parse_pod(pod_body(ready=ready, containers_ready=containers_ready), 2, NOW)
     assert found.is_lost is lost
     assert ("node3 does not respond" in found.trouble) is lost
     assert Names("here", "orders").pod(2) == found.name
@@ -337,7 +343,7 @@ def test_missing_pods_without_a_statefulset_are_reported() -> None:
     assert while_paused.reason == DegradedReason.PODS_MISSING
     assert "no StatefulSet orders" in while_paused.message
     assert not degraded(gone, Plan(SetReplicas(3, "")), goal).is_true
-    whole = replace(gone, workload=WorkloadSeen(3, {}, "a", "10Gi"))
+    whole = replace(gone, workload=ObservedStatefulSet(3, {}, "a", "10Gi"))
     assert not degraded(whole, Plan(), goal).is_true
 
 
@@ -360,7 +366,7 @@ def test_a_deleted_claim_is_reported_while_its_disk_is_in_use(deleted: int, advi
 
 
 def test_just_deleted_pod_is_not_reported_as_rejected() -> None:
-    gone = replace(well(), bootstrapped_uid=77, workload=WorkloadSeen(3, {}, "a", "10Gi"), degraded_s=3_600.0)
+    gone = replace(well(), bootstrapped_uid=77, workload=ObservedStatefulSet(3, {}, "a", "10Gi"), degraded_s=3_600.0)
     gone = replace(gone, pods=gone.pods[:2])
     for before, reason in (("NodeLost", DegradedReason.PODS_MISSING), ("PodsMissing", Refusal.POD_CANNOT_START)):
         [trouble] = troubles(replace(gone, degraded_as=before), 3)
@@ -403,7 +409,7 @@ def test_ready_member_is_queried_again_after_one_timeout() -> None:
     """Otherwise its details would flap in the status, with a write each time."""
     answers = {1: [None, own_status(1)], 2: [None, None]}
     admin = SimpleNamespace(refused_at=set(), member_status=lambda address: answers[int(address[3])].pop(0))
-    ready = PodSeen("orders-0", 0, "p", "10.1.0.1", "n", True, False, True, "a")
+    ready = ObservedPod("orders-0", 0, "p", "10.1.0.1", "n", True, False, True, "a")
     starts = replace(ready, name="orders-1", ip="10.2.0.1", ready=False)
     assert _statuses(cast(Any, admin), (ready, starts)) == {"orders-0": own_status(1)}
     assert answers == {1: [], 2: [None]}

@@ -43,8 +43,8 @@ def candidate(stub: ApiStub, name: str) -> Lease:
 
 def test_exactly_one_of_two_operators_acquires_the_lease(stub: ApiStub, clock: Clock) -> None:
     one, two = candidate(stub, "one"), candidate(stub, "two")
-    assert one.try_once()
-    assert not two.try_once()
+    assert one.try_acquire()
+    assert not two.try_acquire()
     assert two.holder == "one"
     one.check()
     with pytest.raises(NotLeaseHolderError):
@@ -54,23 +54,23 @@ def test_exactly_one_of_two_operators_acquires_the_lease(stub: ApiStub, clock: C
 def test_renewed_lease_is_never_taken_regardless_of_its_timestamp(stub: ApiStub, clock: Clock) -> None:
     one, two = candidate(stub, "one"), candidate(stub, "two")
     for _ in range(20):
-        assert one.try_once()
+        assert one.try_acquire()
         # A clock that is wrong.
         stub.objects[PATH]["spec"]["renewTime"] = "1999-01-01T00:00:00.000000Z"
-        assert not two.try_once()
+        assert not two.try_acquire()
         clock.now_s += limits.LEASE_S - 1
 
 
 def test_stale_lease_is_taken_only_after_its_holder_has_stopped(stub: ApiStub, clock: Clock) -> None:
     one, two = candidate(stub, "one"), candidate(stub, "two")
-    assert one.try_once()
-    assert not two.try_once()
+    assert one.try_acquire()
+    assert not two.try_acquire()
     holder_stopped_s = taken_s = None
     while taken_s is None:
         clock.now_s += 0.5
         if not one.is_held and holder_stopped_s is None:
             holder_stopped_s = clock.now_s
-        if two.try_once():
+        if two.try_acquire():
             taken_s = clock.now_s
     assert holder_stopped_s is not None
     assert taken_s - holder_stopped_s >= limits.LEASE_S - limits.LEASE_RENEW_WITHIN_S
@@ -79,66 +79,66 @@ def test_stale_lease_is_taken_only_after_its_holder_has_stopped(stub: ApiStub, c
 
 def test_suspended_operator_detects_lost_leadership(stub: ApiStub, clock: Clock) -> None:
     one, two = candidate(stub, "one"), candidate(stub, "two")
-    assert one.try_once()
-    assert not two.try_once()
+    assert one.try_acquire()
+    assert not two.try_acquire()
     clock.now_s += limits.LEASE_S + 1
-    assert two.try_once()
+    assert two.try_acquire()
     with pytest.raises(NotLeaseHolderError):
         one.check()
-    assert not one.try_once()
-    assert two.try_once()
+    assert not one.try_acquire()
+    assert two.try_acquire()
 
 
 def test_holder_gives_up_after_the_renew_deadline(stub: ApiStub, clock: Clock) -> None:
     one = candidate(stub, "one")
-    assert one.try_once()
+    assert one.try_acquire()
     stub.instead = lambda *_: (503, {"message": "away"})
     clock.now_s += limits.LEASE_RENEW_WITHIN_S - 0.1
-    assert one.try_once()
+    assert one.try_acquire()
     clock.now_s += 0.2
-    assert not one.try_once()
+    assert not one.try_acquire()
 
 
 def test_a_race_for_a_free_lease_has_one_winner(stub: ApiStub, clock: Clock) -> None:
     one, two, three = (candidate(stub, name) for name in ("one", "two", "three"))
-    assert one.try_once()
+    assert one.try_acquire()
     one.release()
     stale = stub.objects[PATH]
-    assert two.try_once()
+    assert two.try_acquire()
 
     def first_read_is_stale(method: str, path: str) -> tuple[int, dict[str, object]] | None:
         return (200, stale) if method == "GET" else None
 
     stub.instead = first_read_is_stale
-    assert not three.try_once()
+    assert not three.try_acquire()
     assert stub.asked[-1] == ("PUT", PATH), "it tried"
 
 
 def test_a_released_lease_is_taken_at_once(stub: ApiStub, clock: Clock) -> None:
     one, two = candidate(stub, "one"), candidate(stub, "two")
-    assert one.try_once()
-    assert not two.try_once()
+    assert one.try_acquire()
+    assert not two.try_acquire()
     one.release()
     assert not one.is_held
-    assert two.try_once()
+    assert two.try_acquire()
 
 
 def test_renewal_in_flight_does_not_reacquire_a_released_lease(stub: ApiStub, clock: Clock) -> None:
     one, two = candidate(stub, "one"), candidate(stub, "two")
-    assert one.try_once()
+    assert one.try_acquire()
     one.release()
-    assert not one.try_once(), "its thread could not be called back"
-    assert two.try_once()
+    assert not one.try_acquire(), "its thread could not be called back"
+    assert two.try_acquire()
 
 
 def test_restarted_operator_in_the_same_pod_reacquires_its_lease_immediately(stub: ApiStub, clock: Clock) -> None:
-    assert candidate(stub, "one").try_once()
-    assert candidate(stub, "one").try_once()
+    assert candidate(stub, "one").try_acquire()
+    assert candidate(stub, "one").try_acquire()
     assert stub.objects[PATH]["spec"]["leaseTransitions"] == 0
 
 
 async def test_standby_can_be_stopped(stub: ApiStub) -> None:
-    assert candidate(stub, "one").try_once()
+    assert candidate(stub, "one").try_acquire()
     stop = asyncio.Event()
     waiting = asyncio.create_task(acquire(candidate(stub, "two"), stop))
     stop.set()

@@ -15,7 +15,7 @@ from sybline.service.validation import check_queue_name
 from sybline.telemetry.exposition import Family, label_text, write_family
 from sybline.telemetry.tls_metrics import write_tls
 from sybline.tls.certificates import CertificateInfo
-from sybline.tls.material import load_pair
+from sybline.tls.material import load_key_pair
 from sybline_operator import limits
 from sybline_operator.names import CLIENT_PORT, HTTP_PORT
 from sybline_operator.tls.material import CertificateId, Material, read_material
@@ -92,7 +92,7 @@ def member(serves: Material, metrics: str, *, status: int = 200, tls: bool = Tru
             """Suppress the request log."""
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    load_pair(context, serves.certificate, serves.key)
+    load_key_pair(context, serves.certificate, serves.key)
     address = free_address()
     with ExitStack() as stack:
         for port in (CLIENT_PORT, HTTP_PORT):

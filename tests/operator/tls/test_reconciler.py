@@ -12,7 +12,13 @@ from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.event_recorder import EventRecorder
 from sybline_operator.json_object import Json
 from sybline_operator.metrics import Metrics
-from sybline_operator.planning.observation import MemberSeen, MembershipSeen, Observed, PodSeen, WorkloadSeen
+from sybline_operator.planning.observation import (
+    Observed,
+    ObservedMember,
+    ObservedMembership,
+    ObservedPod,
+    ObservedStatefulSet,
+)
 from sybline_operator.tls.reconciler import CertificateReconciler, verifying_authorities
 from tests.operator.api_stub import Answer, ApiStub
 from tests.operator.desired import NAMES, wanted
@@ -24,12 +30,12 @@ CLUSTER: Json = {
     "kind": "SyblineCluster",
     "metadata": {"name": "orders", "namespace": "shop", "uid": "1"},
 }
-SILENT = PodSeen(
+SILENT = ObservedPod(
     "orders-0", 0, "p", "127.250.0.1", "node", ready=False, terminating=False, running=True, template="", is_lost=True
 )
 PENDING = replace(SILENT, ip="", node="", running=False, is_lost=False)
 EVICTED = replace(SILENT, terminating=True)
-CUT_OFF = MemberSeen(1, "orders-0", "orders-0:1111", True, False, False, False, False, None)
+CUT_OFF = ObservedMember(1, "orders-0", "orders-0:1111", True, False, False, False, False, None)
 CONNECTED = replace(CUT_OFF, connected=True)
 
 
@@ -46,11 +52,11 @@ def kube() -> Iterator[Kube]:
         yield kube
 
 
-def rotate(kube: Kube, pod: PodSeen, *members: MemberSeen, replicas: int = 1) -> tuple[str, bool]:
+def rotate(kube: Kube, pod: ObservedPod, *members: ObservedMember, replicas: int = 1) -> tuple[str, bool]:
     """Ask for a new CA, reconcile for a quarter of an hour, and return the phase, and whether nothing more happens."""
     api = KubernetesApi(kube.new_client())
-    membership = MembershipSeen(1, 77, True, 1, members) if members else None
-    workload = WorkloadSeen(replicas, {}, "", "1Gi")
+    membership = ObservedMembership(1, 77, True, 1, members) if members else None
+    workload = ObservedStatefulSet(replicas, {}, "", "1Gi")
     seen = Observed(NAMES, workload, (pod,), membership)
     tell = EventRecorder(api, Metrics(), CLUSTER, lambda: NOW)
     for minutes in range(0, 20, 3):
@@ -67,7 +73,7 @@ def rotate(kube: Kube, pod: PodSeen, *members: MemberSeen, replicas: int = 1) ->
 @pytest.mark.parametrize(
     "pod", [PENDING, replace(PENDING, node="node"), EVICTED], ids=["pending", "stopped", "evicted"]
 )
-def test_ca_rotation_skips_and_reports_a_crash_looping_pod(kube: Kube, pod: PodSeen) -> None:
+def test_ca_rotation_skips_and_reports_a_crash_looping_pod(kube: Kube, pod: ObservedPod) -> None:
     assert rotate(kube, pod, CUT_OFF) == ("Serving", True)
     told = {e["reason"]: e["message"] for path, e in kube.objects.items() if "/events/" in path}
     for reason in ("CertificateReplaced", "CADropped"):
@@ -79,7 +85,9 @@ def test_ca_rotation_skips_and_reports_a_crash_looping_pod(kube: Kube, pod: PodS
     [(SILENT, CUT_OFF), (PENDING, CONNECTED), (EVICTED, CONNECTED)],
     ids=["silent node", "outdated word of a kubelet", "ending, and still at work"],
 )
-def test_ca_rotation_waits_for_a_member_that_may_be_running(kube: Kube, pod: PodSeen, member: MemberSeen) -> None:
+def test_ca_rotation_waits_for_a_member_that_may_be_running(
+    kube: Kube, pod: ObservedPod, member: ObservedMember
+) -> None:
     phase, rests = rotate(kube, pod, member)
     assert phase.startswith("Waiting until every member trusts the new CA: orders-0 (")
     assert rests is pod.is_lost, "a node that comes back is news, which wakes a reconcile"
@@ -105,7 +113,7 @@ def test_pem_copied_by_an_earlier_operator_is_normalized(kube: Kube) -> None:
     def reconcile() -> dict[str, str]:
         upkeep = CertificateReconciler(api, wanted(), tell, now=datetime.fromisoformat(NOW), before={}, may_write=True)
         upkeep.prepare()
-        upkeep.finish(Observed(NAMES, WorkloadSeen(1, {}, "", "1Gi"), (PENDING,), None))
+        upkeep.finish(Observed(NAMES, ObservedStatefulSet(1, {}, "", "1Gi"), (PENDING,), None))
         return dict(kube.objects[path]["data"])
 
     plain = reconcile()

@@ -15,7 +15,7 @@ from sybline.state_machine.commands import (
     UnassignRole,
 )
 from sybline.state_machine.permissions.actions import NAMED_ACTIONS, Action
-from sybline.state_machine.permissions.questions import Question
+from sybline.state_machine.permissions.questions import AccessQuery
 from tests.operator.topology_world import World
 from tests.support.api_server import HANG_S
 
@@ -38,7 +38,7 @@ async def test_a_user_gets_its_permissions_and_a_secret_with_the_users_metadata(
     assert (about["labels"]["team"], about["ownerReferences"][0]["name"]) == ("shop", "app")
     assert world.status(path)["secretVersion"] == about["resourceVersion"]
     assert [
-        world.machine.vhost(0).may(USER, Question(Action.GET_MESSAGES, each)) for each in ("shop.orders", "shop.x")
+        world.machine.vhost(0).may(USER, AccessQuery(Action.GET_MESSAGES, each)) for each in ("shop.orders", "shop.x")
     ] == [
         True,
         False,
@@ -76,7 +76,9 @@ async def test_configure_permission_limits_declare_and_bind_to_its_names(world: 
     world.user("app", configure=["shop.tmp.*"])
     await world.settle()
     for action in NAMED_ACTIONS:
-        assert [world.machine.vhost(0).may(USER, Question(action, name)) for name in ("shop.tmp.1", "shop.orders")] == [
+        assert [
+            world.machine.vhost(0).may(USER, AccessQuery(action, name)) for name in ("shop.tmp.1", "shop.orders")
+        ] == [
             True,
             False,
         ]
@@ -159,13 +161,16 @@ async def test_removed_tenant_namespace_loses_its_permissions(world: World) -> N
     await world.settle()
     world.set_cluster()
     await world.settle()
-    assert (world.reason(path), world.machine.vhost(0).may(USER, Question(Action.SUBMIT_MESSAGE))) == (
+    assert (world.reason(path), world.machine.vhost(0).may(USER, AccessQuery(Action.SUBMIT_MESSAGE))) == (
         "NotAllowed",
         False,
     )
     world.set_cluster(tenants=[{"namespace": "shop", "prefix": "shop."}])
     await world.settle()
-    assert (world.machine.vhost(0).may(USER, Question(Action.SUBMIT_MESSAGE)), world.events()) == (True, ["NotAllowed"])
+    assert (world.machine.vhost(0).may(USER, AccessQuery(Action.SUBMIT_MESSAGE)), world.events()) == (
+        True,
+        ["NotAllowed"],
+    )
 
 
 @pytest.mark.parametrize(("policy", "stays"), [("Delete", False), ("Retain", True)])
@@ -182,7 +187,7 @@ async def test_deletion_policy_of_a_user_applies_after_operator_downtime(
 @pytest.mark.parametrize("is_held_by_broker", [True, False], ids=["restore", "older image or recovery"])
 async def test_backup_restore_does_not_reenable_revoked_credentials(world: World, *, is_held_by_broker: bool) -> None:
     def may_publish(name: str) -> bool:
-        return bool(world.machine.vhost(0).may(f"shop.{name}", Question(Action.SUBMIT_MESSAGE, "shop.orders")))
+        return bool(world.machine.vhost(0).may(f"shop.{name}", AccessQuery(Action.SUBMIT_MESSAGE, "shop.orders")))
 
     paths = {name: world.user(name, publish=["shop.*"]) for name in ("app", "deleted", "banned", "blocked")}
     await world.settle()

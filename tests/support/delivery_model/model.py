@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from sybline import limits
 from sybline.state_machine import commands as c
-from sybline.state_machine.commands.messages import NO_DELIVERY_OPTIONS, plain_runs
+from sybline.state_machine.commands.messages import NO_DELIVERY_OPTIONS, uniform_size_runs
 from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, FIXED_FIELDS
 from sybline.state_machine.replies import Reason
 from tests.support.delivery_model.messages import Messages, moved_copy
@@ -133,7 +133,7 @@ class Model(Messages):
         """Return the key number and the messages of each run."""
         runs = []
         all_marks = command.delivery_options if isinstance(command, c.EnqueueFrame) else ()
-        sizes = iter([run.size_bytes for run in plain_runs(command) for _ in range(run.count)])
+        sizes = iter([run.size_bytes for run in uniform_size_runs(command) for _ in range(run.count)])
         for run, marks in zip(command.runs, all_marks or [NO_DELIVERY_OPTIONS] * len(command.runs), strict=True):
             due_ms = self.timer_ms + marks.delay_ms
             due_ms = marks.deliver_at_ms - self.first_offset_ms if marks.deliver_at_ms else due_ms

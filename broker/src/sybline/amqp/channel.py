@@ -57,7 +57,7 @@ class ChannelOwner(Protocol):
     def on_read_end(self) -> None: ...
 
 
-def split_ids(method_ids: bytes) -> tuple[int, int]:
+def class_and_method_ids(method_ids: bytes) -> tuple[int, int]:
     """Return the class id and method id to report in a close frame."""
     return int.from_bytes(method_ids[:2]), int.from_bytes(method_ids[2:])
 
@@ -156,8 +156,8 @@ class AmqpChannel:
             methods.TxSelect: self._select_transactions,
             methods.TxCommit: self._commit,
             methods.TxRollback: self._roll_back,
-            methods.ChannelFlow: _flow,
-            methods.AccessRequest: _grant_access,
+            methods.ChannelFlow: _handle_channel_flow,
+            methods.AccessRequest: _handle_access_request,
         }
 
     # --- methods that wait ---
@@ -240,7 +240,7 @@ class AmqpChannel:
         if self._transaction is None:
             self.consumers.note(verdict, taken)
         else:
-            self._transaction.add_verdict(verdict, taken)
+            self._transaction.add_ack_or_nack(verdict, taken)
 
     async def _recover(self, method: methods.BasicRecover | methods.BasicRecoverAsync) -> methods.AmqpMethod | None:
         if not method.requeue:
@@ -265,7 +265,7 @@ class AmqpChannel:
         transaction = self._require_transaction()
         await transaction.commit_messages()
         if self._failure is None:
-            await transaction.commit_verdicts()
+            await transaction.commit_acks_and_nacks()
         return methods.TxCommitOk()
 
     async def _roll_back(self, _: methods.TxRollback) -> methods.TxRollbackOk:
@@ -282,7 +282,7 @@ class AmqpChannel:
         if self._failure is not None or not self.is_open:
             return
         self._client.context.errors[error.code] += 1
-        self._failure = methods.ChannelClose(error.code, error.text, *split_ids(method_ids))
+        self._failure = methods.ChannelClose(error.code, error.text, *class_and_method_ids(method_ids))
         self.consumers.stop()
         if self.task is None:
             self._start(self._close_with_failure(self._failure))
@@ -347,11 +347,11 @@ class AmqpChannel:
         connection.on_read_end()
 
 
-async def _flow(method: methods.ChannelFlow) -> methods.ChannelFlowOk:
+async def _handle_channel_flow(method: methods.ChannelFlow) -> methods.ChannelFlowOk:
     if not method.active:
         raise AmqpError(ReplyCode.NOT_IMPLEMENTED, "active=false is not supported; limit deliveries with basic.qos")
     return methods.ChannelFlowOk(active=True)
 
 
-async def _grant_access(_: methods.AccessRequest) -> methods.AccessRequestOk:
+async def _handle_access_request(_: methods.AccessRequest) -> methods.AccessRequestOk:
     return methods.AccessRequestOk(ticket=1)

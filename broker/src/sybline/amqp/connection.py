@@ -10,7 +10,7 @@ import structlog
 
 from sybline import limits
 from sybline.amqp import handshake
-from sybline.amqp.channel import NO_METHOD, AmqpChannel, split_ids
+from sybline.amqp.channel import NO_METHOD, AmqpChannel, class_and_method_ids
 from sybline.amqp.context import AmqpContext, Client
 from sybline.amqp.intake import AmqpIntake
 from sybline.amqp.locks import wait_for_dead_owner
@@ -28,7 +28,7 @@ from sybline.service.amqp_model.errors import FAILURES, AmqpError, Failure, Repl
 from sybline.service.error_mapping import rejection_error
 from sybline.service.identity_logins import Proof
 from sybline.state_machine.reads.accounts import Credential
-from sybline.util.tasks import ignore, note_outcome
+from sybline.util.tasks import ignore, retrieve_exception
 from sybline.util.turn_budget import UNDER_WAY
 
 log = structlog.get_logger(__name__)
@@ -118,7 +118,7 @@ class AmqpConnection:
     def wait_for_turn(self, read: Callable[[], None]) -> bool:
         turns, vhost = self._context.gate.publisher.turns, self.client.login.vhost
         if must_wait := turns.has_other_active_vhost(vhost):
-            turns.read_in_turn(vhost, read)
+            turns.schedule_read(vhost, read)
         return must_wait
 
     def on_framing_error(self, error: AmqpError) -> None:
@@ -190,9 +190,9 @@ class AmqpConnection:
             raise AmqpError(ReplyCode.COMMAND_INVALID, "the previous update-secret has no reply yet")
         else:
             self._is_renewing = True
-            self.client.spawn(self._renew(method))
+            self.client.spawn(self._renew_token(method))
 
-    async def _renew(self, method: methods.ConnectionUpdateSecret) -> None:
+    async def _renew_token(self, method: methods.ConnectionUpdateSecret) -> None:
         try:
             self._credential = await handshake.update_secret(self.client, method)
         except FAILURES as failure:
@@ -253,7 +253,7 @@ class AmqpConnection:
         if self._failure is not None or self.ended.done():
             return
         error = token_expired() if self._has_expired else self.client.error(failure)
-        self._failure = methods.ConnectionClose(error.code, error.text, *split_ids(method_ids))
+        self._failure = methods.ConnectionClose(error.code, error.text, *class_and_method_ids(method_ids))
         self._context.errors[error.code] += 1
         # Anyone can cause an error before the login, and must not be able to fill the log with it.
         is_notable = self._has_expired or (self._has_session and error.code != ReplyCode.CONNECTION_FORCED)
@@ -363,7 +363,7 @@ class AmqpConnection:
         await _wait_at_most(self.wire.lost, CLOSE_S)  # The client may not be reading.
 
     def _on_ended(self, ending: "asyncio.Task[None]") -> None:
-        note_outcome(ending)
+        retrieve_exception(ending)
         if ending is not self._ending:
             return
         self._begin_release(is_broken=True)

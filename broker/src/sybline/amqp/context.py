@@ -20,7 +20,7 @@ from sybline.service.call import Call, Context
 from sybline.service.member import MemberServices
 from sybline.state_machine import versions
 from sybline.state_machine.vhosts.names import QueueKey
-from sybline.util.tasks import note_outcome
+from sybline.util.tasks import retrieve_exception
 from sybline.util.turn_budget import Lane
 
 log = structlog.get_logger(__name__)
@@ -112,7 +112,7 @@ class Client(Actor):
 
     def _on_task_done(self, task: "asyncio.Task[None]") -> None:
         self.tasks.discard(task)
-        note_outcome(task)
+        retrieve_exception(task)
         if not task.cancelled() and (error := task.exception()) is not None:
             log.error("amqp_connection_failed", exc_info=error)
             self.fail(AmqpError(ReplyCode.INTERNAL_ERROR, "internal error of this member"))

@@ -24,7 +24,7 @@ _RELEASED_AT_ONCE: Final = 50
 _PROBE_S: Final = 1.0
 
 
-def is_overdue(api_context: ApiContext, process: bytes) -> bool:
+def is_renewal_overdue(api_context: ApiContext, process: bytes) -> bool:
     """Return whether a member process has failed to renew its connections on time."""
     renewed_ms = api_context.machine().renewed_ms(process)
     return renewed_ms is not None and api_context.log.now_ms() - renewed_ms > _OVERDUE_MS
@@ -77,7 +77,7 @@ async def _release_lock(api_context: ApiContext, queue: QueueKey, process: bytes
         await api_context.log.propose(Unsubscribe(queue, holder, 0), deadline_s=deadline_s)
 
 
-async def release_earlier_locks(context: AmqpContext) -> None:
+async def release_locks_of_previous_processes(context: AmqpContext) -> None:
     """Release the locks of this member's earlier processes. The other members do not, because they see it as alive."""
     api_context = context.api_context
     with suppress(SyblineError):  # They lapse instead.
@@ -113,4 +113,4 @@ def _may_be_auto_deleted(client: Client, exchange: str) -> bool:
     view = api_context.log.membership()
     peers = {each.info.id for each in view.members if each.connected} - {view.member}
     others = _other_processes(client.context)
-    return any(member not in peers or is_overdue(api_context, process) for process, member in others.items())
+    return any(member not in peers or is_renewal_overdue(api_context, process) for process, member in others.items())

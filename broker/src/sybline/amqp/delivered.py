@@ -5,16 +5,16 @@ from typing import Final
 
 from sybline.amqp.consumer import AmqpConsumer
 from sybline.amqp.context import Client
-from sybline.amqp.streams import split_at_offset
+from sybline.amqp.streams import split_around_offset_header
 from sybline.amqp.tags import DeliveryTags
 from sybline.amqp_codec import methods
 from sybline.amqp_codec.fields import encode_name
 from sybline.amqp_codec.frames import append_deliveries, append_message
 from sybline.amqp_codec.method_codec import IDS
 from sybline.delivery.rows import Rows
-from sybline.service.amqp_model.messages import add_group, amend_properties, delivered_properties, shown_exchange
+from sybline.service.amqp_model.messages import add_group, amend_properties, amqp_exchange_name, delivered_properties
 from sybline.service.wall_time import wall_time
-from sybline.state_machine.metadata.header_values import is_amqp_set
+from sybline.state_machine.metadata.header_values import is_amqp_header_set
 from sybline.state_machine.queues.dead_lettering.deaths import Route
 
 _DELIVER: Final = IDS[methods.BasicDeliver]
@@ -33,7 +33,7 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
     for row in read.rows:
         first, count, label, earlier = row.position, row.count, row.label, row.delivery.acquired_count - 1
         route, properties = (label.exchange, label.routing_key), sets[read.headers[row.headers]]
-        if label.group and not is_amqp_set(row.headers):
+        if label.group and not is_amqp_header_set(row.headers):
             properties = add_group(properties, label.group)
         dead_letter_info = read.dead_letter_info.get(row.delivery.position)
         if dead_letter_info is not None or label.priority or (earlier and owner.counts_deliveries):
@@ -51,7 +51,7 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
         if uses_leases:
             append_deliveries(chunks, channel, (head, numbers, rest), properties, row.bodies, frame_bytes_max)
         else:
-            (before, after), size = split_at_offset(properties), row.size
+            (before, after), size = split_around_offset_header(properties), row.size
             for at, tag in enumerate(numbers):
                 with_offset, body = before + (first + at).to_bytes(8) + after, row.bodies[at * size : (at + 1) * size]
                 append_message(chunks, channel, head + tag.to_bytes(8) + rest, with_offset, body, frame_bytes_max)
@@ -65,4 +65,4 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
 
 @lru_cache(maxsize=1024)
 def _encode_route(route: Route) -> bytes:
-    return encode_name(shown_exchange(route[0])) + encode_name(route[1])
+    return encode_name(amqp_exchange_name(route[0])) + encode_name(route[1])

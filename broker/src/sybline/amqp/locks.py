@@ -89,7 +89,7 @@ async def _leader_reaches_any_holder(client: Client, holders: Collection[_Holder
     """
     log, now_s = client.context.api_context.log, client.context.api_context.clock.monotonic_s
     members = {
-        each.member for each in holders if not dead_members.is_overdue(client.context.api_context, each.process)
+        each.member for each in holders if not dead_members.is_renewal_overdue(client.context.api_context, each.process)
     } - {
         None,
         log.status().member,

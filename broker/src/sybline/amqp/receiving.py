@@ -21,7 +21,7 @@ from sybline.state_machine.declared import arguments
 from sybline.state_machine.declared.policy_keys import CONSUMER_TIMEOUT
 from sybline.state_machine.declared.queue_definition import TYPES
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Consume, Perform
+from sybline.state_machine.permissions.messages import Consume, PerformAction
 from sybline.state_machine.replies import Reason, Rejected
 
 _LISTED_ARGUMENTS: Final = ("x-priority", "x-consumer-timeout")
@@ -144,7 +144,7 @@ class ReceivingMethods:
         """Check in the local state that the client may consume from an existing queue."""
         client, machine = self._client, self._client.machine()
         client.check(Consume(queue))
-        client.check(Perform(Action.BATCH_ACK, (queue,)))
+        client.check(PerformAction(Action.BATCH_ACK, (queue,)))
         if not machine.queue_number(client.login.key(queue)):
             raise client.error(Rejected(Reason.QUEUE_NOT_FOUND, queue))
         client.check_exclusive_owner(queue)

@@ -69,7 +69,7 @@ class AmqpServer:
         )
         self._context.api_context.log.on_applied(self._on_applied)
         self._context.activity.list_connections = self._list_connections
-        self._releasing = asyncio.create_task(dead_members.release_earlier_locks(self._context))
+        self._releasing = asyncio.create_task(dead_members.release_locks_of_previous_processes(self._context))
         self._tick()
 
     def stop_listening(self) -> None:

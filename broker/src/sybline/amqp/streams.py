@@ -30,7 +30,7 @@ def read_options(subject: str, method: methods.BasicConsume, prefetch: int) -> R
     return options
 
 
-def split_at_offset(properties: bytes) -> tuple[bytes, bytes]:
+def split_around_offset_header(properties: bytes) -> tuple[bytes, bytes]:
     """Add the stream offset header to encoded properties, and return the bytes before and after its value."""
     if OFFSET.encode() in properties:  # The message may have been read from a stream, and published again.
         values = split_properties(properties)

@@ -26,7 +26,7 @@ class Transaction:
         self._messages.append(message)
         self._intake.add_incomplete(message.held_bytes)
 
-    def add_verdict(self, verdict: Verdict, taken: list[tuple[int, Unsettled]]) -> None:
+    def add_ack_or_nack(self, verdict: Verdict, taken: list[tuple[int, Unsettled]]) -> None:
         if taken:
             self._verdicts.append((verdict, taken))
 
@@ -40,7 +40,7 @@ class Transaction:
             self._publisher.add(message)
         await self._publisher.wait_until_stored()
 
-    async def commit_verdicts(self) -> None:
+    async def commit_acks_and_nacks(self) -> None:
         verdicts, self._verdicts = self._verdicts, []
         for verdict, taken in verdicts:
             self._consumers.note(verdict, taken)

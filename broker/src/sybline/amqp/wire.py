@@ -109,16 +109,16 @@ class AmqpWire(asyncio.Protocol):
             return
         if not self.is_admitted:
             self._read_login(data)
-        elif len(data) > _TURN_BYTES_MIN and self._listener.wait_for_turn(self._take_turn):
+        elif len(data) > _TURN_BYTES_MIN and self._listener.wait_for_turn(self._read_when_scheduled):
             self._unread = data
             self.set_paused("turn", is_paused=True)
         else:
             self._read(data)
 
-    def _take_turn(self) -> None:
+    def _read_when_scheduled(self) -> None:
         methods = self._unread.count(_NEXT_METHOD, 0, _TURN_BYTES_MIN)  # The work depends on them, not on the bytes.
         self._read_buffered(max(_TURN_BYTES_MIN, _TURN_BYTES_MIN * _METHODS_PER_TURN // (methods or 1)))
-        if not (self._unread and self._listener.wait_for_turn(self._take_turn)):
+        if not (self._unread and self._listener.wait_for_turn(self._read_when_scheduled)):
             self._read_buffered(len(self._unread))
             self.set_paused("turn", is_paused=False)
 

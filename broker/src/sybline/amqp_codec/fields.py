@@ -40,7 +40,7 @@ def take(data: bytes, at: int, size: int) -> bytes:
     return taken
 
 
-def take_sized(data: bytes, at: int, length_bytes: int) -> tuple[bytes, int]:
+def take_length_prefixed(data: bytes, at: int, length_bytes: int) -> tuple[bytes, int]:
     """Return the bytes that follow a length of 1 or 4 bytes, and the offset after them."""
     start = at + length_bytes
     end = start + int.from_bytes(data[at:start])
@@ -63,7 +63,7 @@ def decode_table(data: bytes, depth: int = 1) -> FieldTable:
     table: FieldTable = {}
     at = 0
     while at < len(data):
-        name, at = take_sized(data, at, 1)
+        name, at = take_length_prefixed(data, at, 1)
         table[decode_name(name)], at = _decode_value(data, at, depth)
     return table
 
@@ -73,7 +73,7 @@ def split_table(data: bytes) -> dict[str, bytes]:
     entries: dict[str, bytes] = {}
     start = 0
     while start < len(data):
-        name, at = take_sized(data, start, 1)
+        name, at = take_length_prefixed(data, start, 1)
         _, end = _decode_value(data, at, 1)
         entries[decode_name(name)], start = data[start:end], end
     return entries
@@ -84,7 +84,7 @@ def _decode_value(data: bytes, at: int, depth: int) -> tuple[Any, int]:
         raise _overrun_error(1)
     code, at = data[at], at + 1
     if code == _STRING:
-        raw, at = take_sized(data, at, 4)
+        raw, at = take_length_prefixed(data, at, 4)
         try:
             return raw.decode(), at
         except UnicodeDecodeError:
@@ -96,14 +96,14 @@ def _decode_value(data: bytes, at: int, depth: int) -> tuple[Any, int]:
     if code in (_TABLE, _ARRAY):
         if depth >= limits.AMQP_TABLE_DEPTH_MAX:
             raise MalformedData(f"tables and arrays are nested deeper than the limit of {limits.AMQP_TABLE_DEPTH_MAX}")
-        raw, at = take_sized(data, at, 4)
+        raw, at = take_length_prefixed(data, at, 4)
         return (decode_table if code == _TABLE else _decode_array)(raw, depth + 1), at
     return _decode_rare_value(code, data, at)
 
 
 def _decode_rare_value(code: int, data: bytes, at: int) -> tuple[Any, int]:
     if code == _BYTES:
-        return take_sized(data, at, 4)
+        return take_length_prefixed(data, at, 4)
     if code == _TIME:
         return Timestamp.from_bytes(take(data, at, 8)), at + 8
     if code == _SCALED:
@@ -135,14 +135,14 @@ def to_json(value: Any) -> Any:
 
 
 # --- encoding ---
-def with_length(data: bytes, length_bytes: int) -> bytes:
+def with_length_prefix(data: bytes, length_bytes: int) -> bytes:
     """Prefix bytes with their length, of 1 or 4 bytes."""
     return len(data).to_bytes(length_bytes) + data
 
 
 def encode_name(name: str) -> bytes:
     """Encode a short string, with its length."""
-    return with_length(name.encode(errors="surrogateescape"), 1)
+    return with_length_prefix(name.encode(errors="surrogateescape"), 1)
 
 
 def encode_table(table: Mapping[str, Any]) -> bytes:
@@ -152,17 +152,17 @@ def encode_table(table: Mapping[str, Any]) -> bytes:
 
 def _encode_value(value: Any) -> bytes:
     if isinstance(value, str):
-        return b"S" + with_length(value.encode(), 4)
+        return b"S" + with_length_prefix(value.encode(), 4)
     if isinstance(value, bool):
         return b"t\1" if value else b"t\0"
     if isinstance(value, int):
         return b"T" + value.to_bytes(8) if isinstance(value, Timestamp) else b"l" + value.to_bytes(8, signed=True)
     if isinstance(value, bytes):
-        return b"x" + with_length(value, 4)
+        return b"x" + with_length_prefix(value, 4)
     if isinstance(value, list):
-        return b"A" + with_length(b"".join(map(_encode_value, value)), 4)
+        return b"A" + with_length_prefix(b"".join(map(_encode_value, value)), 4)
     if isinstance(value, dict):
-        return b"F" + with_length(encode_table(value), 4)
+        return b"F" + with_length_prefix(encode_table(value), 4)
     if isinstance(value, float):
         return b"d" + struct.pack(">d", value)
     if value is None:

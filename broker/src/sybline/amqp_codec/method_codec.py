@@ -12,8 +12,8 @@ from sybline.amqp_codec.fields import (
     encode_name,
     encode_table,
     take,
-    take_sized,
-    with_length,
+    take_length_prefixed,
+    with_length_prefix,
 )
 from sybline.amqp_codec.frames import METHOD_FRAME, encode_frame
 from sybline.amqp_codec.methods import AmqpMethod
@@ -67,7 +67,7 @@ def decode_method(payload: bytes) -> AmqpMethod:
             values.append(int.from_bytes(take(payload, at, kind)))
             at += kind
         else:
-            raw, at = take_sized(payload, at, 1 if kind is str else 4)
+            raw, at = take_length_prefixed(payload, at, 1 if kind is str else 4)
             values.append(decode_name(raw) if kind is str else raw if kind is bytes else decode_table(raw))
     if at != len(payload):
         raise MalformedData(f"{len(payload) - at} bytes follow the last field of {method.__name__}")
@@ -91,7 +91,7 @@ def encode_method(method: AmqpMethod) -> bytes:
         elif kind is str:
             payload += encode_name(value)
         else:
-            payload += with_length(encode_table(value) if kind == FieldTable else value, 4)
+            payload += with_length_prefix(encode_table(value) if kind == FieldTable else value, 4)
     return bytes(payload)
 
 

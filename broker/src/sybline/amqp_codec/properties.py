@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Final
 
-from sybline.amqp_codec.fields import MalformedData, take, with_length
+from sybline.amqp_codec.fields import MalformedData, take, with_length_prefix
 
 NO_PROPERTIES: Final = b"\0\0"
 DELIVERY_COUNT_HEADER: Final = "x-delivery-count"
@@ -32,7 +32,7 @@ _FLAGS: Final = {name: 0x8000 >> number for number, name in enumerate(_SIZES)}
 
 
 @lru_cache(maxsize=256)
-def _list_present(flags: bytes) -> tuple[tuple[str, int], ...]:
+def _list_present_properties(flags: bytes) -> tuple[tuple[str, int], ...]:
     bits = int.from_bytes(flags)
     if bits & ~sum(_FLAGS.values()):
         raise MalformedData(f"unknown property flags in 0x{bits:04x}")
@@ -47,7 +47,7 @@ def split_properties(data: bytes) -> dict[str, bytes]:
     """
     values: dict[str, bytes] = {}
     at = 2
-    for name, size in _list_present(take(data, 0, 2)):
+    for name, size in _list_present_properties(take(data, 0, 2)):
         start = at - size if size < 0 else at
         at = start + (int.from_bytes(data[at:start]) if size < 0 else size)
         values[name] = data[start:at]
@@ -59,5 +59,8 @@ def split_properties(data: bytes) -> dict[str, bytes]:
 def join_properties(values: Mapping[str, bytes]) -> bytes:
     """Reverse `split_properties`."""
     flags = sum([_FLAGS[name] for name in values]).to_bytes(2)
-    fields = [with_length(values[name], -size) if size < 0 else values[name] for name, size in _list_present(flags)]
+    fields = [
+        with_length_prefix(values[name], -size) if size < 0 else values[name]
+        for name, size in _list_present_properties(flags)
+    ]
     return flags + b"".join(fields)

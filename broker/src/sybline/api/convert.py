@@ -13,7 +13,7 @@ from typing import Final, TypeAlias
 from sybline import limits
 from sybline.auth.tokens import CONSUMER_BYTES
 from sybline.delivery.rows import Rows
-from sybline.service.errors import CallError, Word
+from sybline.service.errors import CallError, TrustedText
 from sybline.service.validation import check_batch_keys, check_message, invalid
 from sybline.state_machine.commands import EnqueueRun, PositionRange
 from sybline.util.binary import encode_varint
@@ -142,7 +142,7 @@ class BatchReader:
             size = len(body)
             key = numbers.get(name)
             if key is None or not 0 < size <= body_bytes_max:
-                _check_numbered(message, self._messages + len(bodies), body_bytes_max)
+                _check_batch_message(message, self._messages + len(bodies), body_bytes_max)
                 key = numbers.setdefault(name, len(numbers))
                 check_batch_keys(len(numbers))
             if size != last_size or key != last_key:
@@ -161,12 +161,12 @@ class BatchReader:
         return tuple(self._numbers), tuple(self._runs), b"".join(self._bodies)
 
 
-def _check_numbered(message: mq_pb2.MessageInfo, number: int, body_bytes_max: int) -> None:
+def _check_batch_message(message: mq_pb2.MessageInfo, number: int, body_bytes_max: int) -> None:
     try:
         check_message(message, body_bytes_max)
     except CallError as error:
         field = f"messages[{number}].{error.field}"
-        raise invalid(field, "{} in message {}", Word(error.text), number) from error
+        raise invalid(field, "{} in message {}", TrustedText(error.text), number) from error
 
 
 def content_digest(content: Content) -> bytes:
@@ -216,4 +216,4 @@ def read_session_id(text: str, *, field: str) -> bytes:
         consumer = bytes.fromhex(text)
         if 0 < len(consumer) <= CONSUMER_BYTES:
             return consumer
-    raise invalid(field, "{} must be one that ListSessions showed: {}", Word(field), text)
+    raise invalid(field, "{} must be one that ListSessions showed: {}", TrustedText(field), text)

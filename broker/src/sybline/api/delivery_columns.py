@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from sybline.delivery.rows import Row, Rows
 from sybline.service.header_sets import read_header_set
 from sybline.service.wall_time import ToWall
-from sybline.state_machine.metadata.header_values import is_amqp_set
+from sybline.state_machine.metadata.header_values import is_amqp_header_set
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.v1 import streams_pb2 as pb
 
@@ -33,7 +33,7 @@ def fill_response(read: Rows, response: pb.ConsumeResponse, to_wall: ToWall) -> 
     if any(read.headers):
         sets = response.headers
         for stored in read.headers:
-            if is_amqp_set(stored):
+            if is_amqp_header_set(stored):
                 sets.append(read_header_set(stored))
             else:  # Parsing in place saves a copy, and most messages have a set of their own.
                 sets.add().MergeFromString(stored)

@@ -60,7 +60,7 @@ class Fetcher:
         is_repeated = read_flag(call.headers, REPEATED_KEY)
         wait_ms = read_wait_ms(call.headers.get(WAIT_KEY, "0"))
         caller, key = call.caller, call.caller.key(queue)
-        await self._gate.admit_to(call, Consume(queue))
+        await self._gate.admit_operation(call, Consume(queue))
         has_work = self._has_work(queue, caller, is_repeated=is_repeated)
         note = b"" if has_work is None else self._note_poll(queue, caller)
         if has_work is not None:

@@ -15,7 +15,7 @@ from sybline.api.engines.interface import Listener
 from sybline.api.engines.selection import EngineName, select_engine
 from sybline.api.health import HealthService
 from sybline.api.legacy.service import SERVICE_NAME, build_mq_service
-from sybline.api.messaging.service import STREAMS_SERVICE_NAME, StreamsService, longest_stream_s
+from sybline.api.messaging.service import STREAMS_SERVICE_NAME, StreamsService, max_stream_lifetime_s
 from sybline.api.messaging.unary import MESSAGING_SERVICE_NAME, build_messaging_service
 from sybline.api.preauth import UnauthenticatedServices
 from sybline.delivery.dead_letter_keys import supply_routing_keys
@@ -105,7 +105,7 @@ class ApiServer:
         self._tasks = [
             supervise(engine.wait_stopped(), name="client API", die=self._die),
             supervise(services.directory.keep_reporting(), name="consumer reports", die=self._die),
-            supervise(services.streams.guard_disk(), name="disk guard of streams", die=self._die),
+            supervise(services.streams.limit_streams_on_low_disk(), name="disk guard of streams", die=self._die),
             supervise(services.activity.keep_reporting(), name="activity reports", die=self._die),
             supervise(
                 supply_routing_keys(self.api_context.log, self.api_context.machine),
@@ -169,7 +169,7 @@ class ApiServer:
             connection_age_s=age_s,
             # A stream that has just started must reach its own maximum age, and its messages may then be processed for
             # as long as they can be leased.
-            connection_grace_s=longest_stream_s(age_s) + limits.CONNECTION_GRACE_S,
+            connection_grace_s=max_stream_lifetime_s(age_s) + limits.CONNECTION_GRACE_S,
         )
 
     def _open_services(self) -> UnauthenticatedServices:

@@ -13,7 +13,7 @@ from sybline.delivery.rows import Rows
 from sybline.delivery.streams.bodies import apply_filter
 from sybline.service.call import WAIT_KEY, Call
 from sybline.service.error_mapping import rejection_error
-from sybline.service.errors import Word
+from sybline.service.errors import TrustedText
 from sybline.service.member import MemberServices
 from sybline.service.validation import check_known_fields, invalid, read_wait_ms
 from sybline.state_machine.commands import StoreOffset
@@ -32,7 +32,7 @@ def read_start(text: str, field: str) -> Start:
     try:
         return parse_start(text)
     except ValueError as error:
-        raise invalid(field, "{} {}", Word(field), Word(error)) from error
+        raise invalid(field, "{} {}", TrustedText(field), TrustedText(error)) from error
 
 
 def read_options(given: streams_pb2.StreamOptions) -> ReadOptions:
@@ -44,7 +44,7 @@ def read_options(given: streams_pb2.StreamOptions) -> ReadOptions:
             start, given.reader, frozenset(given.filters), given.match_unfiltered, given.reconnect, given.incarnation
         )
     except ValueError as error:
-        raise invalid("stream", "{}", Word(error)) from error
+        raise invalid("stream", "{}", TrustedText(error)) from error
 
 
 class _Cursor(NamedTuple):

@@ -20,7 +20,7 @@ from sybline.auth.passwords import PasswordHasher
 from sybline.auth.throttle import LoginThrottle
 from sybline.clock import SystemClock
 from sybline.config.common import EffectiveSettings, log_overridden_settings
-from sybline.config.loader import Loaded
+from sybline.config.loader import LoadedSettings
 from sybline.config.login_settings import build_certificate_reader, load_token_verifier
 from sybline.config.member_settings import journal_options, member_settings, memory_budget, resource_watermarks
 from sybline.config.reload import LiveSettings
@@ -59,7 +59,7 @@ class StartError(Exception):
 class MemberProcess:
     """The process of one member: its log, its listeners and its readiness, which the HTTP listener reports."""
 
-    def __init__(self, loaded: Loaded) -> None:
+    def __init__(self, loaded: LoadedSettings) -> None:
         """Build the parts. This reads the certificates and the definitions file.
 
         Raises:
@@ -131,10 +131,10 @@ class MemberProcess:
                 undo.callback(self._amqp.stop_listening)
             await self._member.start()
             self._member.on_fenced(self._api.services.gate.consumers.drain_all)
-            self._tasks.append(supervise(self._live.follow_file(), name="configuration file", die=end_process))
+            self._tasks.append(supervise(self._live.watch_file(), name="configuration file", die=end_process))
             if self._redis is not None:
                 await self._redis.store.check_health()  # Check Redis before anyone can request this member's status.
-                self._tasks.append(supervise(self._redis.follow_files(), name="files for Redis", die=end_process))
+                self._tasks.append(supervise(self._redis.watch_files(), name="files for Redis", die=end_process))
             self._tasks += [
                 supervise(each.follow(), name="signing keys", die=end_process) for each in self._signing_keys
             ]

@@ -11,7 +11,7 @@ import structlog
 
 from sybline import limits
 from sybline.app.member_process import MemberProcess, StartError
-from sybline.config.loader import Loaded
+from sybline.config.loader import LoadedSettings
 from sybline.config.member_settings import memory_budget
 from sybline.config.problems import ConfigError
 from sybline.definitions.model import InvalidDefinitions
@@ -27,7 +27,7 @@ log = structlog.get_logger(__name__)
 INTERRUPTED_EXIT_CODE = 143  # The exit code after a second SIGTERM, which is as safe as a crash.
 
 
-async def run(loaded: Loaded) -> int:
+async def run(loaded: LoadedSettings) -> int:
     """Run a member until SIGTERM or SIGINT, and return the exit status. SIGHUP reloads its files.
 
     Raises:

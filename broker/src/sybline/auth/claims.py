@@ -66,7 +66,7 @@ class ClaimRules:
         roles = tuple(each for each in self.roles if each.value in groups)
         mapped = {each.value for each in roles}
         return ClaimedPermissions(
-            self._name_account(claims, subject),
+            self._account_name(claims, subject),
             scopes,
             tuple(each for each in parsed.values() if isinstance(each, str)),
             roles,
@@ -92,7 +92,7 @@ class ClaimRules:
             parts.append("the provider has left out the groups, because there are too many (group overage)")
         return "; ".join(parts)
 
-    def _name_account(self, claims: Mapping[str, Any], subject: str) -> str:
+    def _account_name(self, claims: Mapping[str, Any], subject: str) -> str:
         name = subject if self.username_claim == "sub" else next(_find_claim_strings(claims, self.username_claim), None)
         if name is None:  # Another token may have this subject as its name. In a name, "!" is percent-encoded.
             return token_account_name(subject) + "!sub"
@@ -108,7 +108,7 @@ class ClaimRules:
             return rest
         if kind not in Expressions.__struct_fields__ or len(parts := rest.split("/")) not in (2, 3) or not parts[0]:
             return None
-        vhost, name, *key = (_translate(each, claims) for each in parts)
+        vhost, name, *key = (_scope_pattern_to_regex(each, claims) for each in parts)
         return Scope(kind, vhost, name, key[0] if key else NO_KEY)
 
 
@@ -140,7 +140,7 @@ def _find_claim_strings(claims: Mapping[str, Any], path: str) -> Iterator[str]:
     return (each for each in found if isinstance(each, str) and each)
 
 
-def _translate(pattern: str, claims: Mapping[str, Any]) -> str:
+def _scope_pattern_to_regex(pattern: str, claims: Mapping[str, Any]) -> str:
     """Convert one pattern of a scope to a regular expression.
 
     Claim values substituted for variables match literally.

@@ -104,7 +104,7 @@ class PasswordHasher:
             ValueError: a newer version stored the hash, with a scheme that this one does not know.
         """
         asked = self._dummy if stored is None else stored
-        if asked.scheme != SCHEME and not rabbitmq_hashes.is_known(asked):
+        if asked.scheme != SCHEME and not rabbitmq_hashes.is_rabbitmq_hash(asked):
             raise ValueError(f"password scheme {asked.scheme!r} is not known to this version")
         peppered = self._apply_pepper(password, asked)
         if self._cache_key(peppered, asked) in self._verified:

@@ -41,7 +41,7 @@ def read_exported_hash(text: str, algorithm: str) -> PasswordHash:
     raise ValueError(f"its password_hash does not have the length of {algorithm or 'SHA-256, SHA-512 or MD5'}")
 
 
-def is_known(stored: PasswordHash) -> bool:
+def is_rabbitmq_hash(stored: PasswordHash) -> bool:
     """Return whether a hash is one of RabbitMQ's."""
     return stored.scheme.startswith(SCHEME_PREFIX) and stored.scheme.removeprefix(SCHEME_PREFIX) in DIGEST_BYTES
 

@@ -99,7 +99,7 @@ def may_embed_topic_permissions(
         if (
             any(slash and key != ANY and exchange not in known for exchange, slash, key in keys)
             or (names.covers("") and ANY not in allowed and not known)
-            or any(action not in grants or not grants[action].allows_some(f"{name}/") for name in matched)
+            or any(action not in grants or not grants[action].allows_any_with_prefix(f"{name}/") for name in matched)
         ):
             return True
     return False

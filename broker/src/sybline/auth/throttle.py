@@ -69,7 +69,7 @@ class LoginThrottle:
             return 0.0
         return max(0.0, failures.blocked_until_s - self._clock.monotonic_s())
 
-    def knows(self, user: str, source: str, password: str) -> bool:
+    def is_known_wrong_password(self, user: str, source: str, password: str) -> bool:
         """Return whether this password failed recently, so that it need not be verified again."""
         failures = self._table.get((user, source))
         return failures is not None and self._digest(password) in failures.known

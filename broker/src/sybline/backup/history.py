@@ -31,7 +31,7 @@ def cluster_ids(listed: Sequence[ListedBackup]) -> list[str]:
     return sorted({each.manifest.cluster_id for each in listed if each.manifest})
 
 
-def of_cluster(listed: Sequence[ListedBackup], cluster_id: str) -> list[ListedBackup]:
+def backups_of_cluster(listed: Sequence[ListedBackup], cluster_id: str) -> list[ListedBackup]:
     """Return the backups that may belong to a cluster.
 
     A cluster UID is excluded only if one of its readable manifests names another cluster id.
@@ -70,7 +70,7 @@ def choose(
         if preferred not in clusters and len(clusters) > 1:
             raise BackupError(f"{where} has backups of {', '.join(clusters)}: name the source cluster or a backup")
         cluster_id = preferred if preferred in clusters else ""
-    if not (candidates := of_cluster(listed, cluster_id)):
+    if not (candidates := backups_of_cluster(listed, cluster_id)):
         raise NoBackup(f"{where} has no backup of cluster {cluster_id}, only of {', '.join(clusters)}")
     chosen = _latest(candidates, where) if wanted == LATEST else find_by_id(candidates, wanted, where)
     if chosen.manifest is None:
@@ -80,7 +80,7 @@ def choose(
 
 def _latest(listed: Sequence[ListedBackup], where: str) -> ListedBackup:
     groups = list(by_cluster_uid(listed).values())
-    ends = [own[-1] for own in groups if not any(_continues(other, own) for other in groups if other is not own)]
+    ends = [own[-1] for own in groups if not any(_descends_from(other, own) for other in groups if other is not own)]
     ends = sorted(ends or [own[-1] for own in groups], key=lambda each: each.time)
     # Nothing tells whose backups these are. They are left out only if they are older, as archived ones are.
     known = {each.cluster_uid for each in listed if each.manifest}
@@ -96,7 +96,7 @@ def _latest(listed: Sequence[ListedBackup], where: str) -> ListedBackup:
     return ends[-1]
 
 
-def _continues(later: Sequence[ListedBackup], earlier: Sequence[ListedBackup]) -> bool:
+def _descends_from(later: Sequence[ListedBackup], earlier: Sequence[ListedBackup]) -> bool:
     """Return whether the cluster of `later` began with all the data of `earlier`."""
     manifests, last = [each.manifest for each in later if each.manifest], earlier[-1]
     if origin := next((each.origin for each in manifests if each.origin), None):

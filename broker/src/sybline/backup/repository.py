@@ -66,7 +66,9 @@ class Repository:
         """Return the backups of one cluster or of all, oldest first. Unreadable ones include their error."""
         keys = self.store.list_objects(f"backups/{cluster_uid}".rstrip("/"))
         names = filter(None, map(_MANIFEST_KEY.fullmatch, keys))
-        read = map_ahead(lambda name: self._known.get((name[0], keys[name[0]])) or self._read_manifest(name), names)
+        read = map_with_prefetch(
+            lambda name: self._known.get((name[0], keys[name[0]])) or self._read_manifest(name), names
+        )
         found = list(filter(None, read))
         self._known = {(each.key, keys[each.key]): each for each in found if each.manifest}
         return sorted(found, key=lambda each: (each.time, each.index))
@@ -154,7 +156,7 @@ def _manifest_key(manifest: Manifest) -> str:
 Item = TypeVar("Item")
 
 
-def map_ahead(function: Callable[[Item], T], items: Iterable[Item]) -> Iterator[T]:
+def map_with_prefetch(function: Callable[[Item], T], items: Iterable[Item]) -> Iterator[T]:
     """Yield the results in order, computing only TRANSFERS_AT_ONCE ahead, so that memory stays bounded."""
     with ThreadPoolExecutor(TRANSFERS_AT_ONCE, "transfer") as pool:
         running: deque[Future[T]] = deque()

@@ -19,11 +19,11 @@ from sybline.auth.passwords import PasswordHasher
 from sybline.backup.encryption import Cipher
 from sybline.backup.expiring import describe_expiring, load_state
 from sybline.backup.manifest import Manifest, format_pepper_checks
-from sybline.backup.repository import Progress, Repository, map_ahead
+from sybline.backup.repository import Progress, Repository, map_with_prefetch
 from sybline.backup.store import BackupError
 from sybline.backup.verify import check_version, describe_damage
 from sybline.clock import SystemClock
-from sybline.config.loader import Loaded
+from sybline.config.loader import LoadedSettings
 from sybline.config.member_settings import journal_options, member_settings
 from sybline.errors import FailStop
 from sybline.membership.configuration import (
@@ -53,7 +53,7 @@ _HASHING_S: Final = 600.0
 class Restoration:
     """A restore for the member that the settings describe."""
 
-    loaded: Loaded
+    loaded: LoadedSettings
     voters: int  # The new cluster accepts publishes once it has this many.
     notify: Callable[[str], None]
     suspends_expiry: bool = False
@@ -98,7 +98,7 @@ class Restoration:
                     source = Identity(manifest.cluster_id, manifest.member).file_owner
                     staged.assemble(source, identity, index=manifest.index, term=manifest.term)
                     with contextlib.closing(self._open(staged, identity, alone)) as journal:
-                        _begin_cluster(journal, alone, commands)
+                        _bootstrap_cluster(journal, alone, commands)
                         result |= self._report_expiring(journal)
                 replace_file(files, staged.root / RECORD_NAME, [msgspec.json.encode(result)])
                 staged.commit()
@@ -173,7 +173,7 @@ def _download(repository: Repository, manifest: Manifest, staged: StagedRestore,
     needed, free = total - done + limits.RESTORE_HEADROOM_BYTES, files.free_bytes(staged.root)
     if free < needed:
         raise BackupError(f"{staged.root.parent} has {free:,} bytes free, and backup {manifest.id} needs {needed:,}")
-    chunks = map_ahead(partial(repository.read_chunk, manifest), (name for _, _, name, _ in missing))
+    chunks = map_with_prefetch(partial(repository.read_chunk, manifest), (name for _, _, name, _ in missing))
     for (path, offset, _, size), data in zip(missing, chunks, strict=True):
         with contextlib.closing(files.open(path, writable=True)) as file:
             file.write_at(offset, [data])
@@ -182,7 +182,7 @@ def _download(repository: Repository, manifest: Manifest, staged: StagedRestore,
         progress(done, total)
 
 
-def _begin_cluster(journal: Journal, alone: Configuration, commands: Sequence[AnyCommand]) -> None:
+def _bootstrap_cluster(journal: Journal, alone: Configuration, commands: Sequence[AnyCommand]) -> None:
     """Append the entries that make the journal's member the only voter of a new cluster."""
     journal.switch_to_new_cluster(alone.cluster_uid)
     version = decode_configuration(journal.checkpoint_configuration).version + 1

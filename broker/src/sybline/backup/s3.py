@@ -97,7 +97,7 @@ class S3Store(ObjectStore):
     def put(self, key: str, data: bytes) -> None:
         md5 = base64.b64encode(hashlib.md5(data, usedforsecurity=False).digest()).decode()
         try:
-            self._client.put_object(**self._place(key), Body=data, ContentMD5=md5)
+            self._client.put_object(**self._bucket_and_key(key), Body=data, ContentMD5=md5)
         except _ERRORS as error:
             kind = _classify(error, WriteFailed if isinstance(error, ClientError) else BackupError)
             if _status(error) == HTTPStatus.INTERNAL_SERVER_ERROR:  # A full SeaweedFS responds so.
@@ -130,7 +130,7 @@ class S3Store(ObjectStore):
     def _resume_read(self, key: str, parts: list[bytes], bytes_max: int) -> bool:
         """Append the rest of an object to `parts`. Return False if the connection was cut after some progress."""
         before = size = sum(map(len, parts))
-        response = self._client.get_object(**self._place(key), **({"Range": f"bytes={size}-"} if size else {}))
+        response = self._client.get_object(**self._bucket_and_key(key), **({"Range": f"bytes={size}-"} if size else {}))
         if response["ResponseMetadata"]["HTTPStatusCode"] != HTTPStatus.PARTIAL_CONTENT:
             parts.clear()
             size = 0
@@ -147,7 +147,7 @@ class S3Store(ObjectStore):
 
     def delete(self, key: str) -> None:
         try:
-            self._client.delete_object(**self._place(key))
+            self._client.delete_object(**self._bucket_and_key(key))
         except _ERRORS as error:
             if _code(error) != "NoSuchKey":  # Google's answer if it is gone already
                 raise _classify(error)(self._describe_failure("delete", key, error)) from None
@@ -167,7 +167,7 @@ class S3Store(ObjectStore):
         except _ERRORS as error:
             raise _classify(error)(self._describe_failure("list", folder, error)) from None
 
-    def _place(self, key: str) -> dict[str, str]:
+    def _bucket_and_key(self, key: str) -> dict[str, str]:
         return {"Bucket": self._bucket, "Key": self._prefix + key}
 
     def _describe_failure(self, verb: str, key: str, error: Exception) -> str:

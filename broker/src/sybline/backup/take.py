@@ -167,9 +167,9 @@ class BackupRun:
             earlier = [each.manifest for each in listed if each.manifest]
             if earlier and earlier[-1].key_id and not self._repository.cipher.key_id:
                 self._warnings.append(f"this backup is not encrypted, although {earlier[-1].id} is")
-            return await self._back_up(self._choose(candidates, earlier), metadata, lock, earlier)
+            return await self._back_up(self._choose_source(candidates, earlier), metadata, lock, earlier)
 
-    def _choose(self, candidates: list[Candidate], earlier: list[Manifest]) -> Candidate:
+    def _choose_source(self, candidates: list[Candidate], earlier: list[Manifest]) -> Candidate:
         """Choose the member to back up.
 
         Prefer the last backup's source, whose chunks can be reused, then a follower.
@@ -211,11 +211,11 @@ class BackupRun:
             raise
         finally:
             self._uploaded_bytes += uploads.uploaded_bytes
-        manifest = self._describe(reader, files, time_ms)
+        manifest = self._build_manifest(reader, files, time_ms)
         await asyncio.to_thread(self._complete, manifest, uploads)
         return manifest
 
-    def _describe(self, reader: SnapshotReader, files: tuple[BackedUpFile, ...], time_ms: int) -> Manifest:
+    def _build_manifest(self, reader: SnapshotReader, files: tuple[BackedUpFile, ...], time_ms: int) -> Manifest:
         found, cipher = reader.description, self._repository.cipher
         return Manifest(
             time_ms=time_ms,

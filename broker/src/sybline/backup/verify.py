@@ -9,7 +9,7 @@ from sybline import limits
 from sybline.backup.chunked_files import ROOT, ChunkedFiles
 from sybline.backup.manifest import BackedUpFile, Manifest
 from sybline.backup.marks import BackupMarks
-from sybline.backup.repository import TRANSFERS_AT_ONCE, DamagedChunk, Progress, Repository, map_ahead
+from sybline.backup.repository import TRANSFERS_AT_ONCE, DamagedChunk, Progress, Repository, map_with_prefetch
 from sybline.backup.store import BackupError
 from sybline.errors import FailStop
 from sybline.replication.calls.stored_bodies import check_stored_bodies
@@ -58,7 +58,7 @@ class Verifier:
             in_records = self._check_records(manifest)
             # Read the rest even after damage, so that the next backup replaces all damaged chunks.
             unread = [each for each in names if each not in self._chunks]
-            for _ in map_ahead(partial(self._try_chunk, manifest), unread):
+            for _ in map_with_prefetch(partial(self._try_chunk, manifest), unread):
                 pass
         except BackupError as error:
             raise NotVerifiable(str(error)) from error

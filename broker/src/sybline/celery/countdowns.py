@@ -33,7 +33,7 @@ def can_requeue(queue: QueueInfo) -> bool:
     return queue.max_attempts is None and not queue.effective_options.message_ttl_ms
 
 
-def can_hold(queue: QueueInfo) -> bool:
+def can_hold_until_eta(queue: QueueInfo) -> bool:
     """Return whether a task may wait for its eta in a worker, where it counts as unacked and bypasses rate limits."""
     return can_requeue(queue) and not any(getattr(queue.effective_options, name) for name in FLOW_OPTIONS)
 

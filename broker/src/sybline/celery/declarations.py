@@ -28,7 +28,7 @@ class KombuDeclaration:
     is_auto_delete: bool = False
     is_durable: bool = True
     options: dict[str, Any] = field(default_factory=dict)  # from its arguments
-    can_hold: bool = True  # as `countdowns.can_hold` says
+    can_hold_until_eta: bool = True  # as `countdowns.can_hold_until_eta` says
     checked_s: float = -math.inf  # when that was looked up
 
     @property
@@ -95,22 +95,22 @@ class Declarations:
             return {"defaults": {"max_messages": QUEUE_SIZE}}
         return {"max_messages": self._queue_size}
 
-    def can_hold(self, broker: BlockingBroker, exchange: str, routing_key: str) -> bool:
+    def can_hold_until_eta(self, broker: BlockingBroker, exchange: str, routing_key: str) -> bool:
         """Return whether workers may hold a task until its eta, in all declared queues that it may reach."""
         queues = list(self._bound.get(exchange, ())) if exchange else [routing_key]
-        return all(_can_hold(broker, self[queue]) for queue in queues if queue in self)
+        return all(_can_hold_until_eta(broker, self[queue]) for queue in queues if queue in self)
 
 
-def _can_hold(broker: BlockingBroker, declared: KombuDeclaration) -> bool:
+def _can_hold_until_eta(broker: BlockingBroker, declared: KombuDeclaration) -> bool:
     if (now_s := countdowns.clock.monotonic_s()) >= declared.checked_s + _OPTIONS_CACHED_S:
         try:
-            declared.can_hold = countdowns.can_hold(broker.queue_info(declared.name))
+            declared.can_hold_until_eta = countdowns.can_hold_until_eta(broker.queue_info(declared.name))
         except BrokerError as error:
             if error.reason not in ("QUEUE_NOT_FOUND", "FORBIDDEN"):  # publishing may work all the same
                 raise
-            declared.can_hold = True
+            declared.can_hold_until_eta = True
         declared.checked_s = now_s
-    return declared.can_hold
+    return declared.can_hold_until_eta
 
 
 def _create(broker: BlockingBroker, declared: KombuDeclaration, options: dict[str, Any]) -> bool:

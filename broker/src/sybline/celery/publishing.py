@@ -77,7 +77,7 @@ class Publisher:
         """Return how long a task waits in its queue. One that is due soon waits in a worker, if its queues allow it."""
         due_in_s = countdowns.seconds_until_due(message["headers"]) if "task" in message["headers"] else 0.0
         may_hold = 0 < due_in_s <= countdowns.HELD_S and DELAY not in message["headers"]
-        if may_hold and self._declarations.can_hold(broker, exchange, routing_key):
+        if may_hold and self._declarations.can_hold_until_eta(broker, exchange, routing_key):
             return 0.0
         return due_in_s
 

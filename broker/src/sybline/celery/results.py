@@ -42,7 +42,7 @@ def close_at_exit(name: str, consumer: BlockingConsumer) -> None:
 
 
 @atexit.register
-def delete_owned() -> None:
+def delete_own_result_queues() -> None:
     """Delete the result queues of this process. Those that are left after a few seconds expire."""
     ends_s = monotonic() + _EXIT_S
     for name, (process, broker) in list(_owned.items()):

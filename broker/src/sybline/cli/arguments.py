@@ -17,7 +17,7 @@ from sybline.util.durations import parse_seconds
 from sybline.util.text import trim, trim_path
 
 if TYPE_CHECKING:  # `--help` must not import the settings
-    from sybline.config import Loaded
+    from sybline.config import LoadedSettings
 
 _DAY_S: Final = 86_400
 _LOOKS_LIKE_MS: Final = 1_000
@@ -166,7 +166,7 @@ def add_settings_arguments(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def load_settings_or_report(arguments: argparse.Namespace) -> "Loaded | None":
+def load_settings_or_report(arguments: argparse.Namespace) -> "LoadedSettings | None":
     """Return the settings. If they are invalid, print every problem and return None."""
     from sybline.config import ConfigError
 
@@ -177,7 +177,7 @@ def load_settings_or_report(arguments: argparse.Namespace) -> "Loaded | None":
         return None
 
 
-def load_settings_or_raise(arguments: argparse.Namespace) -> "Loaded":
+def load_settings_or_raise(arguments: argparse.Namespace) -> "LoadedSettings":
     """Return the settings.
 
     Raises:

@@ -15,7 +15,7 @@ from typing import Any, Final, TypeAlias
 
 from sybline.cli.arguments import add_command
 from sybline.cli.connection import add_vhost_argument
-from sybline.cli.runner import Preview, Work, add_confirmation, make_action
+from sybline.cli.runner import Preview, Work, add_confirmation, configure_admin_command
 
 AddArguments: TypeAlias = Callable[[Any], object]  # Takes a parser, or a group of its arguments.
 
@@ -66,7 +66,7 @@ class AdminCommand:
 
     def fill(self, parser: ArgumentParser) -> None:
         """Add the arguments to the command's parser."""
-        make_action(parser, lambda: (self.work, self.preview), may_watch=self.may_watch)
+        configure_admin_command(parser, lambda: (self.work, self.preview), may_watch=self.may_watch)
         if self.in_vhost:
             add_vhost_argument(parser)
         for add in self.arguments:

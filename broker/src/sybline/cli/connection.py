@@ -79,10 +79,10 @@ def find_local_member(environment: Mapping[str, str]) -> tuple[LocalMember | Non
         loaded = load_settings(file, environment, {"development": "true"})
     except ConfigError as error:
         return None, error.problems[0]
-    return _describe(loaded.settings), ""
+    return _build_local_member(loaded.settings), ""
 
 
-def _describe(settings: "Settings") -> LocalMember:
+def _build_local_member(settings: "Settings") -> LocalMember:
     from sybline.config.tls_settings import client_files
 
     tls = None
@@ -233,7 +233,9 @@ def _load_login(
     servers = _choose_servers(arguments, own, profile, url)
     tls = _load_tls(arguments, own.tls if own else None, may_use_variable=not (own or profile))
     user = arguments.user or (profile.user if profile else _default_user(url))
-    if (access := _without_password(arguments, Access(servers, user, "", tls=tls, uses_proxy=True))) is not None:
+    if (
+        access := _load_passwordless_access(arguments, Access(servers, user, "", tls=tls, uses_proxy=True))
+    ) is not None:
         return access
     password = _load_password(arguments, user, url)
     if not password and own and own.password and arguments.user in (None, own.user):
@@ -243,7 +245,7 @@ def _load_login(
     return _with_password(servers, user, password or _prompt_for_password(user, own, problem), tls)
 
 
-def _without_password(arguments: argparse.Namespace, access: Access) -> Access | None:
+def _load_passwordless_access(arguments: argparse.Namespace, access: Access) -> Access | None:
     """Return the connection parameters for a certificate, JWT or session token, or None if a password is needed."""
     if arguments.by_cert:
         if not (access.tls and access.tls.cert):
@@ -272,11 +274,11 @@ def load_new_login(arguments: argparse.Namespace) -> Access:
     before = None if arguments.server else read_profile(arguments.profile, os.environ)
     if before is not None:
         arguments.user = arguments.user or before.user
-        _take_certificates(arguments, before)
+        _use_profile_certificates(arguments, before)
     user = arguments.user or _DEFAULT_USER
     servers, tls = _choose_servers(arguments, None, before), _load_tls(arguments, None)
     if arguments.token_file or arguments.by_cert:
-        access = _without_password(arguments, Access(servers, user, "", tls=tls, uses_proxy=True))
+        access = _load_passwordless_access(arguments, Access(servers, user, "", tls=tls, uses_proxy=True))
         if access is None or access.token:
             raise UsageError(f"{arguments.token_file}: not a JWT")
     else:
@@ -329,7 +331,7 @@ def _find_defaults(arguments: argparse.Namespace) -> tuple[LocalMember | None, s
             own, problem = find_local_member(os.environ)
         profile = None if own or problem or url else read_profile(DEFAULT_PROFILE, os.environ)
     if profile is not None:
-        _take_certificates(arguments, profile)
+        _use_profile_certificates(arguments, profile)
     return own, problem, profile, url
 
 
@@ -444,7 +446,7 @@ def _load(path: Path | None, variable: str) -> str:
     return secret.removesuffix("\n").removesuffix("\r") if trim(secret) else ""
 
 
-def _take_certificates(arguments: argparse.Namespace, profile: Profile) -> None:
+def _use_profile_certificates(arguments: argparse.Namespace, profile: Profile) -> None:
     """Use the saved login's certificate files where the arguments name none."""
     arguments.ca = arguments.ca or profile.ca
     if arguments.cert is None and arguments.key is None:

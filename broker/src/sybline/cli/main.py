@@ -39,7 +39,7 @@ from sybline.cli.top import command as top
 from sybline.util.text import escape_controls, trim
 
 
-class _Deferred(NamedTuple):
+class _LazyCommand(NamedTuple):
     """A lazily imported command or group, declared as an upper-case constant in `commands/MODULE.py`."""
 
     name: str
@@ -59,26 +59,26 @@ _COMMANDS: tuple[Any, ...] = (
     dev,
     login,
     messages,
-    _Deferred("queues", "inspect and manage queues and their messages", "queues"),
-    _Deferred("readers", "manage the named readers of a stream", "readers"),
-    _Deferred("exchanges", "inspect and manage exchanges and their bindings", "exchanges"),
-    _Deferred("policies", "manage the policies that set options of queues and exchanges", "policies"),
-    _Deferred("vhosts", "manage virtual hosts and their limits", "vhosts"),
-    _Deferred("users", "manage users and their permissions", "users"),
-    _Deferred("roles", "manage roles", "roles"),
-    _Deferred("sessions", "list and end sessions", "roles"),
-    _Deferred("whoami", "show the current user, its roles and its permissions", "roles"),
+    _LazyCommand("queues", "inspect and manage queues and their messages", "queues"),
+    _LazyCommand("readers", "manage the named readers of a stream", "readers"),
+    _LazyCommand("exchanges", "inspect and manage exchanges and their bindings", "exchanges"),
+    _LazyCommand("policies", "manage the policies that set options of queues and exchanges", "policies"),
+    _LazyCommand("vhosts", "manage virtual hosts and their limits", "vhosts"),
+    _LazyCommand("users", "manage users and their permissions", "users"),
+    _LazyCommand("roles", "manage roles", "roles"),
+    _LazyCommand("sessions", "list and end sessions", "roles"),
+    _LazyCommand("whoami", "show the current user, its roles and its permissions", "roles"),
     definitions,
     move,
-    _Deferred("settings", "manage cluster-wide settings", "settings"),
-    _Deferred("members", "list and change the members of a running cluster", "members"),
+    _LazyCommand("settings", "manage cluster-wide settings", "settings"),
+    _LazyCommand("members", "list and change the members of a running cluster", "members"),
     top,
     console,
     bench,
     backup,
     recover,
-    _Deferred("expiry", "resume the TTLs and the retention that a restore has suspended", "expiry"),
-    _Deferred("lost-messages", "list or discard the messages of which no member has a good copy", "lost_messages"),
+    _LazyCommand("expiry", "resume the TTLs and the retention that a restore has suspended", "expiry"),
+    _LazyCommand("lost-messages", "list or discard the messages of which no member has a good copy", "lost_messages"),
     log_files,
     config_check,
     healthcheck,
@@ -107,7 +107,7 @@ class _Parser(argparse.ArgumentParser):
         super().__init__(*arguments, **more)
         self.register("type", None, parse_text)
         self.texts = ""  # the positional that also takes words after options, which argparse considers unknown
-        self.deferred: _Deferred | None = None  # what declares its arguments, until they are added
+        self.deferred: _LazyCommand | None = None  # what declares its arguments, until they are added
         self._words: list[str] = []
 
     def complete(self) -> None:

@@ -168,7 +168,7 @@ class MemberClient:
                 raise
             raise CommandFailed(f"{error}; the outcome is unknown") from error
 
-    async def call_newer(self, method: str, request: Any) -> Any:
+    async def call_version_gated(self, method: str, request: Any) -> Any:
         """Like `call_with_retries`, for a method that members of an earlier release lack."""
         try:
             return await self.call_with_retries(method, request)
@@ -229,9 +229,9 @@ class MemberClient:
             if error.failure.is_unreachable:
                 raise
 
-    def keep_session(self) -> str:
+    def detach_session(self) -> str:
         """Return the token of the session that `log_in` opened, and leave the session open at `close`."""
-        return self._connection.login.keep_session()
+        return self._connection.login.detach_session()
 
     async def log_out(self, *, within_s: float) -> None:
         """End the session that `log_in` opened, which requeues its leased messages (S-5).
@@ -273,7 +273,7 @@ async def open_saved_session(access: Access, *, timeout_s: float) -> tuple[str, 
     """
     async with connected(access.for_administration(), timeout_s=timeout_s) as client:
         me = await client.call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
-        return client.keep_session(), me
+        return client.detach_session(), me
 
 
 async def end_saved_session(access: Access, *, timeout_s: float) -> None:

@@ -57,7 +57,7 @@ def add_output_arguments(
         )
 
 
-def describe_stop(arguments: Namespace, uncertain: str) -> str:
+def describe_interruption(arguments: Namespace, uncertain: str) -> str:
     """Return the message for an interrupted command: `uncertain`, or "nothing was changed" with --watch."""
     return uncertain if arguments.watch is None else "nothing was changed"
 
@@ -79,7 +79,7 @@ async def show_result(
     from sybline.cli.member_client import CallFailed
 
     while True:
-        _print_again(format_result(shown, arguments.output, is_one_of_many=True), arguments.output)
+        _redraw(format_result(shown, arguments.output, is_one_of_many=True), arguments.output)
         while True:
             await asyncio.sleep(arguments.watch)
             client.extend(arguments.timeout)
@@ -93,7 +93,7 @@ async def show_result(
                 print(f"sybline: {error}; trying again", file=sys.stderr, flush=True)
 
 
-def _print_again(text: str, output: str) -> None:
+def _redraw(text: str, output: str) -> None:
     print(f"{_CLEAR if output == 'table' and sys.stdout.isatty() else ''}{text}", flush=True)
 
 
@@ -209,7 +209,7 @@ def _to_plain(field: Any, value: Any) -> Any:
     return value
 
 
-def with_owners(rows: Sequence[tuple[str, ...]], listed: Iterable[Any]) -> Sequence[tuple[str, ...]]:
+def with_owner_column(rows: Sequence[tuple[str, ...]], listed: Iterable[Any]) -> Sequence[tuple[str, ...]]:
     """Return a table of queues or users with the column OWNER, if a controller manages any of them."""
     owners = [each.owner.name for each in listed]
     if not any(owners):

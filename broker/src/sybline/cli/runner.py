@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from sybline.cli.arguments import add_command, seconds
 from sybline.cli.connection import UsageError, add_connection_arguments, load_access
-from sybline.cli.output import OUTPUTS, CommandResult, add_output_arguments, describe_stop, show_result
+from sybline.cli.output import OUTPUTS, CommandResult, add_output_arguments, describe_interruption, show_result
 from sybline.cli.profiles import ProfileError
 from sybline.client.access import Access
 from sybline.util.text import escape_controls
@@ -122,12 +122,12 @@ def add_action(
         loaded = import_module(module)
         return loaded.COMMANDS[action], getattr(loaded, "PREVIEWS", {}).get(action)
 
-    make_action(parser, load, may_watch=may_watch or name == "list", outputs=outputs, has_steps=has_steps)
+    configure_admin_command(parser, load, may_watch=may_watch or name == "list", outputs=outputs, has_steps=has_steps)
     parser.set_defaults(action=action)
     return parser
 
 
-def make_action(
+def configure_admin_command(
     parser: Any,
     load: Callable[[], tuple[Work, Preview | None]],
     *,
@@ -148,11 +148,11 @@ def add_confirmation(parser: Any, question: str) -> None:
 
 
 def _run(arguments: argparse.Namespace) -> int:
-    stopped = describe_stop(arguments, "the change may have been made")
-    return run_client(arguments, lambda access: _work(arguments, access), if_stopped=stopped)
+    stopped = describe_interruption(arguments, "the change may have been made")
+    return run_client(arguments, lambda access: _confirm_and_execute(arguments, access), if_stopped=stopped)
 
 
-def _work(arguments: argparse.Namespace, access: Access) -> int:
+def _confirm_and_execute(arguments: argparse.Namespace, access: Access) -> int:
     from sybline.cli.signals import run_until_stopped
 
     # Prompts are shown between runs of the event loop, because they would block it.

@@ -92,7 +92,7 @@ class Delivered(MessageAliases):
     @property
     def published_at(self) -> datetime:
         """When the message was published, by the clock of the member that delivered it."""
-        return time_of(self._info[3])
+        return datetime_from_ms(self._info[3])
 
     @property
     def dead_letter(self) -> DeadLetter | None:
@@ -151,12 +151,16 @@ def _read_envelopes(response: pb.ConsumeResponse, queue: str, none: list[int]) -
 def _read_dead_letter(letter: pb.DeadLetter) -> DeadLetter | None:
     if not letter.queue:
         return None
-    first, last = (time_of(at_ms) if at_ms else None for at_ms in (letter.first_failed_ms, letter.last_failed_ms))
+    first, last = (
+        datetime_from_ms(at_ms) if at_ms else None for at_ms in (letter.first_failed_ms, letter.last_failed_ms)
+    )
     read = DeadLetter(letter.queue, letter.reason, letter.failures, first, last)
-    read.deaths = tuple(Death(each.queue, each.reason, each.count, time_of(each.at_ms)) for each in letter.deaths)
+    read.deaths = tuple(
+        Death(each.queue, each.reason, each.count, datetime_from_ms(each.at_ms)) for each in letter.deaths
+    )
     return read
 
 
-def time_of(at_ms: int) -> datetime:
+def datetime_from_ms(at_ms: int) -> datetime:
     """Convert a Unix time in milliseconds to a datetime."""
     return datetime.fromtimestamp(at_ms / 1000, UTC)

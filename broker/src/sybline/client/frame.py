@@ -120,7 +120,7 @@ class Frame:
                 row_options += repeat(options, rows)
         request = pb.PublishRequest(producer=producer, sequence=self.sequence, counts=counts, sizes=row_sizes)
         if self.is_extended:
-            self._extend(request, row_options)
+            self._add_option_columns(request, row_options)
         else:
             request.routing_keys.extend(self.keys)  # type: ignore[arg-type]  # only extended frames have exchanges
         if len(self.keys) > 1:
@@ -133,7 +133,7 @@ class Frame:
     def _run_ends(self) -> list[int]:
         return [*map(_first_message, self.runs[1:]), len(self.bodies)]
 
-    def _extend(self, request: pb.PublishRequest, row_options: Sequence[PublishOptions]) -> None:
+    def _add_option_columns(self, request: pb.PublishRequest, row_options: Sequence[PublishOptions]) -> None:
         for exchange, key in self._destinations():
             request.destinations.add(exchange=exchange, routing_key=key)
         columns = dict(zip(PublishOptions._fields, zip(*row_options, strict=True), strict=True))
@@ -183,7 +183,7 @@ class Frame:
         return skipped
 
     def _read_errors(self, refusals: Sequence[pb.PublishRefusal]) -> dict[int, PublishError]:
-        optional = set(self._optional_indexes())
+        optional = set(self._non_mandatory_indexes())
         return {
             index: PublishError(refusal.text, refusal.reason, retryable=refusal.retry_after_ms > 0)
             for refusal in refusals
@@ -191,7 +191,7 @@ class Frame:
             if not (index in optional and refusal.reason in NO_ROUTE)
         }
 
-    def _optional_indexes(self) -> Iterator[int]:
+    def _non_mandatory_indexes(self) -> Iterator[int]:
         for (start, _, _, options), end in zip(self.runs, self._run_ends(), strict=True):
             if not options.mandatory:
                 yield from range(start, end)

@@ -35,7 +35,7 @@ def library() -> str:
     return "eventlet" if eventlet is not None and eventlet.already_patched else ""
 
 
-def _original(module: str, name: str) -> Any:
+def _get_unpatched(module: str, name: str) -> Any:
     if library() == "gevent":
         return import_module("gevent.monkey").get_original(module, name)
     return getattr(import_module("eventlet.patcher").original(module), name)
@@ -43,7 +43,7 @@ def _original(module: str, name: str) -> Any:
 
 def start_native_thread(function: Callable[[], object]) -> None:
     """Call a function in a thread of the operating system."""
-    _original("_thread", "start_new_thread")(function, ())
+    _get_unpatched("_thread", "start_new_thread")(function, ())
 
 
 class GreenQueue(Generic[T]):
@@ -116,7 +116,7 @@ class _NativeSelector(selectors.SelectSelector):
 
     def __init__(self) -> None:
         super().__init__()
-        self._new_poll = _original("select", "poll")
+        self._new_poll = _get_unpatched("select", "poll")
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         """Return the files that are ready."""

@@ -395,7 +395,7 @@ class _Connection(asyncio.Protocol):
             self._flush()
             self._timer = asyncio.get_running_loop().call_later(PONG_S, self._check_pong)
         else:
-            self._wait_to_ping()
+            self._schedule_ping()
 
     def _check_pong(self) -> None:
         """Check the keepalive.
@@ -403,11 +403,11 @@ class _Connection(asyncio.Protocol):
         Any received data counts, because on a slow link the ping's ack waits behind a large message.
         """
         if self._heard:
-            self._wait_to_ping()
+            self._schedule_ping()
         else:
             self._transport.abort()
 
-    def _wait_to_ping(self) -> None:
+    def _schedule_ping(self) -> None:
         self._timer = asyncio.get_running_loop().call_later(PING_S, self._ping)
 
     def release_socket(self) -> None:
@@ -434,9 +434,9 @@ def _load_tls(certificates: Certificates) -> ssl.SSLContext:
     context.set_alpn_protocols(["h2"])
     context.load_verify_locations(cadata=certificates.ca.decode())
     if certificates.cert:
-        from sybline.tls.material import load_pair
+        from sybline.tls.material import load_key_pair
 
-        load_pair(context, certificates.cert, certificates.key)
+        load_key_pair(context, certificates.cert, certificates.key)
     return context
 
 

@@ -167,7 +167,7 @@ class Login:
         """Drop the session, because it has been ended."""
         self.metadata, self.last_session = None, ()
 
-    def keep_session(self) -> str:
+    def detach_session(self) -> str:
         """Return the token of the last login and detach from the session, so that closing does not log out."""
         token = self.token
         self.forget_session()

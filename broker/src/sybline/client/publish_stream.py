@@ -185,7 +185,7 @@ class PublishStream:
         self._drop_sent()
         self._notify_progress()
 
-    def _fail_extended(self, why: str) -> None:
+    def _fail_unsupported_frames(self, why: str) -> None:
         """Fail the rejected frame and all queued ones with options or empty bodies, which old members reject."""
         text = f"publish options and empty bodies need release 0.3.0 on all members, so finish the upgrade first: {why}"
         error = PublishError(text, _TOO_OLD, retryable=True)
@@ -273,8 +273,10 @@ class PublishStream:
             elif error.code() is grpc.StatusCode.ABORTED:
                 # Members forget a producer that was silent for a day. They confirmed all earlier frames.
                 self._reset_producer()
-            elif self._sent and self._sent[0].is_extended and not self._takes_extended and _is_too_old(error):
-                self._fail_extended(_describe_too_old(error, connection.members.address_of(session.channel)))
+            elif self._sent and self._sent[0].is_extended and not self._takes_extended and _is_cluster_too_old(error):
+                self._fail_unsupported_frames(
+                    _describe_cluster_too_old(error, connection.members.address_of(session.channel))
+                )
             elif is_rejected and self._sent and _is_oversized(self._sent[0]):
                 self._fail_sent(PublishError(f"the message is too large: {error.details()}", "INVALID_ARGUMENT"))
             elif self._frames() or read_reason(error):
@@ -319,13 +321,13 @@ def _is_oversized(frame: Frame) -> bool:
     return frame.size > limits.BODY_BYTES_DEFAULT + MESSAGE_COST
 
 
-def _is_too_old(error: grpc.aio.AioRpcError) -> bool:
+def _is_cluster_too_old(error: grpc.aio.AioRpcError) -> bool:
     """Return whether the stream ended because this member, or another one, does not know extended frames."""
     reason = read_reason(error)
     return reason == _TOO_OLD or (reason == "INVALID_ARGUMENT" and _NO_ROUTING_KEYS in (error.details() or ""))
 
 
-def _describe_too_old(error: grpc.aio.AioRpcError, address: str) -> str:
+def _describe_cluster_too_old(error: grpc.aio.AioRpcError, address: str) -> str:
     return (error.details() or "") if read_reason(error) == _TOO_OLD else f"{address} runs an earlier release"
 
 

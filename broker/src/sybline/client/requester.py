@@ -84,11 +84,11 @@ class _ReplyQueue:
         cause = None if task.cancelled() else task.exception()
         for waiting in self.waiting.values():
             if not waiting.done():
-                waiting.set_result(_describe_end(cause))
+                waiting.set_result(_reply_queue_closed_error(cause))
         self._settled.set()
 
 
-def _describe_end(cause: BaseException | None) -> BrokerError:
+def _reply_queue_closed_error(cause: BaseException | None) -> BrokerError:
     """Return a new error for a request whose reply queue is no longer consumed."""
     if cause is None:
         return ClosedError("the broker was closed before the reply came")

@@ -10,7 +10,7 @@ from sybline.v1 import streams_pb2 as pb
 StreamStart: TypeAlias = str | int | datetime | timedelta
 
 
-def write_start(start: StreamStart) -> str:
+def format_start_position(start: StreamStart) -> str:
     """Convert a stream position to its API form. A string is validated by the member."""
     if isinstance(start, datetime):
         return start.astimezone().isoformat()
@@ -31,7 +31,7 @@ class StreamCursor:
         match_unfiltered: bool = False,
     ) -> None:
         self._options = pb.StreamOptions(
-            start="" if start is None else write_start(start),
+            start="" if start is None else format_start_position(start),
             reader=reader,
             filters=[filters] if isinstance(filters, str) else filters,
             match_unfiltered=match_unfiltered,
@@ -56,7 +56,7 @@ class StreamCursor:
             self._options.start, self._options.reconnect = str(self._next), True
         return self._options if self._options.ListFields() else None
 
-    def follow(self, queue: str, response: pb.ConsumeResponse, missed_before: int | None) -> int:
+    def record_response(self, queue: str, response: pb.ConsumeResponse, missed_before: int | None) -> int:
         """Advance the cursor past a ConsumeResponse, and return the number of messages missed so far in this RPC."""
         if missed_before is None or self._next is None:
             self._next, missed_before = response.stream.start_offset, 0

@@ -34,7 +34,7 @@ async def run_duplex(
             raise grpc.aio.AioRpcError(grpc.StatusCode.UNAVAILABLE, nothing, nothing, details="the connection broke")
         reader.result()
     except grpc.aio.AioRpcError as error:
-        if error.details() != _LOST_STATUS or not await _is_served(session):
+        if error.details() != _LOST_STATUS or not await _is_session_alive(session):
             raise
     finally:
         reader.cancel()
@@ -43,7 +43,7 @@ async def run_duplex(
         await asyncio.gather(reader, writer, return_exceptions=True)
 
 
-async def _is_served(session: SessionChannel) -> bool:
+async def _is_session_alive(session: SessionChannel) -> bool:
     """Return whether WhoAmI still succeeds for the session.
 
     If so, the stream ended without an outage, for example at its maximum age.

@@ -392,7 +392,7 @@ class Subscription:
                 stream.note_response(response)
                 continue
             if stream.missed is not None or response.HasField("stream"):
-                stream.missed = self.cursor.follow(self.queue, response, stream.missed)
+                stream.missed = self.cursor.record_response(self.queue, response, stream.missed)
                 stream.redelivers = self.cursor.is_named
                 self._wakeup.set()
             if response.ids and not (self.is_stopped or self._closing.is_set()):

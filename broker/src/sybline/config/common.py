@@ -39,7 +39,7 @@ class EffectiveSettings:
         """Return this member's settings with the cluster's values. The result is cached, as each fetch needs it."""
         common, own = self._machine().settings, self._own()
         if self._cache_key is None or self._cache_key[0] is not common or self._cache_key[1] is not own:
-            self._cached = _with_common(own, common)
+            self._cached = _with_cluster_values(own, common)
             self._cache_key = common, own
         return self._cached
 
@@ -61,23 +61,23 @@ class EffectiveSettings:
         settings = self._settings()
         return QueueOptions.from_settings({each.setting: value_of(settings, each.setting) for each in LIMITS})
 
-    def listed(self) -> list[CommonSetting]:
+    def list_settings(self) -> list[CommonSetting]:
         """Return all cluster-wide settings, sorted by name."""
         common, effective, own = self._machine().settings, self._settings(), self._own()
         return [
-            CommonSetting(name, _text(effective, name), _text(own, name), _find_source(common, name))
+            CommonSetting(name, _setting_text(effective, name), _setting_text(own, name), _find_source(common, name))
             for name in sorted(COMMON_KEYS)
         ]
 
-    def checked(self, name: str, text: str) -> str:
+    def normalize_value(self, name: str, text: str) -> str:
         """Validate a setting's value and return its stored form; see `check_value`."""
         return check_value(name, text)
 
     # --- for the member ---
-    def to_adopt(self) -> tuple[tuple[str, str], ...]:
+    def values_to_adopt(self) -> tuple[tuple[str, str], ...]:
         """Return the values that the cluster must adopt if this member is the leader."""
         adopted, own = self._machine().settings.adopted, self._own()
-        values = {name: _text(own, name) for name in COMMON_KEYS}
+        values = {name: _setting_text(own, name) for name in COMMON_KEYS}
         return tuple((name, value) for name, value in values.items() if adopted.get(name) != value)
 
     def differences(self, *, leads: bool) -> tuple[str, ...]:
@@ -87,7 +87,7 @@ class EffectiveSettings:
         """
         return tuple(
             _describe(each)
-            for each in self.listed()
+            for each in self.list_settings()
             if each.value != each.own and not (leads and each.source is SettingSource.LEADER)
         )
 
@@ -127,7 +127,7 @@ def _find_source(common: CommonSettings, name: str) -> SettingSource:
     return SettingSource.LEADER if name in common.adopted else SettingSource.MEMBER
 
 
-def _with_common(own: Settings, common: CommonSettings) -> Settings:
+def _with_cluster_values(own: Settings, common: CommonSettings) -> Settings:
     """Return a member's settings with the values of the cluster."""
     values = {}
     for name, text in {**common.adopted, **common.chosen}.items():
@@ -151,7 +151,7 @@ def _parse(name: str, text: str) -> object:
         raise InvalidSetting(not_allowed(key.name, text, key.allowed)) from error
 
 
-def _text(settings: Settings, name: str) -> str:
+def _setting_text(settings: Settings, name: str) -> str:
     return show_setting(value_of(settings, name))
 
 

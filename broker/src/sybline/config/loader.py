@@ -16,15 +16,15 @@ from pydantic_core import ErrorDetails
 
 from sybline import limits
 from sybline.addresses import split_address
-from sybline.config.compat.original_names import NAMES, find_missing, read_original_names, settings_implied_by
+from sybline.config.compat.original_names import NAMES, check_member_id_is_set, read_original_names, settings_implied_by
 from sybline.config.compat.stored_paths import DATA_KEY, choose_paths
 from sybline.config.problems import UNKNOWN_KEY, ConfigError, not_allowed
 from sybline.config.settings import KEYS, Settings, value_of, with_values
 from sybline.config.sources import (
     ALTERNATIVES,
     CONFIG_VARIABLE,
-    Given,
-    Reading,
+    RawSetting,
+    SourceValues,
     merge,
     read_content,
     read_defaults,
@@ -82,21 +82,21 @@ class Source:
         optional = optional_file(self.file)
         return ConfigContents(read_content(self.file), read_content(optional) if optional.exists() else b"")
 
-    def load(self, content: ConfigContents) -> "Loaded":
+    def load(self, content: ConfigContents) -> "LoadedSettings":
         """Return the settings for these file contents.
 
         Raises:
             ConfigError: the settings are invalid. It lists every problem.
         """
         try:
-            reading = Reading() if self.file is None else _read_files(self.file, content)
+            reading = SourceValues() if self.file is None else _read_files(self.file, content)
         except ConfigError as error:
-            reading = _failed_reading(error)
+            reading = _unreadable_source(error)
         return _load(self, content, reading)
 
 
 @dataclass(frozen=True, slots=True)
-class Loaded:
+class LoadedSettings:
     """Validated settings, with their source and warnings."""
 
     settings: Settings
@@ -116,7 +116,7 @@ class Loaded:
 
 def load_settings(
     path: Path | None, environment: Mapping[str, str], overrides: Mapping[str, str] | None = None
-) -> Loaded:
+) -> LoadedSettings:
     """Return the settings of a member. Without `path`, SYBLINE_CONFIG names the file.
 
     Raises:
@@ -130,7 +130,7 @@ def load_settings(
     try:
         content = source.read()
     except ConfigError as error:
-        return _load(source, ConfigContents(), _failed_reading(error))
+        return _load(source, ConfigContents(), _unreadable_source(error))
     return source.load(content)
 
 
@@ -150,7 +150,7 @@ def check_tree(tree: Mapping[str, Any], *, under: str) -> Settings:
     return settings
 
 
-def _read_files(file: Path, content: ConfigContents) -> Reading:
+def _read_files(file: Path, content: ConfigContents) -> SourceValues:
     """Return the keys of the configuration file, and those of the optional file that it does not set."""
     reading, optional = read_yaml(file, content.main), read_yaml(optional_file(file), content.optional)
     reading.warnings += [f"{each} (ignored)" for each in optional.problems if UNKNOWN_KEY in each]
@@ -160,23 +160,23 @@ def _read_files(file: Path, content: ConfigContents) -> Reading:
     return reading
 
 
-def _failed_reading(error: ConfigError) -> Reading:
-    return Reading(problems=list(error.problems), is_unread=True)
+def _unreadable_source(error: ConfigError) -> SourceValues:
+    return SourceValues(problems=list(error.problems), is_unread=True)
 
 
-def _load(source: Source, content: ConfigContents, file: Reading) -> Loaded:
+def _load(source: Source, content: ConfigContents, file: SourceValues) -> LoadedSettings:
     own = read_environment(source.environment, also_known=NAMES)
     defaults = read_defaults(source.environment)
     overrides = read_overrides(source.overrides)
     store = next((each.given[_STORE] for each in (overrides, own, file, defaults) if _STORE in each.given), None)
     original = read_original_names(source.environment, with_redis=store is not None and store.value == "redis")
     given, problems = merge([defaults, settings_implied_by(original), file, original, own, overrides])
-    problems += [] if file.is_unread else find_missing(given)
+    problems += [] if file.is_unread else check_member_id_is_set(given)
     choice = choose_paths(given, overriding=_find_overriding_default(given, defaults, file))
     given = choice.given
     problems += choice.problems
     settings, wrong, found = _parse(given, unusable=frozenset((file.unusable | original.unusable) - given.keys()))
-    settings, lowered = _fit_heartbeat(settings, given, wrong)
+    settings, lowered = _clamp_heartbeat(settings, given, wrong)
     problems += found
     earlier_secrets: dict[str, tuple[str, ...]] = {
         key: (each.untrimmed, _without_line_break(each.untrimmed))
@@ -196,7 +196,7 @@ def _load(source: Source, content: ConfigContents, file: Reading) -> Loaded:
     if problems:
         has_valid_tls = not (file.is_unread or any(key.startswith(_FOR_TLS) for key in wrong))
         raise ConfigError(tuple(problems), warnings=warnings, settings=settings if has_valid_tls else None)
-    return Loaded(
+    return LoadedSettings(
         settings=_with_peer_ports(settings),
         warnings=warnings,
         names={key: each.name for key, each in given.items()},
@@ -206,7 +206,7 @@ def _load(source: Source, content: ConfigContents, file: Reading) -> Loaded:
     )
 
 
-def _find_conflicts(settings: Settings, given: Mapping[str, Given], wrong: frozenset[str]) -> list[str]:
+def _find_conflicts(settings: Settings, given: Mapping[str, RawSetting], wrong: frozenset[str]) -> list[str]:
     """Return the conflicts between keys, skipping keys that are invalid by themselves."""
     return [
         problem.text
@@ -215,7 +215,7 @@ def _find_conflicts(settings: Settings, given: Mapping[str, Given], wrong: froze
     ]
 
 
-def _find_overridden(original: Mapping[str, Given], own: Mapping[str, Given]) -> list[str]:
+def _find_overridden(original: Mapping[str, RawSetting], own: Mapping[str, RawSetting]) -> list[str]:
     """Return a warning for each variable of an earlier version that a newer name overrides."""
     return [
         f"{original[key].name}: has no effect: {own[key].name} is set, too"
@@ -224,15 +224,17 @@ def _find_overridden(original: Mapping[str, Given], own: Mapping[str, Given]) ->
     ]
 
 
-def _find_overriding_default(given: Mapping[str, Given], defaults: Reading, file: Reading) -> Given | None:
+def _find_overriding_default(
+    given: Mapping[str, RawSetting], defaults: SourceValues, file: SourceValues
+) -> RawSetting | None:
     """Return the container image's data directory if it overrode the user's in release 0.1.0, as DATA_DIR."""
     chosen = given.get(DATA_KEY)
     was_weaker = chosen is not None and (chosen is file.given.get(DATA_KEY) or chosen.name == "RAFT_VOL_DIR")
     return defaults.given.get(DATA_KEY) if was_weaker else None
 
 
-def _fit_heartbeat(
-    settings: Settings, given: Mapping[str, Given], wrong: frozenset[str]
+def _clamp_heartbeat(
+    settings: Settings, given: Mapping[str, RawSetting], wrong: frozenset[str]
 ) -> tuple[Settings, tuple[str, ...]]:
     """Lower the heartbeat to fit the election timeout, if it is the default or comes from HEARTBEAT_TIMEOUT."""
     key, election = "raft.heartbeat_s", settings.raft.election_timeout_s
@@ -251,12 +253,12 @@ def _fit_heartbeat(
     return with_values(settings, {key: most}), (warning,) if is_earlier else ()
 
 
-def _name_of(key: str, given: Mapping[str, Given]) -> str:
+def _name_of(key: str, given: Mapping[str, RawSetting]) -> str:
     return given[key].name if key in given else key
 
 
 # --- parsing ---
-def _parse(given: Mapping[str, Given], *, unusable: frozenset[str]) -> tuple[Settings, frozenset[str], list[str]]:
+def _parse(given: Mapping[str, RawSetting], *, unusable: frozenset[str]) -> tuple[Settings, frozenset[str], list[str]]:
     """Return settings, the keys that could not be parsed (they keep their defaults), and the problems.
 
     `unusable` are keys whose problem is known already.
@@ -273,11 +275,11 @@ def _parse(given: Mapping[str, Given], *, unusable: frozenset[str]) -> tuple[Set
             wrong.add(key)
             problems.append(_describe(key, details, given))
     usable = {key: each for key, each in given.items() if key not in wrong}
-    usable |= {key: Given(key, value) for key, value in _PLACEHOLDERS.items() if key in wrong}
+    usable |= {key: RawSetting(key, value) for key, value in _PLACEHOLDERS.items() if key in wrong}
     return Settings.model_validate(_build_tree(usable)), frozenset(wrong), problems
 
 
-def _build_tree(given: Mapping[str, Given]) -> dict[str, Any]:
+def _build_tree(given: Mapping[str, RawSetting]) -> dict[str, Any]:
     tree: dict[str, Any] = {"member": {}}
     for key, each in given.items():
         section, _, name = key.rpartition(".")
@@ -285,7 +287,7 @@ def _build_tree(given: Mapping[str, Given]) -> dict[str, Any]:
     return tree
 
 
-def _describe(key: str, details: ErrorDetails, given: Mapping[str, Given]) -> str:
+def _describe(key: str, details: ErrorDetails, given: Mapping[str, RawSetting]) -> str:
     allowed = KEYS[key].allowed
     if details["type"] == "missing":
         return missing(key, f"allowed: {allowed}")
@@ -294,7 +296,7 @@ def _describe(key: str, details: ErrorDetails, given: Mapping[str, Given]) -> st
 
 # --- secret files ---
 def _read_secret_files(
-    settings: Settings, given: Mapping[str, Given], earlier_secrets: dict[str, tuple[str, ...]]
+    settings: Settings, given: Mapping[str, RawSetting], earlier_secrets: dict[str, tuple[str, ...]]
 ) -> tuple[Settings, frozenset[str], list[str]]:
     """Return the settings with their secret files read, the keys whose file is unusable, and the problems.
 

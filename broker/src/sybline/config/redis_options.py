@@ -42,7 +42,7 @@ class ReloadingSessionStore:
         self._watched.load()
         self.store = SessionStore(*self._watched.made)
 
-    async def follow_files(self) -> None:
+    async def watch_files(self) -> None:
         """Poll the files and the store until cancelled, and reconnect when the files change."""
         while True:
             await self._pause.wait(limits.SETTINGS_CHECK_S)
@@ -52,7 +52,7 @@ class ReloadingSessionStore:
                 await self.store.reconnect(*self._watched.made)
 
     def check_now(self) -> None:
-        """Make `follow_files` check the files at once."""
+        """Make `watch_files` check the files at once."""
         self._pause.end()
 
     def _read(self) -> Mapping[str, bytes]:
@@ -85,7 +85,7 @@ def store_options(settings: Settings) -> StoreOptions:
         TlsFileError: a TLS file cannot be used.
     """
     redis = settings.redis
-    _check_pair(redis)
+    _check_key_pair(redis)
     parts = [split_redis_address(each.strip()) for each in redis.addresses.split(",") if each.strip()]
     default_port = _SENTINEL_PORT if redis.mode == "sentinel" else _PORT
     return StoreOptions(
@@ -115,7 +115,7 @@ def _read_authorities(path: Path) -> str:
         raise TlsFileError(f"redis.ca_file: {error}") from error
 
 
-def _check_pair(redis: RedisSection) -> None:
+def _check_key_pair(redis: RedisSection) -> None:
     if redis.cert_file is None or redis.key_file is None:
         return
     named = f"redis.cert_file and redis.key_file: {str(redis.cert_file)!a} cannot be used"

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 import structlog
 
 from sybline import limits
-from sybline.config.loader import Loaded
+from sybline.config.loader import LoadedSettings
 from sybline.config.problems import ConfigError
 from sybline.config.settings import KEYS, Settings, show_setting, value_of, with_values
 from sybline.config.sources import ALTERNATIVES
@@ -58,7 +58,7 @@ def _comes_from_file(path: str, running: Settings, wanted: Settings) -> bool:
 class LiveSettings:
     """Watches the configuration file and holds the effective settings."""
 
-    def __init__(self, loaded: Loaded, *, on_change: Callable[[Settings], None]) -> None:
+    def __init__(self, loaded: LoadedSettings, *, on_change: Callable[[Settings], None]) -> None:
         """Start with the loaded settings. `on_change` receives the effective settings after each change."""
         source = loaded.source
         self.has_file = source.file is not None
@@ -93,14 +93,14 @@ class LiveSettings:
         """Return how often a changed file was rejected."""
         return self._watched.refused
 
-    async def follow_file(self) -> None:
+    async def watch_file(self) -> None:
         """Poll the file until cancelled."""
         while True:
             await self._pause.wait(limits.SETTINGS_CHECK_S)
             await self.check()
 
     def check_now(self) -> None:
-        """Make `follow_file` check the file at once."""
+        """Make `watch_file` check the file at once."""
         self._pause.end()
 
     async def check(self) -> None:

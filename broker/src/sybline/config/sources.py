@@ -42,7 +42,7 @@ _SERVICE_LINK: Final = re.compile(
 
 
 @dataclass(frozen=True, slots=True)
-class Given:
+class RawSetting:
     """A raw value, the name under which it was set, and the untrimmed text if that differs."""
 
     name: str
@@ -50,17 +50,17 @@ class Given:
     untrimmed: str = field(default="", repr=False)
 
     @classmethod
-    def read(cls, name: str, text: str) -> "Given":
+    def read(cls, name: str, text: str) -> "RawSetting":
         """Build a `Given` by trimming the text of the setting `name`. The value may be empty."""
         value = trim(text)
         return cls(name, value, "" if text == value else text)
 
 
 @dataclass(slots=True)
-class Reading:
+class SourceValues:
     """The values from one source."""
 
-    given: dict[str, Given] = field(default_factory=dict)
+    given: dict[str, RawSetting] = field(default_factory=dict)
     problems: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     unusable: set[str] = field(default_factory=set)  # The keys whose value has the wrong structure.
@@ -68,7 +68,7 @@ class Reading:
 
     def take(self, key: str, name: str, text: str) -> None:
         """Record the value of a key, unless it is empty."""
-        given = Given.read(name, text)
+        given = RawSetting.read(name, text)
         if not given.value:
             return
         earlier = self.given.get(key)
@@ -77,9 +77,9 @@ class Reading:
         self.given[key] = given
 
 
-def merge(readings: Sequence[Reading]) -> tuple[dict[str, Given], list[str]]:
+def merge(readings: Sequence[SourceValues]) -> tuple[dict[str, RawSetting], list[str]]:
     """Merge the readings and their problems. Later readings override earlier ones."""
-    merged: dict[str, Given] = {}
+    merged: dict[str, RawSetting] = {}
     problems = []
     for reading in readings:
         problems += reading.problems
@@ -95,9 +95,9 @@ def merge(readings: Sequence[Reading]) -> tuple[dict[str, Given], list[str]]:
 
 
 # --- environment and command line ---
-def read_environment(environment: Mapping[str, str], also_known: frozenset[str]) -> Reading:
+def read_environment(environment: Mapping[str, str], also_known: frozenset[str]) -> SourceValues:
     """Return the keys set as SYBLINE_<SECTION>__<KEY>; `also_known` names are read elsewhere."""
-    reading = Reading()
+    reading = SourceValues()
     for name, value in environment.items():
         is_read_elsewhere = (
             name in also_known or name in (CONFIG_VARIABLE, _CLIENT_VARIABLE) or name.startswith(DEFAULT_PREFIX)
@@ -112,9 +112,9 @@ def read_environment(environment: Mapping[str, str], also_known: frozenset[str])
     return reading
 
 
-def read_defaults(environment: Mapping[str, str]) -> Reading:
+def read_defaults(environment: Mapping[str, str]) -> SourceValues:
     """Return the keys set as SYBLINE_DEFAULT__<SECTION>__<KEY>, and the defaults for a Kubernetes pod."""
-    reading = Reading()
+    reading = SourceValues()
     if _IN_POD in environment:
         reading.take("grpc.shared_address", _IN_POD, "true")
     for name, value in environment.items():
@@ -127,9 +127,9 @@ def read_defaults(environment: Mapping[str, str]) -> Reading:
     return reading
 
 
-def read_overrides(overrides: Mapping[str, str]) -> Reading:
+def read_overrides(overrides: Mapping[str, str]) -> SourceValues:
     """Return the keys set on the command line. Secrets are rejected, because the process list shows them."""
-    reading = Reading()
+    reading = SourceValues()
     for written, value in overrides.items():
         name, path = f"--set {written}", stored_setting(written)
         if path not in KEYS:
@@ -165,7 +165,7 @@ def read_content(path: Path) -> bytes:
     return raw
 
 
-def read_yaml(path: Path, content: bytes) -> Reading:
+def read_yaml(path: Path, content: bytes) -> SourceValues:
     """Return the keys in the content of a YAML or JSON file.
 
     Raises:
@@ -175,7 +175,7 @@ def read_yaml(path: Path, content: bytes) -> Reading:
         document = read_json_or_yaml(content, path.name)
     except DocumentError as error:
         raise ConfigError((error.describe(path),)) from error
-    reading = Reading()
+    reading = SourceValues()
     if document.value is not None:
         _TreeReader(reading, lambda key, at: f"{key} ({path} line {document.find_line(at)})").read(
             document.value, str(path)
@@ -183,9 +183,9 @@ def read_yaml(path: Path, content: bytes) -> Reading:
     return reading
 
 
-def read_tree(tree: Mapping[str, Any], under: str) -> Reading:
+def read_tree(tree: Mapping[str, Any], under: str) -> SourceValues:
     """Return the keys below `under` in a document, as if they were a file of their own."""
-    reading = Reading()
+    reading = SourceValues()
     _TreeReader(reading, lambda key, _at: f"{under}.{key}").read(tree, under)
     return reading
 
@@ -202,7 +202,7 @@ def _as_text(value: object) -> str | None:
 class _TreeReader:
     """Walks one document; only known keys are followed."""
 
-    def __init__(self, reading: Reading, name_of: Callable[[str, KeyPath], str]) -> None:
+    def __init__(self, reading: SourceValues, name_of: Callable[[str, KeyPath], str]) -> None:
         """`name_of` converts a key's path in the document to its name in error messages."""
         self._reading = reading
         self._name_of = name_of
@@ -232,7 +232,7 @@ class _TreeReader:
         elif key == "member.peers":
             addresses = dict(self._texts(value, name))
             if isinstance(value, Mapping):
-                given[key] = Given(name, addresses)
+                given[key] = RawSetting(name, addresses)
             else:
                 self._reading.unusable.add(key)
         else:

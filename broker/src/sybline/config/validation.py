@@ -28,7 +28,7 @@ def find_conflicts(settings: Settings, name_of: Names) -> Iterator[Problem]:
     yield from _check_secrets(settings)
     yield from _check_tls(settings, name_of)
     yield from _check_logins(settings, name_of)
-    yield from _check_body(settings, name_of)
+    yield from _check_max_body_size(settings, name_of)
     if settings.sessions.store == "redis":
         yield from _check_redis(settings, name_of)
 
@@ -129,7 +129,7 @@ def _check_secrets(settings: Settings) -> Iterator[Problem]:
         )
 
 
-def _check_body(settings: Settings, name_of: Names) -> Iterator[Problem]:
+def _check_max_body_size(settings: Settings, name_of: Names) -> Iterator[Problem]:
     """Check that the largest body fits in memory many times, and replicates within the election timeout."""
     key, body_bytes = "limits.body_bytes_max", settings.limits.body_bytes_max
     mark, mark_bytes = "limits.memory_high_mark_bytes", settings.limits.memory_high_mark_bytes
@@ -151,7 +151,7 @@ def _check_body(settings: Settings, name_of: Names) -> Iterator[Problem]:
 
 
 def _check_tls(settings: Settings, name_of: Names) -> Iterator[Problem]:
-    yield from _check_pair(settings, name_of, "tls.peer_cert_file", "tls.peer_key_file")
+    yield from _check_both_or_neither(settings, name_of, "tls.peer_cert_file", "tls.peer_key_file")
     asked = "metrics.require_client_cert"
     if settings.metrics.require_client_cert and not settings.tls.enabled:
         yield Problem(
@@ -212,7 +212,7 @@ def _is_https_url(text: str) -> bool:
         return False
 
 
-def _check_pair(settings: Settings, name_of: Names, certificate: str, key: str) -> Iterator[Problem]:
+def _check_both_or_neither(settings: Settings, name_of: Names, certificate: str, key: str) -> Iterator[Problem]:
     given = [path for path in (certificate, key) if value_of(settings, path) is not None]
     if len(given) == 1:
         lacking = key if given == [certificate] else certificate
@@ -252,7 +252,7 @@ def _check_redis(settings: Settings, name_of: Names) -> Iterator[Problem]:
             f"{name_of(where)}: some use TLS and some do not; allowed: all or none",
             frozenset({where, "redis.tls"}),
         )
-    yield from _check_pair(settings, name_of, "redis.cert_file", "redis.key_file")
+    yield from _check_both_or_neither(settings, name_of, "redis.cert_file", "redis.key_file")
     has_tls = redis.tls or any(each[2] for each in addresses)
     for name, file in (("redis.ca_file", redis.ca_file), ("redis.cert_file", redis.cert_file)):
         if file is not None and not has_tls:

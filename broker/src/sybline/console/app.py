@@ -38,13 +38,13 @@ from sybline.console.members import show_members
 from sybline.console.sign_on_routes import REFRESH_SUFFIX, SignOnRoutes, report_provider_error
 from sybline.console.single_sign_on import SignOnOptions, SingleSignOn
 from sybline.console.troubles import describe_vhost_limits, severity
-from sybline.console.vhosts import Listing, list_everywhere, list_selected, list_vhosts
+from sybline.console.vhosts import Listing, list_queues_in_all_vhosts, list_queues_in_selected_vhost, list_vhosts
 from sybline.documents.document import DocumentError
 from sybline.documents.json_reader import parse_json
 from sybline.rest.calls import SERVICES, STATUSES, read_body
 from sybline.rest.json_messages import message_to_json, read_message
 from sybline.rest.operations import Operation, build_routes
-from sybline.service.errors import CallError, Word
+from sybline.service.errors import CallError, TrustedText
 from sybline.service.validation import invalid
 from sybline.util.rate_limited_warnings import RateLimitedWarnings
 from sybline.v1 import accounts_pb2, mq_pb2
@@ -117,7 +117,7 @@ class Console:
             "/members": {"GET": operation(self._members)},
             "/traffic": {"GET": operation(self._traffic, query=(_ALL, _VHOST))},
             "/queues": {"GET": operation(self._queues, query=(_ALL, _VHOST))},
-            "/first-queues": {"GET": operation(self._first_queues)},
+            "/first-queues": {"GET": operation(self._first_queue_page)},
             "/dead-letters": {"GET": operation(self._dead_letters, query=(_ALL, _VHOST))},
             "/queue": {"GET": operation(self._queue, query=("name", _VHOST))},
             "/call/{service}/{method}": {"POST": operation(self._call, reads_body=True)},
@@ -135,9 +135,9 @@ class Console:
             ],
             exception_handlers={
                 grpc.aio.AioRpcError: _rpc_error,
-                CallError: _malformed,
+                CallError: _on_malformed_request,
                 ProviderError: partial(report_provider_error, RateLimitedWarnings()),
-                HTTPException: _no_route,
+                HTTPException: _on_http_error,
             },
             routes=[
                 *build_routes({f"/api{path}": operations for path, operations in api.items()}),
@@ -229,7 +229,11 @@ class Console:
 
     async def _list(self, request: Request) -> list[Listing]:
         session = self._session(request)
-        return await list_everywhere(session) if _ALL in request.query_params else [await list_selected(session)]
+        return (
+            await list_queues_in_all_vhosts(session)
+            if _ALL in request.query_params
+            else [await list_queues_in_selected_vhost(session)]
+        )
 
     async def _list_rows(self, request: Request) -> list[ShownQueue]:
         return [row for each in await self._list(request) for row in self._sample_rows(each.selector, each.queues)]
@@ -238,7 +242,7 @@ class Console:
         rows = await self._list_rows(request)
         return JSONResponse({"queues": rows, "total": len(rows)})
 
-    async def _first_queues(self, request: Request) -> Response:
+    async def _first_queue_page(self, request: Request) -> Response:
         """Return the first page of queues, to show while the full list, which may take many calls, is loading."""
         session, call_request = self._session(request), pb.ListQueuesRequest(page_size=_FIRST_PAGE_SIZE)
         page: pb.ListQueuesResponse = await session.call("Queues.ListQueues", call_request)
@@ -272,7 +276,7 @@ class Console:
         session = self._session(request)
         response: pb.GetQueueResponse = await session.call("Queues.GetQueue", call_request)
         [shown] = self._sample_rows(session.vhost, [response.queue])
-        ready, rates_in, rates_out = self._history(session.vhost).rings(response.queue.name)
+        ready, rates_in, rates_out = self._history(session.vhost).time_series(response.queue.name)
         queue = message_to_json(response.queue)
         return JSONResponse({"shown": shown, "queue": queue, "ready": ready, "ins": rates_in, "outs": rates_out})
 
@@ -313,7 +317,7 @@ async def _read_login(request: Request) -> tuple[str, str]:
     try:
         given = parse_json(await read_small_body(request), values_max=_LOGIN_VALUES_MAX)
     except DocumentError as error:
-        raise invalid("request", "the body must be JSON: {}", Word(str(error))) from error
+        raise invalid("request", "the body must be JSON: {}", TrustedText(str(error))) from error
     if not isinstance(given, dict) or {name: type(value) for name, value in given.items()} != _LOGIN_FIELDS:
         raise invalid("request", "a login must have exactly two fields, the strings user and password")
     return given["user"], given["password"]
@@ -329,12 +333,12 @@ def _read_cluster_id(error: grpc.aio.AioRpcError) -> str:
     return str(info.metadata.get("cluster_id", ""))
 
 
-async def _no_route(_: Request, error: Exception) -> Response:
+async def _on_http_error(_: Request, error: Exception) -> Response:
     assert isinstance(error, HTTPException)
     return JSONResponse({"message": error.detail}, status_code=error.status_code, headers=error.headers)
 
 
-async def _malformed(_: Request, error: Exception) -> Response:
+async def _on_malformed_request(_: Request, error: Exception) -> Response:
     assert isinstance(error, CallError)
     return JSONResponse({"message": error.text, "reason": error.reason}, status_code=400)
 

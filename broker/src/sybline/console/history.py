@@ -130,7 +130,7 @@ class History:
         )
         return find_troubles(queue, trend)
 
-    def rings(self, name: str) -> Series:
+    def time_series(self, name: str) -> Series:
         """Return a queue's ready counts and in/out rates, oldest first. The rates begin one sample later."""
         known = self._queues[name]
         return list(known.ready), list(known.rates_in), list(known.rates_out)
@@ -140,7 +140,7 @@ class History:
 
         Streams are left out. Their reads are not in the log, so they would look like a growing backlog.
         """
-        return add_series([self.rings(queue.name) for queue in queues if not queue.HasField("stream")])
+        return add_series([self.time_series(queue.name) for queue in queues if not queue.HasField("stream")])
 
 
 def add_series(series: Sequence[Series]) -> Series:

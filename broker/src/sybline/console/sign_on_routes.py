@@ -34,7 +34,7 @@ class SignOnRoutes:
     async def begin(self, request: Request) -> Response:
         """Return the URL of the provider's login page."""
         cookie, verifier = self._find_cookie(request), secrets.token_urlsafe(48)
-        response = JSONResponse({"url": await self._provider.build_login_url(_read_base(request), verifier)})
+        response = JSONResponse({"url": await self._provider.build_login_url(_read_redirect_uri(request), verifier)})
         response.set_cookie(cookie.name + _VERIFIER_SUFFIX, verifier, max_age=_LOGIN_S, **cookie.attributes)
         return response
 
@@ -42,7 +42,7 @@ class SignOnRoutes:
         """Log in. The body is the query of the provider's redirect."""
         cookie, returned = self._find_cookie(request), (await read_small_body(request)).decode(errors="replace")
         verifier = request.cookies.get(cookie.name + _VERIFIER_SUFFIX, "")
-        tokens = await self._provider.redeem(_read_base(request), verifier, dict(parse_qsl(returned)))
+        tokens = await self._provider.redeem(_read_redirect_uri(request), verifier, dict(parse_qsl(returned)))
         response = await self._log_in(cookie, tokens)
         response.delete_cookie(cookie.name + _VERIFIER_SUFFIX, **cookie.attributes)
         return response
@@ -61,7 +61,7 @@ class SignOnRoutes:
         return response
 
 
-def _read_base(request: Request) -> str:
+def _read_redirect_uri(request: Request) -> str:
     """Return the redirect URI. The provider accepts only those that are registered with it."""
     if not (base := request.headers.get(BASE_HEADER)):
         raise invalid("request", f"single sign-on needs the header {BASE_HEADER}; a proxy must pass it on")

@@ -41,7 +41,7 @@ class SignOnOptions:
         return " ".join(dict.fromkeys(("openid", *self.scopes)))
 
     @property
-    def granting_scopes(self) -> list[str]:
+    def permission_scopes(self) -> list[str]:
         """Return the scopes that look like permissions. Their prefix is not checked, as only members know it."""
         return [each for each in self.scope.split() if _GRANTING.search(each)]
 

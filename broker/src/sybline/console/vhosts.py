@@ -35,22 +35,24 @@ async def list_vhosts(session: UserSession) -> Sequence[vhosts_pb2.Vhost]:
     return list(found.vhosts)
 
 
-async def list_selected(session: UserSession) -> Listing:
+async def list_queues_in_selected_vhost(session: UserSession) -> Listing:
     """Return the queues that the user may see in the session's virtual host."""
     queues, vhosts = await _list_queues(session), await list_vhosts(session)
     selected = (each for each in vhosts if (each.name == session.vhost if session.vhost else each.is_default))
     return Listing(session.vhost, next(selected, vhosts_pb2.Vhost()), queues)
 
 
-async def list_everywhere(session: UserSession) -> list[Listing]:
+async def list_queues_in_all_vhosts(session: UserSession) -> list[Listing]:
     """Return the queues that the user may see in each virtual host."""
     vhosts, listings = await list_vhosts(session), []
     for at in range(0, len(vhosts), _LISTED_AT_ONCE):
-        listings += await asyncio.gather(*(_list_in(session, each) for each in vhosts[at : at + _LISTED_AT_ONCE]))
+        listings += await asyncio.gather(
+            *(_list_queues_in_vhost(session, each) for each in vhosts[at : at + _LISTED_AT_ONCE])
+        )
     return listings
 
 
-async def _list_in(session: UserSession, vhost: vhosts_pb2.Vhost) -> Listing:
+async def _list_queues_in_vhost(session: UserSession, vhost: vhosts_pb2.Vhost) -> Listing:
     selector = "" if vhost.is_default else vhost.name
     try:
         queues = await _list_queues(replace(session, vhost=selector)) if vhost.queues else ()

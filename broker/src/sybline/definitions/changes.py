@@ -15,7 +15,7 @@ from sybline.definitions.model import (
     Definition,
     Definitions,
     InvalidDefinitions,
-    name_object,
+    describe_object,
     show_differences,
     show_names,
 )
@@ -42,7 +42,7 @@ class ChangePlan:
 
     changes: list[Change]
     warnings: list[str]
-    # Only `plan_from` fills these; see `batches.py`.
+    # Only `plan_changes_from` fills these; see `batches.py`.
     calls: Sequence[Change] = ()  # They make the changes.
     previews: Sequence[Change] = ()
 
@@ -60,7 +60,7 @@ def compare(current: Definitions, wanted: Definitions, *, delete: bool, caller: 
         InvalidDefinitions: a definition is invalid, or changes an immutable property.
     """
     check_vhosts(current, wanted)
-    current = current.shared_with(wanted)
+    current = current.with_auto_delete_unmanaged(wanted)
     whole, warnings = current, [*_warn_of_managed_objects(current, wanted)]
     managed_users = [name for name in current.users if ("users", name) in current.managers]
     levels = (current, *current.vhosts.values())
@@ -102,7 +102,7 @@ def compare(current: Definitions, wanted: Definitions, *, delete: bool, caller: 
 
 def _compare_vhost(cluster: Definitions, file: Definitions, name: str, *, delete: bool) -> ChangePlan:
     """Return the change plan for a non-default virtual host."""
-    current = cluster.vhosts.get(name, Definitions({}, {}, {}, {})).shared_with(file.vhosts[name])
+    current = cluster.vhosts.get(name, Definitions({}, {}, {}, {})).with_auto_delete_unmanaged(file.vhosts[name])
     managed_users = {key: manager for key, manager in cluster.managers.items() if key[0] == "users"}
     settings = {**cluster.settings, **file.settings}
     current, wanted = (
@@ -144,7 +144,7 @@ def change_contents(current: Definitions, wanted: Definitions, *, delete: bool) 
 def _warn_of_managed_objects(current: Definitions, wanted: Definitions) -> Iterator[str]:
     for (section, name), manager in current.managers.items():
         if name in getattr(wanted, section, ()):
-            what = f"the options of vhost {name} are" if section == "vhosts" else f"{name_object(section, name)} is"
+            what = f"the options of vhost {name} are" if section == "vhosts" else f"{describe_object(section, name)} is"
             yield f"{what} left alone, because it belongs to {manager}"
 
 
@@ -170,7 +170,11 @@ def _warn_of_queues(current: Definitions, wanted: Definitions) -> Iterator[str]:
         return bool(exchange) or key in list_keys()  # Only a member can route through exchanges.
 
     for name, queue in wanted.queues.items():
-        if queue.get("routing_keys") == [] and name not in current.queues and wanted.find_owner(name) is None:
+        if (
+            queue.get("routing_keys") == []
+            and name not in current.queues
+            and wanted.find_dead_letter_source(name) is None
+        ):
             yield f"queue {name} has no routing key, but a new queue needs one: it gets its name"
         for side in (side for side in SIDES if queue.get(side) == []):
             yield f"queue {name}: `{side}: []` is no restriction; `{side}: ['{NOBODY}']` admits nobody"
@@ -215,12 +219,12 @@ def _delete_queues(current: Definitions, wanted: Definitions) -> Iterator[Change
     if "queues" not in wanted.sections:
         return
     for name in sorted(current.queues):  # so a queue comes before its dead-letter queue
-        owner = current.find_owner(name)
+        owner = current.find_dead_letter_source(name)
         if name in wanted.queues and owner is not None and owner not in wanted.queues:
             raise InvalidDefinitions(
                 f"the file names the dead-letter queue {name}, so it must name its queue {owner} too"
             )
-        if name not in wanted.queues and wanted.find_owner(name) is None:
+        if name not in wanted.queues and wanted.find_dead_letter_source(name) is None:
             stored = current.stored.get(name)
             held = f"with {stored:,} message{'s' * (stored > 1)}" if stored else ""
             yield Change(f"delete queue {name}", "Queues.DeleteQueue", queues_pb2.DeleteQueueRequest(name=name), held)

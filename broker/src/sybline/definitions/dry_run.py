@@ -152,7 +152,9 @@ class _ScratchCluster:
             assert number is not None
             caller = caller.in_vhost(number)
         unbound = [name for name, queue in current.queues.items() if not queue["routing_keys"]]
-        orphans = sorted((name for name in unbound if current.find_owner(name) is None), key=len, reverse=True)
+        orphans = sorted(
+            (name for name in unbound if current.find_dead_letter_source(name) is None), key=len, reverse=True
+        )
         return Definitions(
             {name: self._create_orphaned_dead_letter_queue(caller, name) for name in orphans}, {}, {}, current.settings
         )
@@ -205,7 +207,7 @@ class _Settings(FixedSettings):
     def __init__(self, values: Mapping[str, str]) -> None:
         self._listed = tuple(CommonSetting(name, value, value, SettingSource.LEADER) for name, value in values.items())
 
-    def listed(self) -> tuple[CommonSetting, ...]:
+    def list_settings(self) -> tuple[CommonSetting, ...]:
         return self._listed
 
 

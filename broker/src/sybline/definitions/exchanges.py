@@ -84,7 +84,7 @@ def change_exchanges(current: Definitions, wanted: Definitions) -> Iterator[Chan
                 f"exchange {name}: {' and '.join(HASH_KEYS)} cannot change; correct the file, or delete this exchange "
                 "first"
             )
-        elif fixed := compare_records(has, exchange):
+        elif fixed := diff_declaration_fields(has, exchange):
             raise InvalidDefinitions(
                 f"exchange {name}: {' and '.join(fixed)} cannot change; correct the file, or delete this exchange first"
             )
@@ -94,16 +94,16 @@ def change_exchanges(current: Definitions, wanted: Definitions) -> Iterator[Chan
             yield Change(f"alternate of exchange {name}", "Exchanges.UpdateExchange", update, details)
 
 
-def compare_records(has: Definition, exchange: Definition) -> list[str]:
+def diff_declaration_fields(has: Definition, exchange: Definition) -> list[str]:
     """Return the declaration attributes (EXCHANGE_RECORD) that differ. Those that the file omits are not compared."""
     return [key for key, unset in EXCHANGE_RECORD.items() if key in exchange and exchange[key] != has.get(key, unset)]
 
 
-def check_records(current: Definitions, wanted: Definitions) -> None:
+def check_declaration_fields_supported(current: Definitions, wanted: Definitions) -> None:
     """Raise InvalidDefinitions if an exchange sets EXCHANGE_RECORD keys that older members would ignore."""
     for level in (wanted, *wanted.vhosts.values()) if current.state_version < DEFINITIONS_SINCE else ():
         for name, exchange in level.exchanges.items():
-            if keys := compare_records({}, exchange):
+            if keys := diff_declaration_fields({}, exchange):
                 raise InvalidDefinitions(
                     f"exchange {name}: {keys[0]}: some members run an earlier version of Sybline; "
                     "`sybline members list` names them"
@@ -149,7 +149,7 @@ def check_destinations(current: Definitions, wanted: Definitions) -> None:
         for binding in _read_bindings(name, exchange):
             queue = binding.queue
             if queue:
-                is_named = queue in wanted.queues or wanted.find_owner(queue) is not None
+                is_named = queue in wanted.queues or wanted.find_dead_letter_source(queue) is not None
                 is_kept = is_named or "queues" not in wanted.sections or ("queues", queue) in current.managers
             else:
                 destination = binding.destination_exchange

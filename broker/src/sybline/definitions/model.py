@@ -74,13 +74,13 @@ class InvalidDefinitions(Exception):
     """Definitions cannot be used. The text is one line with the place and the reason."""
 
 
-class VhostCalling(Protocol):
+class VhostApiCall(Protocol):
     """Calls a method of the API, like `Calling`, in a virtual host. The empty name stands for the default one."""
 
     async def __call__(self, method: str, request: Any, *, vhost: str = "") -> Any: ...
 
 
-def name_object(section: str, name: str) -> str:
+def describe_object(section: str, name: str) -> str:
     """Return an object's name in a sentence, such as `operator policy cap`."""
     return f"{section.replace('_', ' ').replace('policies', 'policy').removesuffix('s')} {name}"
 
@@ -156,7 +156,7 @@ class Definitions:
         }
         return replace(self, **kept)
 
-    def shared_with(self, wanted: "Definitions") -> "Definitions":
+    def with_auto_delete_unmanaged(self, wanted: "Definitions") -> "Definitions":
         """Return these definitions, treating the objects that the file declares as auto-delete as unmanaged."""
         known = {
             ((section, name), manager)
@@ -224,7 +224,7 @@ class Definitions:
                 defined[binding.exchange]["bindings"].append({key: value for key, value in fields.items() if value})
         return replace(self, exchanges=defined, managers=managers)
 
-    def find_owner(self, queue: str) -> str | None:
+    def find_dead_letter_source(self, queue: str) -> str | None:
         """Return the queue whose dead-letter queue has this name, if there is one."""
         owner = queue.removesuffix(limits.DEAD_LETTER_SUFFIX)
         return owner if owner != queue and self.queues.get(owner, {}).get("dead_letters") else None
@@ -259,7 +259,7 @@ class Definitions:
         """Return the CONTENT_SECTIONS of a file that describes this virtual host."""
         queues = {}
         for name, queue in self.queues.items():
-            owner = self.find_owner(name)
+            owner = self.find_dead_letter_source(name)
             if owner is None:
                 # A limit of 0 must be written only where the settings or an argument would give the queue one.
                 unset = (key for key in LIMIT_KEYS if not _export_setting(self.settings.get(f"queues.{key}", "")))

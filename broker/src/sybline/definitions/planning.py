@@ -11,7 +11,7 @@ from sybline.client.previews import describe_losses
 from sybline.definitions.batches import describe_splits, plan_calls, plan_previews
 from sybline.definitions.changes import ChangePlan, compare
 from sybline.definitions.dry_run import dry_run_changes
-from sybline.definitions.exchanges import check_records
+from sybline.definitions.exchanges import check_declaration_fields_supported
 from sybline.definitions.model import (
     CONSUMERS,
     DEFINITIONS_SINCE,
@@ -21,7 +21,7 @@ from sybline.definitions.model import (
     VHOSTS_SINCE,
     Definitions,
     InvalidDefinitions,
-    VhostCalling,
+    VhostApiCall,
     define,
     define_access,
     define_vhost_options,
@@ -30,7 +30,7 @@ from sybline.definitions.spellings import Spelling
 from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, queues_pb2, vhosts_pb2
 
 
-async def fetch_definitions(call: VhostCalling, *, password_hashes: bool = False) -> Definitions:
+async def fetch_definitions(call: VhostApiCall, *, password_hashes: bool = False) -> Definitions:
     """Return the definitions of the cluster, optionally with the password hashes of its users.
 
     For a virtual host that the caller may not read, only the users are included.
@@ -105,7 +105,7 @@ async def _add_policies(call: Calling, defined: Definitions) -> Definitions:
 
 
 async def export_definitions(
-    call: VhostCalling, *, password_hashes: bool, spelling: Spelling = "new"
+    call: VhostApiCall, *, password_hashes: bool, spelling: Spelling = "new"
 ) -> tuple[dict[str, Any], list[str]]:
     """Return the content of a file that describes the cluster, and a warning for each thing that it cannot express.
 
@@ -154,7 +154,7 @@ def check_not_empty(where: str, wanted: Definitions) -> None:
 
 
 async def plan_changes(
-    call: VhostCalling, wanted: Definitions, *, delete: bool, is_dry_run: bool = False
+    call: VhostApiCall, wanted: Definitions, *, delete: bool, is_dry_run: bool = False
 ) -> ChangePlan:
     """Return the changes to make, after all of them have succeeded on a copy of the cluster.
 
@@ -168,12 +168,12 @@ async def plan_changes(
         InvalidDefinitions: the cluster would reject a change, or the caller may not make it.
     """
     current = await fetch_definitions(call)
-    check_records(current, wanted)
-    return await plan_from(call, current, wanted, delete=delete, is_dry_run=is_dry_run)
+    check_declaration_fields_supported(current, wanted)
+    return await plan_changes_from(call, current, wanted, delete=delete, is_dry_run=is_dry_run)
 
 
-async def plan_from(
-    call: VhostCalling, current: Definitions, wanted: Definitions, *, delete: bool, is_dry_run: bool
+async def plan_changes_from(
+    call: VhostApiCall, current: Definitions, wanted: Definitions, *, delete: bool, is_dry_run: bool
 ) -> ChangePlan:
     """Like `plan_changes`, for a caller that has fetched the cluster's definitions."""
     me = await call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
@@ -185,7 +185,7 @@ async def plan_from(
 
 
 async def describe_effects(
-    call: VhostCalling, plan: ChangePlan, failure: type[Exception], *, with_matches: bool
+    call: VhostApiCall, plan: ChangePlan, failure: type[Exception], *, with_matches: bool
 ) -> list[str]:
     """Return how many messages a plan makes queues lose, and optionally which queues its policies apply to.
 

@@ -36,16 +36,16 @@ def change_queues(current: Definitions, wanted: Definitions) -> Iterator[Change]
     defaults = QueueOptions.from_settings({**current.settings, **wanted.settings})
     for name, given in wanted.queues.items():
         has = current.queues.get(name)
-        if wanted.find_owner(name) is not None:
+        if wanted.find_dead_letter_source(name) is not None:
             _check_dead_letter_queue(name, given)  # its changes follow those of its queue
-        elif has is not None and ((owner := current.find_owner(name)) or not has["routing_keys"]):
+        elif has is not None and ((owner := current.find_dead_letter_source(name)) or not has["routing_keys"]):
             # Only a dead-letter queue can be without routing keys. Without an owner, it has outlived its queue.
             _check_dead_letter_queue(name, given)
             yield from _change_dead_letter_queue(
                 name, has, given, current.queues[owner] if owner else defaults.to_keys()
             )
         else:
-            definition = _define(name, given, has or {}, defaults)
+            definition = _desired_definition(name, given, has or {}, defaults)
             queue = {**given, **QueueOptions(**derive_options(definition, {})).to_keys()}
             queue["routing_keys"] = [*dict.fromkeys(given.get("routing_keys") or [name])]
             keeps_pause = has is not None and not read_queue_request(given).specifies_paused
@@ -58,7 +58,7 @@ def change_queues(current: Definitions, wanted: Definitions) -> Iterator[Change]
                 yield from _plan_dead_letter_queue(name + limits.DEAD_LETTER_SUFFIX, queue, current, wanted)
 
 
-def _define(name: str, given: Definition, has: Definition, defaults: QueueOptions) -> QueueDefinition:
+def _desired_definition(name: str, given: Definition, has: Definition, defaults: QueueOptions) -> QueueDefinition:
     """Return the desired definition of a queue.
 
     An entry without `type` (the legacy format) specifies all options. The existing type and arguments are kept, because
@@ -129,7 +129,9 @@ def _plan_dead_letter_queue(
     if not has and given is None:
         # Dead letters have the content of the queue's messages, so a new dead-letter queue is as restricted.
         given = {"consumers": owner.get("consumers", [])}
-    if current.find_owner(name) is None:  # CreateQueue creates or adopts it, and gives it the limits of its queue
+    if (
+        current.find_dead_letter_source(name) is None
+    ):  # CreateQueue creates or adopts it, and gives it the limits of its queue
         has = {"routing_keys": [], **has, **_inherit_limits(owner)}
     if given is not None:
         yield from _change_dead_letter_queue(name, has, given, owner)

@@ -11,14 +11,14 @@ from starlette.routing import Route
 from sybline.client.vhosts import VHOST_KEY, vhost_metadata
 from sybline.definitions.changes import ChangePlan
 from sybline.definitions.file import FILE_VALUES_MAX, read_document
-from sybline.definitions.model import SECTIONS, Definitions, InvalidDefinitions, VhostCalling
+from sybline.definitions.model import SECTIONS, Definitions, InvalidDefinitions, VhostApiCall
 from sybline.definitions.planning import check_not_empty, describe_effects, export_definitions, plan_changes
 from sybline.documents.document import DocumentError
 from sybline.documents.json_reader import read_json
 from sybline.rest.calls import Dispatch, call_method, read_body
 from sybline.rest.openapi import DEFAULT_RESPONSE
 from sybline.rest.operations import Operation, build_routes
-from sybline.service.errors import CallError, Word, build_text, call_error
+from sybline.service.errors import CallError, TrustedText, build_text, call_error
 from sybline.service.validation import invalid
 from sybline.v1 import accounts_pb2
 
@@ -39,7 +39,7 @@ async def _export(dispatch: Dispatch, request: Request) -> Response:
     try:
         content, warnings = await export_definitions(call, password_hashes=password_hashes, spelling="both")
     except InvalidDefinitions as error:
-        raise call_error("PERMISSION_DENIED", "{}", Word(error), reason="FORBIDDEN") from error
+        raise call_error("PERMISSION_DENIED", "{}", TrustedText(error), reason="FORBIDDEN") from error
     # The body must stay a file that every release can apply.
     return JSONResponse(content, headers={"sybline-warning": ". ".join(warnings)} if warnings else None)
 
@@ -55,7 +55,7 @@ async def _apply(dispatch: Dispatch, request: Request) -> Response:
         cause = error.__cause__
         if isinstance(cause, CallError):
             raise _with_text(cause, str(error)) from error
-        raise invalid("request", "{}", Word(error)) from error
+        raise invalid("request", "{}", TrustedText(error)) from error
     lines = plan.warnings + await describe_effects(call, plan, CallError, with_matches=is_dry_run)
     if not is_dry_run:
         await _apply_changes(call, plan)
@@ -78,7 +78,7 @@ def _reject_file(_name: str) -> bytes:
     raise InvalidDefinitions("password_file is not supported over REST; give a password_hash")
 
 
-async def _apply_changes(call: VhostCalling, plan: ChangePlan) -> None:
+async def _apply_changes(call: VhostApiCall, plan: ChangePlan) -> None:
     made = 0
     for change in plan.calls:
         try:
@@ -91,18 +91,18 @@ async def _apply_changes(call: VhostCalling, plan: ChangePlan) -> None:
 
 def _with_text(error: CallError, text: str) -> CallError:
     """Return the same error with another text."""
-    reworded = CallError(error.code, build_text("{}", Word(text)), error.reason)
+    reworded = CallError(error.code, build_text("{}", TrustedText(text)), error.reason)
     reworded.retry_after_s = error.retry_after_s
     return reworded
 
 
-def _bind_caller(dispatch: Dispatch, request: Request) -> VhostCalling:
+def _bind_caller(dispatch: Dispatch, request: Request) -> VhostApiCall:
     if request.headers.get(VHOST_KEY):  # Otherwise a tenant's file would change the default virtual host.
         raise invalid(VHOST_KEY, f"definitions describe all virtual hosts; leave out the header {VHOST_KEY}")
     return call_as(dispatch, request)
 
 
-def call_as(dispatch: Dispatch, request: Request) -> VhostCalling:
+def call_as(dispatch: Dispatch, request: Request) -> VhostApiCall:
     """Return a function that calls this member's API with the credentials of a request."""
     scope = request.scope
     others = [(key, value) for key, value in request.headers.raw if key != VHOST_KEY.encode()]
@@ -118,7 +118,7 @@ def call_as(dispatch: Dispatch, request: Request) -> VhostCalling:
 def _read_boolean_parameter(request: Request, name: str) -> bool:
     value = request.query_params.get(name, "false")
     if value not in _SWITCHES:
-        raise invalid(name, "{} must be true or false: {}", Word(name), value)
+        raise invalid(name, "{} must be true or false: {}", TrustedText(name), value)
     return _SWITCHES[value]
 
 

@@ -11,8 +11,8 @@ from sybline.definitions.model import (
     Definition,
     Definitions,
     InvalidDefinitions,
+    describe_object,
     list_identities,
-    name_object,
     read_queue_request,
     write_definition,
 )
@@ -61,7 +61,7 @@ def check_rules(where: str, wanted: Definitions) -> None:
 
 def _check_policy(section: str, name: str, policy: Definition) -> None:
     check_policy_name(name)
-    named, definition = name_object(section, name), write_definition(policy)
+    named, definition = describe_object(section, name), write_definition(policy)
     if max(len(definition.encode()), len(policy["pattern"].encode())) > limits.POLICY_BYTES_MAX:
         raise InvalidDefinitions(
             f"{named}: its pattern and its definition must each be at most {limits.POLICY_BYTES_MAX} bytes"

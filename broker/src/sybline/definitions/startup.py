@@ -29,7 +29,7 @@ from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.commands import AdoptSettings, Caller, CloseSession, OpenSession
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.replies import SessionOpened
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 
@@ -108,7 +108,7 @@ class ConfigurationApplier:
             if status.role != "leader" or not status.ready or self._machine().version < AdoptSettings.since:
                 continue
             try:
-                await self._adopt(self._settings.to_adopt())
+                await self._adopt(self._settings.values_to_adopt())
                 if self._definitions is not None:
                     await self._apply(self._definitions)
             except SyblineError as error:  # such as a change of leader
@@ -162,7 +162,9 @@ class ConfigurationApplier:
         """Open a session of a user with the role ROOT that is not disabled, which always exists (U-2)."""
         machine = self._machine()
         roots = (user.name for user in machine.vhost(DEFAULT_VHOST).users() if ROOT in user.roles)
-        user = next(name for name in roots if machine.vhost(DEFAULT_VHOST).may(name, Perform(Action.UNASSIGN_ROLE)))
+        user = next(
+            name for name in roots if machine.vhost(DEFAULT_VHOST).may(name, PerformAction(Action.UNASSIGN_ROLE))
+        )
         credential = machine.credential(user)
         assert credential is not None
         command = OpenSession(user, credential.epoch, hash_token(token), new_consumer(), limits.TOKEN_MS_DEFAULT)

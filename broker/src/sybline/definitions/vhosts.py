@@ -13,7 +13,7 @@ from sybline.definitions.model import (
     Definition,
     Definitions,
     InvalidDefinitions,
-    name_object,
+    describe_object,
     show_differences,
     show_names,
     write_definition,
@@ -94,14 +94,14 @@ def change_policies(current: Definitions, wanted: Definitions, *, delete: bool) 
         is_operator, has, listed = section == "operator_policies", getattr(current, section), getattr(wanted, section)
         for name, policy in listed.items():
             fields = policy | {"name": name, "operator": is_operator, "definition": write_definition(policy)}
-            request, named = pb.PutPolicyRequest(policy=pb.Policy(**fields)), name_object(section, name)
+            request, named = pb.PutPolicyRequest(policy=pb.Policy(**fields)), describe_object(section, name)
             if name not in has:
                 yield Change(f"create {named}", "Vhosts.PutPolicy", request)
             elif differences := show_differences(show_policy(has[name]), show_policy(policy)):
                 yield Change(f"replace {named}", "Vhosts.PutPolicy", request, differences)
         for name in sorted(has.keys() - listed.keys()) if delete and section in wanted.sections else ():
             deletion = pb.DeletePolicyRequest(name=name, operator=is_operator)
-            yield Change(f"delete {name_object(section, name)}", "Vhosts.DeletePolicy", deletion)
+            yield Change(f"delete {describe_object(section, name)}", "Vhosts.DeletePolicy", deletion)
 
 
 def show_policy(policy: Definition) -> dict[str, str]:

@@ -66,7 +66,7 @@ class Batcher:
 
     def add(self, command: AnyCommand, on_outcome: OnOutcome, deadline_s: float, weight: int, size: int = 0) -> None:
         """Add a command. If its weight or size in bytes exceeds that of a batch, it gets an entry of its own."""
-        deadline_class = _classify(deadline_s)
+        deadline_class = _deadline_bucket(deadline_s)
         batch = self._open.get(deadline_class)
         if batch is None or batch.weight + weight > BATCH_WEIGHT_MAX or batch.bytes + size > BATCH_BYTES_MAX:
             batch = self._open[deadline_class] = _Batch(deadline_s)
@@ -110,20 +110,20 @@ class Batcher:
         """Deliver the outcome of a completed future, unless it belongs to another caller or was already delivered."""
         callbacks = self._in_flight.pop(reply, None)
         if callbacks is not None:
-            _distribute(callbacks, cast("asyncio.Future[AnyReply]", reply))
+            _distribute_outcome(callbacks, cast("asyncio.Future[AnyReply]", reply))
 
 
 @lru_cache(maxsize=1)  # All streams have the same deadline.
-def _classify(deadline_s: float) -> int:
+def _deadline_bucket(deadline_s: float) -> int:
     return math.floor(math.log(max(deadline_s, 1e-9), _DEADLINE_FACTOR))
 
 
 def forward(reply: "asyncio.Future[AnyReply]", on_outcome: OnOutcome) -> None:
     """Pass on the outcome of a command that was proposed directly."""
-    reply.add_done_callback(partial(_distribute, (on_outcome,)))
+    reply.add_done_callback(partial(_distribute_outcome, (on_outcome,)))
 
 
-def _distribute(callbacks: Sequence[OnOutcome], future: "asyncio.Future[AnyReply]") -> None:
+def _distribute_outcome(callbacks: Sequence[OnOutcome], future: "asyncio.Future[AnyReply]") -> None:
     if future.cancelled():  # The event loop is shutting down.
         return
     error = future.exception()

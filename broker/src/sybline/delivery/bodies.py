@@ -18,11 +18,11 @@ from sybline.delivery.rows import Row, Rows
 from sybline.errors import DataDamaged, DeadlinePassed
 from sybline.replication.calls.codec import decode_command, decode_header, thin
 from sybline.state_machine.batches import messages_of
-from sybline.state_machine.commands import Enqueue, EnqueueFrame, plain_runs
+from sybline.state_machine.commands import Enqueue, EnqueueFrame, uniform_size_runs
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderRows
 from sybline.state_machine.metadata.labels import LabelRows
-from sybline.state_machine.metadata.sizes import has_own_sizes
+from sybline.state_machine.metadata.sizes import has_mixed_sizes
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.queues.structures.moves import COPY
 from sybline.state_machine.replies import Delivery
@@ -91,7 +91,7 @@ class EntryBodies:
         self._offsets = array(NUMBERS)
         self._sizes = array(NUMBERS)
         number, offset, size, label_firsts = 0, 0, -1, set(self.labels.firsts)
-        for run in plain_runs(command) if isinstance(command, EnqueueFrame) and command.sizes else command.runs:
+        for run in uniform_size_runs(command) if isinstance(command, EnqueueFrame) and command.sizes else command.runs:
             if run.size_bytes != size or number in label_firsts:
                 size = run.size_bytes
                 self._firsts.append(number)
@@ -116,7 +116,7 @@ class EntryBodies:
 
     def find(self, number: int, count: int, size_bytes: int) -> Iterator[tuple[int, int, int, int]]:
         """Yield (first message number, count, byte offset, size) for the runs in a range that compaction kept."""
-        any_size = has_own_sizes(size_bytes)
+        any_size = has_mixed_sizes(size_bytes)
         end = min(number + count, self._count)
         run = bisect_right(self._firsts, number) - 1
         while number < end:
@@ -179,7 +179,7 @@ class BodyReader:
         """
         if memory is not None and (size := body_bytes_of(deliveries)) > LARGE_BYTES:
             memory.on_sent((await self._memory.reserve(memory.holder, size, within_s=memory.within_s)).release)
-        deliveries, dead_letter_info = self._describe(queue, deliveries)
+        deliveries, dead_letter_info = self._with_dead_letter_info(queue, deliveries)
         rows = Rows(name_of(queue), dead_letter_info)
         async for part, entry in self._with_entries(self._locate(queue, deliveries), within_s, queue):
             if (found := self._find_rows(part, entry)) is None:
@@ -218,7 +218,7 @@ class BodyReader:
         """Like `read`, for a callback. Return None if that needs a reservation, the disk or several responses."""
         if body_bytes_of(deliveries) > LARGE_BYTES:
             return None
-        deliveries, dead_letter_info = self._describe(queue, deliveries)
+        deliveries, dead_letter_info = self._with_dead_letter_info(queue, deliveries)
         rows = Rows(name_of(queue), dead_letter_info)
         expected = 0
         for part in self._locate(queue, deliveries):
@@ -230,7 +230,7 @@ class BodyReader:
             expected += part[2]
         return rows if rows.messages == expected else None  # `read` finds out why some are missing.
 
-    def _describe(
+    def _with_dead_letter_info(
         self, queue: QueueKey, deliveries: Sequence[Delivery]
     ) -> tuple[Sequence[Delivery], Mapping[int, DeadLetterInfo]]:
         return self._machine().dead_letters(queue, deliveries)
@@ -260,7 +260,7 @@ class BodyReader:
         for number, part in enumerate(parts):
             index, number_in_entry = divmod(part[3], _PER_ENTRY)
             numbers = None if entry is None else entry.numbers
-            if index != last or (numbers and not _has_all(numbers, number_in_entry, part[2])):
+            if index != last or (numbers and not _contains_range(numbers, number_in_entry, part[2])):
                 entry = self._cached(queue, part)
                 if entry is None:
                     if self._decoded_runs > _RUNS_PER_TURN:
@@ -290,7 +290,9 @@ class BodyReader:
         if index in self._cache:
             return index
         excerpt = self._cache.get((queue, index))
-        return (queue, index) if excerpt is not None and _has_all(excerpt.numbers or (), number, part[2]) else None
+        return (
+            (queue, index) if excerpt is not None and _contains_range(excerpt.numbers or (), number, part[2]) else None
+        )
 
     def _cached(self, queue: QueueKey, part: _Part) -> EntryBodies | None:
         key: _CacheKey | None = part[3] // _PER_ENTRY
@@ -309,7 +311,7 @@ class BodyReader:
         except KeyError:
             return None
         numbers = self._excerpt_numbers(queue, index)
-        excerpt = thin(payload, [(each, 1) for each in numbers]) if _has_all(numbers, number, part[2]) else None
+        excerpt = thin(payload, [(each, 1) for each in numbers]) if _contains_range(numbers, number, part[2]) else None
         command = decode_command(excerpt or payload)
         messages = messages_of(command)
         if messages is None:
@@ -326,7 +328,7 @@ class BodyReader:
         due in a scattered order, and that the whole entries do not fit.
         """
         machine = self._machine()
-        if not machine.has_moved(queue):
+        if not machine.has_moved_messages(queue):
             return ()
         if (queue, index) in self._missed:
             self._missed.move_to_end((queue, index))
@@ -346,6 +348,6 @@ class BodyReader:
             self._cache_bytes -= dropped.cost_bytes
 
 
-def _has_all(numbers: Sequence[int], first: int, count: int) -> bool:
+def _contains_range(numbers: Sequence[int], first: int, count: int) -> bool:
     """Return whether distinct ascending numbers include `count` consecutive ones from `first` on."""
     return bisect_left(numbers, first + count) - bisect_left(numbers, first) == count

@@ -30,7 +30,7 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.replies import AckResult, Delivery, Done, Leased, Reason, Rejected
 from sybline.util.tasks import ignore
 
@@ -279,7 +279,7 @@ class Consumer:
 
     def check_access(self) -> bool:
         """Return whether the client's session is valid and may consume. If not, drain the consumer."""
-        if self._machine().decide(self.login, Perform(Action.GET_MESSAGES, (self.queue,))) is None:
+        if self._machine().decide(self.login, PerformAction(Action.GET_MESSAGES, (self.queue,))) is None:
             return True
         self.drain()
         return False

@@ -19,7 +19,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.batches import messages_of
 from sybline.state_machine.commands import EnqueueFrame, RouteDeadLetters
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.metadata.header_values import without_copies
+from sybline.state_machine.metadata.header_values import without_cc_routing
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderRows
 from sybline.state_machine.metadata.labels import LabelRows
 
@@ -69,7 +69,7 @@ async def _read_keys(
             number = position % limits.BATCH_MESSAGES_MAX
             if (label := labels.of(number, size_bytes=1)) is not None:
                 _, headers = next(header_rows.of(number, 1))
-                headers = headers if version >= versions.COPIES_TRAVEL_TOGETHER else without_copies(headers)
+                headers = headers if version >= versions.COPIES_TRAVEL_TOGETHER else without_cc_routing(headers)
                 found.append((key, label.routing_key, headers))
                 if (header_bytes := header_bytes + len(headers)) > _HEADER_BYTES_MAX:
                     return tuple(found)

@@ -9,7 +9,7 @@ from sybline.clock import Clock
 from sybline.delivery.batcher import OnOutcome, Outcome
 from sybline.delivery.in_flight import InFlight
 from sybline.delivery.multiplexer import Multiplexer, resolve, unwrap
-from sybline.delivery.vhost_turns import VhostTurns
+from sybline.delivery.vhost_turns import VhostScheduler
 from sybline.errors import PublishBlocked
 from sybline.replication.interface import ReplicatedLog
 from sybline.state_machine.commands import Enqueue
@@ -32,7 +32,7 @@ class MemberPublisher:
         self._machine = machine
         # A publish above LARGE_BYTES holds this from before it is parsed, which copies it, until its outcome.
         self.memory = in_flight.replicating
-        self.turns = VhostTurns(multiplexer.publish, machine, clock, in_flight.budget.pending_proposal_bytes)
+        self.turns = VhostScheduler(multiplexer.publish, machine, clock, in_flight.budget.pending_proposal_bytes)
         log.on_applied(self.turns.survey)
 
     def find_blocker(self) -> PublishBlocked | None:

@@ -6,7 +6,7 @@ from typing import Final
 from msgspec import Struct
 
 from sybline import limits
-from sybline.state_machine.metadata.header_values import is_amqp_set
+from sybline.state_machine.metadata.header_values import is_amqp_header_set
 from sybline.state_machine.metadata.labels import Label
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.replies import Delivery
@@ -64,7 +64,7 @@ class Rows:
         size = body_bytes = row.count * row.size
         is_new = headers not in self.headers
         if is_new and headers:
-            size += len(headers) * (_GROWTH_MAX if is_amqp_set(headers) else 1)
+            size += len(headers) * (_GROWTH_MAX if is_amqp_header_set(headers) else 1)
         if self._bytes + size > RESPONSE_BYTES and self.rows:
             return False
         if is_new:

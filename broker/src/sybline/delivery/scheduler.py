@@ -317,7 +317,7 @@ class LeaseScheduler:
                 consumers = max(demand.consumers, len(demand.takers))
                 own = consumers, demand.top_priority()
                 allowed = demand.fair_share.allowance(available, own, delivered, announced, machine.now_ms)
-                self._share(demand, ready, allowed)
+                self._share_among_consumers(demand, ready, allowed)
                 if allowed < available and demand.takers and not demand.is_yielding:
                     demand.is_yielding = True
                     taken = delivered + available
@@ -334,10 +334,10 @@ class LeaseScheduler:
         if demand.takers:
             self._check(demand, machine)
 
-    def _share(self, demand: _Demand, ready: int, messages: int) -> None:
+    def _share_among_consumers(self, demand: _Demand, ready: int, messages: int) -> None:
         """Give the consumers of each priority equal shares, round-robin."""
         takers = demand.takers
-        sizes = _rank(takers) if demand.has_priorities and messages > 0 else (len(takers),)
+        sizes = _sort_by_priority(takers) if demand.has_priorities and messages > 0 else (len(takers),)
         for waiting in chain.from_iterable([range(size, 0, -1) for size in sizes]):
             if messages <= 0:
                 return
@@ -365,7 +365,7 @@ class LeaseScheduler:
         taker.on_lease(amount, outcome)
 
 
-def _rank(takers: OrderedDict[LeaseRequester, None]) -> list[int]:
+def _sort_by_priority(takers: OrderedDict[LeaseRequester, None]) -> list[int]:
     """Sort consumers by descending priority, and return how many have each priority."""
     ranked = sorted(takers, key=lambda each: -each.priority)
     for each in ranked:

@@ -108,7 +108,7 @@ class _AdmissionQueue:
                 self._schedule_read()
 
 
-class VhostTurns:
+class VhostScheduler:
     """The admission queues of all virtual hosts."""
 
     def __init__(
@@ -137,13 +137,13 @@ class VhostTurns:
         changed = (vhost for vhost, count in self._traffic.items() if count != earlier.get(vhost, 0))
         self._active_until_s = active | dict.fromkeys(changed, now_s + _ACTIVE_S)
         self._lines = {vhost: line for vhost, line in self._lines.items() if line.in_flight or line.reads}
-        self.publish = self._publish_in_turn if self._active_until_s or self._lines else self._publish
+        self.publish = self._schedule_publish if self._active_until_s or self._lines else self._publish
 
     def has_other_active_vhost(self, vhost: int) -> bool:
         """Return whether another virtual host is active."""
         return len(self._active_until_s) > (vhost in self._active_until_s)
 
-    def _publish_in_turn(self, command: Enqueue, on_outcome: OnOutcome, deadline_s: float) -> None:
+    def _schedule_publish(self, command: Enqueue, on_outcome: OnOutcome, deadline_s: float) -> None:
         if self.has_other_active_vhost(vhost := command.caller.vhost):
             self._queue_of(vhost).add(command, on_outcome, deadline_s)
             return
@@ -151,7 +151,7 @@ class VhostTurns:
             self._lines.pop(vhost).advance(has_window=False)
         self._publish(command, on_outcome, deadline_s)
 
-    def read_in_turn(self, vhost: int, read: Callable[[], None]) -> None:
+    def schedule_read(self, vhost: int, read: Callable[[], None]) -> None:
         """Call `read` later; see `_AdmissionQueue.add_read`."""
         self._queue_of(vhost).add_read(read)
 

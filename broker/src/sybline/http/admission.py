@@ -9,7 +9,7 @@ from starlette.types import Message, Send
 
 from sybline import limits
 from sybline.http.server import take_slot
-from sybline.service.errors import CallError, Word, call_error
+from sybline.service.errors import CallError, TrustedText, call_error
 
 _RETRY_S: Final = 1.0
 _CHUNK_BYTES: Final = 256 * limits.KIB
@@ -38,7 +38,7 @@ class RequestsInFlight:
         """Return why a request cannot be served now, or None if it can."""
         if reason := self.unavailable_because:
             return call_error(
-                "UNAVAILABLE", "this member is {}", Word(reason), reason="NOT_APPLIED", retry_after_s=_RETRY_S
+                "UNAVAILABLE", "this member is {}", TrustedText(reason), reason="NOT_APPLIED", retry_after_s=_RETRY_S
             )
         if not take_slot(request):
             text = "this member has reached its limit of REST connections (rest.max_connections)"

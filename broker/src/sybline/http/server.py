@@ -31,7 +31,7 @@ from sybline.tls.streams import attach
 from sybline.util.acceptor import CLIENT_BACKLOG, Acceptor, listen
 from sybline.util.fail_stop import Die, end_process, supervise
 from sybline.util.port_slots import PortSlot, PortUsage
-from sybline.util.tasks import note_outcome
+from sybline.util.tasks import retrieve_exception
 from sybline.util.turn_budget import Lane
 
 log = structlog.get_logger(__name__)
@@ -317,7 +317,7 @@ class HttpServer:
         self._openings.discard(opening)
         connection.opening = None
         if opening.cancelled():  # It may have been cancelled before it started.
-            note_outcome(opening)
+            retrieve_exception(opening)
             accepted.close()
 
     def _accept_failed(self, error: OSError) -> None:

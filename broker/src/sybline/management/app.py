@@ -36,7 +36,7 @@ from sybline.management.rates import MessageRates
 from sybline.service.amqp_model.errors import AmqpError
 from sybline.service.call import Call, Context, HttpContext
 from sybline.service.error_mapping import describe
-from sybline.service.errors import CallError, Word
+from sybline.service.errors import CallError, TrustedText
 from sybline.state_machine.permissions.privileges import SEE_CLUSTER
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 
@@ -79,8 +79,8 @@ _ACCOUNT_READS: Final[Mapping[str, Handler]] = {
     "/topic-permissions/{vhost}/{user}/{exchange}": permissions.get_topic_permissions,
     "/users/{user}/topic-permissions": permissions.list_topic_permissions,
     "/vhosts/{vhost}/topic-permissions": permissions.list_topic_permissions,
-    "/user-limits": overview.list_nothing,
-    "/user-limits/{user}": overview.list_nothing,
+    "/user-limits": overview.respond_with_empty_list,
+    "/user-limits/{user}": overview.respond_with_empty_list,
 }
 # A monitor gets these also of a virtual host in which it has no permissions.
 _MONITORED: Final = (clients.list_consumers, vhosts.list_limits)
@@ -133,11 +133,13 @@ def _list_get_handlers(rates: MessageRates) -> Mapping[str, Handler]:
         "/vhost-limits/{vhost}": vhosts.list_limits,
         **{f"/parameters{scope}": parameters.list_parameters for scope in ("", "/{component}", "/{component}/{vhost}")},
         "/global-parameters": parameters.list_global_parameters,
-        **{f"/deprecated-features{scope}": overview.list_nothing for scope in ("", "/used")},
+        **{f"/deprecated-features{scope}": overview.respond_with_empty_list for scope in ("", "/used")},
         "/definitions": definitions.export_definitions,
         "/definitions/{vhost}": definitions.export_definitions,
         **_NODE_READS,
-        **{f"/{kind}{scope}": overview.list_nothing for kind in _NEVER_PRESENT for scope in ("", "/{vhost}")},
+        **{
+            f"/{kind}{scope}": overview.respond_with_empty_list for kind in _NEVER_PRESENT for scope in ("", "/{vhost}")
+        },
         **{f"/{kind}{scope}": policies.list_policies for kind in policies.KINDS for scope in ("", "/{vhost}")},
         **{f"/{kind}/{{vhost}}/{{policy}}": policies.get_policy for kind in policies.KINDS},
     }
@@ -254,7 +256,7 @@ class _Endpoint:
             if "vhost" in asked.path:
                 await asked.catch_up()  # Another member may just have deleted it.
                 asked = await asked.enter(asked.path["vhost"])
-                if not (asked.sees_contents() or (self._handler in _MONITORED and asked.may(SEE_CLUSTER))):
+                if not (asked.may_see_vhost_contents() or (self._handler in _MONITORED and asked.may(SEE_CLUSTER))):
                     raise no_permissions(asked.user, asked.vhost)
             services.gate.shares.admit(asked.call)
             return await self._handler(asked)
@@ -265,7 +267,7 @@ class _Endpoint:
         try:
             context = _RequestContext(request, read_authorization(request))
         except AuthorizationError as error:
-            raise ManagementError(401, "{}; send a user name and a password", Word(error)) from error
+            raise ManagementError(401, "{}; send a user name and a password", TrustedText(error)) from error
         clock = self._context.services.api_context.clock
         return Call(cast("Context", context), clock, clock.monotonic_s())
 
@@ -276,9 +278,9 @@ def _unsupported(request: Request, methods: Sequence[str]) -> ManagementError:
         return ManagementError(404, "this is Sybline's management API, under /api; `sybline console` has a web UI")
     if path.split("/")[2] in _UNSUPPORTED:
         text = "Sybline does not support {} {}; docs/management-api.md lists the routes"
-        return ManagementError(501, text, Word(request.method), path)
+        return ManagementError(501, text, TrustedText(request.method), path)
     if methods:
-        return ManagementError(405, "{} allows only the methods {}", path, Word(", ".join(methods)))
+        return ManagementError(405, "{} allows only the methods {}", path, TrustedText(", ".join(methods)))
     return ManagementError(404, "there is no route {}", path)
 
 

@@ -35,7 +35,7 @@ class BindingBody(msgspec.Struct, kw_only=True):
     arguments: Table = None
 
 
-class Variant(NamedTuple):
+class BindingWithArguments(NamedTuple):
     """A binding together with one of its argument tables."""
 
     binding: Binding
@@ -75,25 +75,25 @@ async def get_binding(request: ManagementRequest) -> Response:
     return respond(request, show_binding(request, await _find_by_key(request)))
 
 
-async def _find_by_key(request: ManagementRequest) -> Variant:
+async def _find_by_key(request: ManagementRequest) -> BindingWithArguments:
     between = await _find_bindings_to(request)
     if found := await request.select(between, lambda each: each.has_key(request.path["key"])):
         return found[0]
     raise not_found("binding with the properties key", request.path["key"])
 
 
-async def find_bindings_from(request: ManagementRequest, sources: Iterable[str]) -> list[Variant]:
+async def find_bindings_from(request: ManagementRequest, sources: Iterable[str]) -> list[BindingWithArguments]:
     """Return the bindings of some exchanges that the user may see."""
-    found: list[Variant] = []
+    found: list[BindingWithArguments] = []
     async for batch in request.context.batches(sources):
-        found += await _select(request, (each for source in batch for each in _find_from(request, source)))
+        found += await _select(request, (each for source in batch for each in _find_by_source(request, source)))
         if ROUTING_KEYS_ALIAS in batch:
             async for queues in request.context.batches(request.names.queue_names()):
                 found += await _select(request, (each for name in queues for each in _find_key_bindings(request, name)))
     return found
 
 
-def _find_from(request: ManagementRequest, source: str) -> Iterable[Binding]:
+def _find_by_source(request: ManagementRequest, source: str) -> Iterable[Binding]:
     if source:
         return request.names.bindings_from(source)
     return (Binding("", name, name, to_exchange=False) for name in request.names.queue_names())
@@ -105,7 +105,7 @@ def _find_key_bindings(request: ManagementRequest, queue: str) -> list[Binding]:
     return [Binding(ROUTING_KEYS_ALIAS, key, queue, to_exchange=False) for key in keys if key != queue]
 
 
-async def _find_bindings_to(request: ManagementRequest) -> list[Variant]:
+async def _find_bindings_to(request: ManagementRequest) -> list[BindingWithArguments]:
     names = request.names
     if (queue := request.path.get("queue")) is None:
         bindings = names.bindings_to(read_name(request), to_exchange=True)
@@ -120,20 +120,22 @@ async def _find_bindings_to(request: ManagementRequest) -> list[Variant]:
     return await _select(request, bindings)
 
 
-async def _select(request: ManagementRequest, bindings: Iterable[Binding]) -> list[Variant]:
+async def _select(request: ManagementRequest, bindings: Iterable[Binding]) -> list[BindingWithArguments]:
     """Return the bindings of the exchanges that the user manages, and of the queues that it sees."""
     is_managed = cache(lambda name: name not in DEFAULTS and request.may(See("bindings", name)))
     is_seen = cache(partial(is_listed, request))
 
-    def is_wanted(variant: Variant) -> bool:
+    def is_wanted(variant: BindingWithArguments) -> bool:
         each = variant.binding
         return is_managed(each.exchange) or (is_managed if each.to_exchange else is_seen)(each.destination)
 
-    variants = (Variant(each, one) for each in bindings for one in request.names.binding_arguments(each) or (b"",))
+    variants = (
+        BindingWithArguments(each, one) for each in bindings for one in request.names.binding_arguments(each) or (b"",)
+    )
     return await request.select(variants, is_wanted)
 
 
-def show_binding(request: ManagementRequest, variant: Variant) -> Json:
+def show_binding(request: ManagementRequest, variant: BindingWithArguments) -> Json:
     """Return the fields of a binding."""
     binding = variant.binding
     return {

@@ -10,7 +10,7 @@ from sybline import limits
 from sybline.amqp_codec.fields import FieldTable, decode_table, encode_table
 from sybline.management.context import ManagementRequest
 from sybline.management.errors import ManagementError
-from sybline.service.errors import Word, escape
+from sybline.service.errors import TrustedText, escape
 
 BODY_BYTES_MAX: Final = 128 * 1024
 _BODY_S_MAX: Final = 30.0
@@ -56,7 +56,7 @@ def decode(text: bytes | bytearray | msgspec.Raw, kind: type[_B], what: str) -> 
         return msgspec.json.decode(text, type=kind, strict=False)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise ManagementError(
-            400, "{} is invalid: {}", Word(what), Word(" ".join(map(escape, str(error).split())))
+            400, "{} is invalid: {}", TrustedText(what), TrustedText(" ".join(map(escape, str(error).split())))
         ) from error
 
 
@@ -65,11 +65,11 @@ def read_table(table: Table, what: str) -> FieldTable:
     try:
         encoded = encode_table(table or {})
         if len(encoded) > limits.HEADERS_BYTES_MAX:
-            raise ManagementError(400, "{} exceed the limit of {} bytes", Word(what), limits.HEADERS_BYTES_MAX)
+            raise ManagementError(400, "{} exceed the limit of {} bytes", TrustedText(what), limits.HEADERS_BYTES_MAX)
         return decode_table(encoded)
     except (ValueError, OverflowError, RecursionError) as error:
         text = "{} have a name above 255 bytes, a number above 64 bits, or too many levels"
-        raise ManagementError(400, text, Word(what)) from error
+        raise ManagementError(400, text, TrustedText(what)) from error
 
 
 def read_tags(tags: Tags) -> tuple[str, ...]:

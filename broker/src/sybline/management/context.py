@@ -133,9 +133,9 @@ class ManagementRequest:
         if "vhost" in self.path:
             return [self]
         scopes = (self.within(*each) for each in self.vhosts.list_visible(self.call).items())
-        return [each for each in scopes if are_monitored or each.sees_contents()]
+        return [each for each in scopes if are_monitored or each.may_see_vhost_contents()]
 
-    def sees_contents(self) -> bool:
+    def may_see_vhost_contents(self) -> bool:
         """Return whether the user may see the contents of the request's virtual host."""
         self._check_session()
         return self.may(USE_VHOST_ROUTES)

@@ -19,7 +19,7 @@ from sybline.management.overview import COMPATIBLE_VERSION
 from sybline.management.responses import respond_with_sections
 from sybline.queue_options import LIMITS
 from sybline.state_machine.declared.arguments import MAX_AGE
-from sybline.state_machine.declared.queue_definition import derive_own
+from sybline.state_machine.declared.queue_definition import derive_options_without_policy
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.topology import ManageAllQueues
 from sybline.state_machine.queues.routing.exchanges import Binding
@@ -40,17 +40,17 @@ _OMISSIONS: Final = {
 }
 
 
-async def admit_definitions(request: ManagementRequest) -> None:
+async def authorize_definitions(request: ManagementRequest) -> None:
     """Check the permission to export or import."""
     if "vhost" in request.path:
-        await request.gate.admit_to(request.call, ManageAllQueues())
+        await request.gate.admit_operation(request.call, ManageAllQueues())
     else:
         await request.admit(Action.MANAGE_CLUSTER)
 
 
 async def export_definitions(request: ManagementRequest) -> Response:
     """Return the definitions, without password hashes and exclusive queues."""
-    await admit_definitions(request)
+    await authorize_definitions(request)
     scopes = await request.list_scopes()
     head: Json = dict.fromkeys(("rabbit_version", "rabbitmq_version"), COMPATIBLE_VERSION)
     head |= {"product_name": "Sybline", "product_version": request.context.version}
@@ -104,7 +104,7 @@ async def _export_contents(scopes: Sequence[ManagementRequest], omitted: set[str
     }
 
 
-async def _find_bindings(request: ManagementRequest) -> list[bindings.Variant]:
+async def _find_bindings(request: ManagementRequest) -> list[bindings.BindingWithArguments]:
     def is_kept(binding: Binding) -> bool:
         key = request.call.caller.key(binding.destination)
         return binding.to_exchange or not request.machine.queue_options(key).exclusive
@@ -113,7 +113,7 @@ async def _find_bindings(request: ManagementRequest) -> list[bindings.Variant]:
     return await request.select(found, lambda each: is_kept(each.binding))
 
 
-def _export_binding(request: ManagementRequest, variant: bindings.Variant) -> Json:
+def _export_binding(request: ManagementRequest, variant: bindings.BindingWithArguments) -> Json:
     shown = bindings.show_binding(request, variant)
     del shown["properties_key"]
     return shown
@@ -158,7 +158,7 @@ def _export_own_options(queue: QueueStats, arguments: Json) -> Json:
     definition = queue.declared.definition
     own: Json = {name: value for name, value in definition.options if name != "auto_delete"}
     if not definition.type:  # Its arguments only stand in for options. An import notices if they were edited.
-        values = derive_own(definition).by_name()
+        values = derive_options_without_policy(definition).by_name()
         own |= {each.name: values[each.name] for each in LIMITS} | {"exported_arguments": arguments}
     elif queue.declared.is_stream and own:  # Likewise for its retention.
         own |= {"arguments": definition.table, "exported_arguments": arguments}

@@ -17,7 +17,7 @@ from sybline.service.amqp_model import exchanges
 from sybline.service.error_mapping import forbidden
 from sybline.service.exchange_records import ExchangeRecord
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.permissions.privileges import See
 from sybline.state_machine.queues.routing.exchanges import ExchangeTraits
 from sybline.state_machine.reads.vhost import DeclaredExchange
@@ -112,7 +112,7 @@ async def put_exchange(request: ManagementRequest) -> Response:
 async def delete_exchange(request: ManagementRequest) -> Response:
     """Delete an exchange, subject to `if-unused`."""
     name = read_name(request)
-    request.gate.check(request.call, Perform(Action.DELETE_QUEUE, (name,)), (name,))
+    request.gate.check(request.call, PerformAction(Action.DELETE_QUEUE, (name,)), (name,))
     if show_exchange(request, name) is None:
         raise not_found("exchange", name)
     method = methods.ExchangeDelete(0, name, read_flag(request, "if-unused"), False)

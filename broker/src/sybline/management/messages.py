@@ -27,7 +27,7 @@ from sybline.management.responses import respond
 from sybline.service.amqp_model import messages
 from sybline.service.amqp_model.exchanges import check_destination
 from sybline.service.amqp_model.names import stored_exchange
-from sybline.service.errors import Word
+from sybline.service.errors import TrustedText
 from sybline.service.header_sets import amqp_header_set
 from sybline.service.validation import check_body_size
 from sybline.service.wall_time import wall_time
@@ -40,9 +40,9 @@ from sybline.state_machine.commands import (
     Nack,
     PositionRange,
 )
-from sybline.state_machine.metadata.header_values import is_amqp_set
+from sybline.state_machine.metadata.header_values import is_amqp_header_set
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Consume, Perform
+from sybline.state_machine.permissions.messages import Consume, PerformAction
 from sybline.state_machine.permissions.privileges import USE_MESSAGES
 from sybline.state_machine.queues.enqueue.publishing import WITHOUT_ROOM
 from sybline.state_machine.replies import Delivery, PartlyEnqueued, Reason, Rejected
@@ -135,7 +135,9 @@ def _decode(asked: _PublishBody) -> bytes:
 
 def _encode_text(name: str, value: object) -> bytes:
     if not isinstance(value, str) or len(value.encode()) > _SHORT_STRING_BYTES_MAX:
-        raise ManagementError(400, "{} must be a string of at most {} bytes", Word(name), _SHORT_STRING_BYTES_MAX)
+        raise ManagementError(
+            400, "{} must be a string of at most {} bytes", TrustedText(name), _SHORT_STRING_BYTES_MAX
+        )
     return value.encode()
 
 
@@ -147,7 +149,7 @@ def _encode_properties(given: dict[str, Any]) -> dict[str, bytes]:
             values[name] = _encode_text(field, value)
         elif size := _NUMBER_BYTES.get(name):
             if type(value) is not int or not 0 <= value < 1 << 8 * size:
-                raise ManagementError(400, "{} must be a number from 0 to {}", Word(field), (1 << 8 * size) - 1)
+                raise ManagementError(400, "{} must be a number from 0 to {}", TrustedText(field), (1 << 8 * size) - 1)
             values[name] = value.to_bytes(size)
         elif name == "headers":
             if not (isinstance(value, dict) or value in (None, [])):
@@ -197,7 +199,7 @@ def _list_ranges(positions: Iterable[int]) -> tuple[PositionRange, ...]:
 def _check_access(request: ManagementRequest, queue: str) -> None:
     machine, actor, key = request.machine, RequestActor(request), request.call.caller.key(queue)
     actor.check(Consume(queue))
-    actor.check(Perform(Action.BATCH_ACK, (queue,)))
+    actor.check(PerformAction(Action.BATCH_ACK, (queue,)))
     if not machine.queue_number(key):
         raise not_found("queue", queue)
     actor.check_exclusive_owner(queue)
@@ -234,7 +236,7 @@ def _show_row(request: ManagementRequest, rows: Rows, row: Row) -> Json:
     label, dead_letter_info = row.label, rows.dead_letter_info.get(row.delivery.position)
     route = label.exchange, label.routing_key
     stored = messages.delivered_properties(row.headers)
-    if label.group and not is_amqp_set(row.headers):
+    if label.group and not is_amqp_header_set(row.headers):
         stored = messages.add_group(stored, label.group)
     properties = messages.amend_properties(
         stored, label.priority, 0, dead_letter_info, route, wall_time(request.api_context)
@@ -243,7 +245,7 @@ def _show_row(request: ManagementRequest, rows: Rows, row: Row) -> Json:
     return {
         "payload_bytes": row.size,
         "redelivered": row.delivery.acquired_count > 1,
-        "exchange": messages.shown_exchange(exchange),
+        "exchange": messages.amqp_exchange_name(exchange),
         "routing_key": routing_key,
         "properties": {
             name.replace("-", "_"): _show_property(name, raw) for name, raw in split_properties(properties).items()

@@ -48,7 +48,7 @@ def show_cluster_state(request: ManagementRequest) -> dict[str, str]:
 
 
 async def _find_nodes(request: ManagementRequest) -> dict[str, MemberView]:
-    await request.gate.admit_to(request.call, SEE_CLUSTER)
+    await request.gate.admit_operation(request.call, SEE_CLUSTER)
     names = list_node_names(request)
     return {names[each.info.id]: each for each in request.log.membership().members}
 

@@ -100,6 +100,6 @@ async def enable_feature_flag(request: ManagementRequest) -> Response:
     return respond_to_change()
 
 
-async def list_nothing(request: ManagementRequest) -> Response:
+async def respond_with_empty_list(request: ManagementRequest) -> Response:
     """Return an empty list for unsupported objects, such as shovels, which monitoring tools request anyway."""
     return await respond_with_list(request, list[Json](), dict)

@@ -21,10 +21,10 @@ from sybline.service.amqp_model.names import check_not_reserved
 from sybline.service.amqp_model.queues import QueueMethods
 from sybline.service.validation import check_queue_name
 from sybline.state_machine.declared import arguments
-from sybline.state_machine.declared.queue_definition import TYPES, QueueDefinition, derive_own
+from sybline.state_machine.declared.queue_definition import TYPES, QueueDefinition, derive_options_without_policy
 from sybline.state_machine.declared.stored_options import StoredOptions
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.permissions.privileges import See
 from sybline.state_machine.reads.state import QueueStats, totals_of
 from sybline.state_machine.vhosts.names import QueueKey
@@ -134,7 +134,11 @@ def _show_delivery_limit(effective: StoredOptions) -> int | str:
 def _show_definition(definition: QueueDefinition, effective: StoredOptions) -> Json:
     kind, table = TYPES[definition.type].kind, definition.table
     if not definition.type:  # Its options stand in for arguments, except for defaults that a policy has replaced.
-        own, applied, explicit = derive_own(definition).by_name(), effective.by_name(), dict(definition.options)
+        own, applied, explicit = (
+            derive_options_without_policy(definition).by_name(),
+            effective.by_name(),
+            dict(definition.options),
+        )
         own |= {name: None for name, value in definition.defaults if value != applied[name]}
         own |= {} if "overflow" in explicit else {"overflow": applied["overflow"]}
         table = {arguments.QUEUE_TYPE: kind, **arguments.from_queue_options(QueueOptions(**own))}
@@ -172,7 +176,7 @@ async def put_queue(request: ManagementRequest) -> Response:
 async def _find_queue(request: ManagementRequest, action: Action) -> str:
     name = request.path["queue"]
     await request.catch_up()
-    request.gate.check(request.call, Perform(action, (name,)), (name,))
+    request.gate.check(request.call, PerformAction(action, (name,)), (name,))
     if not _exists(request, name):
         raise not_found("queue", name)
     return name

@@ -14,7 +14,7 @@ from starlette.responses import Response, StreamingResponse
 
 from sybline.management.context import Json, ManagementRequest
 from sybline.management.errors import ManagementError
-from sybline.service.errors import Word
+from sybline.service.errors import TrustedText
 from sybline.state_machine.patterns.matcher import compile_pattern
 
 K = TypeVar("K")
@@ -146,6 +146,8 @@ def _build_filter(text: str, *, is_regex: bool) -> Callable[[str], bool]:
         try:
             return compile_pattern(f"(?i){text}", _FILTER_WEIGHT_MAX).matches
         except ValueError as error:
-            raise ManagementError(400, "name {} is not a valid regular expression: {}", text, Word(error)) from error
+            raise ManagementError(
+                400, "name {} is not a valid regular expression: {}", text, TrustedText(error)
+            ) from error
     folded = text.lower()
     return lambda name: folded in name.lower()

@@ -13,7 +13,7 @@ from sybline.management.errors import ManagementError, not_found
 from sybline.management.responses import respond, respond_to_change, respond_with_list
 from sybline.service.credentials import Credentials
 from sybline.service.error_mapping import forbidden
-from sybline.service.errors import Word, escape
+from sybline.service.errors import TrustedText, escape
 from sybline.service.validation import check_metadata_size, check_password, check_user_name
 from sybline.state_machine import commands, versions
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
@@ -48,7 +48,7 @@ class UserBody(msgspec.Struct, kw_only=True):
         try:
             return read_exported_hash(self.password_hash, self.hashing_algorithm or "") if self.password_hash else None
         except ValueError as error:
-            raise ManagementError(400, "user {}: {}", name, Word(escape(str(error)))) from error
+            raise ManagementError(400, "user {}: {}", name, TrustedText(escape(str(error)))) from error
 
 
 class _BulkBody(msgspec.Struct):

@@ -11,7 +11,7 @@ from sybline.management.bodies import Tags, read_body, read_tags
 from sybline.management.context import Json, ManagementRequest
 from sybline.management.errors import ManagementError
 from sybline.management.responses import respond_to_change, respond_with_items
-from sybline.service.errors import Word
+from sybline.service.errors import TrustedText
 from sybline.state_machine.accounts.expressions import EVERYTHING
 from sybline.state_machine.commands import Expressions, VhostSettings
 from sybline.state_machine.permissions.actions import ADMINISTRATOR, Action
@@ -100,9 +100,9 @@ async def set_limits(request: ManagementRequest, values: Mapping[str, int]) -> N
     """Change some limits. A negative value removes one."""
     for name, value in values.items():
         if name not in _LIMITS:
-            raise ManagementError(400, "there is no limit {}; there are {}", name, Word(" and ".join(_LIMITS)))
+            raise ManagementError(400, "there is no limit {}; there are {}", name, TrustedText(" and ".join(_LIMITS)))
         if value > limits.QUEUE_NUMBER_MAX:
-            raise ManagementError(400, "{} must be at most {}", Word(name), limits.QUEUE_NUMBER_MAX)
+            raise ManagementError(400, "{} must be at most {}", TrustedText(name), limits.QUEUE_NUMBER_MAX)
     await request.admit(Action.MANAGE_CLUSTER)
     changes = {_LIMITS[name]: None if value < 0 else value for name, value in values.items()}
     async with request.context.changing_vhosts:

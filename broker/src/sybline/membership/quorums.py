@@ -23,7 +23,7 @@ def required_bootstrap_peers(voters: int) -> int:
     return min(voters - 1, voters - needed(voters) + 1)
 
 
-def is_fit(*, lag_entries: int, heard_age_s: float, heard_s: float) -> bool:
+def is_responsive_and_caught_up(*, lag_entries: int, heard_age_s: float, heard_s: float) -> bool:
     """Return whether a member is healthy: it responded to the leader within `heard_s` seconds, and has little lag."""
     return heard_age_s <= heard_s and lag_entries <= limits.CAUGHT_UP_LAG_ENTRIES_MAX
 

@@ -10,7 +10,7 @@ from sybline.definitions.rabbitmq.management import RunningQueue
 from sybline.migration.connection import BrokerConnection, ChannelClosed, Depth
 from sybline.migration.publisher import QueuePublisher
 from sybline.migration.retry_permissions import RetryPermissions
-from sybline.migration.room import Room
+from sybline.migration.room import TargetCapacity
 from sybline.migration.source import BATCH_BYTES, SourceQueue, needs_keepalive
 
 BATCH_MESSAGES_MAX: Final = 256  # A crash duplicates at most one batch of each queue.
@@ -56,7 +56,7 @@ class QueueMove:
         self.may_progress = False  # Waiting may let it move more.
         self.due_s = 0.0
         self._name, self._moves_idle = listed.name, moves_idle
-        self._target, self._publisher, self._room = target, QueuePublisher(target), Room()
+        self._target, self._publisher, self._room = target, QueuePublisher(target), TargetCapacity()
         self._obstacle = ""
         self._retries = retries
         self._replaced: set[tuple[str, str]] = set()  # The old and new exchanges of the last batch's tasks.

@@ -23,7 +23,7 @@ class RetryPermissions:
     def find_rejection(self, queue: str, replaced: Iterable[tuple[str, str]]) -> str:
         """Return why tasks must not move yet, given their old and new exchanges, or "" if they may."""
         for old, new in replaced:
-            if denied := [each.user for each in self._list_users() if _loses_retries(each, queue, old, new)]:
+            if denied := [each.user for each in self._list_users() if _would_deny_retries(each, queue, old, new)]:
                 return (
                     f"Celery would lose the tasks that it retries; at the target, let {', '.join(denied)} "
                     f"write to the exchange {new}"
@@ -39,7 +39,7 @@ class RetryPermissions:
         return self._users
 
 
-def _loses_retries(user: UserPermissions, queue: str, old: str, new: str) -> bool:
+def _would_deny_retries(user: UserPermissions, queue: str, old: str, new: str) -> bool:
     read, write = user.read or "^$", user.write or "^$"
     try:
         return bool(re.search(read, queue) and re.search(write, old) and not re.search(write, new))

@@ -12,7 +12,7 @@ from sybline.migration.connection import Depth
 _STALE_S: Final = 15.0  # The figures of the management API include a publish after this time.
 
 
-class Room:
+class TargetCapacity:
     """The free capacity of a target queue.
 
     One with consumers is filled only halfway, to leave room for its producers.

@@ -28,7 +28,7 @@ def check_combination(options: QueueOptions, *, dead_letters: bool) -> None:
     if options.empty_dead_letter_routing_key and (options.dead_letter_routing_key or not options.dead_letter_exchange):
         text = "empty_dead_letter_routing_key needs dead_letter_exchange, and no dead_letter_routing_key"
         raise InvalidOption("empty_dead_letter_routing_key", text)
-    if options.overflow == "reject" and options.ends_with_consumers:
+    if options.overflow == "reject" and options.is_exclusive_or_auto_delete:
         text = "overflow must be skip or drop_oldest on an exclusive or auto-delete queue, not reject"
         raise InvalidOption("overflow", text)
     if options.max_messages == 0 and not options.has_zero_length_limit:

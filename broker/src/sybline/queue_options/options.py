@@ -262,7 +262,7 @@ class QueueOptions:
         return f"QueueOptions({', '.join(f'{name}={value!r}' for name, value in self.specified().items())})"
 
     @property
-    def ends_with_consumers(self) -> bool:
+    def is_exclusive_or_auto_delete(self) -> bool:
         """Whether the queue is exclusive or auto-delete, and so belongs to the program that consumes from it."""
         return bool(self.exclusive or self.auto_delete)
 
@@ -294,10 +294,10 @@ class QueueOptions:
     def completed(self) -> "QueueOptions":
         """Return these options with unspecified features set to their defaults. Limits stay unspecified."""
         # A full exclusive or auto-delete queue skips messages instead of rejecting the publish (F-11).
-        overflow: dict[str, Any] = {"overflow": "skip"} if self.ends_with_consumers else {}
-        return self.with_defaults(QueueOptions(**_FEATURE_DEFAULTS | overflow)).fit_backoff(self)
+        overflow: dict[str, Any] = {"overflow": "skip"} if self.is_exclusive_or_auto_delete else {}
+        return self.with_defaults(QueueOptions(**_FEATURE_DEFAULTS | overflow)).with_backoff_covering_delay(self)
 
-    def fit_backoff(self, requested: "QueueOptions") -> "QueueOptions":
+    def with_backoff_covering_delay(self, requested: "QueueOptions") -> "QueueOptions":
         """Return these options with the maximum backoff raised to fit the retry delay, unless the user has set it."""
         most_ms = _FEATURE_DEFAULTS["retry_delay_max_ms"]
         if requested.retry_delay_max_ms is None and self.retry_delay_max_ms == most_ms < (self.retry_delay_ms or 0):

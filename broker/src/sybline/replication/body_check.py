@@ -11,7 +11,7 @@ from sybline import limits
 from sybline.replication.interface import BodyRuns, ReplicatedState
 from sybline.storage.cold.cold_file import ColdFile
 from sybline.storage.cold.cold_store import ColdTier
-from sybline.storage.cold.rewrite import by_entry
+from sybline.storage.cold.rewrite import live_runs_by_entry
 from sybline.storage.log.segment_reader import SegmentReader
 
 PER_ENTRY: Final = limits.BATCH_MESSAGES_MAX
@@ -25,7 +25,7 @@ class Slice(NamedTuple):
     needed: Bodies
 
 
-def list_needed(state: ReplicatedState, entries: range) -> Iterator[Bodies]:
+def list_live_body_slices(state: ReplicatedState, entries: range) -> Iterator[Bodies]:
     """Yield the needed bodies of these entries, in slices.
 
     Raises:
@@ -35,11 +35,11 @@ def list_needed(state: ReplicatedState, entries: range) -> Iterator[Bodies]:
     while position < end:
         live = state.live_bodies(position, end, limits.SURVEY_RUNS)
         position = live.end
-        yield dict(by_entry(live.positions, live.counts))
+        yield dict(live_runs_by_entry(live.positions, live.counts))
 
 
-def list_slices(state: ReplicatedState, tier: ColdTier, entries: range) -> Iterator[Slice]:
-    """Like `list_needed`, for cold entries. It skips the segments that were never rewritten, which have no gaps."""
+def list_cold_body_slices(state: ReplicatedState, tier: ColdTier, entries: range) -> Iterator[Slice]:
+    """Like `list_live_body_slices`, for cold entries. It skips never-rewritten segments, which have no gaps."""
     position = entries.start * PER_ENTRY
     while position < entries.stop * PER_ENTRY:
         file, region = tier.region(position // PER_ENTRY, entries.stop)
@@ -48,7 +48,7 @@ def list_slices(state: ReplicatedState, tier: ColdTier, entries: range) -> Itera
         if position < (end := min(region.stop, entries.stop) * PER_ENTRY):
             live = state.live_bodies(position, end, limits.SURVEY_RUNS)
             position = live.end
-            yield Slice(file, dict(by_entry(live.positions, live.counts)))
+            yield Slice(file, dict(live_runs_by_entry(live.positions, live.counts)))
 
 
 def find_missing(state: ReplicatedState, part: Slice, reader: SegmentReader | None = None) -> Bodies:

@@ -81,7 +81,7 @@ class Pressure:
         else:
             self._alarms.pop(member, None)
 
-    def reported_headroom(self, member: int, headroom: float) -> None:
+    def record_headroom(self, member: int, headroom: float) -> None:
         """Record a member's free disk space, as a multiple of its low watermark."""
         if member in self._members:
             self._headrooms[member] = headroom
@@ -101,10 +101,10 @@ class Pressure:
         Publishes are blocked when the leader has an alarm, or when the members without one are fewer than a quorum.
         """
         if leader is not None and leader in self._alarms:
-            return self._first_of(leader)
+            return self._first_alarm_of(leader)
         if len(self._members) - len(self._alarms) < self._quorum and self._alarms:
-            return self._first_of(min(self._alarms))
+            return self._first_alarm_of(min(self._alarms))
         return None
 
-    def _first_of(self, member: int) -> ResourceAlarm:
+    def _first_alarm_of(self, member: int) -> ResourceAlarm:
         return ResourceAlarm(member, next(each for each in Resource if each in self._alarms[member]))

@@ -94,7 +94,7 @@ class StateCheck:
             self._end_round()
             request = DigestRequest(node.term, self._newest[1] + 1, node.journal.last, *self._cursor)
             self._broadcast(request)
-            self._join(request)
+            self._join_round(request)
 
     def _should_pause(self) -> bool:
         last = self._round
@@ -111,7 +111,7 @@ class StateCheck:
             self._compare_digests()
         elif (message.term, message.number) > self._newest:
             self._end_round()
-            self._join(message)
+            self._join_round(message)
 
     def installed(self) -> None:
         """Forget the digest of the state that a snapshot has replaced."""
@@ -120,7 +120,7 @@ class StateCheck:
             log.info("diverged_state_replaced", index=self._node.applied_index)
             self._lift_fence()
 
-    def _join(self, request: DigestRequest) -> None:
+    def _join_round(self, request: DigestRequest) -> None:
         self._newest = request.term, request.number
         self._node.call_at_index(request.index, lambda: self._report(request))
 

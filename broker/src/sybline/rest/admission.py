@@ -10,7 +10,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from sybline.http.admission import RequestsInFlight, send_in_chunks
 from sybline.rest.calls import AFTER_RESPONSE
 from sybline.rest.errors import error_response
-from sybline.service.errors import CallError, Word, call_error
+from sybline.service.errors import CallError, TrustedText, call_error
 
 
 class RestAdmission:
@@ -35,5 +35,5 @@ class RestAdmission:
 
     def _find_rejection(self, request: Request) -> CallError | None:
         if reason := self._closed_because():
-            return call_error("PERMISSION_DENIED", "{}", Word(reason), reason="FORBIDDEN")
+            return call_error("PERMISSION_DENIED", "{}", TrustedText(reason), reason="FORBIDDEN")
         return self._requests.find_rejection(request)

@@ -22,7 +22,7 @@ from sybline.documents.json_reader import parse_json
 from sybline.queue_options import FIELDS, LIMITS, InvalidOption, split_rate
 from sybline.rest.defaults import find_warnings
 from sybline.rest.selections import check_selection
-from sybline.service.errors import CallError, Word, escape
+from sybline.service.errors import CallError, TrustedText, escape
 from sybline.service.validation import invalid
 from sybline.util.byte_sizes import to_bytes
 from sybline.util.choices import to_choice
@@ -73,7 +73,7 @@ def read_object(body: bytes, *, is_batch: bool = False) -> dict[str, Any]:
     try:
         parsed = parse_json(body, values_max=max(VALUES_MAX, batch_values))
     except DocumentError as error:
-        raise invalid("request", "the body must be JSON: {}", Word(error)) from error
+        raise invalid("request", "the body must be JSON: {}", TrustedText(error)) from error
     if not isinstance(parsed, dict):
         raise invalid("request", "the body must be a JSON object")
     return parsed
@@ -122,7 +122,7 @@ def normalise_field_names(given: Mapping[str, Any], names: tuple[str, ...], pref
     for key, value in given.items():
         name = spellings.get(key)
         if name is None:
-            accepted = Word(", ".join(names) or "none")
+            accepted = TrustedText(", ".join(names) or "none")
             raise invalid(escape(prefix + key), "there is no field {}; the fields are: {}", prefix + key, accepted)
         if name in named:
             first = next(each for each in given if spellings[each] == name)
@@ -139,7 +139,7 @@ def add_path_fields(given: Mapping[str, Any], in_path: Mapping[str, str]) -> dic
     """
     for name, value in in_path.items():
         if given.get(name) not in (None, "", value):
-            raise invalid(name, "{} is {} in the path, and something else in the body", Word(name), value)
+            raise invalid(name, "{} is {} in the path, and something else in the body", TrustedText(name), value)
     return {**given, **in_path}
 
 
@@ -164,7 +164,7 @@ def _check_message(descriptor: Any, given: Any, place: str, warnings: list[str])
         try:
             named = split_rate(named)
         except InvalidOption as error:
-            raise invalid(prefix + error.option, "{}", Word(error)) from error
+            raise invalid(prefix + error.option, "{}", TrustedText(error)) from error
     checked = {
         name: _check_field(fields[name], value, prefix + name, warnings)
         for name, value in named.items()
@@ -261,4 +261,4 @@ def _strip_line_breaks(text: str) -> str:
 
 def _invalid_value(place: str, expected: str) -> CallError:
     """Return the error for an invalid value. The value is not quoted, because it may be a password."""
-    return invalid(place, "{} must be {}", Word(place), Word(expected))
+    return invalid(place, "{} must be {}", TrustedText(place), TrustedText(expected))

@@ -18,7 +18,7 @@ from starlette.routing import Route
 
 from sybline import limits
 from sybline.service.call import IDEMPOTENCY_KEY, IN_LOG_KEY, REPEATED_KEY, VHOST_KEY, WAIT_KEY
-from sybline.service.errors import CallError, Word
+from sybline.service.errors import CallError, TrustedText
 from sybline.service.validation import invalid
 
 Endpoint: TypeAlias = Callable[[Request], Awaitable[Response]]
@@ -75,7 +75,7 @@ def check_query(request: Request, *allowed: str) -> None:
     query = request.scope["query_string"].decode("latin-1")
     for name, count in Counter(name for name, _ in parse_qsl(query, keep_blank_values=True)).items():
         if name not in allowed:
-            accepted = Word(", ".join(allowed) or "none")
+            accepted = TrustedText(", ".join(allowed) or "none")
             raise invalid(name, "unknown query parameter {}; this route accepts {}", name, accepted)
         if count > 1:
             raise invalid(name, "the query parameter {} is given more than once", name)
@@ -92,7 +92,9 @@ def _check_url_encoding(request: Request) -> None:
 def _check_headers(request: Request) -> None:
     for name, count in Counter(request.headers.keys()).items():
         if _LIKE_AN_API_HEADER.match(name) and name not in API_HEADERS:
-            raise invalid(name, "unknown header {}; the API's headers are {}", name, Word(", ".join(API_HEADERS)))
+            raise invalid(
+                name, "unknown header {}; the API's headers are {}", name, TrustedText(", ".join(API_HEADERS))
+            )
         if count > 1 and name in (*API_HEADERS, "authorization"):
             raise invalid(name, "the header {} is given more than once", name)
 

@@ -25,7 +25,7 @@ from sybline.rest.calls import (
 )
 from sybline.rest.json_messages import add_path_fields, normalise_field_names, read_object
 from sybline.rest.operations import Operation, build_routes
-from sybline.service.errors import CallError, Word
+from sybline.service.errors import CallError, TrustedText
 from sybline.service.validation import invalid
 from sybline.state_machine.commands import Permission
 from sybline.v1 import accounts_pb2, mq_pb2, queues_pb2
@@ -99,7 +99,7 @@ def _encode(message: type[Message], fields: Fields) -> bytes:
                 raise TypeError("a boolean is not valid for this field")
             built.MergeFrom(message(**{name: value}))
         except (TypeError, ValueError, OverflowError) as error:
-            raise invalid(name, "{} has a value of the wrong type or size", Word(name)) from error
+            raise invalid(name, "{} has a value of the wrong type or size", TrustedText(name)) from error
     return built.SerializeToString()
 
 
@@ -244,7 +244,7 @@ async def _list_queues(dispatch: Dispatch, request: Request) -> Sequence[queues_
     return found.queues
 
 
-def _by_key(queues: Iterable[queues_pb2.Queue]) -> dict[str, list[str]]:
+def _queues_by_routing_key(queues: Iterable[queues_pb2.Queue]) -> dict[str, list[str]]:
     keys: dict[str, list[str]] = {}
     for queue in queues:
         for key in queue.routing_keys:
@@ -257,18 +257,18 @@ async def _queues(dispatch: Dispatch, request: Request) -> Response:
 
 
 async def _keys(dispatch: Dispatch, request: Request) -> Response:
-    return JSONResponse({"keys": list(_by_key(await _list_queues(dispatch, request)))})
+    return JSONResponse({"keys": list(_queues_by_routing_key(await _list_queues(dispatch, request)))})
 
 
 async def _queues_of_key(dispatch: Dispatch, request: Request) -> Response:
-    queues = _by_key(await _list_queues(dispatch, request)).get(request.path_params["key"])
+    queues = _queues_by_routing_key(await _list_queues(dispatch, request)).get(request.path_params["key"])
     if queues is None:
         return JSONResponse({"message": "invalid routing key name, does not exist"}, status_code=404)
     return JSONResponse({"queues": queues})
 
 
 async def _bindings(dispatch: Dispatch, request: Request) -> Response:
-    keys = _by_key(await _list_queues(dispatch, request))
+    keys = _queues_by_routing_key(await _list_queues(dispatch, request))
     return JSONResponse([{"key": key, "queues": queues} for key, queues in keys.items()])
 
 
@@ -286,7 +286,7 @@ async def _list_roles(dispatch: Dispatch, request: Request) -> list[Fields]:
     call = partial(call_method, dispatch, request)
     asked, response = accounts_pb2.ListRolesRequest(), accounts_pb2.ListRolesResponse()
     found = await list_all(call, "Accounts.ListRoles", asked, response)
-    return [{"name": role.name, "raw": _document(role.name, role.rights)} for role in found.roles]
+    return [{"name": role.name, "raw": _role_document(role.name, role.rights)} for role in found.roles]
 
 
 async def _roles(dispatch: Dispatch, request: Request) -> Response:
@@ -298,7 +298,7 @@ async def _roles_of(dispatch: Dispatch, request: Request) -> Response:
     me = await call_method(dispatch, request, "Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
     # Callers may see their own roles without ListAccounts, so each role shows the combined permissions.
     if name == me.username:
-        return JSONResponse({"Roles": [{"name": role, "raw": _document(role, me.rights)} for role in me.roles]})
+        return JSONResponse({"Roles": [{"name": role, "raw": _role_document(role, me.rights)} for role in me.roles]})
     users = await _list_users(dispatch, request, prefix=name)
     names = next((set(user.roles) for user in users if user.name == name), set())
     if not names:
@@ -306,5 +306,5 @@ async def _roles_of(dispatch: Dispatch, request: Request) -> Response:
     return JSONResponse({"Roles": [role for role in await _list_roles(dispatch, request) if role["name"] in names]})
 
 
-def _document(name: str, rights: Iterable[accounts_pb2.Right]) -> str:
+def _role_document(name: str, rights: Iterable[accounts_pb2.Right]) -> str:
     return write_role_document(name, (Permission(each.action, tuple(each.allow), tuple(each.deny)) for each in rights))

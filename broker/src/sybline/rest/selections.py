@@ -6,7 +6,7 @@ everything. JSON can distinguish them, and `"ids": []` is what a script sends wh
 
 from typing import Any, Final
 
-from sybline.service.errors import Word
+from sybline.service.errors import TrustedText
 from sybline.service.validation import invalid
 
 _REDRIVE: Final = "sybline.v1.RedriveMessagesRequest"
@@ -25,7 +25,7 @@ def check_selection(message: str, given: dict[str, Any]) -> None:
     if message == _REDRIVE:
         named = [name for name in _REDRIVE_SELECTORS if name in given]
         if named and all(_is_empty(given[name], is_number=name == "count") for name in named):
-            raise invalid(named[0], "{} selects no messages; leave it out to redrive all", Word(named[0]))
+            raise invalid(named[0], "{} selects no messages; leave it out to redrive all", TrustedText(named[0]))
 
 
 def _is_empty(value: Any, *, is_number: bool) -> bool:

@@ -34,7 +34,7 @@ from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.vhosts.names import QueueKey, account_of
 from sybline.v1 import queues_pb2 as pb
 
@@ -296,7 +296,7 @@ class ConsumerDirectory:
                 listed[held.consumer] = self._show_holder(Caller(held.user, held.consumer), listed, members)
             shown = listed[held.consumer]
             shown.unacked, shown.oldest_unacked_ms = held.messages, max(1, now_ms - held.since_ms)
-        if not machine.vhost(call.caller.vhost).may(call.caller.user, Perform(Action.LIST_ACCOUNTS)):
+        if not machine.vhost(call.caller.vhost).may(call.caller.user, PerformAction(Action.LIST_ACCOUNTS)):
             for shown in listed.values():
                 if shown.username != call.caller.account:
                     shown.username = shown.address = ""

@@ -92,7 +92,7 @@ class Credentials:
                 results than sequential ones.
         """
         self.check_throttle(call, username)
-        if self._throttle.knows(username, call.source(), _throttle_key(password, stored)):
+        if self._throttle.is_known_wrong_password(username, call.source(), _throttle_key(password, stored)):
             return False
         is_right = await self._hasher.verify(
             password, None if stored is None else stored.password, deadline_s=call.remaining_s()
@@ -125,7 +125,7 @@ class Credentials:
 
     async def _match(self, call: Call, username: str, password: str, stored: Credential | None) -> str | None:
         await UNDER_WAY.wait_for_turn()
-        if stored is not None and stored.previous is None and rabbitmq_hashes.is_known(stored.password):
+        if stored is not None and stored.previous is None and rabbitmq_hashes.is_rabbitmq_hash(stored.password):
             return await self._match_imported(call, password, stored)
         for meant in self.list_password_variants(password):
             if await self.verify(call, username, meant, stored):
@@ -143,9 +143,13 @@ class Credentials:
             if self._hasher.matches_imported(meant, stored.password):
                 return meant
         new = [
-            each for each in spellings if not self._throttle.knows(username, call.source(), _throttle_key(each, stored))
+            each
+            for each in spellings
+            if not self._throttle.is_known_wrong_password(username, call.source(), _throttle_key(each, stored))
         ]
-        self.record_guess(call, username, stored, password)  # The delay tells the result, so a guesser would not wait.
+        self.record_wrong_password(
+            call, username, stored, password
+        )  # The delay tells the result, so a guesser would not wait.
         for meant in new:
             await self._hasher.verify(meant, None, deadline_s=call.remaining_s())
         return None
@@ -154,7 +158,7 @@ class Credentials:
         """Like `record_failure`, for all spellings that `match_password` tried."""
         return self.record_failure(call, username, stored, *self.list_password_variants(password))
 
-    def record_guess(self, call: Call, username: str, stored: Credential, password: str) -> None:
+    def record_wrong_password(self, call: Call, username: str, stored: Credential, password: str) -> None:
         """Count a wrong password in the throttle. A later `record_failed_login` does not count it twice."""
         self._throttle.failed(
             username, call.source(), *(_throttle_key(each, stored) for each in self.list_password_variants(password))

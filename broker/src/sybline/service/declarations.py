@@ -31,7 +31,7 @@ from sybline.state_machine.declared.flow_keys import (
     read_flow_keys,
 )
 from sybline.state_machine.declared.legacy_options import write_legacy_declaration
-from sybline.state_machine.declared.queue_definition import QueueDefinition, derive_own
+from sybline.state_machine.declared.queue_definition import QueueDefinition, derive_options_without_policy
 from sybline.state_machine.declared.queue_requests import QueueRequest
 from sybline.state_machine.declared.stored_options import (
     DEFAULT_FEATURES,
@@ -87,14 +87,14 @@ class QueueDeclarations:
         if (queue := self._find(name)) is not None:
             return await self._redeclare(queue, key, request)
         definition = self._define(request)
-        config, features = derive_own(definition)
+        config, features = derive_options_without_policy(definition)
         if retry_limit is not None:
             config = structs.replace(config, retry_limit=retry_limit)
         return await self._propose(self._build(name, key, StoredOptions(config, features), definition))
 
     def _define(self, request: QueueRequest) -> QueueDefinition:
         definition, version = request.define(self._settings.queue_defaults()), self._machine().version
-        features = derive_own(definition).features
+        features = derive_options_without_policy(definition).features
         check_dead_letter_target(features.dead_letter_exchange, features.dead_letter_routing_key)
         if version < versions.WIDER_OPTIONS and request.arguments.get("x-dead-letter-routing-key") == "":
             # Release 0.3.0 accepts the empty key, and keeps the message's.
@@ -171,7 +171,7 @@ class QueueDeclarations:
         if options.rate_limit == 0:
             options = options.with_defaults(QueueOptions(rate_period_ms=0, rate_burst=0))
         own = queue.declared.own
-        wanted = options.with_defaults(QueueOptions(**own.by_name())).fit_backoff(options)
+        wanted = options.with_defaults(QueueOptions(**own.by_name())).with_backoff_covering_delay(options)
         for name in (name for name in FIXED_FIELDS if getattr(wanted, name) != getattr(own.features, name)):
             raise rejection_error(Rejected(Reason.OPTION_FIXED, queue.name, (name,)))
         check_combination(wanted, dead_letters=own.config.dead_letter)
@@ -194,7 +194,7 @@ class QueueDeclarations:
         if _is_dead_letter_queue(queue):
             raise InvalidOption("type", "a dead-letter queue has no definition to replace; change its options instead")
         definition = self._define(replace(request, dead_letters=bool(queue.dead_letters)))
-        own = derive_own(definition)
+        own = derive_options_without_policy(definition)
         command = structs.replace(self._build_change(queue, own), features=own.features, definition=definition)
         return await self._propose(structs.replace(command, explicit=("paused",) * request.specifies_paused))
 
@@ -244,7 +244,7 @@ def compare_arguments(queue: QueueStats, request: QueueRequest) -> Difference | 
 
 
 def _compare_arguments(has: QueueDefinition, request: QueueRequest, translated: QueueOptions) -> Iterator[Difference]:
-    own = derive_own(has).by_name()
+    own = derive_options_without_policy(has).by_name()
     received: dict[str, Any] = {"auto_delete": bool(request.options.auto_delete)}
     if not has.type and request.queue_type == arguments.STREAM:
         return iter([Difference(arguments.QUEUE_TYPE, arguments.STREAM, "quorum")])

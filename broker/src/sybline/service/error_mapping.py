@@ -23,7 +23,7 @@ from sybline.errors import (
     SyblineError,
 )
 from sybline.membership.configuration import ChangeReason, ChangeRejected
-from sybline.service.errors import CallError, Word, call_error, escape, no_leader, no_session
+from sybline.service.errors import CallError, TrustedText, call_error, escape, no_leader, no_session
 from sybline.state_machine.replies import AckFailure, Reason, Rejected
 
 FAILED_IDS_SHOWN_MAX: Final = 10
@@ -47,7 +47,9 @@ def forbidden(action: str, entity: str) -> CallError:
     """Return the permission error. It names the action and resource, but does not reveal what exists (A-2)."""
     on = (entity,) if entity else ()
     text = "does not have permission to perform action {}" + " on {}" * len(on)
-    return call_error("PERMISSION_DENIED", text, Word(action), *on, reason="FORBIDDEN", metadata={"action": action})
+    return call_error(
+        "PERMISSION_DENIED", text, TrustedText(action), *on, reason="FORBIDDEN", metadata={"action": action}
+    )
 
 
 def invalid_login() -> CallError:
@@ -95,7 +97,7 @@ def _vhost_full(rejected: Rejected) -> CallError:
 
 
 def _invalid_binding(rejected: Rejected) -> CallError:
-    text, why = "invalid binding to exchange {}: {}", Word(rejected.values[0])
+    text, why = "invalid binding to exchange {}: {}", TrustedText(rejected.values[0])
     return call_error("INVALID_ARGUMENT", text, rejected.subject, why, reason=rejected.reason.name)
 
 
@@ -122,7 +124,9 @@ def _frame_missing(rejected: Rejected) -> CallError:
 def ack_error(reason: Reason, message_id: str) -> CallError:
     """Return the error for an Ack or Nack of a message that the caller does not hold."""
     code, why = ("FAILED_PRECONDITION", ": lease lost") if reason is Reason.LEASE_LOST else ("NOT_FOUND", "")
-    return call_error(code, "could not find item with id: {}" + why, Word(escape(message_id)), reason=reason.name)
+    return call_error(
+        code, "could not find item with id: {}" + why, TrustedText(escape(message_id)), reason=reason.name
+    )
 
 
 def batch_ack_error(failures: Iterable[AckFailure], first_ids: Sequence[str], asked: int) -> CallError:
@@ -136,7 +140,7 @@ def batch_ack_error(failures: Iterable[AckFailure], first_ids: Sequence[str], as
         "{} of {} ids could not be settled: " + shown,
         counts.total(),
         asked,
-        *(Word(escape(message_id)) for message_id in first_ids),
+        *(TrustedText(escape(message_id)) for message_id in first_ids),
         reason="IDS_NOT_SETTLED",
         metadata=counts,
     )
@@ -163,15 +167,15 @@ def _queue_exists(rejected: Rejected) -> CallError:
     values: tuple[str | int, ...]
     if what == "hasDLQueue":
         values = tuple(
-            map(Word, ("a dead-letter queue", "none") if present == "true" else ("no dead-letter queue", "one"))
+            map(TrustedText, ("a dead-letter queue", "none") if present == "true" else ("no dead-letter queue", "one"))
         )
     elif what in _LIMIT_NAMES:
         name, (has, wanted) = _LIMIT_NAMES[what], (_show_limit(what, each) for each in (present, asked))
-        values = Word(f"{name} {has}" if has else f"no {name}"), Word(wanted or "no limit")
+        values = TrustedText(f"{name} {has}" if has else f"no {name}"), TrustedText(wanted or "no limit")
     else:
         text = "failed to create new queue: {} has {} {}; you asked for {}"
         values = (
-            Word("the routing key" if what == "routingKey" else what),
+            TrustedText("the routing key" if what == "routingKey" else what),
             _format_value(what, present),
             _format_value(what, asked),
         )
@@ -191,18 +195,18 @@ def _show_limit(what: str | int, stored: str | int) -> str:
 def _format_value(what: str | int, value: str | int) -> str | int:
     """Prepare a value for an error text. Only names are client-supplied and need quoting."""
     is_name = what in ("routingKey", "dead_letter_exchange", "dead_letter_routing_key")
-    return value if is_name or isinstance(value, int) else Word(value)
+    return value if is_name or isinstance(value, int) else TrustedText(value)
 
 
 def _exchange_exists(rejected: Rejected) -> CallError:
     what, present, asked = rejected.values
-    text, values = "exchange {} exists with {} {}, asked for {}", (rejected.subject, Word(what), present, asked)
+    text, values = "exchange {} exists with {} {}, asked for {}", (rejected.subject, TrustedText(what), present, asked)
     return call_error("ALREADY_EXISTS", text, *values, reason=rejected.reason.name, metadata={"field": what})
 
 
 def _invalid_pattern(rejected: Rejected) -> CallError:
     what, most = rejected.values
-    text, values = "topic pattern {} has more than {} {}", (rejected.subject, most, Word(what))
+    text, values = "topic pattern {} has more than {} {}", (rejected.subject, most, TrustedText(what))
     return call_error("INVALID_ARGUMENT", text, *values, reason=rejected.reason.name, field="routing_key")
 
 
@@ -217,7 +221,7 @@ def _queue_full_mapper(unit: str) -> _Mapper:
             rejected.subject,
             present,
             most,
-            Word(unit),
+            TrustedText(unit),
             asked,
             reason=rejected.reason.name,
             retry_after_s=_RETRY_AFTER_S,
@@ -249,7 +253,7 @@ def _byte_limit_error(rejected: Rejected) -> CallError:
 
 
 def _unsupported_on_stream_error(rejected: Rejected) -> CallError:
-    text, what = "queue {} is a stream, which does not support {}", Word(rejected.values[0])
+    text, what = "queue {} is a stream, which does not support {}", TrustedText(rejected.values[0])
     return call_error("FAILED_PRECONDITION", text, rejected.subject, what, reason=rejected.reason.name)
 
 
@@ -258,7 +262,7 @@ def _limit_error(rejected: Rejected) -> CallError:
     return call_error(
         "RESOURCE_EXHAUSTED",
         "number of {} has reached the limit of {}",
-        Word(rejected.subject),
+        TrustedText(rejected.subject),
         most,
         reason="LIMIT",
         metadata={"limit": rejected.subject, "value": most},
@@ -289,7 +293,7 @@ def _option_mapper(template: str) -> _Mapper:
 
 def _internal_error(rejected: Rejected) -> CallError:
     text = "internal error while applying the command: {}"
-    return call_error("INTERNAL", text, Word(rejected.subject), reason="INTERNAL")
+    return call_error("INTERNAL", text, TrustedText(rejected.subject), reason="INTERNAL")
 
 
 def outcome_unknown() -> CallError:
@@ -308,11 +312,15 @@ def _denied(rejected: Rejected) -> CallError:
         case (access, name):
             text = "{} access to {} refused: the user's permission pattern does not match that name"
             return call_error(
-                "PERMISSION_DENIED", text, Word(access), name, reason="FORBIDDEN", metadata={"action": action}
+                "PERMISSION_DENIED", text, TrustedText(access), name, reason="FORBIDDEN", metadata={"action": action}
             )
         case (tag,):
             return call_error(
-                "PERMISSION_DENIED", "this needs the tag {}", Word(tag), reason="FORBIDDEN", metadata={"action": action}
+                "PERMISSION_DENIED",
+                "this needs the tag {}",
+                TrustedText(tag),
+                reason="FORBIDDEN",
+                metadata={"action": action},
             )
     return forbidden(action, rejected.subject)
 
@@ -468,7 +476,7 @@ def unreachable(address: str, why: str) -> CallError:
     )
 
 
-def foreign_member(address: str) -> CallError:
+def foreign_member_error(address: str) -> CallError:
     """Return the error for AddMember when the member at the address belongs to another cluster."""
     text = (
         "the member at {} belongs to another cluster: give it an empty data directory, and start it without "
@@ -483,9 +491,9 @@ def too_old(address: str, state_version: int) -> CallError:
     return call_error("FAILED_PRECONDITION", text, address, state_version, reason="MEMBERS_TOO_OLD")
 
 
-def _one_line(text: str) -> Word:
+def _one_line(text: str) -> TrustedText:
     """Put a message from replication on one line. Its client-supplied values are validated and need no quoting."""
-    return Word(" ".join(text.split()))
+    return TrustedText(" ".join(text.split()))
 
 
 # --- exceptions ---
@@ -526,7 +534,7 @@ def describe(error: SyblineError, remaining_s: float) -> CallError:
         return call_error(
             error.status,
             "limit reached: {}, retry in {} s",
-            Word(error.limit),
+            TrustedText(error.limit),
             max(1, round(error.retry_after_s)),
             reason="OVERLOADED",
             retry_after_s=error.retry_after_s,
@@ -534,7 +542,9 @@ def describe(error: SyblineError, remaining_s: float) -> CallError:
         )
     if isinstance(error, MembersTooOld):
         text = "this call needs all members to be upgraded, nothing was done: {}"
-        return call_error(error.status, text, Word(str(error)), reason="MEMBERS_TOO_OLD", retry_after_s=_UPGRADE_S)
+        return call_error(
+            error.status, text, TrustedText(str(error)), reason="MEMBERS_TOO_OLD", retry_after_s=_UPGRADE_S
+        )
     if isinstance(error, DeadlinePassed):
         text = "the deadline passed, the outcome of the call is unknown"
         return call_error(error.status, text, reason="OUTCOME_UNKNOWN")

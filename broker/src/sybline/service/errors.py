@@ -26,7 +26,7 @@ _CUT: Final = "…"
 _NOT_ONE_LINE: Final = ("Cc", "Cf", "Cs", "Zl", "Zp")  # Control, format, surrogate and line break characters.
 
 
-class Word(str):
+class TrustedText(str):
     """A trusted string, which is inserted into an error text without quoting."""
 
     __slots__ = ()
@@ -92,13 +92,13 @@ def no_leader() -> CallError:
 def build_text(template: str, *values: str | int) -> str:
     """Format an error text as one line of valid UTF-8, within ERROR_TEXT_BYTES_MAX and without reserved texts.
 
-    Each `{}` is replaced in order. Numbers and `Word`s are inserted as they are, and other strings are quoted.
+    Each `{}` is replaced in order. Numbers and `TrustedText`s are inserted as they are, and other strings are quoted.
     """
-    parts = [v if isinstance(v, int | Word) else quote(v) for v in values]
+    parts = [v if isinstance(v, int | TrustedText) else quote(v) for v in values]
     text = template.format(*parts)
     if contains_reserved_text(text):
         return _WITHHELD_TEXT
-    return _cut_bytes(text, limits.ERROR_TEXT_BYTES_MAX)
+    return _truncate_bytes(text, limits.ERROR_TEXT_BYTES_MAX)
 
 
 def quote(name: str) -> str:
@@ -114,7 +114,7 @@ def escape(name: str) -> str:
     shown = name if len(name) <= longest else name[: longest - 1] + _CUT
     if shown.isascii() and shown.isprintable():
         return shown
-    return _cut_characters("".join(map(_escape_character, shown)), longest)
+    return _truncate_characters("".join(map(_escape_character, shown)), longest)
 
 
 def contains_reserved_text(text: str) -> bool:
@@ -130,11 +130,11 @@ def _escape_character(character: str) -> str:
     return character
 
 
-def _cut_characters(text: str, longest: int) -> str:
+def _truncate_characters(text: str, longest: int) -> str:
     return text if len(text) <= longest else text[: longest - 1] + _CUT
 
 
-def _cut_bytes(text: str, longest: int) -> str:
+def _truncate_bytes(text: str, longest: int) -> str:
     encoded = text.encode()
     if len(encoded) <= longest:
         return text

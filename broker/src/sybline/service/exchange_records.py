@@ -6,7 +6,7 @@ from typing import Any, Final, NamedTuple
 from sybline.exchange_kinds import AMQP_TYPES, ExchangeKind
 from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller, DeclareExchange
-from sybline.state_machine.declared.arguments import alternate_exchange, exchange_kind, hashed_value
+from sybline.state_machine.declared.arguments import alternate_exchange, exchange_kind, hash_source_argument
 from sybline.state_machine.declared.binding_arguments import read_arguments, write_arguments
 from sybline.state_machine.declared.declarations import read_declaration, write_declaration
 from sybline.state_machine.declared.policy_keys import ALTERNATE
@@ -21,7 +21,7 @@ class ExchangeRecord(NamedTuple):
 
     kind: ExchangeKind
     alternate: str
-    hashed: Mapping[str, str]  # See `hashed_value`.
+    hashed: Mapping[str, str]  # See `hash_source_argument`.
     durable: bool | None  # None if a request leaves it out.
     is_delayed: bool  # Every exchange can delay, so only listings read this.
     others: Mapping[str, Any]  # The arguments without an effect.
@@ -34,7 +34,7 @@ class ExchangeRecord(NamedTuple):
             ValueError: the type or an argument is invalid or not supported.
         """
         kind = exchange_kind(type_name, arguments)
-        alternate, hashed = alternate_exchange(arguments), hashed_value(kind, arguments)
+        alternate, hashed = alternate_exchange(arguments), hash_source_argument(kind, arguments)
         record = cls(kind, alternate, hashed, durable, type_name == _DELAYED_TYPE, {})
         understood = record.amqp_arguments
         return record._replace(others={name: value for name, value in arguments.items() if name not in understood})
@@ -43,7 +43,7 @@ class ExchangeRecord(NamedTuple):
     def from_stored(cls, exchange: DeclaredExchange) -> "ExchangeRecord":
         """Return the record of an exchange, with its current alternate, which an administrator may have changed."""
         stored = read_declaration(exchange.traits.declaration)
-        hashed, others = hashed_value(exchange.kind, stored), read_arguments(stored.get("arguments"))
+        hashed, others = hash_source_argument(exchange.kind, stored), read_arguments(stored.get("arguments"))
         return cls(
             exchange.kind, exchange.alternate, hashed, stored.get("durable", True), _DELAYED_KIND in stored, others
         )

@@ -21,7 +21,7 @@ from sybline.service.password_callers import PasswordCallers
 from sybline.service.port_shares import PortShares
 from sybline.state_machine.commands import AnyCommand, Caller, ChangeBatch, Enqueue
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.permissions.privileges import HAVE_SESSION, Connect
 from sybline.state_machine.permissions.subject import GuardedOperation
 from sybline.state_machine.reads.vhost import VhostReads
@@ -83,10 +83,10 @@ class Gate:
         if self.identities.is_token(secret := call.secret()):
             return await self.identities.find_caller(call, secret)
         if token is not None:
-            if (caller := await self._look_up(*token)) is not None:
+            if (caller := await self._look_up_caller(*token)) is not None:
                 return caller
             await self.catch_up(call)
-            return await self._look_up(*token)
+            return await self._look_up_caller(*token)
         if isinstance(call.context, HttpContext) and call.context.password is not None:
             return await self.passwords.find_caller(call, *call.context.password)
         return None
@@ -114,9 +114,9 @@ class Gate:
 
     async def read_vhost(self, call: Call) -> VhostReads:
         """Catch up with the leader, check that the session is valid, and return the caller's virtual host."""
-        return await self.admit_current(call, HAVE_SESSION)
+        return await self.catch_up_and_admit(call, HAVE_SESSION)
 
-    async def _look_up(self, token_hash: bytes, user: str | None) -> Caller | None:
+    async def _look_up_caller(self, token_hash: bytes, user: str | None) -> Caller | None:
         caller = self._machine().caller_of(token_hash, user)
         if caller is None and self._stored is not None:
             caller = await self._stored.caller_of(token_hash, user)
@@ -133,16 +133,18 @@ class Gate:
         return until_ms
 
     async def admit(self, call: Call, action: Action, names: Sequence[str] = ()) -> None:
-        """Like `admit_to`, but take a role action instead of an operation."""
-        if self._machine().decide(call.caller, operation := Perform(action, names)) is not None:
-            await self.admit_current(call, operation, names)
+        """Like `admit_operation`, but take a role action instead of an operation."""
+        if self._machine().decide(call.caller, operation := PerformAction(action, names)) is not None:
+            await self.catch_up_and_admit(call, operation, names)
 
-    async def admit_to(self, call: Call, operation: GuardedOperation, names: Sequence[str] = ()) -> None:
+    async def admit_operation(self, call: Call, operation: GuardedOperation, names: Sequence[str] = ()) -> None:
         """Check that the caller may perform an operation, catching up with the leader before a denial."""
         if self._machine().decide(call.caller, operation) is not None:
-            await self.admit_current(call, operation, names)
+            await self.catch_up_and_admit(call, operation, names)
 
-    async def admit_current(self, call: Call, operation: GuardedOperation, names: Sequence[str] = ()) -> VhostReads:
+    async def catch_up_and_admit(
+        self, call: Call, operation: GuardedOperation, names: Sequence[str] = ()
+    ) -> VhostReads:
         """Catch up, check a permission, and return the caller's virtual host. Do not keep that across an await.
 
         Raises:

@@ -9,7 +9,7 @@ from typing import Final
 
 from sybline.amqp_codec.fields import decode_table, encode_table, split_table, to_json
 from sybline.amqp_codec.properties import NO_PROPERTIES, join_properties, split_properties
-from sybline.state_machine.metadata.header_values import AMQP_MARK, COPIES_MARK, has_copies, is_amqp_set
+from sybline.state_machine.metadata.header_values import AMQP_MARK, COPIES_MARK, has_copies, is_amqp_header_set
 from sybline.v1 import streams_pb2 as pb
 
 _SHORT_STRING_BYTES_MAX: Final = 255
@@ -34,7 +34,7 @@ def amqp_header_set(properties: bytes, *, has_copies: bool = False) -> bytes:
 
 def read_header_set(stored: bytes) -> pb.Headers:
     """Decode a stored header set to gRPC headers. AMQP values that are neither text nor bytes become JSON."""
-    if not is_amqp_set(stored):
+    if not is_amqp_header_set(stored):
         return pb.Headers.FromString(stored)
     properties = split_properties(read_properties(stored))
     values = decode_table(properties.get("headers", b""))
@@ -63,7 +63,7 @@ def read_properties(stored: bytes) -> bytes:
         values = split_properties(stored[1:])
         entries = (entry for name, entry in split_table(values["headers"]).items() if name != "BCC")
         return join_properties(values | {"headers": b"".join(entries)})
-    if is_amqp_set(stored):
+    if is_amqp_header_set(stored):
         return stored[1:]
     if not stored:
         return NO_PROPERTIES

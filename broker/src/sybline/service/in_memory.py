@@ -50,10 +50,10 @@ class FixedSettings:
     def queue_defaults(self) -> QueueOptions:
         return DEFAULTS
 
-    def listed(self) -> tuple[CommonSetting, ...]:
+    def list_settings(self) -> tuple[CommonSetting, ...]:
         return ()
 
-    def checked(self, name: str, text: str) -> str:
+    def normalize_value(self, name: str, text: str) -> str:
         return text
 
 

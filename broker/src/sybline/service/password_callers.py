@@ -94,7 +94,9 @@ class PasswordCallers:
         # Count it before any await, or a burst of guesses would all be compared before the throttle saw one. During a
         # rotation it may be the other password, so it is counted under another text, and not remembered as wrong.
         may_be_right = credential.previous is not None and len(digests) == 1
-        self._credentials.record_guess(call, username, credential, f"?{password}" if may_be_right else password)
+        self._credentials.record_wrong_password(
+            call, username, credential, f"?{password}" if may_be_right else password
+        )
         return None
 
     def _find_digests(self, credential: Credential) -> frozenset[bytes]:

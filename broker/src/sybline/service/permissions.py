@@ -23,7 +23,7 @@ from sybline.state_machine.accounts.listing import ListedRole, ListedUser
 from sybline.state_machine.accounts.permission_admin import list_needed_actions
 from sybline.state_machine.commands import Expressions, SetPermissions, SetTopicPermissions, TopicExpressions
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.replies import Reason
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 
@@ -102,7 +102,7 @@ class PermissionOperations:
         check_user_name(command.username)
         vhost = await self._gate.read_vhost(call)
         for action in list_needed_actions(command):
-            self._gate.check(call, Perform(action))
+            self._gate.check(call, PerformAction(action))
         if (user := vhost.user(command.username)) is None:
             raise unknown_role_user_error(command.username)
         return user
@@ -158,7 +158,7 @@ class PermissionOperations:
     async def delete_unused_roles(self, call: Call) -> None:
         """Delete unassigned shared roles, if the caller may, so that they do not accumulate up to the role limit."""
         caller, clock = call.caller.in_vhost(DEFAULT_VHOST), self._api_context.clock
-        if self._machine().decide(caller, Perform(Action.DELETE_ROLE)) is not None:
+        if self._machine().decide(caller, PerformAction(Action.DELETE_ROLE)) is not None:
             return
         async with self._changing_roles:
             for role in list(self._machine().roles()):

@@ -9,7 +9,7 @@ from sybline.service.error_mapping import rejection_error
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.permissions.privileges import Connect
 from sybline.state_machine.vhosts import shares
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST
@@ -63,4 +63,4 @@ class PortShares:
 
         Users who may change the share need access to find a leak or raise the limit.
         """
-        return self._machine().decide(call.caller, Perform(Action.MANAGE_CLUSTER)) is None
+        return self._machine().decide(call.caller, PerformAction(Action.MANAGE_CLUSTER)) is None

@@ -15,7 +15,7 @@ from sybline.delivery.resumption import Resumption
 from sybline.delivery.streams.bodies import StreamBodies
 from sybline.delivery.streams.named_reader import OffsetStoringReader, release_name
 from sybline.delivery.streams.reader import ReaderStart, StreamReader
-from sybline.delivery.streams.turns import ReaderTurns
+from sybline.delivery.streams.turns import ReaderScheduler
 from sybline.errors import SyblineError
 from sybline.membership.problems import HealthProblem
 from sybline.service.context import ApiContext
@@ -52,7 +52,7 @@ class StreamOperations:
             in_flight=api_context.in_flight,
             cache_bytes_max=api_context.in_flight.budget.body_cache_bytes // 2,
         )
-        self.turns = ReaderTurns(self._log, self._machine, self.bodies)
+        self.turns = ReaderScheduler(self._log, self._machine, self.bodies)
 
     def is_stream(self, caller: Caller, name: str) -> bool:
         """Return whether a queue exists and is a stream."""
@@ -135,7 +135,7 @@ class StreamOperations:
             return command
         command = structs.replace(command, is_reconnect=False, replaces=lineage.of(known.holder), offset=0)
         if known.instance != command.instance:
-            if not stream.is_vacant(known, self._log.now_ms()):
+            if not stream.is_reader_vacant(known, self._log.now_ms()):
                 raise _reader_in_use_error(command)
         elif resumption.former and command.replaces == lineage.of(resumption.former):  # Otherwise it was reset.
             if resumption.next_offset > stream.next_offset:
@@ -144,7 +144,7 @@ class StreamOperations:
             return structs.replace(command, holder=self._consumers.new_id(lineage.of(known.holder)), offset=offset)
         return command
 
-    async def guard_disk(self) -> None:
+    async def limit_streams_on_low_disk(self) -> None:
         """While this member leads, end grace periods, and stop streams from growing if a disk alarm is near.
 
         Never returns.

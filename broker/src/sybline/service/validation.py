@@ -17,7 +17,7 @@ from sybline import limits
 from sybline.amqp_codec.fields import decode_table, encode_table
 from sybline.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
 from sybline.identities import KUBERNETES, SERVICE_ACCOUNT_PREFIX
-from sybline.service.errors import BYTES_MAX, CallError, Word, call_error
+from sybline.service.errors import BYTES_MAX, CallError, TrustedText, call_error
 from sybline.state_machine.commands import ClientIdentity
 from sybline.state_machine.vhosts.names import TOKEN_ACCOUNT_PREFIX
 from sybline.v1 import accounts_pb2, mq_pb2
@@ -47,7 +47,7 @@ def check_known_fields(message: Message, field: str) -> None:
     unknown = UnknownFieldSet(message)
     if len(unknown):
         text = "this member does not know field {} of {}: upgrade it, or leave the field out"
-        raise invalid(field, text, unknown[0].field_number, Word(message.DESCRIPTOR.name))
+        raise invalid(field, text, unknown[0].field_number, TrustedText(message.DESCRIPTOR.name))
 
 
 # --- names ---
@@ -76,7 +76,7 @@ def check_exchange_name(name: str, *, field: str, what: str = "exchange name") -
         raise invalid(field, "exchange name cannot be empty; for the default exchange, use a queue's routing keys")
     _check_name(name, what, field, limits.QUEUE_NAME_BYTES_MAX)
     if "/" in name:
-        raise invalid(field, "{} must not contain '/': {}", Word(what), name)
+        raise invalid(field, "{} must not contain '/': {}", TrustedText(what), name)
 
 
 def check_new_exchange_name(name: str, *, field: str) -> None:
@@ -92,7 +92,7 @@ def check_binding_key(key: str, *, field: str) -> None:
 
 
 def _check_name(name: str, what: str, field: str, bytes_max: int) -> None:
-    label = Word(what)
+    label = TrustedText(what)
     size = len(name.encode())
     if size > bytes_max:
         raise invalid(field, "{} of {} bytes exceeds the limit of {} bytes", label, size, bytes_max)
@@ -127,8 +127,10 @@ def read_json_object(text: str, *, field: str) -> dict[str, Any]:
         if isinstance(parsed, dict):
             return decode_table(encode_table(parsed))  # This rejects what no AMQP client could send or get.
     except (ValueError, OverflowError, RecursionError) as error:
-        raise invalid(field, "{} must be a JSON object that an AMQP table can hold: {}", Word(field), text) from error
-    raise invalid(field, "{} must be a JSON object: {}", Word(field), text)
+        raise invalid(
+            field, "{} must be a JSON object that an AMQP table can hold: {}", TrustedText(field), text
+        ) from error
+    raise invalid(field, "{} must be a JSON object: {}", TrustedText(field), text)
 
 
 def check_user_name(name: str, *, field: str = "username") -> None:
@@ -172,14 +174,14 @@ def check_subscription(name: str) -> None:
 def check_password(password: str, *, what: str, field: str) -> None:
     """Check that a password is neither empty nor too long. `what` is its name in the text."""
     if not password:
-        raise invalid(field, "{} cannot be empty", Word(what))
+        raise invalid(field, "{} cannot be empty", TrustedText(what))
     _check_bytes(password, what, field, limits.PASSWORD_BYTES_MAX)
 
 
 def _check_bytes(value: str, what: str, field: str, bytes_max: int) -> None:
     size = len(value.encode())
     if size > bytes_max:
-        raise invalid(field, "{} of {} bytes exceeds the limit of {} bytes", Word(what), size, bytes_max)
+        raise invalid(field, "{} of {} bytes exceeds the limit of {} bytes", TrustedText(what), size, bytes_max)
 
 
 # --- messages ---
@@ -330,7 +332,7 @@ def check_role_name(name: str, *, field: str) -> None:
 def check_assignment(request: mq_pb2.AssignRoleRequest | mq_pb2.UnassignRoleRequest, *, method: str) -> None:
     """Check AssignRole and UnassignRole."""
     if not request.role or not request.username:
-        raise invalid("username" if request.role else "role", "invalid request payload for {}", Word(method))
+        raise invalid("username" if request.role else "role", "invalid request payload for {}", TrustedText(method))
     check_user_name(request.username)
     check_role_name(request.role, field="role")
 
@@ -341,4 +343,4 @@ def translate_expression_errors(user: str) -> Iterator[None]:
     try:
         yield
     except ValueError as error:
-        raise invalid("permissions", "permissions of user {}: {}", user, Word(error)) from error
+        raise invalid("permissions", "permissions of user {}: {}", user, TrustedText(error)) from error

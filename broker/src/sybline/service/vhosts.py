@@ -7,7 +7,7 @@ from sybline import limits
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import rejection_error
-from sybline.service.errors import Word
+from sybline.service.errors import TrustedText
 from sybline.service.gate import Gate
 from sybline.service.validation import (
     check_binding_key,
@@ -74,7 +74,7 @@ class VhostOperations:
 
     async def list_policies(self, call: Call) -> list[Policy]:
         """Return the policies of the caller's virtual host."""
-        return (await self._gate.admit_current(call, SEE_POLICIES)).policies()
+        return (await self._gate.catch_up_and_admit(call, SEE_POLICIES)).policies()
 
     async def put_policy(self, call: Call, policy: Policy) -> None:
         """Create or replace a policy in the caller's virtual host."""
@@ -82,28 +82,28 @@ class VhostOperations:
         for field, value in (("pattern", policy.pattern), ("definition", policy.definition)):
             if (size := len(value.encode())) > limits.POLICY_BYTES_MAX:
                 raise invalid(field, f"{field} of {{}} bytes exceeds the limit of {{}}", size, limits.POLICY_BYTES_MAX)
-        await self._gate.admit_to(call, change_policy(is_operator=policy.is_operator))
+        await self._gate.admit_operation(call, change_policy(is_operator=policy.is_operator))
         try:
             definition = compile_policy(policy, self._machine().version).definition
             read_max_age_ms(definition.get(MAX_AGE), MAX_AGE)
         except ValueError as error:
-            raise invalid("policy", "policy {}: {}", policy.name, Word(" ".join(str(error).split()))) from error
+            raise invalid("policy", "policy {}: {}", policy.name, TrustedText(" ".join(str(error).split()))) from error
         for key in ("dead-letter-exchange", ALTERNATE):
             if definition.get(key):
                 check_exchange_name(definition[key], field="definition", what=key)
         check_binding_key(definition.get("dead-letter-routing-key", ""), field="definition")
         await self._gate.execute(call, PutPolicy(call.caller, policy))
-        await self.wait_for_queues(call)
+        await self.wait_until_policies_applied(call)
 
     async def delete_policy(self, call: Call, name: str, *, is_operator: bool) -> AnyReply:
         """Delete a policy of the caller's virtual host, if it exists."""
         check_policy_name(name)
-        await self._gate.admit_to(call, change_policy(is_operator=is_operator))
+        await self._gate.admit_operation(call, change_policy(is_operator=is_operator))
         reply = await self._gate.execute(call, DeletePolicy(call.caller, name, is_operator))
-        await self.wait_for_queues(call)
+        await self.wait_until_policies_applied(call)
         return reply
 
-    async def wait_for_queues(self, call: Call) -> None:
+    async def wait_until_policies_applied(self, call: Call) -> None:
         """Wait until a policy change has reached all queues. It is already committed, so a timeout is not an error."""
         until_s = self._api_context.clock.monotonic_s() + call.wait_s()
         while self._machine().vhost(call.caller.vhost).has_stale_queues:

@@ -37,7 +37,7 @@ def check_invariants(state: State) -> None:
         _check_vhost(state, vhost)
         _check_routing(vhost)
     _check_accounts(state)
-    _check_computed(state)
+    _check_derived_state(state)
     assert all(name in state.queues for name in state.ownership.queues), "no owner outlives its queue"
     assert all(map(state.accounts.user, state.ownership.users)), "no owner outlives its user"
 
@@ -121,7 +121,9 @@ def _check_sums(queue: Queue) -> None:
     excluded = list(queue.leased) if queue.options.limits_exclude_unacked else []
     assert queue.excluded == sum(span.count for span in excluded)
     assert queue.excluded_bytes == sum(queue.body_bytes(span.key, span.count, span.size_bytes) for span in excluded)
-    assert sum(left for _, _, left in queue.own_sizes.dump()) == sum(messages for _, messages in queue.with_own_sizes())
+    assert sum(left for _, _, left in queue.own_sizes.dump()) == sum(
+        messages for _, messages in queue.mixed_size_ranges()
+    )
     counters = queue.counted
     came = counters.published + counters.moved_in
     left = counters.settled + counters.redriven + sum(counters.dead_lettered.values()) + sum(counters.removed.values())
@@ -181,7 +183,7 @@ def _check_dead_letter_links(state: State, queue: Queue) -> None:
         return
     causes = state.waits.causes(queue.number)
     assert bool(causes) == bool(queue.parked.messages), "exactly the queues with parked messages wait (D-4)"
-    if dead_letters.has_due(state, queue):
+    if dead_letters.can_unpark(state, queue):
         assert any(each in state.waits.woken for each in causes), "parked messages move as soon as they can (D-4)"
     for route, awaited in () if queue.parked.lanes is None else queue.parked.lanes.leading():
         first = queue.parked.first(route)
@@ -226,7 +228,7 @@ def _check_accounts(state: State) -> None:
         assert state.sessions.get(consumer) is not None, "no lease outlives its session (S-5)"
 
 
-def _check_computed(state: State) -> None:
+def _check_derived_state(state: State) -> None:
     assert len(state.numbers) == len(state.queues) == sum(len(each.queues) for each in state.vhosts.values())
     assert state.holdings == sum(len(queue.holdings) for queue in state.queues.values())
     assert state.holdings == sum(map(len, state.holders.values()))

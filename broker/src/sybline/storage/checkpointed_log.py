@@ -59,12 +59,12 @@ class CheckpointedLog(SegmentedLog):
         self.configuration_indexes = recovered.configurations
         self._options = options
         self.damage = Damage(recovered.damage)
-        self.checkpoints = self._checkpoints_of(recovered)
+        self.checkpoints = self._open_checkpoint_store(recovered)
         self._checkpoint_job: CheckpointJob | None = None
         self._plan: TierPlan | None = None  # of the checkpoint that is being written
         self._checkpoint_lock = threading.Lock()  # `run_checkpoint` locks it; a switch of generation waits
         self._snapshots: set[Snapshot] = set()
-        self.cold = self._cold_of(recovered)
+        self.cold = self._open_cold_store(recovered)
         self._installation: Installation | None = None
         # Wraps each sync that runs on the event loop. A running member sets it to enforce a timeout.
         self.limit_sync: Callable[[], AbstractContextManager[None]] = contextlib.nullcontext
@@ -284,7 +284,7 @@ class CheckpointedLog(SegmentedLog):
         if index == self.checkpoint_index:
             self._close_snapshots()  # They read the root file that is replaced.
         floor = self.first_index_to_retain(index) if keep_from is None else keep_from
-        leading = self._segments_before(max(floor, min(index, self.intact_from)))
+        leading = self._segments_before(max(floor, min(index, self.first_intact_index)))
         first_of_log = self._index.segments[len(leading)].header.sequence
         self._plan = self.cold.plan(leading, first_of_log, live)
         self._checkpoint_job = self.checkpoints.begin(
@@ -293,17 +293,17 @@ class CheckpointedLog(SegmentedLog):
             capture,
             configuration=configuration,
             needed=self._plan.needed,
-            term_ends=self._term_ends(index),
+            term_ends=self._last_entries_of_terms(index),
         )
         return self._checkpoint_job
 
-    def _term_ends(self, index: int) -> tuple[EntryId, ...]:
+    def _last_entries_of_terms(self, index: int) -> tuple[EntryId, ...]:
         """Return the last entry of each recent term up to a committed index, including terms that have left the log."""
         ends = dict((*self.checkpoints.newest.term_ends, *self._terms.ends(index)))
         return tuple(EntryId(*end) for end in sorted(ends.items())[-TERM_ENDS_MAX:])
 
     @property
-    def exceeds_margin(self) -> bool:
+    def retains_extra_log(self) -> bool:
         """Return whether the newest checkpoint retains more log than is normally kept for lagging followers."""
         return self.bytes_before(self.checkpoint_index) > self._options.margin_bytes
 
@@ -339,7 +339,7 @@ class CheckpointedLog(SegmentedLog):
         """
         return self.checkpoints.load()
 
-    def _checkpoints_of(self, recovered: RecoveredGeneration) -> CheckpointStore:
+    def _open_checkpoint_store(self, recovered: RecoveredGeneration) -> CheckpointStore:
         return CheckpointStore(
             self._directory.files,
             self._directory.generation(self._generation),
@@ -349,7 +349,7 @@ class CheckpointedLog(SegmentedLog):
             damage=self.damage,
         )
 
-    def _cold_of(self, recovered: RecoveredGeneration) -> ColdStore:
+    def _open_cold_store(self, recovered: RecoveredGeneration) -> ColdStore:
         return ColdStore(
             self._directory.files,
             self._directory.generation(self._generation),
@@ -379,7 +379,7 @@ class CheckpointedLog(SegmentedLog):
             self._checkpoint_job = self._plan = None
 
     @property
-    def intact_from(self) -> int:
+    def first_intact_index(self) -> int:
         """Return the first entry after the damaged segments of the log, or 0 if there are none."""
         return max((each.next_index for each in self._index.segments if each.path in self.damage.files), default=0)
 

@@ -29,7 +29,7 @@ from sybline.storage.cold.cold_file import (
     scan_rewritten,
     verify_records,
 )
-from sybline.storage.cold.opening import choose_cold, cut_replaced, open_cold, open_tier
+from sybline.storage.cold.opening import choose_cold_files, open_cold_file, open_tier, truncate_replaced
 from sybline.storage.errors import CorruptData, ForeignData
 from sybline.storage.files import ReadableFile, ReadableFiles
 from sybline.storage.identity import FileOwner
@@ -147,10 +147,10 @@ def recover_generation(
         replay.load_segment(sequence)
     recovered = replace(replay.finish(), checkpoint=checkpoint)
     _check_consistency(path, recovered)
-    chosen, missing = choose_cold(path, older, checkpoint.needed)
+    chosen, missing = choose_cold_files(path, older, checkpoint.needed)
     rebuild = partial(_rebuild, files, path, owner, complete)
     cold, damage = open_tier(files, path, owner, chosen, rebuild, checkpoint)
-    cut_replaced(cold, recovered.index.first)
+    truncate_replaced(cold, recovered.index.first)
     stale = [str(name) for name in older if name not in chosen]
     stale += [f"{name}{SIDECAR_SUFFIX}" for name in names.sidecars if name not in chosen]
     return replace(recovered, cold=tuple(cold), stale=tuple(stale), damage=(*pages, *missing, *damage))
@@ -195,7 +195,7 @@ def verify_cold(files: ReadableFiles, path: Path, owner: FileOwner, name: ColdNa
     Raises:
         CorruptData: the file is damaged, or does not match its name.
     """
-    cold = open_cold(files, path, owner, name, partial(_rebuild, files, path, owner, True))
+    cold = open_cold_file(files, path, owner, name, partial(_rebuild, files, path, owner, True))
     verify_records(files, cold)
 
 

@@ -221,7 +221,7 @@ class Journal(CheckpointedLog):
 
         After disks were restored, even a committed entry may belong to another history (ADR-0014).
         """
-        is_shared = base.log_index <= dict(self._term_ends(self.checkpoint_index)).get(base.term, 0)
+        is_shared = base.log_index <= dict(self._last_entries_of_terms(self.checkpoint_index)).get(base.term, 0)
         return is_shared and any(file.base <= base.log_index < self.first for file in self.cold.tier)
 
     def begin_install(self, index: int, term: int, total_bytes: int, snapshot_id: int) -> Installation:
@@ -294,13 +294,13 @@ class Journal(CheckpointedLog):
         with self.limit_sync(), self._write_lock, self._checkpoint_lock:
             switched = False
             try:
-                self._switch(verified)
+                self._switch_generation(verified)
                 switched = True
             finally:
                 self._failed = self._failed or not switched
         return True
 
-    def _switch(self, verified: VerifiedGeneration) -> None:
+    def _switch_generation(self, verified: VerifiedGeneration) -> None:
         sequence = verified.recovered.index.tail.header.sequence
         self._directory.save_current(Current(self._newest_generation, sequence))
         if self._batch is not None:
@@ -312,8 +312,8 @@ class Journal(CheckpointedLog):
         self._leftovers.add(self._path)
         self._generation = self._newest_generation
         self.damage = Damage(verified.recovered.damage)
-        self.checkpoints = self._checkpoints_of(verified.recovered)
-        self.cold = self._cold_of(verified.recovered)
+        self.checkpoints = self._open_checkpoint_store(verified.recovered)
+        self.cold = self._open_cold_store(verified.recovered)
         path = self._directory.generation(self._generation)
         recovered = verified.recovered
         self._use_generation(path, recovered.index, recovered.terms, recovered.committed, verified.tail)

@@ -20,7 +20,7 @@ from typing import Final
 from zlib_ng.zlib_ng import crc32
 
 from sybline.storage.checkpoints.checkpoint import CheckpointInfo, SavedState
-from sybline.storage.checkpoints.checkpoint_store import load_saved
+from sybline.storage.checkpoints.checkpoint_store import load_saved_state
 from sybline.storage.cold.cold_file import ColdFile, ColdName, verify_records
 from sybline.storage.errors import BadSnapshot, CorruptData, LogRangeError, reading
 from sybline.storage.files import File, Files, ReadableFiles
@@ -283,7 +283,7 @@ def verify_received(
                     raise
                 recovered = replace(recovered, damage=(*recovered.damage, error))
     with contextlib.ExitStack() as undo:
-        state = load_saved(files, path, owner, index)
+        state = load_saved_state(files, path, owner, index)
         undo.callback(state.close)
         tail = adopt_tail(files, recovered.index.tail)
         undo.pop_all()

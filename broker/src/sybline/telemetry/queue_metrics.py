@@ -168,10 +168,10 @@ class QueueTable:
         fills = [sample for labels, queue in rows for sample in _fill_ratio_samples(labels, [queue])]
         consumers = [(labels, self._consumers_of(queue)) for labels, queue in rows]
         backlogs = [(labels, count_backlog(queue)) for labels, queue in rows]
-        held = [sample for labels, queue in rows for sample in _held_samples(labels, [queue], now_ms)]
+        held = [sample for labels, queue in rows for sample in _throttled_samples(labels, [queue], now_ms)]
         if others:
             backlogs.append((_OTHER_LABELS, sum(map(count_backlog, others))))
-            held += _held_samples(_OTHER_LABELS, others, now_ms)
+            held += _throttled_samples(_OTHER_LABELS, others, now_ms)
             consumers.append((_OTHER_LABELS, sum(map(self._consumers_of, others))))
             rows.append((_OTHER_LABELS, _sum(others, counters)))
             fills += _fill_ratio_samples(_OTHER_LABELS, others)
@@ -223,7 +223,7 @@ def _state_samples(rows: _Rows) -> Iterator[tuple[str, int]]:
         yield f'{labels},state="scheduled"', queue.scheduled
 
 
-def _held_samples(labels: str, queues: Iterable[QueueStats], now_ms: int) -> Iterator[tuple[str, int]]:
+def _throttled_samples(labels: str, queues: Iterable[QueueStats], now_ms: int) -> Iterator[tuple[str, int]]:
     throttled = [queue for queue in queues if queue.throttle is not None]
     holding = [find_throttling_option(queue, now_ms) for queue in throttled]
     for name in HOLDING_OPTIONS if throttled else ():

@@ -208,5 +208,5 @@ class _CallContext:
 class _NoSettings(FixedSettings):
     """The settings of a test: no call changes them."""
 
-    def checked(self, name: str, text: str) -> str:
+    def normalize_value(self, name: str, text: str) -> str:
         raise InvalidSetting(f"{name}: a test broker has no settings")

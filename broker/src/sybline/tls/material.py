@@ -133,11 +133,11 @@ def _context(protocol: int, pem: Pem, trusted: Sequence[x509.Certificate], usage
     context.options |= ssl.OP_NO_COMPRESSION | ssl.OP_NO_RENEGOTIATION
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # an intermediate may be trusted, as in gRPC
     context.load_verify_locations(cadata=b"".join(each.public_bytes(Encoding.DER) for each in trusted))
-    load_pair(context, pem.certificate, pem.key)
+    load_key_pair(context, pem.certificate, pem.key)
     return context
 
 
-def load_pair(context: ssl.SSLContext, certificate: bytes, key: bytes) -> None:
+def load_key_pair(context: ssl.SSLContext, certificate: bytes, key: bytes) -> None:
     """Load a certificate and its unencrypted key, both PEM, into a context.
 
     Raises:

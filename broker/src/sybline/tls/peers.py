@@ -42,11 +42,11 @@ class PeerTls:
         self._store = store
         self._identities = identities
 
-    def for_listening(self) -> ssl.SSLContext:
+    def server_context(self) -> ssl.SSLContext:
         """Return the context for the next connection that is accepted."""
         return self._store.material.listening
 
-    def for_dialling(self) -> ssl.SSLContext:
+    def client_context(self) -> ssl.SSLContext:
         """Return the context for the next connection that is dialled."""
         return self._store.material.dialling
 

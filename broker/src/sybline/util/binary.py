@@ -44,7 +44,7 @@ def column_bytes(column: "array[int]") -> bytes:
     return swapped.tobytes()
 
 
-def column_from(typecode: str, data: bytes) -> "array[int]":
+def column_from_bytes(typecode: str, data: bytes) -> "array[int]":
     """Return the column that `column_bytes` wrote."""
     column = array(typecode)
     column.frombytes(data)
@@ -56,7 +56,7 @@ def column_from(typecode: str, data: bytes) -> "array[int]":
 JOIN_BYTES: Final = 32 * 1024  # Copying a smaller buffer is faster than passing it to the kernel separately.
 
 
-def join_small(parts: Sequence[bytes]) -> list[bytes]:
+def join_small_parts(parts: Sequence[bytes]) -> list[bytes]:
     """Return the same bytes in fewer parts. Large parts are not copied."""
     if sum(map(len, parts)) < JOIN_BYTES:
         return [b"".join(parts)]

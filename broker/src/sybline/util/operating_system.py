@@ -70,7 +70,7 @@ def highest_open_files_limit() -> int:
 
 
 @cache
-def _opened(path: Path, _thread: int) -> int:
+def _cached_descriptor(path: Path, _thread: int) -> int:
     """Return a cached descriptor for this thread, because opening the file takes longer than reading it."""
     return os.open(path, os.O_RDONLY | os.O_CLOEXEC)
 
@@ -79,7 +79,7 @@ def thread_work_s() -> float:
     """Return this thread's busy time: its CPU time, plus on Linux its time in the run queue."""
     used_s = time.thread_time()
     try:
-        times = os.pread(_opened(_THREAD_TIMES, threading.get_native_id()), 100, 0)
+        times = os.pread(_cached_descriptor(_THREAD_TIMES, threading.get_native_id()), 100, 0)
         on_processor_ns, waited_ns, _ = map(int, times.split())
     except OSError:
         return used_s

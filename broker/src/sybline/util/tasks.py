@@ -57,7 +57,7 @@ class Wakeup:
                 waiter.set_result(None)
 
 
-def note_outcome(task: "asyncio.Future[Any]") -> None:
+def retrieve_exception(task: "asyncio.Future[Any]") -> None:
     """Retrieve a task's exception so that asyncio does not log it.
 
     Use it as the done callback of a task that may fail after its stream has ended for another reason. It also

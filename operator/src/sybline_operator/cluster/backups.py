@@ -13,12 +13,20 @@ from typing import Final
 
 from sybline_operator.cluster.backup_requests import Requests
 from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_if_owned, is_object_error, refusal
-from sybline_operator.cluster.jobs import JobSeen, component_of, observe_job
+from sybline_operator.cluster.jobs import ObservedJob, component_of, observe_job
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.crash_points import reach
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import seconds_between
-from sybline_operator.manifests.backup import BACKUP, CRON_JOB, JOB, VERIFY, cron_job, requested_job, verify_cron_job
+from sybline_operator.manifests.backup import (
+    BACKUP,
+    CRON_JOB,
+    JOB,
+    VERIFY,
+    cron_job,
+    on_demand_backup_job,
+    verify_cron_job,
+)
 from sybline_operator.manifests.common import Wanted
 from sybline_operator.planning.observation import Observed
 from sybline_operator.planning.reasons import Refusal
@@ -75,7 +83,7 @@ class Backups:
             for component in (BACKUP, VERIFY) if self._before else (BACKUP,):
                 self._delete_schedule(component)
             return _NOT_ASKED
-        jobs: list[JobSeen] = []
+        jobs: list[ObservedJob] = []
         with self._record_rejection(BACKUP):
             jobs = self._list_jobs()
             self._serve_requests(backup, jobs, is_available=is_available, too_old=too_old)
@@ -108,7 +116,7 @@ class Backups:
                 raise
             self._rejected[component] = error
 
-    def _report(self, jobs: Sequence[JobSeen], max_age_s: int | None, *, is_verified: bool) -> BackupReport:
+    def _report(self, jobs: Sequence[ObservedJob], max_age_s: int | None, *, is_verified: bool) -> BackupReport:
         status = self._status([job for job in jobs if job.component == BACKUP], max_age_s)
         verifications = [
             {"finishedAt": job.finished_at, "id": job.result.get("id", ""), "message": job.problem}
@@ -126,7 +134,7 @@ class Backups:
         conditions = self._condition(status, failing.get(BACKUP, "")), verified
         return BackupReport(status, conditions, bool(running), "; ".join(invalid))
 
-    def _list_jobs(self) -> list[JobSeen]:
+    def _list_jobs(self) -> list[ObservedJob]:
         api, names = self._api, self._names
         found = api.list(*JOB, names.namespace, names.selector)
         jobs = [job for job in found if job["metadata"]["name"] != names.restore_job]
@@ -134,7 +142,7 @@ class Backups:
         pods = [pod for selector in selectors for pod in api.list("v1", "Pod", names.namespace, selector)]
         return [observe_job(api, job, pods, self._now) for job in jobs]
 
-    def _apply_schedule(self, desired: Json, jobs: Sequence[JobSeen]) -> None:
+    def _apply_schedule(self, desired: Json, jobs: Sequence[ObservedJob]) -> None:
         apply_if_changed(self._api, self._names, desired)
         for job in jobs:
             is_scheduled = any(each["kind"] == CRON_JOB[1] for each in job.body["metadata"].get("ownerReferences", ()))
@@ -148,12 +156,12 @@ class Backups:
             if error.status != HTTPStatus.FORBIDDEN:  # An operator that may not manage CronJobs has created none.
                 raise
 
-    def _serve_requests(self, backup: Backup, jobs: Sequence[JobSeen], *, is_available: bool, too_old: str) -> None:
+    def _serve_requests(self, backup: Backup, jobs: Sequence[ObservedJob], *, is_available: bool, too_old: str) -> None:
         """Update the status of unfinished SyblineBackups, and start the oldest one if no backup is running."""
         by_name = {job.name: job for job in jobs}
         running = next((job.name for job in jobs if job.phase == "Running" and job.component == BACKUP), "")
         for request in self._requests.unfinished:
-            desired = requested_job(self._wanted, backup, request)
+            desired = on_demand_backup_job(self._wanted, backup, request)
             name, report = desired["metadata"]["name"], partial(self._requests.report, request)
             if (job := by_name.get(name)) is not None:
                 if _is_stuck_with_old_spec(job, desired):
@@ -174,7 +182,7 @@ class Backups:
                 running = name
                 report("Running", "Running", "", job=name)
 
-    def _clean_up(self, jobs: Sequence[JobSeen]) -> None:
+    def _clean_up(self, jobs: Sequence[ObservedJob]) -> None:
         """Expire SyblineBackups whose backup was pruned, and delete finished Jobs that a sidecar keeps running."""
         awaited = {self._names.backup_job(each["metadata"]["uid"]) for each in self._requests.unfinished}
         for job in jobs:
@@ -185,7 +193,7 @@ class Backups:
             if job.is_held_open and is_reported and job.name not in awaited:
                 job.delete(self._api)
 
-    def _status(self, jobs: Sequence[JobSeen], max_age_s: int | None) -> Json:
+    def _status(self, jobs: Sequence[ObservedJob], max_age_s: int | None) -> Json:
         successes = [{**_result(job), "finishedAt": job.finished_at} for job in jobs if job.phase == "Completed"]
         failures = [{"finishedAt": job.finished_at, "message": job.problem} for job in jobs if job.phase == "Failed"]
         success = _newest([each for each in successes if each["id"]], self._before.get("lastSuccess"))
@@ -220,11 +228,11 @@ def too_old_for_backups(seen: Observed) -> str:
     return f"online backups need release 0.3.0 or newer, but these members are older: {', '.join(old)}" if old else ""
 
 
-def _is_stuck_with_old_spec(job: JobSeen, desired: Json) -> bool:
+def _is_stuck_with_old_spec(job: ObservedJob, desired: Json) -> bool:
     return job.phase == "Running" and bool(job.problem) and not job.matches_template(desired)
 
 
-def _result(job: JobSeen) -> Json:
+def _result(job: ObservedJob) -> Json:
     return {field: job.result.get(key) for field, key in _RESULT_FIELDS.items()}
 
 

@@ -9,12 +9,12 @@ from sybline.v1 import admin_pb2
 from sybline_operator import limits
 from sybline_operator.cluster.broker_session import BrokerSession, Credentials, is_login_rejected
 from sybline_operator.planning.observation import (
-    ConfiguredSeen,
-    IdentitySeen,
-    IntegritySeen,
-    MemberSeen,
-    MembershipSeen,
-    MemberStatusSeen,
+    ConfiguredMember,
+    ObservedIdentity,
+    ObservedIntegrity,
+    ObservedMember,
+    ObservedMembership,
+    ObservedMemberStatus,
     StopVerdict,
 )
 
@@ -34,13 +34,13 @@ class BrokerAdmin(Protocol):
 
     refused_at: set[str]  # Pod addresses whose members rejected the operator's credentials.
 
-    def membership(self) -> MembershipSeen | None:
+    def membership(self) -> ObservedMembership | None:
         """Return the quorum-confirmed membership, or None if no leader responds."""
 
-    def identify(self, address: str) -> IdentitySeen | None:
+    def identify(self, address: str) -> ObservedIdentity | None:
         """Return the member ID, name and cluster UID at a peer address, or None if nothing responds."""
 
-    def member_status(self, pod_address: str) -> MemberStatusSeen | None:
+    def member_status(self, pod_address: str) -> ObservedMemberStatus | None:
         """Return the status of the member at the client address "host:port", or None if it does not respond."""
 
     def may_stop(self, member: int) -> StopVerdict: ...
@@ -74,7 +74,7 @@ class GrpcAdmin:
         self._session.close()
 
     # --- reads ---
-    def membership(self) -> MembershipSeen | None:
+    def membership(self) -> ObservedMembership | None:
         """Return the quorum-confirmed membership, or None if no leader responds."""
         try:
             answer = self._call("ListMembers", admin_pb2.ListMembersRequest())
@@ -84,15 +84,15 @@ class GrpcAdmin:
         seen = answer.membership
         return _membership(seen) if seen.confirmed else None
 
-    def identify(self, address: str) -> IdentitySeen | None:
+    def identify(self, address: str) -> ObservedIdentity | None:
         """Return the member ID, name and cluster UID at a peer address, or None if nothing responds."""
         try:
             answer = self._call("IdentifyMember", admin_pb2.IdentifyMemberRequest(address=address))
         except AdminError:
             return None
-        return IdentitySeen(answer.id, answer.name, answer.cluster_uid)
+        return ObservedIdentity(answer.id, answer.name, answer.cluster_uid)
 
-    def member_status(self, pod_address: str) -> MemberStatusSeen | None:
+    def member_status(self, pod_address: str) -> ObservedMemberStatus | None:
         """Return the status of the member at the client address "host:port", or None if it does not respond.
 
         Creating a session needs a leader, so this call authenticates with the initial administrator's password.
@@ -157,8 +157,8 @@ class GrpcAdmin:
             raise AdminError(method, error) from error
 
 
-def _integrity(reported: Any) -> IntegritySeen:
-    return IntegritySeen(
+def _integrity(reported: Any) -> ObservedIntegrity:
+    return ObservedIntegrity(
         damaged_files=reported.damaged_files,
         repairs=reported.repairs,
         lost_messages=reported.lost_messages,
@@ -169,8 +169,8 @@ def _integrity(reported: Any) -> IntegritySeen:
     )
 
 
-def _membership(seen: Any) -> MembershipSeen:
-    return MembershipSeen(
+def _membership(seen: Any) -> ObservedMembership:
+    return ObservedMembership(
         version=seen.configuration.version,
         cluster_uid=seen.configuration.cluster_uid,
         committed=seen.committed,
@@ -179,7 +179,7 @@ def _membership(seen: Any) -> MembershipSeen:
         state_version_held_back_because=seen.state_version_held_back_because,
         voters_awaited=seen.configuration.voters_awaited,
         members=tuple(
-            MemberSeen(
+            ObservedMember(
                 id=view.member.id,
                 name=view.member.name,
                 address=view.member.address,
@@ -197,8 +197,8 @@ def _membership(seen: Any) -> MembershipSeen:
     )
 
 
-def _member_status(seen: Any) -> MemberStatusSeen:
-    return MemberStatusSeen(
+def _member_status(seen: Any) -> ObservedMemberStatus:
+    return ObservedMemberStatus(
         id=seen.member.id,
         cluster_uid=seen.cluster_uid,
         configuration_version=seen.configuration_version,
@@ -220,6 +220,6 @@ def _member_status(seen: Any) -> MemberStatusSeen:
         scrapes=seen.scrapes if seen.HasField("scrapes") else None,
         last_scrape_age_s=seen.last_scrape_age_ms / 1000,
         configured=tuple(
-            ConfiguredSeen(each.id, each.name, each.role == admin_pb2.MEMBER_ROLE_VOTER) for each in seen.configured
+            ConfiguredMember(each.id, each.name, each.role == admin_pb2.MEMBER_ROLE_VOTER) for each in seen.configured
         ),
     )

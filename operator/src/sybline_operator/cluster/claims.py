@@ -13,13 +13,13 @@ from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of
 from sybline_operator.manifests.common import is_being_deleted
 from sybline_operator.names import RESTORE_ANNOTATION, Names
-from sybline_operator.planning.observation import ClaimSeen, Recorded
+from sybline_operator.planning.observation import ObservedClaim, RecordedMember
 
 SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
 RESIZE_CONDITIONS: Final = {"Resizing", "FileSystemResizePending", "ControllerResizeError", "NodeResizeError"}
 
 
-def read_claims(api: KubernetesApi, names: Names, size: str, there: Mapping[str, str]) -> dict[str, ClaimSeen]:
+def read_claims(api: KubernetesApi, names: Names, size: str, there: Mapping[str, str]) -> dict[str, ObservedClaim]:
     """Return the cluster's claims by name, and check whether those smaller than `size` can be expanded.
 
     Claims are matched by name, as pods match them, because a restored claim may have no labels. `there` maps each kind
@@ -40,16 +40,16 @@ def read_claims(api: KubernetesApi, names: Names, size: str, there: Mapping[str,
             is_labelled=names.selector.items() <= labels.items(),
             deleting=is_being_deleted(body, there),
         )
-        if claim.is_growable and claim.requested_bytes < wanted_bytes:
+        if claim.is_expandable and claim.requested_bytes < wanted_bytes:
             claim = replace(claim, refused=_dry_run_expansion(api, names, claim, size))
         found[claim.name] = claim
     return found
 
 
-def parse_claim(body: Json) -> ClaimSeen:
+def parse_claim(body: Json) -> ObservedClaim:
     """Convert a claim from JSON."""
     metadata, spec, status = body["metadata"], body["spec"], body.get("status", {})
-    return ClaimSeen(
+    return ObservedClaim(
         name=metadata["name"],
         uid=metadata["uid"],
         requested_bytes=bytes_of(spec["resources"]["requests"]["storage"]),
@@ -69,16 +69,16 @@ def resize_patch(claim_uid: str, size: str) -> Json:
     return {"metadata": {"uid": claim_uid}, "spec": {"resources": {"requests": {"storage": size}}}}
 
 
-def recorded(status: Mapping[str, Any]) -> dict[int, Recorded]:
+def recorded(status: Mapping[str, Any]) -> dict[int, RecordedMember]:
     """Return the name and PVC UID recorded in `status.members`, by member ID."""
     return {
-        int(row["memberId"]): Recorded(row["name"], row.get("claimUid", ""))
+        int(row["memberId"]): RecordedMember(row["name"], row.get("claimUid", ""))
         for row in status.get("members", ())
         if row.get("memberId")
     }
 
 
-def _dry_run_expansion(api: KubernetesApi, names: Names, claim: ClaimSeen, size: str) -> str:
+def _dry_run_expansion(api: KubernetesApi, names: Names, claim: ObservedClaim, size: str) -> str:
     """Return why a claim cannot be expanded, or "" if it can.
 
     A dry run checks the StorageClass, quotas and policies, and needs no permission to read StorageClasses.

@@ -174,7 +174,7 @@ def _recover(
             _delete_with_disk(api, names.namespace, victim)
             return f"Deleting the pod {victim.pod} and its disk {victim.claim}: it must never serve again"
         case OrderRecovery(fenced):
-            api.patch(*record, recovery_record.order_patch(fenced))
+            api.patch(*record, recovery_record.recovery_file_patch(fenced))
             return f"All other members are gone, so {fenced.pod} has its order to continue alone"
         case CancelRecovery(why, request):
             if request:

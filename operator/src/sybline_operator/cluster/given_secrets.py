@@ -10,7 +10,7 @@ import msgspec
 from sybline.config import read_secret_text
 from sybline.tls.certificates import parse_certificates
 from sybline.tls.files import TlsFileError
-from sybline.tls.material import load_pair
+from sybline.tls.material import load_key_pair
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.common import Wanted
@@ -22,7 +22,7 @@ class _KeySet(msgspec.Struct):
     keys: list[object]
 
 
-def unusable_values(api: KubernetesApi, wanted: Wanted) -> Iterator[str]:
+def find_secret_problems(api: KubernetesApi, wanted: Wanted) -> Iterator[str]:
     """Yield why members could not start: a Secret or a key is missing, or a value cannot be used.
 
     Raises:
@@ -69,7 +69,7 @@ def _why_unusable(setting: str, found: Mapping[str, bytes]) -> str:
         elif setting in ("ca_file", "login_ca_file"):
             parse_certificates(found[setting], Path(setting))
         elif setting == "key_file" and "cert_file" in found:
-            load_pair(context, found["cert_file"], found["key_file"] + b"\n")
+            load_key_pair(context, found["cert_file"], found["key_file"] + b"\n")
     except TlsFileError as error:
         return str(error).removeprefix(f"{setting}: ")
     except ssl.SSLError as error:

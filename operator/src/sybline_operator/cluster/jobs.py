@@ -20,7 +20,7 @@ _BEFORE_CAUSE: Final = re.compile(r'.*Error creating: (pods "[^"]*" is forbidden
 
 
 @dataclass(frozen=True, slots=True)
-class JobSeen:
+class ObservedJob:
     """An observed Job and its outcome."""
 
     body: Json
@@ -55,7 +55,7 @@ def component_of(job: Json) -> str:
     return str(labels.get("app.kubernetes.io/component", BACKUP))
 
 
-def observe_job(api: KubernetesApi, job: Json, pods: Sequence[Json], now: str) -> JobSeen:
+def observe_job(api: KubernetesApi, job: Json, pods: Sequence[Json], now: str) -> ObservedJob:
     """Return the outcome of a Job. `pods` must be listed after `job` was read, and may include unrelated pods.
 
     Raises:
@@ -68,24 +68,28 @@ def observe_job(api: KubernetesApi, job: Json, pods: Sequence[Json], now: str) -
         each["type"]: each for each in job.get("status", {}).get("conditions", ()) if each["status"] == "True"
     }
     if done := conditions.get("Complete"):
-        results = (_report(pod, container) for pod in own if pod["status"].get("phase") == "Succeeded")
-        return JobSeen(job, "Completed", done["lastTransitionTime"], next(results, {}))
+        results = (_read_result_file(pod, container) for pod in own if pod["status"].get("phase") == "Succeeded")
+        return ObservedJob(job, "Completed", done["lastTransitionTime"], next(results, {}))
     # Only the command's own container counts. A sidecar may run on, or fail after it.
     failed, ended = conditions.get("Failed"), _terminated_state(own[0], container) if own else {}
     is_held_open = bool(ended) and not failed and _has_running_container(own[0])
     if ended.get("exitCode") == 0 and (is_held_open or failed):
-        return JobSeen(job, "Completed", ended["finishedAt"], _report(own[0], container), is_held_open=is_held_open)
-    problems = (_report(pod, container).get("error") or pod_trouble(pod, container) for pod in own)
+        return ObservedJob(
+            job, "Completed", ended["finishedAt"], _read_result_file(own[0], container), is_held_open=is_held_open
+        )
+    problems = (_read_result_file(pod, container).get("error") or pod_trouble(pod, container) for pod in own)
     problem = str(next(filter(None, problems), "") or _why_not_started(api, job, own, now))
     problem = problem[: limits.STATUS_TEXT_CHARACTERS_MAX]
     if is_held_open:
-        return JobSeen(job, "Failed", ended["finishedAt"], problem=problem, is_held_open=True)
+        return ObservedJob(job, "Failed", ended["finishedAt"], problem=problem, is_held_open=True)
     if failed:
-        return JobSeen(job, "Failed", failed["lastTransitionTime"], problem=problem or failed.get("message", "failed"))
+        return ObservedJob(
+            job, "Failed", failed["lastTransitionTime"], problem=problem or failed.get("message", "failed")
+        )
     has_started = any(pod["status"].get("phase") != "Pending" for pod in own)
     if not (problem or has_started) and _age_s(job, now) > limits.START_S:
         problem = f"no pod has started: see the events of the Job {job['metadata']['name']} and its pod"
-    return JobSeen(job, "Running", problem=problem)
+    return ObservedJob(job, "Running", problem=problem)
 
 
 def _why_not_started(api: KubernetesApi, job: Json, pods: Sequence[Json], now: str) -> str:
@@ -112,7 +116,7 @@ def _has_running_container(pod: Json) -> bool:
     return any("terminated" not in each.get("state", {}) for each in pod["status"].get("containerStatuses", ()))
 
 
-def _report(pod: Json, container: str) -> Json:
+def _read_result_file(pod: Json, container: str) -> Json:
     """Parse the container's termination message as the JSON result, or build an error from its last log line."""
     text = _terminated_state(pod, container).get("message", "").strip()
     try:

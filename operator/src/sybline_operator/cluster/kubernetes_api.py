@@ -84,7 +84,7 @@ class KubernetesApi:
         """Return an object, or None if it does not exist. Pass an empty namespace for cluster-scoped kinds."""
         try:
             return self._call("get", _path(api_version, kind, namespace, name))
-        except _Absent:
+        except _NotFoundError:
             return None
 
     def list(
@@ -176,7 +176,7 @@ class KubernetesApi:
             options["propagationPolicy"] = "Background"
         try:
             self._write("delete", _path(api_version, kind, namespace, name), options)
-        except _Absent:
+        except _NotFoundError:
             return False
         except ApiError as error:
             if error.status == HTTPStatus.CONFLICT and uid is not None:  # the object with this name has another uid
@@ -197,7 +197,7 @@ class KubernetesApi:
         }
         try:
             self._write("create", f"{_path('v1', 'Pod', namespace, pod)}/eviction", body)
-        except _Absent:
+        except _NotFoundError:
             return True  # it is gone already
         except ApiError as error:
             if error.status == HTTPStatus.TOO_MANY_REQUESTS:
@@ -248,10 +248,10 @@ class KubernetesApi:
             raise ApiError(what, 0, _one_line(error)) from error
         finally:
             self._on_answer(verb, status)
-        return _json(what, status, text, is_read=method == "GET")
+        return _parse_response(what, status, text, is_read=method == "GET")
 
 
-class _Absent(ApiError):
+class _NotFoundError(ApiError):
     """The object or its kind does not exist."""
 
 
@@ -283,7 +283,7 @@ def _path_of(body: Json) -> str:
     return _path(body["apiVersion"], body["kind"], metadata.get("namespace", ""), metadata["name"])
 
 
-def _json(what: str, status: int, text: bytes, *, is_read: bool) -> Json:
+def _parse_response(what: str, status: int, text: bytes, *, is_read: bool) -> Json:
     try:
         answer: Json = json.loads(text)
     except ValueError:
@@ -294,7 +294,7 @@ def _json(what: str, status: int, text: bytes, *, is_read: bool) -> Json:
         return answer
     reason = str(answer.get("message") or text[: limits.STATUS_TEXT_CHARACTERS_MAX])
     reason = _VARYING.sub("", reason)
-    raise (_Absent if status == HTTPStatus.NOT_FOUND else ApiError)(what, status, reason, is_read=is_read)
+    raise (_NotFoundError if status == HTTPStatus.NOT_FOUND else ApiError)(what, status, reason, is_read=is_read)
 
 
 def _one_line(error: Exception) -> str:

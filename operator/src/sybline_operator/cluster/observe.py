@@ -35,13 +35,13 @@ from sybline_operator.names import CLIENT_PORT, KIND, LEFT_ANNOTATION, TEMPLATE_
 from sybline_operator.planning.losses import was_open
 from sybline_operator.planning.observation import (
     NO_DISK_YET,
-    IdentitySeen,
-    MembershipSeen,
-    MemberStatusSeen,
     Observed,
-    PodSeen,
+    ObservedIdentity,
+    ObservedMembership,
+    ObservedMemberStatus,
+    ObservedPod,
+    ObservedStatefulSet,
     StopVerdict,
-    WorkloadSeen,
 )
 from sybline_operator.resource.pod_rules import BROKER
 from sybline_operator.resource.spec import ClusterSpec
@@ -82,7 +82,7 @@ def observe(
     there = {KIND: owner_uid, "StatefulSet": workload_uid}
     pods = _pods(names, api.list("v1", "Pod", namespace, names.selector), now)
     credentials = read_credentials(api.get("v1", "Secret", namespace, names.admin_secret))
-    targets = _targets(pods)
+    targets = _client_addresses(pods)
     admin = new_admin(targets, credentials) if credentials is not None and targets else None
     try:
         found = _workload(workload, owner_uid)
@@ -91,14 +91,14 @@ def observe(
             if is_old or is_greater(storage_size, found.storage_size):
                 found = replace(found, has_old_claim_metadata=is_old, refused=_dry_run_recreation(api, workload))
         if found is not None and len(pods) < found.replicas:
-            found = replace(found, create_error=_create_error(api, namespace, found.uid))
+            found = replace(found, create_error=_last_creation_error(api, namespace, found.uid))
         services = read_services(api, names)
         seen = Observed(names, found, pods)
         seen = replace(
-            seen if admin is None else _ask_members(seen, admin),
+            seen if admin is None else _query_members(seen, admin),
             claims=read_claims(api, names, storage_size, there),
             recorded=recorded(status),
-            revision=_revision(api, names) if workload is None else None,
+            revision=_orphaned_pod_template(api, names) if workload is None else None,
             recovery=read_recovery(api, names, status, now),
             settings_file=_settings_file(api, names),
             has_seed=seed is not None,
@@ -120,7 +120,7 @@ def observe(
             admin.close()
 
 
-def _ask_members(seen: Observed, admin: BrokerAdmin) -> Observed:
+def _query_members(seen: Observed, admin: BrokerAdmin) -> Observed:
     """Add the membership, statuses and stop verdicts that the members report to the observed state."""
     pods, membership = seen.pods, admin.membership()
     away = {each.name for each in membership.members if not each.connected} if membership is not None else set()
@@ -131,17 +131,17 @@ def _ask_members(seen: Observed, admin: BrokerAdmin) -> Observed:
         return replace(seen, shut=shut)
     # Kubernetes counts a pod as ready for a while after its node lost power. Asking it again would only cost time.
     silent = {pod.name for pod in pods if pod.ready and pod.name in away - statuses.keys() - shut}
-    identities = _identities(admin, seen.names, membership, [pod for pod in pods if pod.name not in silent])
-    return replace(seen, shut=shut, identities=identities, verdicts=_verdicts(admin, membership))
+    identities = _fetch_disk_identities(admin, seen.names, membership, [pod for pod in pods if pod.name not in silent])
+    return replace(seen, shut=shut, identities=identities, verdicts=_fetch_stop_verdicts(admin, membership))
 
 
-def _workload(found: Json | None, owner_uid: str) -> WorkloadSeen | None:
+def _workload(found: Json | None, owner_uid: str) -> ObservedStatefulSet | None:
     if found is None:
         return None
     template = found["spec"]["template"]
     claim_template = found["spec"]["volumeClaimTemplates"][0]
     claim = claim_template["spec"]
-    return WorkloadSeen(
+    return ObservedStatefulSet(
         replicas=found["spec"]["replicas"],
         template=template,
         template_hash=template_hash(template),
@@ -179,7 +179,7 @@ def _last_backup(status: Json) -> str:
     return str(taken.get("id") or (status.get("restoredFrom") or {}).get("backup", ""))
 
 
-def _create_error(api: KubernetesApi, namespace: str, workload_uid: str) -> str:
+def _last_creation_error(api: KubernetesApi, namespace: str, workload_uid: str) -> str:
     """Return why the StatefulSet last failed to create a pod or claim, or ""."""
     return last_event(api, namespace, workload_uid, "FailedCreate").rpartition("failed error: ")[2]
 
@@ -189,7 +189,7 @@ def _settings_file(api: KubernetesApi, names: Names) -> str:
     return "" if found is None else str(found.get("data", {}).get(CONFIG_KEY, ""))
 
 
-def _revision(api: KubernetesApi, names: Names) -> Json | None:
+def _orphaned_pod_template(api: KubernetesApi, names: Names) -> Json | None:
     """Return the pod template of a StatefulSet that was deleted and left its pods orphaned, or None.
 
     Its revisions stay as long as its pods. New pods get the old template, even if the spec has changed since.
@@ -203,7 +203,7 @@ def _revision(api: KubernetesApi, names: Names) -> Json | None:
     return max(templates, key=lambda pair: pair[0])[1] if templates else None
 
 
-def _pods(names: Names, found: Iterable[Json], now: str) -> tuple[PodSeen, ...]:
+def _pods(names: Names, found: Iterable[Json], now: str) -> tuple[ObservedPod, ...]:
     """Return the pods of the StatefulSet in order of their ordinals."""
     pods = []
     for pod in found:
@@ -213,7 +213,7 @@ def _pods(names: Names, found: Iterable[Json], now: str) -> tuple[PodSeen, ...]:
     return tuple(sorted(pods, key=lambda pod: pod.ordinal))
 
 
-def parse_pod(pod: Json, ordinal: int, now: str) -> PodSeen:
+def parse_pod(pod: Json, ordinal: int, now: str) -> ObservedPod:
     """Convert a pod of the StatefulSet from JSON."""
     status = pod.get("status", {})
     container = container_status(pod, BROKER)
@@ -234,7 +234,7 @@ def parse_pod(pod: Json, ordinal: int, now: str) -> PodSeen:
         trouble = f"{node} does not respond"
     elif is_gated:
         trouble = trouble or str(readiness.get("message", ""))
-    return PodSeen(
+    return ObservedPod(
         name=pod["metadata"]["name"],
         ordinal=ordinal,
         uid=pod["metadata"]["uid"],
@@ -277,13 +277,13 @@ def _unchanged_s(status: Json, now: str) -> float:
     return min((seconds_between(moment, now) for moment in moments), default=math.inf)
 
 
-def _targets(pods: tuple[PodSeen, ...]) -> list[str]:
+def _client_addresses(pods: tuple[ObservedPod, ...]) -> list[str]:
     """Return the client addresses of the running members, ready ones first."""
     asked = sorted((pod for pod in pods if pod.ip and pod.running), key=lambda pod: not pod.ready)
     return [_client_address(pod) for pod in asked]
 
 
-def _client_address(pod: PodSeen) -> str:
+def _client_address(pod: ObservedPod) -> str:
     return join_address(pod.ip, CLIENT_PORT)
 
 
@@ -312,9 +312,9 @@ def _describe_lockout(names: Names, credentials: Credentials | None, admin: Brok
     )
 
 
-def _identities(
-    admin: BrokerAdmin, names: Names, membership: MembershipSeen, pods: Iterable[PodSeen]
-) -> dict[str, IdentitySeen]:
+def _fetch_disk_identities(
+    admin: BrokerAdmin, names: Names, membership: ObservedMembership, pods: Iterable[ObservedPod]
+) -> dict[str, ObservedIdentity]:
     """Query the member identity of each running pod whose member is not connected to the leader.
 
     Connected members are already identified. Stale DNS may point to another pod, so a response is accepted only if its
@@ -328,14 +328,16 @@ def _identities(
     return {name: identity for name, identity in found.items() if identity is not None and identity.name == name}
 
 
-def _verdicts(admin: BrokerAdmin, membership: MembershipSeen) -> dict[int, StopVerdict]:
+def _fetch_stop_verdicts(admin: BrokerAdmin, membership: ObservedMembership) -> dict[int, StopVerdict]:
     return {member.id: admin.may_stop(member.id) for member in membership.members}
 
 
-def _statuses(admin: BrokerAdmin, pods: Iterable[PodSeen], away: Collection[str] = ()) -> dict[str, MemberStatusSeen]:
+def _statuses(
+    admin: BrokerAdmin, pods: Iterable[ObservedPod], away: Collection[str] = ()
+) -> dict[str, ObservedMemberStatus]:
     """Query each member's status at its own pod. `away` names the members that are disconnected from the leader."""
 
-    def ask(pod: PodSeen) -> MemberStatusSeen | None:
+    def ask(pod: ObservedPod) -> ObservedMemberStatus | None:
         address = _client_address(pod)
         status = admin.member_status(address)
         if status is None and pod.ready and address not in admin.refused_at and pod.name not in away:

@@ -13,14 +13,14 @@ from sybline_operator.kubernetes_values import condition_age_s
 from sybline_operator.manifests.common import Wanted, metadata
 from sybline_operator.manifests.configuration import ORDER_KEY
 from sybline_operator.names import Names
-from sybline_operator.planning.observation import FenceTarget, RecoveryRecord, RecoverySeen
+from sybline_operator.planning.observation import FenceTarget, ObservedRecovery, RecoveryRecord
 from sybline_operator.planning.recovery import COMPLETED
 
 RECORD_KEY: Final = "record"
 CANCELLED_KEY: Final = "takenBack"
 
 
-def read_recovery(api: KubernetesApi, names: Names, status: Json, now: str) -> RecoverySeen:
+def read_recovery(api: KubernetesApi, names: Names, status: Json, now: str) -> ObservedRecovery:
     """Return the progress of a recovery, and how long there has been no quorum.
 
     `status` is the resource's status as the last reconcile wrote it.
@@ -32,7 +32,7 @@ def read_recovery(api: KubernetesApi, names: Names, status: Json, now: str) -> R
     reported = status.get("recovery", {})
     data: Json = (found or {}).get("data") or {}
     record, cancelled_request = _read(data.get(RECORD_KEY, "")), data.get(CANCELLED_KEY, "")
-    return RecoverySeen(
+    return ObservedRecovery(
         record=record,
         is_ordered=ORDER_KEY in data,
         is_unreadable=found is not None and record is None and not cancelled_request,
@@ -54,7 +54,7 @@ def config_map(wanted: Wanted, record: RecoveryRecord) -> Json:
     }
 
 
-def order_patch(record: RecoveryRecord) -> Json:
+def recovery_file_patch(record: RecoveryRecord) -> Json:
     """Return the patch that adds the recovery file, which makes the survivor the sole voter."""
     order = {
         "member": record.member,

@@ -20,7 +20,7 @@ from sybline_operator.manifests.common import Wanted, is_ours
 from sybline_operator.names import RESTORE_ANNOTATION
 from sybline_operator.planning.decision import Plan
 from sybline_operator.planning.losses import majority
-from sybline_operator.planning.observation import ClaimSeen, Observed
+from sybline_operator.planning.observation import Observed, ObservedClaim
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import PermitFounding, SetReplicas
 from sybline_operator.resource.backup import RestoreSource
@@ -73,7 +73,7 @@ class Restore:
         reach("after-CreateRestoreClaim")
         return f"creating {self._names.claim(0)} for the restore"
 
-    def _run_restore_job(self, claim: ClaimSeen, source: RestoreSource | None) -> Plan:
+    def _run_restore_job(self, claim: ObservedClaim, source: RestoreSource | None) -> Plan:
         api, names = self._api, self._names
         if source is None or claim.requested_bytes < bytes_of(self._wanted.spec.storage.size):
             self._delete_job()
@@ -101,7 +101,7 @@ class Restore:
             return Plan(waiting=f"the restore fails and is retried: {job.problem}", refusal=Refusal.RESTORE_FAILED)
         return restoring
 
-    def _finish(self, claim: ClaimSeen, result: Json) -> None:
+    def _finish(self, claim: ObservedClaim, result: Json) -> None:
         backup = result.get("backup") or {}
         row = {"backup": backup.get("id", ""), "time": backup.get("time"), "clusterId": backup.get("cluster_id")}
         if expiring := result.get("expiring_messages"):

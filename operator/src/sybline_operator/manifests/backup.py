@@ -71,7 +71,7 @@ def _cron_job(wanted: Wanted, backup: Backup, job: Json, schedule: str, *, is_su
     }
 
 
-def requested_job(wanted: Wanted, backup: Backup, request: Json) -> Json:
+def on_demand_backup_job(wanted: Wanted, backup: Backup, request: Json) -> Json:
     """Return the Job of a SyblineBackup, which owns it."""
     about = request["metadata"]
     flags = [flag for field, flag in (("full", "--full"), ("pinned", "--pin")) if request["spec"].get(field)]
@@ -125,11 +125,11 @@ def restore_job(wanted: Wanted, source: RestoreSource, *, voters: int) -> Json:
     pod["containers"][0]["volumeMounts"].append({"name": "data", "mountPath": "/data"})
     pod["containers"][0]["env"] += pepper_variables(wanted)
     if spec.max_state_version:
-        _hold_state_version(template, spec.max_state_version)
+        _cap_state_version(template, spec.max_state_version)
     return _job(wanted, names.restore_job, _job_spec(template, source.timeout))
 
 
-def _hold_state_version(template: Json, version: int) -> None:
+def _cap_state_version(template: Json, version: int) -> None:
     """Pass `max_state_version` in an optional config file, because older images would reject it as a flag."""
     files = {CONFIG_KEY: "{}", OPTIONAL_CONFIG_KEY: f"member: {{max_state_version: {version}}}"}
     template["metadata"]["annotations"] |= {f"{GROUP}/{name}": text for name, text in files.items()}

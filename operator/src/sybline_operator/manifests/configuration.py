@@ -121,7 +121,7 @@ def _select_settings(settings: Mapping[str, Any], *, live: bool) -> Json:
         chosen = {
             name: value
             for name, value in keys.items()
-            if _is_live(section, name) == live and (section, name) not in _OPTIONAL_KEYS
+            if _is_reloadable(section, name) == live and (section, name) not in _OPTIONAL_KEYS
         }
         if chosen:
             part[section] = chosen
@@ -137,7 +137,7 @@ def _optional_file(wanted: Wanted, starting_with: Json | None) -> str:
     return yaml.safe_dump(tree, sort_keys=True)
 
 
-def _is_live(section: str, name: str) -> bool:
+def _is_reloadable(section: str, name: str) -> bool:
     key = KEYS.get(f"{section}.{name}")
     return key is not None and key.is_live
 

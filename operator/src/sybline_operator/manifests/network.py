@@ -136,7 +136,7 @@ def read_endpoints(services: Sequence[Json]) -> dict[str, str | None]:
         for port in service["spec"].get("ports", ()):
             name = port.get("name", "")
             inside.setdefault(name, f"{about['name']}.{about['namespace']}.svc:{port['port']}")
-            if address := _outside_address(service, port):
+            if address := _external_address(service, port):
                 outside.setdefault(name, address)
     return {
         "rest": inside.get("rest"),
@@ -148,7 +148,7 @@ def read_endpoints(services: Sequence[Json]) -> dict[str, str | None]:
     }
 
 
-def _outside_address(service: Json, port: Json) -> str | None:
+def _external_address(service: Json, port: Json) -> str | None:
     """Return the address of a port for clients outside Kubernetes, or None if there is none yet."""
     for ingress in service.get("status", {}).get("loadBalancer", {}).get("ingress", ()):
         return join_address(ingress.get("hostname") or ingress["ip"], port["port"])

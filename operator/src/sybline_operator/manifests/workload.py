@@ -197,7 +197,7 @@ def _pod(wanted: Wanted) -> Json:
         "enableServiceLinks": False,
         "terminationGracePeriodSeconds": STOP_S + math.ceil(drain_s(wanted)),
         "securityContext": {**pod_security(wanted), "fsGroupChangePolicy": "OnRootMismatch"},
-        "topologySpreadConstraints": _spread(wanted) if spread is None else spread,
+        "topologySpreadConstraints": _topology_spread(wanted) if spread is None else spread,
         "containers": [_container(wanted), *(restricted(extra) for extra in spec.pod_template.containers)],
         "volumes": [
             {"name": "config", "configMap": {"name": names.config_map}},
@@ -222,7 +222,7 @@ def _pod(wanted: Wanted) -> Json:
     return pod
 
 
-def _spread(wanted: Wanted) -> list[Json]:
+def _topology_spread(wanted: Wanted) -> list[Json]:
     """Return the default topology spread constraints, because members on one node fail together."""
     return [
         {
@@ -254,7 +254,7 @@ def _container(wanted: Wanted) -> Json:
         "imagePullPolicy": wanted.spec.image_pull_policy,
         "args": ["serve", "--config", f"{CONFIG_DIRECTORY}/{CONFIG_KEY}"],
         "env": [
-            {"name": "SYBLINE_MEMBER__NAME", "valueFrom": _field("metadata.name")},
+            {"name": "SYBLINE_MEMBER__NAME", "valueFrom": _field_ref("metadata.name")},
             {
                 "name": "SYBLINE_MEMBER__ADDRESS",
                 "value": f"$(SYBLINE_MEMBER__NAME).{names.peer_service}.{names.namespace}.svc:{PEER_PORT}",
@@ -320,7 +320,7 @@ def _recovery_volume(names: Names) -> Json:
     return {"name": "recovery", "configMap": source}
 
 
-def _field(path: str) -> Json:
+def _field_ref(path: str) -> Json:
     return {"fieldRef": {"fieldPath": path}}
 
 
@@ -354,21 +354,21 @@ def _optional_volumes(wanted: Wanted) -> Iterator[tuple[str, Json]]:
             {"configMap": {"name": "kube-root-ca.crt"}},
         ]
     if login:
-        yield LOGIN_DIRECTORY, _projected(LOGIN_VOLUME, login)
+        yield LOGIN_DIRECTORY, _projected_volume(LOGIN_VOLUME, login)
     if redis := list(map(_secret_source, redis_values(spec.sessions))):
-        yield REDIS_DIRECTORY, _projected(REDIS_VOLUME, redis)
+        yield REDIS_DIRECTORY, _projected_volume(REDIS_VOLUME, redis)
     if (given := spec.definitions) is not None:
         # If both have a key, the last source wins.
         sources: list[Json] = [{"secret": {"name": given.secret_name}}] if given.secret_name else []
         sources += [{"configMap": {"name": given.config_map_name}}] if given.config_map_name else []
-        yield DEFINITIONS_DIRECTORY, _projected(DEFINITIONS_VOLUME, sources)
+        yield DEFINITIONS_DIRECTORY, _projected_volume(DEFINITIONS_VOLUME, sources)
 
 
 def _secret_source(value: SecretValue) -> Json:
     return {"secret": {"name": value.secret, "items": [{"key": value.key, "path": value.file}]}}
 
 
-def _projected(name: str, sources: list[Json]) -> Json:
+def _projected_volume(name: str, sources: list[Json]) -> Json:
     return {"name": name, "projected": {"defaultMode": 0o440, "sources": sources}}
 
 

@@ -13,7 +13,7 @@ from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of
 from sybline_operator.manifests.common import Wanted
 from sybline_operator.names import KIND
-from sybline_operator.planning.observation import ClaimSeen, Observed
+from sybline_operator.planning.observation import Observed, ObservedClaim
 from sybline_operator.planning.steps import ExpandClaim, ReplaceWorkload
 
 
@@ -25,7 +25,7 @@ def next_step(size: str, seen: Observed) -> ExpandClaim | ReplaceWorkload | None
     if small:
         return ExpandClaim(small[0].name, small[0].uid, size)
     workload = seen.workload
-    if workload is None or bytes_of(workload.storage_size) >= bytes_of(size) or waited_for(size, seen):
+    if workload is None or bytes_of(workload.storage_size) >= bytes_of(size) or describe_pending_expansion(size, seen):
         return None
     return ReplaceWorkload(workload.uid, size)
 
@@ -59,7 +59,7 @@ def expansion_blocker(size: str, seen: Observed) -> str:
     )
 
 
-def waited_for(size: str, seen: Observed) -> str:
+def describe_pending_expansion(size: str, seen: Observed) -> str:
     """Describe the first volume that is still being expanded, or return "" if there is none."""
     for claim in _claims_in_use(seen):
         if claim.capacity_bytes < bytes_of(size) <= claim.requested_bytes:
@@ -80,18 +80,18 @@ def template_size(size: str, seen: Observed) -> str:
     return str(smallest) if smallest < bytes_of(size) else size
 
 
-def _undersized_claims(size: str, seen: Observed) -> list[ClaimSeen]:
+def _undersized_claims(size: str, seen: Observed) -> list[ObservedClaim]:
     return [claim for claim in _claims_in_use(seen) if claim.requested_bytes < bytes_of(size)]
 
 
-def _claims_in_use(seen: Observed) -> list[ClaimSeen]:
+def _claims_in_use(seen: Observed) -> list[ObservedClaim]:
     """Return the expandable PVCs of current and desired pods, excluding those left over from a scale-down."""
     if seen.workload is None and not seen.retained_pods:  # all pods were deleted, and all come back
-        return [claim for claim in seen.claims.values() if claim.is_growable]
+        return [claim for claim in seen.claims.values() if claim.is_expandable]
     wanted = range(seen.workload.replicas) if seen.workload is not None else ()
     ordinals = sorted({*wanted, *(pod.ordinal for pod in seen.retained_pods)})
     found = (seen.claims.get(seen.names.claim(ordinal)) for ordinal in ordinals)
-    return [claim for claim in found if claim is not None and claim.is_growable]
+    return [claim for claim in found if claim is not None and claim.is_expandable]
 
 
 def owner_patches(wanted: Wanted, seen: Observed) -> Iterator[tuple[str, Json]]:
@@ -108,7 +108,7 @@ def owner_patches(wanted: Wanted, seen: Observed) -> Iterator[tuple[str, Json]]:
             yield claim.name, {"metadata": about}
 
 
-def _belongs_to_member(claim: ClaimSeen, seen: Observed) -> bool:
+def _belongs_to_member(claim: ObservedClaim, seen: Observed) -> bool:
     """Return whether a PVC belongs to a current or former member, rather than being user-created.
 
     Before the bootstrap, a matching name proves nothing, because the PVC may belong to another application.

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from sybline_operator.json_object import Json
-from sybline_operator.planning.observation import MemberSeen, MembershipSeen, Observed
+from sybline_operator.planning.observation import Observed, ObservedMember, ObservedMembership
 
 TOO_FEW_VOTERS: Final = "TooFewVoters"  # The condition reason until a majority first votes.
 
@@ -32,7 +32,7 @@ class Tolerance:
         return {
             "nodes": self.nodes,
             "disks": self.disks,
-            "summary": f"{_count(self.nodes, 'node')}, {_count(self.disks, 'disk')}",
+            "summary": f"{_format_count(self.nodes, 'node')}, {_format_count(self.disks, 'disk')}",
         }
 
 
@@ -54,15 +54,15 @@ def tolerated_by_placement(seen: Observed) -> int:
     return _tolerated_nodes(seen.voters, majority(len(seen.voters)), seen)
 
 
-def shared_nodes(seen: Observed) -> dict[str, list[MemberSeen]]:
+def shared_nodes(seen: Observed) -> dict[str, list[ObservedMember]]:
     """Return the nodes that have more than one voter, with these voters."""
-    found: dict[str, list[MemberSeen]] = {}
+    found: dict[str, list[ObservedMember]] = {}
     for voter in seen.voters:
         found.setdefault(_node_of(voter, seen), []).append(voter)
     return {node: voters for node, voters in sorted(found.items()) if len(voters) > 1}
 
 
-def _tolerated_nodes(voters: Iterable[MemberSeen], needed: int, seen: Observed) -> int:
+def _tolerated_nodes(voters: Iterable[ObservedMember], needed: int, seen: Observed) -> int:
     """Return how many nodes may fail while enough voters stay. The nodes with the most voters fail first."""
     on_each = sorted(Counter(_node_of(voter, seen) for voter in voters).values(), reverse=True)
     left, gone = sum(on_each), 0
@@ -74,13 +74,13 @@ def _tolerated_nodes(voters: Iterable[MemberSeen], needed: int, seen: Observed) 
     return gone
 
 
-def _node_of(voter: MemberSeen, seen: Observed) -> str:
+def _node_of(voter: ObservedMember, seen: Observed) -> str:
     """Return the node of a member. If it is not known, the member counts as alone on its node."""
     pod = seen.pod_named(voter.name)
     return pod.node if pod is not None and pod.node else voter.name
 
 
-def _count(number: int, what: str) -> str:
+def _format_count(number: int, what: str) -> str:
     return f"{number or 'no'} {what}{'s' if number > 1 else ''}"
 
 
@@ -126,19 +126,19 @@ def pods_needed(replicas: int, seen: Observed) -> int | None:
     if len(membership.members) == replicas == 2:
         return 1  # two members never tolerate a loss, so a drain that waited for that would never end
     pods = sum(member.voter or seen.may_still_join(member) for member in seen.own_members)
-    pods += _ready_without_member(membership, seen)
+    pods += _count_ready_pods_without_member(membership, seen)
     if not membership.committed:
         return pods
     slack = nominal_tolerance(len(membership.voters)) - _count_hidden_unhealthy(membership, seen)
     return pods - max(0, slack)
 
 
-def _ready_without_member(membership: MembershipSeen, seen: Observed) -> int:
+def _count_ready_pods_without_member(membership: ObservedMembership, seen: Observed) -> int:
     """Return how many ready pods have no member, because it was removed or has not joined yet."""
     return sum(pod.ready and not membership.named(pod.name) for pod in seen.pods)
 
 
-def _count_hidden_unhealthy(membership: MembershipSeen, seen: Observed) -> int:
+def _count_hidden_unhealthy(membership: ObservedMembership, seen: Observed) -> int:
     """Count unhealthy or lagging voters that the disruption budget misses: those with ready pods, and external ones."""
     ready = {pod.name for pod in seen.pods if pod.ready}
     return sum(

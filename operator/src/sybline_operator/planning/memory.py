@@ -9,7 +9,7 @@ from sybline_operator.planning.troubles import Trouble
 _RAISE = "raise spec.resources.limits.memory"
 
 
-def memory_trouble(seen: Observed, spec_limit: str) -> Trouble | None:
+def find_memory_warning(seen: Observed, spec_limit: str) -> Trouble | None:
     """Return the warning about the members' memory, or None. `spec_limit` is "" if the spec sets no limit.
 
     The limits of the pods count, because a LimitRange may have set them, and a new limit applies only after a restart.

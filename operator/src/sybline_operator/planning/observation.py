@@ -16,7 +16,7 @@ NO_DISK_YET: Final = "unbound immediate PersistentVolumeClaims"
 
 
 @dataclass(frozen=True, slots=True)
-class PodSeen:
+class ObservedPod:
     """A pod of the StatefulSet."""
 
     name: str
@@ -40,7 +40,7 @@ class PodSeen:
 
 
 @dataclass(frozen=True, slots=True)
-class WorkloadSeen:
+class ObservedStatefulSet:
     """The observed state of the StatefulSet."""
 
     replicas: int
@@ -61,7 +61,7 @@ class WorkloadSeen:
 
 
 @dataclass(frozen=True, slots=True)
-class ClaimSeen:
+class ObservedClaim:
     """A PersistentVolumeClaim."""
 
     name: str
@@ -80,13 +80,13 @@ class ClaimSeen:
     version: str = ""  # resourceVersion
 
     @property
-    def is_growable(self) -> bool:
+    def is_expandable(self) -> bool:
         """Return whether the claim is bound and not being deleted, as expansion requires."""
         return self.bound and not self.deleting
 
 
 @dataclass(frozen=True, slots=True)
-class IdentitySeen:
+class ObservedIdentity:
     """The identity that is stored on the disk of a pod."""
 
     id: int
@@ -95,7 +95,7 @@ class IdentitySeen:
 
 
 @dataclass(frozen=True, slots=True)
-class Recorded:
+class RecordedMember:
     """A member's name and PVC UID, as last recorded in `status.members`."""
 
     name: str
@@ -103,7 +103,7 @@ class Recorded:
 
 
 @dataclass(frozen=True, slots=True)
-class IntegritySeen:
+class ObservedIntegrity:
     """What a member reports about damage and repairs."""
 
     damaged_files: int = 0
@@ -116,7 +116,7 @@ class IntegritySeen:
 
 
 @dataclass(frozen=True, slots=True)
-class MemberSeen:
+class ObservedMember:
     """A member of the configuration, as the leader sees it."""
 
     id: int
@@ -129,7 +129,7 @@ class MemberSeen:
     caught_up: bool
     lag_entries: int | None
     unhealthy_because: str = ""  # the problems that it reports itself
-    integrity: IntegritySeen | None = None
+    integrity: ObservedIntegrity | None = None
 
     @property
     def rough_lag(self) -> int | None:
@@ -143,29 +143,29 @@ class MemberSeen:
 
 
 @dataclass(frozen=True, slots=True)
-class MembershipSeen:
+class ObservedMembership:
     """The cluster membership as reported by the leader and confirmed by a quorum."""
 
     version: int
     cluster_uid: int
     committed: bool
     term: int
-    members: tuple[MemberSeen, ...]
+    members: tuple[ObservedMember, ...]
     state_version: int = 0  # Version of the replicated state; 0 if the members' release does not report it.
     state_version_held_back_because: str = ""  # Names the members that prevent a higher version, if any.
     voters_awaited: int = 0  # Members reject publishes until this many vote; 0 if they accept them.
 
     @property
-    def voters(self) -> tuple[MemberSeen, ...]:
+    def voters(self) -> tuple[ObservedMember, ...]:
         return tuple(member for member in self.members if member.voter)
 
-    def named(self, name: str) -> tuple[MemberSeen, ...]:
+    def named(self, name: str) -> tuple[ObservedMember, ...]:
         """Return the members of that name: more than one while a disk is being replaced."""
         return tuple(member for member in self.members if member.name == name)
 
 
 @dataclass(frozen=True, slots=True)
-class ConfiguredSeen:
+class ConfiguredMember:
     """A member as listed in a Raft configuration."""
 
     id: int
@@ -174,7 +174,7 @@ class ConfiguredSeen:
 
 
 @dataclass(frozen=True, slots=True)
-class MemberStatusSeen:
+class ObservedMemberStatus:
     """The status that a member reports about itself, also without a leader."""
 
     id: int
@@ -192,7 +192,7 @@ class MemberStatusSeen:
     settings_pending: tuple[str, ...]  # keys that wait for a restart
     settings_refused_because: str  # Empty if the file was applied.
     last_log_term: int = 0  # The term of its last entry.
-    configured: tuple[ConfiguredSeen, ...] = ()  # Its latest configuration, committed or not.
+    configured: tuple[ConfiguredMember, ...] = ()  # Its latest configuration, committed or not.
     alarms: tuple[str, ...] = ()  # Resources with an active alarm, such as disk.
     settings_outweighed: tuple[str, ...] = ()  # Configured values that the cluster overrides.
     session_store_unreachable_because: str = ""  # Empty while logins work.
@@ -240,7 +240,7 @@ class RecoveryRecord:
 
 
 @dataclass(frozen=True, slots=True)
-class RecoverySeen:
+class ObservedRecovery:
     """The progress of a recovery."""
 
     record: RecoveryRecord | None = None  # None unless a recovery is in progress.
@@ -256,17 +256,17 @@ class Observed:
     """The observed state from which a plan is made."""
 
     names: Names
-    workload: WorkloadSeen | None
-    pods: tuple[PodSeen, ...] = ()
-    membership: MembershipSeen | None = None
-    identities: Mapping[str, IdentitySeen] = field(default_factory=dict)  # By pod; omits connected members.
+    workload: ObservedStatefulSet | None
+    pods: tuple[ObservedPod, ...] = ()
+    membership: ObservedMembership | None = None
+    identities: Mapping[str, ObservedIdentity] = field(default_factory=dict)  # By pod; omits connected members.
     verdicts: Mapping[int, StopVerdict] = field(default_factory=dict)  # by member id
-    statuses: Mapping[str, MemberStatusSeen] = field(default_factory=dict)  # by pod
+    statuses: Mapping[str, ObservedMemberStatus] = field(default_factory=dict)  # by pod
     shut: frozenset[str] = frozenset()  # Pods whose members reject the operator's credentials.
-    claims: Mapping[str, ClaimSeen] = field(default_factory=dict)  # by name
-    recorded: Mapping[int, Recorded] = field(default_factory=dict)  # by member id
+    claims: Mapping[str, ObservedClaim] = field(default_factory=dict)  # by name
+    recorded: Mapping[int, RecordedMember] = field(default_factory=dict)  # by member id
     revision: Json | None = None  # pod template of a StatefulSet that is gone and left its pods
-    recovery: RecoverySeen = RecoverySeen()
+    recovery: ObservedRecovery = ObservedRecovery()
     settings_file: str = ""  # the members' configuration file, as the API server has it
     has_seed: bool = False  # The seed ConfigMap exists, which permits the bootstrap.
     locked_out: str = ""  # Why the operator cannot log in; members may still be serving.
@@ -285,21 +285,21 @@ class Observed:
         return self.membership is not None or (bool(self.locked_out) and any(pod.ready for pod in self.pods))
 
     @property
-    def members(self) -> tuple[MemberSeen, ...]:
+    def members(self) -> tuple[ObservedMember, ...]:
         """Return the members, or () if no leader has a quorum."""
         return self.membership.members if self.membership is not None else ()
 
     @property
-    def voters(self) -> tuple[MemberSeen, ...]:
+    def voters(self) -> tuple[ObservedMember, ...]:
         return self.membership.voters if self.membership is not None else ()
 
     @property
-    def own_members(self) -> tuple[MemberSeen, ...]:
+    def own_members(self) -> tuple[ObservedMember, ...]:
         """Return the members whose pods belong to the StatefulSet."""
         return tuple(member for member in self.members if self.names.ordinal(member.name) is not None)
 
     @property
-    def retained_pods(self) -> tuple[PodSeen, ...]:
+    def retained_pods(self) -> tuple[ObservedPod, ...]:
         """Return the pods that scaling down does not remove."""
         if self.workload is None:
             return tuple(pod for pod in self.pods if not pod.terminating)
@@ -316,7 +316,7 @@ class Observed:
         silent = {member.name for member in self.members if not (member.healthy or member.unhealthy_because)}
         return sum(pod.ready and pod.name not in silent for pod in self.pods)
 
-    def own_status(self, member: int, name: str) -> MemberStatusSeen | None:
+    def own_status(self, member: int, name: str) -> ObservedMemberStatus | None:
         """Return the status of a member, or None if its pod does not respond, or responds for another member."""
         status = self.statuses.get(name)
         return status if status is not None and status.id == member else None
@@ -328,7 +328,7 @@ class Observed:
             return False
         return claim.uid != known.claim_uid
 
-    def may_still_join(self, learner: MemberSeen) -> bool:
+    def may_still_join(self, learner: ObservedMember) -> bool:
         """Return whether a learner responds, or its pod may still be starting."""
         pod = self.pod_named(learner.name)
         return learner.healthy or (pod is not None and not pod.is_lost and pod.unready_s < limits.STUCK_S)
@@ -361,8 +361,8 @@ class Observed:
         status = self.statuses.get(pod)
         return status is not None and status.is_new
 
-    def pod(self, ordinal: int) -> PodSeen | None:
+    def pod(self, ordinal: int) -> ObservedPod | None:
         return next((pod for pod in self.pods if pod.ordinal == ordinal), None)
 
-    def pod_named(self, name: str) -> PodSeen | None:
+    def pod_named(self, name: str) -> ObservedPod | None:
         return next((pod for pod in self.pods if pod.name == name), None)

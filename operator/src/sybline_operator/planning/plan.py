@@ -14,7 +14,7 @@ from sybline_operator.planning import disks, recovery
 from sybline_operator.planning.bootstrap import next_bootstrap_step
 from sybline_operator.planning.decision import Goal, Plan
 from sybline_operator.planning.losses import may_accept_clients
-from sybline_operator.planning.observation import IdentitySeen, MemberSeen, MembershipSeen, Observed
+from sybline_operator.planning.observation import Observed, ObservedIdentity, ObservedMember, ObservedMembership
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.repair import repair_pods
 from sybline_operator.planning.rolling import (
@@ -38,7 +38,7 @@ from sybline_operator.planning.steps import (
     WriteTemplate,
 )
 
-_Rule = Callable[["Goal", Observed, MembershipSeen], Plan | None]
+_Rule = Callable[["Goal", Observed, ObservedMembership], Plan | None]
 _COPY: Final = "its claim was created again: the disk may be an older copy"
 
 
@@ -56,13 +56,13 @@ def make_plan(goal: Goal, seen: Observed) -> Plan:
         or _relabel_claims(seen)
         or next_bootstrap_step(goal, seen)
         or repair_pods(goal, seen)
-        or _expand(goal, seen)
+        or _expand_volumes(goal, seen)
     )
     if early is not None:
         return early
     membership = seen.membership
     if membership is None:
-        return _without_quorum(seen)
+        return _plan_without_quorum(seen)
     if seen.bootstrapped_uid and membership.cluster_uid != seen.bootstrapped_uid:
         return _reject_foreign_cluster(seen, membership)
     if not membership.committed:
@@ -75,7 +75,7 @@ def make_plan(goal: Goal, seen: Observed) -> Plan:
 
 
 # --- a lost quorum ---
-def _without_quorum(seen: Observed) -> Plan:
+def _plan_without_quorum(seen: Observed) -> Plan:
     if seen.locked_out:
         return Plan(waiting=seen.locked_out, refusal=Refusal.LOGIN_REFUSED)
     if seen.recovery.record is not None:
@@ -105,7 +105,7 @@ def _lacks_quorum_for_long(seen: Observed) -> bool:
     return min(without_s, max((pod.running_s for pod in seen.pods), default=0.0)) >= limits.START_S
 
 
-def _reject_foreign_cluster(seen: Observed, membership: MembershipSeen) -> Plan:
+def _reject_foreign_cluster(seen: Observed, membership: ObservedMembership) -> Plan:
     text = (
         f"the members that respond belong to cluster {membership.cluster_uid}, not to {seen.bootstrapped_uid}, which "
         "was bootstrapped here: find out why; if they were recovered by hand, empty status.clusterUid"
@@ -119,7 +119,7 @@ def _relabel_claims(seen: Observed) -> Plan | None:
     return None if step is None else Plan(step)
 
 
-def _expand(goal: Goal, seen: Observed) -> Plan | None:
+def _expand_volumes(goal: Goal, seen: Observed) -> Plan | None:
     """Expand volumes first, because a full disk may be the cause of a lost quorum or of any other wait."""
     step = disks.next_step(goal.storage_size, seen)
     if step is not None:
@@ -132,14 +132,16 @@ def _report_blocked_expansion(goal: Goal, seen: Observed) -> Plan | None:
     return Plan(waiting=text, refusal=Refusal.DISK_CANNOT_GROW) if text else None
 
 
-def _await_expansion(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
+def _await_expansion(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
     """Wait for volume expansion to finish. This rule has low priority, because no other step depends on it."""
-    waited_for = disks.waited_for(goal.storage_size, seen)
-    return _report_blocked_expansion(goal, seen) or (Plan(waiting=waited_for) if waited_for else None)
+    describe_pending_expansion = disks.describe_pending_expansion(goal.storage_size, seen)
+    return _report_blocked_expansion(goal, seen) or (
+        Plan(waiting=describe_pending_expansion) if describe_pending_expansion else None
+    )
 
 
 # --- members ---
-def _repair_addresses(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
+def _repair_addresses(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
     """Restore the address of a member that was changed by hand, because the other members connect to that address."""
     taken = {member.address for member in membership.members}
     for member in seen.own_members:
@@ -149,14 +151,14 @@ def _repair_addresses(goal: Goal, seen: Observed, membership: MembershipSeen) ->
     return None
 
 
-def _enable_publishes(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
+def _enable_publishes(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
     """Let a new cluster accept publishes if it still awaits voters, but has enough because `replicas` was lowered."""
     if membership.voters_awaited and may_accept_clients(goal.replicas, seen):
         return Plan(TakeMessages(membership.version))
     return None
 
 
-def _replace_lost_disks(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
+def _replace_lost_disks(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
     """Remove a member whose pod came back with another disk. The new disk joins as a learner."""
     for member in membership.members:
         found = seen.identities.get(member.name)
@@ -170,7 +172,7 @@ def _replace_lost_disks(goal: Goal, seen: Observed, membership: MembershipSeen) 
     return None
 
 
-def _replace_restored_members(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
+def _replace_restored_members(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
     """Remove a member whose disk may be an older copy; it joins again as a learner.
 
     The copy may lack votes and entries that the member acknowledged, so the member must not vote until it has caught
@@ -179,7 +181,7 @@ def _replace_restored_members(goal: Goal, seen: Observed, membership: Membership
     """
     if len(membership.members) == 1 or _learners(goal, seen):
         return None
-    if _grow(goal, seen, membership) is not None:
+    if _scale_up(goal, seen, membership) is not None:
         return None
     for member in sorted(membership.members, key=lambda each: each.leads):
         if _has_restored_disk(member, seen):
@@ -187,12 +189,12 @@ def _replace_restored_members(goal: Goal, seen: Observed, membership: Membership
     return None
 
 
-def _has_restored_disk(member: MemberSeen, seen: Observed) -> bool:
+def _has_restored_disk(member: ObservedMember, seen: Observed) -> bool:
     is_its_own = seen.own_status(member.id, member.name) is not None
     return is_its_own and seen.has_replaced_claim(member.id, member.name)
 
 
-def _explain_disk_change(seen: Observed, member: MemberSeen) -> str:
+def _explain_disk_change(seen: Observed, member: ObservedMember) -> str:
     """Explain why a member's volume has changed, by comparing its current and recorded PVC UIDs."""
     claim = seen.claims.get(seen.names.claim_of(member.name))
     known = seen.recorded.get(member.id)
@@ -203,7 +205,7 @@ def _explain_disk_change(seen: Observed, member: MemberSeen) -> str:
     return "because its claim was created again"
 
 
-def _promote(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
+def _promote(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
     """Promote learners before starting anything else, one at a time.
 
     Do not wait for a learner that may never arrive: the next lost member must still be replaced.
@@ -213,7 +215,7 @@ def _promote(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | N
     """
     learners = _learners(goal, seen)
     if len(learners) == 1 and len(membership.voters) == 1 and goal.replicas > 2:
-        joins = _grow(goal, seen, membership)
+        joins = _scale_up(goal, seen, membership)
         if joins is not None and joins.refusal is None:
             return joins
     learners = [each for each in learners if seen.may_still_join(each)]
@@ -234,7 +236,7 @@ def _promote(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | N
     return Plan(waiting=f"{member.name} catches up, lag {lag}")
 
 
-def _learners(goal: Goal, seen: Observed) -> list[MemberSeen]:
+def _learners(goal: Goal, seen: Observed) -> list[ObservedMember]:
     """Return the learners that are to become voters."""
     return [
         member
@@ -243,24 +245,24 @@ def _learners(goal: Goal, seen: Observed) -> list[MemberSeen]:
     ]
 
 
-def _await_learner(learner: MemberSeen, seen: Observed) -> Plan:
+def _await_learner(learner: ObservedMember, seen: Observed) -> Plan:
     text = f"{learner.name} must catch up, but the leader cannot reach it"
     return plan_wait_for_pod(text, seen.pod_named(learner.name))
 
 
-def _await_learners(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
+def _await_learners(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
     """Wait for a learner that may never catch up, but only when no other step is left."""
     learners = _learners(goal, seen)
     return _await_learner(learners[0], seen) if learners else None
 
 
-def _add_before_removing(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
+def _add_before_removing(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
     """Add the members that will stay before other members leave. Otherwise too few may be left for a quorum."""
-    plan = _grow(goal, seen, membership)
+    plan = _scale_up(goal, seen, membership)
     return plan if plan is not None and plan.step is not None else None
 
 
-def _shrink(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
+def _scale_down(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
     """Remove surplus members, unhealthy ones first, then the highest ordinal. Then remove the pod and perhaps the disk.
 
     Remove the pod of each member before the next member leaves: clients stay connected to the pod, and its member
@@ -293,7 +295,7 @@ def _shrink(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | No
     return None
 
 
-def _remove_permanently(member: MemberSeen, goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan:
+def _remove_permanently(member: ObservedMember, goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan:
     """Remove a member, unless the cluster would then need a disk that is being deleted."""
     left = replace(membership, members=tuple(m for m in membership.members if m.id != member.id))
     then = replace(seen, membership=left)
@@ -308,7 +310,7 @@ def _remove_permanently(member: MemberSeen, goal: Goal, seen: Observed, membersh
     return _remove(member, membership, "scaled down")
 
 
-def _remove(member: MemberSeen, membership: MembershipSeen, why: str) -> Plan:
+def _remove(member: ObservedMember, membership: ObservedMembership, why: str) -> Plan:
     step = RemoveMember(member.id, member.name, membership.version, why)
     if not member.voter:
         return Plan(step)
@@ -325,7 +327,7 @@ def _remove(member: MemberSeen, membership: MembershipSeen, why: str) -> Plan:
     return Plan(step)
 
 
-def _grow(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
+def _scale_up(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
     """Start the missing pods, then add their members: the lowest ordinal that can join comes first."""
     workload = seen.workload
     assert workload is not None
@@ -344,7 +346,7 @@ def _grow(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None
                 f"needed, delete the claim {seen.names.claim(ordinal)} and then the pod"
             )
             plan = Plan(waiting=text, refusal=Refusal.FOREIGN_DISK)
-        elif found is not None and (owner := _owner_of(found, membership)):
+        elif found is not None and (owner := _disk_owner(found, membership)):
             plan = _reject_member_disk(owner, name, seen)
         elif found is not None:
             return Plan(AddMember(name, membership.version))
@@ -356,12 +358,12 @@ def _grow(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None
     return refused
 
 
-def _owner_of(found: IdentitySeen, membership: MembershipSeen) -> MemberSeen | None:
+def _disk_owner(found: ObservedIdentity, membership: ObservedMembership) -> ObservedMember | None:
     """Return the current member with the ID in `found`, or None."""
     return next((member for member in membership.members if member.id == found.id), None)
 
 
-def _reject_member_disk(owner: MemberSeen, name: str, seen: Observed) -> Plan:
+def _reject_member_disk(owner: ObservedMember, name: str, seen: Observed) -> Plan:
     """Block a new pod whose volume holds an existing member's ID. Advise deletion only if the volume is a clone."""
     text = f"the disk of {name} belongs to member {owner.name}, but has another name: it is in use, keep it"
     if seen.own_status(owner.id, owner.name) is not None:
@@ -389,18 +391,18 @@ def _await_new_pod(name: str, seen: Observed) -> Plan:
 
 
 # --- restarts beside the rest ---
-def _grow_or_roll(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
+def _scale_up_or_restart(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
     """Scale up, then do the rolling restart, which does not wait for a new pod that cannot start."""
-    growth = _grow(goal, seen, membership)
+    growth = _scale_up(goal, seen, membership)
     if growth is not None and growth.refusal is None:
         return growth
     restart = roll(goal, seen, membership)
     return growth if restart is None or (growth is not None and restart.step is None) else restart
 
 
-def _shrink_or_roll(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
+def _scale_down_or_restart(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
     """Scale down; if no member can be removed yet, do the rolling restart, which may restore their health."""
-    shrink = _shrink(goal, seen, membership)
+    shrink = _scale_down(goal, seen, membership)
     if shrink is None or shrink.refusal not in (Refusal.NOT_SAFE_TO_REMOVE, Refusal.NOBODY_TO_LEAD):
         return shrink
     restart = roll(goal, seen, membership)
@@ -416,8 +418,8 @@ _RULES: tuple[_Rule, ...] = (
     _promote,
     _add_before_removing,
     _replace_restored_members,
-    _shrink_or_roll,
-    _grow_or_roll,
+    _scale_down_or_restart,
+    _scale_up_or_restart,
     record_template,
     _await_learners,
     _await_expansion,

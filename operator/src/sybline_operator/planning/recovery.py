@@ -14,10 +14,10 @@ from sybline_operator.json_object import Json
 from sybline_operator.planning.decision import Plan
 from sybline_operator.planning.losses import majority
 from sybline_operator.planning.observation import (
-    ConfiguredSeen,
+    ConfiguredMember,
     FenceTarget,
-    MemberStatusSeen,
     Observed,
+    ObservedMemberStatus,
     RecoveryRecord,
 )
 from sybline_operator.planning.reasons import Refusal
@@ -38,7 +38,7 @@ class Survivor:
     """A member that is still reachable after quorum loss, with its self-reported status."""
 
     pod: str
-    status: MemberStatusSeen
+    status: ObservedMemberStatus
 
     @property
     def position(self) -> tuple[int, int]:
@@ -47,11 +47,11 @@ class Survivor:
 
 
 @dataclass(frozen=True, slots=True)
-class Loss:
+class QuorumLoss:
     """A quorum loss: a bootstrapped cluster without a confirmed leader."""
 
     survivors: tuple[Survivor, ...]  # the survivor with the most entries is first
-    voters: tuple[ConfiguredSeen, ...]  # in the newest configuration of the first survivor
+    voters: tuple[ConfiguredMember, ...]  # in the newest configuration of the first survivor
     missing: tuple[str, ...]
     is_offered: bool  # a recovery with the first survivor is offered: no majority is expected to come back
     text: str
@@ -70,24 +70,24 @@ class Loss:
 
 
 # --- assessment ---
-def assess(seen: Observed) -> Loss | None:
+def assess(seen: Observed) -> QuorumLoss | None:
     """Return the quorum loss, or None if there is a quorum, or the cluster is not bootstrapped yet."""
     if seen.has_leader or not (seen.bootstrapped_uid or known_uids(seen)):
         return None
     survivors = _survivors(seen)
     if not survivors:
-        return Loss((), (), (), is_offered=False, text=_no_survivor(seen))
+        return QuorumLoss((), (), (), is_offered=False, text=_explain_no_survivor(seen))
     voters = tuple(member for member in survivors[0].status.configured if member.voter)
     ids = {survivor.status.id for survivor in survivors}
     absent = tuple(member for member in voters if member.id not in ids)
-    prospect = _quorum_outlook(survivors, len(voters), absent, seen) or _warn_of_last_disk(survivors[0].pod, seen)
+    prospect = _why_quorum_expected(survivors, len(voters), absent, seen) or _warn_of_last_disk(survivors[0].pod, seen)
     is_offered = not prospect and seen.recovery.without_quorum_s >= limits.RECOVERY_OFFERED_AFTER_S
     if is_offered:
         prospect = f"to recover from {survivors[0].pod} alone, see status.recovery"
-        if _absent_use_other_template(survivors[0], absent, seen):
+        if _missing_member_has_other_template(survivors[0], absent, seen):
             prospect = f"these run another pod template: undo the last change of the spec; or, {prospect}"
     parts = (_describe_voters(len(voters), absent, seen), prospect)
-    return Loss(
+    return QuorumLoss(
         survivors,
         voters,
         tuple(member.name for member in absent),
@@ -96,7 +96,7 @@ def assess(seen: Observed) -> Loss | None:
     )
 
 
-def _absent_use_other_template(survivor: Survivor, absent: Iterable[ConfiguredSeen], seen: Observed) -> bool:
+def _missing_member_has_other_template(survivor: Survivor, absent: Iterable[ConfiguredMember], seen: Observed) -> bool:
     """Return whether a missing member's pod runs with another template, which may be its only problem."""
     own = seen.pod_named(survivor.pod)
     others = (seen.pod_named(member.name) for member in absent)
@@ -104,7 +104,7 @@ def _absent_use_other_template(survivor: Survivor, absent: Iterable[ConfiguredSe
     return own is not None and bool(running - {own.template})
 
 
-def _describe_voters(voters: int, absent: tuple[ConfiguredSeen, ...], seen: Observed) -> str:
+def _describe_voters(voters: int, absent: tuple[ConfiguredMember, ...], seen: Observed) -> str:
     """Describe how many voters respond, how many are needed, and why the others are missing."""
     here = voters - len(absent)
     text = (
@@ -116,8 +116,8 @@ def _describe_voters(voters: int, absent: tuple[ConfiguredSeen, ...], seen: Obse
     return text
 
 
-def _quorum_outlook(
-    survivors: tuple[Survivor, ...], voters: int, absent: tuple[ConfiguredSeen, ...], seen: Observed
+def _why_quorum_expected(
+    survivors: tuple[Survivor, ...], voters: int, absent: tuple[ConfiguredMember, ...], seen: Observed
 ) -> str:
     """Return why a quorum exists or may come back soon, or "" if none is expected."""
     serving = next((each.pod for each in survivors if each.status.ready), "")
@@ -167,7 +167,7 @@ def known_uids(seen: Observed) -> set[int]:
     return {status.cluster_uid for status in seen.statuses.values() if _is_member(status)} - {0}
 
 
-def _is_member(status: MemberStatusSeen) -> bool:
+def _is_member(status: ObservedMemberStatus) -> bool:
     return not status.removed and status.id in {member.id for member in status.configured}
 
 
@@ -191,7 +191,7 @@ def _survivors(seen: Observed) -> tuple[Survivor, ...]:
     return tuple(sorted(found, key=rank, reverse=True))
 
 
-def _no_survivor(seen: Observed) -> str:
+def _explain_no_survivor(seen: Observed) -> str:
     if len(known_uids(seen)) > 1:
         return "members of different clusters respond: find out why before you change anything"
     if any(pod.ready for pod in seen.pods):
@@ -222,7 +222,7 @@ def _has_only_blank_disks(seen: Observed) -> bool:
     return all(seen.is_new(pod.name) for pod in seen.pods)
 
 
-def _why_missing(member: ConfiguredSeen, seen: Observed) -> str:
+def _why_missing(member: ConfiguredMember, seen: Observed) -> str:
     pod = seen.pod_named(member.name)
     if pod is None:
         return "it has no pod"
@@ -239,7 +239,7 @@ def _why_missing(member: ConfiguredSeen, seen: Observed) -> str:
     return "its pod cannot start" if pod.trouble else "its pod starts"
 
 
-def _may_come_back_soon(member: ConfiguredSeen, seen: Observed) -> bool:
+def _may_come_back_soon(member: ConfiguredMember, seen: Observed) -> bool:
     pod = seen.pod_named(member.name)
     if pod is None or pod.name in seen.statuses:
         return False
@@ -263,7 +263,7 @@ def next_step(requested: str, seen: Observed) -> Plan | None:
     loss = assess(seen)
     if loss is None or requested != loss.request:
         return None
-    return Plan(BeginRecovery(_record(loss, seen)))
+    return Plan(BeginRecovery(_build_recovery_record(loss, seen)))
 
 
 def why_rejected(requested: str, seen: Observed) -> str:
@@ -285,7 +285,7 @@ def why_rejected(requested: str, seen: Observed) -> str:
     return ""
 
 
-def _record(loss: Loss, seen: Observed) -> RecoveryRecord:
+def _build_recovery_record(loss: QuorumLoss, seen: Observed) -> RecoveryRecord:
     survivor = loss.survivors[0]
     status = survivor.status
     pod = seen.pod_named(survivor.pod)
@@ -342,7 +342,7 @@ def _why_cancelled(record: RecoveryRecord, seen: Observed) -> str:
         return f"{record.pod} has another disk than the requested one"
     if seen.recovery.is_ordered:  # the survivor may lead its new cluster by now
         return ""
-    if not _is_as_recorded(status, record):
+    if not _matches_recovery_record(status, record):
         return f"the disk of {record.pod} has changed since the request"
     best = next(iter(_survivors(seen)), None)
     if best is not None and best.position > (record.last_term, record.last_index):
@@ -386,14 +386,14 @@ def _start_sole_voter(record: RecoveryRecord, seen: Observed) -> Plan | None:
     if status is None:
         return None
     if status.cluster_uid == record.cluster_uid:
-        if not _is_as_recorded(status, record):
+        if not _matches_recovery_record(status, record):
             return Plan(CancelRecovery(f"the disk of {pod.name} has changed since the request", record.request))
         if pod.running_s >= limits.RECOVERY_TAKEN_S:  # a kubelet may mount an older state of the ConfigMap
             return Plan(RestartPod(pod.name, pod.uid, "it started without its order"))
     return Plan(waiting=f"{pod.name} starts to lead alone")
 
 
-def _is_as_recorded(status: MemberStatusSeen, record: RecoveryRecord) -> bool:
+def _matches_recovery_record(status: ObservedMemberStatus, record: RecoveryRecord) -> bool:
     return (status.id, status.configuration_version, status.last_log_term, status.last_index) == (
         record.member,
         record.configuration_version,

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 
 from sybline_operator import limits
 from sybline_operator.planning.decision import Goal, Plan
-from sybline_operator.planning.observation import MemberSeen, Observed, PodSeen, WorkloadSeen
+from sybline_operator.planning.observation import Observed, ObservedMember, ObservedPod, ObservedStatefulSet
 from sybline_operator.planning.steps import RestartPod, SetReplicas, WriteTemplate
 
 
@@ -35,7 +35,7 @@ def repair_pods(goal: Goal, seen: Observed) -> Plan | None:
     return None
 
 
-def _has_rejected_pods(seen: Observed, workload: WorkloadSeen) -> bool:
+def _has_rejected_pods(seen: Observed, workload: ObservedStatefulSet) -> bool:
     """Return whether pods are missing because the API server rejects them, for example because of a quota.
 
     A pod that was only just deleted is missing as well, but then the cluster has not been degraded for long.
@@ -45,7 +45,7 @@ def _has_rejected_pods(seen: Observed, workload: WorkloadSeen) -> bool:
     return missing and is_late and workload.is_generation_observed
 
 
-def _is_stuck(pod: PodSeen, goal: Goal, seen: Observed) -> bool:
+def _is_stuck(pod: ObservedPod, goal: Goal, seen: Observed) -> bool:
     """Return whether a pod cannot start and may be deleted.
 
     A pod whose container is not running can be deleted, because it serves no client. A crash-looping pod can be deleted
@@ -73,21 +73,21 @@ def _is_stuck(pod: PodSeen, goal: Goal, seen: Observed) -> bool:
     return all(verdict is not None and verdict.allowed for verdict in verdicts)
 
 
-def _makes_progress(pod: PodSeen, members: Sequence[MemberSeen], seen: Observed) -> bool:
+def _makes_progress(pod: ObservedPod, members: Sequence[ObservedMember], seen: Observed) -> bool:
     """Return whether a member that does not serve yet makes progress: it catches up, or waits to be added."""
     if not members:
         return pod.name in seen.identities
     return any(member.healthy and not member.caught_up for member in members)
 
 
-def _waits_for_stopped_peer(pod: PodSeen, seen: Observed) -> bool:
+def _waits_for_stopped_peer(pod: ObservedPod, seen: Observed) -> bool:
     """Return whether a member responds and only waits for its peer, whose pod is not running."""
     others = [each.name for each in seen.recorded.values() if each.name != pod.name]
     running = {each.name for each in seen.pods if each.running and not each.trouble}
     return pod.name in seen.statuses and any(name not in running for name in others)
 
 
-def _may_start_again(pod: PodSeen, goal: Goal) -> bool:
+def _may_start_again(pod: ObservedPod, goal: Goal) -> bool:
     """Return whether to wait until the kubelet starts the container again.
 
     A crash loop bypasses restart approval, but a single crash does not. They are distinguished by `unready_s`, because

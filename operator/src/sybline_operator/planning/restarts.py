@@ -13,7 +13,7 @@ from zoneinfo import ZoneInfo
 
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.made_of import TemplateSummary, read_template_summary
-from sybline_operator.planning.observation import Observed, PodSeen, WorkloadSeen
+from sybline_operator.planning.observation import Observed, ObservedPod, ObservedStatefulSet
 from sybline_operator.resource.spec import Restarts, Window
 
 DAYS: Final = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")  # as date.weekday() counts
@@ -102,12 +102,12 @@ def assess_restart(
         # A cluster that is not bootstrapped yet serves no client, so a corrected default image may replace its pods.
         may_repair=is_approved or is_open or is_written or cause is Cause.SPEC or not seen.bootstrapped_uid,
         affects_scheduling=_affects_scheduling(before, wish.made_of),
-        next_window=None if is_open else next_opening(rules.windows, now),
+        next_window=None if is_open else next_window_start(rules.windows, now),
     )
 
 
 def _previous_summary(
-    wish: DesiredTemplate, workload: WorkloadSeen, outdated: Sequence[PodSeen]
+    wish: DesiredTemplate, workload: ObservedStatefulSet, outdated: Sequence[ObservedPod]
 ) -> TemplateSummary | None:
     """Return the template summary to compare with: the oldest outdated pod's, or else the StatefulSet's.
 
@@ -176,7 +176,7 @@ def is_in_window(windows: Iterable[Window], now: datetime) -> bool:
     )
 
 
-def next_opening(windows: Iterable[Window], now: datetime) -> datetime | None:
+def next_window_start(windows: Iterable[Window], now: datetime) -> datetime | None:
     """Return when the next window opens, in UTC, or None if there are none."""
     coming = [each for window in windows for each in _window_starts(window, now) if each > now]
     return min(coming, default=None)

@@ -2,12 +2,12 @@
 
 from sybline_operator import limits
 from sybline_operator.planning.decision import Goal, Plan
-from sybline_operator.planning.observation import MemberSeen, MembershipSeen, Observed, PodSeen
+from sybline_operator.planning.observation import Observed, ObservedMember, ObservedMembership, ObservedPod
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import HandOver, RestartPod, WriteTemplate
 
 
-def roll(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
+def roll(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
     """Restart members one at a time, the leader last, each only when all others have caught up.
 
     An outdated pod that is not ready comes first, even if its member leads, because only the restart may repair it, for
@@ -45,7 +45,7 @@ def _await_session_store(seen: Observed, template: str) -> Plan | None:
     return None
 
 
-def _restart_next(outdated: list[PodSeen], seen: Observed, membership: MembershipSeen, why: str) -> Plan:
+def _restart_next(outdated: list[ObservedPod], seen: Observed, membership: ObservedMembership, why: str) -> Plan:
     members = {member.name: member for member in membership.members}
     followers = [pod for pod in outdated if not (m := members.get(pod.name)) or not m.leads]
     # Restart a member that lags first: it blocks the others, and the change may help it.
@@ -69,7 +69,7 @@ def _restart_next(outdated: list[PodSeen], seen: Observed, membership: Membershi
     return Plan(restart)
 
 
-def restart_lagging_learner(learner: MemberSeen, goal: Goal, seen: Observed) -> Plan | None:
+def restart_lagging_learner(learner: ObservedMember, goal: Goal, seen: Observed) -> Plan | None:
     """Restart a learner that keeps lagging, because the new template may give it more CPU. It does not vote."""
     pod, workload = seen.pod_named(learner.name), seen.workload
     assert workload is not None
@@ -82,7 +82,7 @@ def restart_lagging_learner(learner: MemberSeen, goal: Goal, seen: Observed) -> 
     return Plan(RestartPod(pod.name, pod.uid, goal.restart_why))
 
 
-def record_template(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
+def record_template(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
     """Update the template's summary annotation, because different specs may produce identical pods."""
     workload = seen.workload
     assert workload is not None
@@ -91,7 +91,7 @@ def record_template(goal: Goal, seen: Observed, membership: MembershipSeen) -> P
     return Plan(WriteTemplate())
 
 
-def await_pods(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
+def await_pods(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
     """Wait for pods that were only just restarted, because a restart ends when the last member serves again.
 
     Kubernetes does not say how long a pod has been missing. `degraded_s` is the best estimate.
@@ -104,21 +104,21 @@ def await_pods(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan |
     return None
 
 
-def announce_restart(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
+def announce_restart(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
     """Report a restart that waits for approval or for a window."""
     if goal.may_restart or all(pod.template == goal.template_hash for pod in seen.retained_pods):
         return None
     return Plan(refusal=Refusal.RESTART_WAITS)
 
 
-def plan_wait_for_pod(what: str, pod: PodSeen | None) -> Plan:
+def plan_wait_for_pod(what: str, pod: ObservedPod | None) -> Plan:
     """Wait for a pod, and report why it does not start."""
     if pod is None or not pod.trouble:
         return Plan(waiting=what)
     return Plan(waiting=f"{what}: {pod.trouble}", refusal=Refusal.POD_CANNOT_START)
 
 
-def transfer_leadership(member: MemberSeen, membership: MembershipSeen, why: str) -> Plan:
+def transfer_leadership(member: ObservedMember, membership: ObservedMembership, why: str) -> Plan:
     """Transfer leadership to a healthy voter that has caught up."""
     fit = [m for m in membership.voters if m.id != member.id and m.is_healthy_and_caught_up]
     if not fit:

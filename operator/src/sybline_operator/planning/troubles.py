@@ -8,7 +8,7 @@ from typing import Final
 from sybline_operator import limits
 from sybline_operator.manifests.workload import amqp_port_of, image_of
 from sybline_operator.planning.losses import nominal_tolerance, shared_nodes, tolerance, tolerated_by_placement
-from sybline_operator.planning.observation import NO_DISK_YET, MemberSeen, Observed, PodSeen
+from sybline_operator.planning.observation import NO_DISK_YET, Observed, ObservedMember, ObservedPod
 from sybline_operator.planning.reasons import Refusal
 
 # Words of the scheduler. It applies these filters after the one for volumes, so only to nodes that can use the disk.
@@ -43,15 +43,15 @@ def troubles(seen: Observed, replicas: int, *, may_share_nodes: bool = False) ->
     """
     found = [
         *([Trouble(Refusal.LOGIN_REFUSED, seen.locked_out)] if seen.locked_out else []),
-        *_disks_deleted(seen, replicas),
-        *_publishes_rejected(seen),
-        *_logins_rejected(seen),
-        *_settings_rejected(seen),
+        *_report_needed_disks_deleted(seen, replicas),
+        *_report_rejected_publishes(seen),
+        *_report_rejected_logins(seen),
+        *_report_rejected_settings(seen),
         *_too_old_for_amqp(seen),
         *sorted((*_pod_problems(seen, replicas), *_damage_problems(seen)), key=_urgency),
         *_unhealthy_voters(seen),
         *_resource_alarms(seen),
-        *([] if may_share_nodes else _nodes_shared(seen)),
+        *([] if may_share_nodes else _report_shared_nodes(seen)),
     ]
     return found or list(_report_too_few_voters(seen, replicas))
 
@@ -70,7 +70,7 @@ def report_missing_stateful_set(seen: Observed) -> list[Trouble]:
     return [Trouble(DegradedReason.PODS_MISSING, text)]
 
 
-def _disks_deleted(seen: Observed, replicas: int) -> Iterator[Trouble]:
+def _report_needed_disks_deleted(seen: Observed, replicas: int) -> Iterator[Trouble]:
     """Yield problems for terminating PVCs that are still in use. Each volume is lost when its pod terminates."""
     advice = "wait until all other members serve, then delete the pod"
     if replicas < 3:
@@ -84,7 +84,7 @@ def _disks_deleted(seen: Observed, replicas: int) -> Iterator[Trouble]:
                 f"ends, and too few other disks may have its messages; {advice}"
             )
             yield Trouble(Refusal.DISK_DELETED, text)
-    yield from _most_disks_deleted(seen) or _spare_disks_deleted(seen)
+    yield from _report_most_disks_deleted(seen) or _report_spare_disks_deleted(seen)
 
 
 def _holds_needed_disk(pod: str, seen: Observed) -> bool:
@@ -94,7 +94,7 @@ def _holds_needed_disk(pod: str, seen: Observed) -> bool:
     return seen.would_lose_needed_disk(pod) and not is_fenced
 
 
-def _most_disks_deleted(seen: Observed) -> list[Trouble]:
+def _report_most_disks_deleted(seen: Observed) -> list[Trouble]:
     """Report if terminating PVCs threaten the quorum, so that their pods must be deleted one at a time."""
     voters = [member.name for member in seen.voters]
     going = [name for name in voters if seen.is_claim_deleting(name)]
@@ -107,7 +107,7 @@ def _most_disks_deleted(seen: Observed) -> list[Trouble]:
     return []
 
 
-def _spare_disks_deleted(seen: Observed) -> Iterator[Trouble]:
+def _report_spare_disks_deleted(seen: Observed) -> Iterator[Trouble]:
     """Yield a problem for each terminating PVC whose data can be replicated again from other members."""
     for voter in seen.voters:
         name = voter.name
@@ -121,7 +121,7 @@ def _spare_disks_deleted(seen: Observed) -> Iterator[Trouble]:
         yield Trouble(Refusal.DISK_DELETED, text)
 
 
-def _publishes_rejected(seen: Observed) -> Iterator[Trouble]:
+def _report_rejected_publishes(seen: Observed) -> Iterator[Trouble]:
     """Yield why members reject publishes."""
     said = {status.publishes_refused_because for status in seen.statuses.values()} - {""}
     for text in sorted(said):
@@ -138,7 +138,7 @@ def _resource_alarms(seen: Observed) -> Iterator[Trouble]:
             yield Trouble(DegradedReason.RESOURCES_SHORT, f"{pod} is low on {what}")
 
 
-def _nodes_shared(seen: Observed) -> Iterator[Trouble]:
+def _report_shared_nodes(seen: Observed) -> Iterator[Trouble]:
     """Yield which members share a node, if the cluster therefore survives the loss of fewer nodes."""
     borne, wanted = tolerated_by_placement(seen), nominal_tolerance(len(seen.voters))
     if borne >= wanted:
@@ -164,7 +164,7 @@ def _report_too_few_voters(seen: Observed, replicas: int) -> Iterator[Trouble]:
     yield Trouble(DegradedReason.FEWER_VOTERS, text)
 
 
-def _logins_rejected(seen: Observed) -> Iterator[Trouble]:
+def _report_rejected_logins(seen: Observed) -> Iterator[Trouble]:
     """Yield why members reject logins, grouping members with the same reason."""
     reasons = {pod: status.session_store_unreachable_because for pod, status in seen.statuses.items()}
     for why in sorted(set(reasons.values()) - {""}):
@@ -175,7 +175,7 @@ def _logins_rejected(seen: Observed) -> Iterator[Trouble]:
         yield Trouble(Refusal.SESSION_STORE_UNREACHABLE, text)
 
 
-def _settings_rejected(seen: Observed) -> Iterator[Trouble]:
+def _report_rejected_settings(seen: Observed) -> Iterator[Trouble]:
     """Yield a problem for each member that rejects its configuration file.
 
     Outdated pods are skipped, because the configuration may refer to files that only new pods mount.
@@ -245,7 +245,7 @@ def _explain_missing_pod(ordinal: int, seen: Observed) -> Trouble:
     return Trouble(DegradedReason.PODS_MISSING, "no pod")
 
 
-def diagnose_pod(pod: PodSeen, seen: Observed) -> Trouble | None:
+def diagnose_pod(pod: ObservedPod, seen: Observed) -> Trouble | None:
     """Return why a pod is not ready and what an administrator can do, or None if the reason is not known."""
     if pod.ready:
         return None
@@ -263,7 +263,7 @@ def diagnose_pod(pod: PodSeen, seen: Observed) -> Trouble | None:
     return Trouble(Refusal.POD_CANNOT_START, _explain_unbound_claim(pod, seen) or pod.trouble)
 
 
-def _explain_unbound_claim(pod: PodSeen, seen: Observed) -> str:
+def _explain_unbound_claim(pod: ObservedPod, seen: Observed) -> str:
     """Explain why a pod's PVC is unbound, or return "" if the pod is not waiting for its PVC."""
     claim = seen.claims.get(seen.names.claim_of(pod.name))
     if claim is None or claim.bound or NO_DISK_YET not in pod.trouble:
@@ -279,7 +279,7 @@ def _explain_unbound_claim(pod: PodSeen, seen: Observed) -> str:
     )
 
 
-def _explain_volume_affinity(pod: PodSeen, seen: Observed) -> Trouble:
+def _explain_volume_affinity(pod: ObservedPod, seen: Observed) -> Trouble:
     """Explain an unscheduled pod whose disk only some nodes can use.
 
     The scheduler counts the nodes by the first filter that rejects them, and does not name them. Deleting the disk is
@@ -305,7 +305,7 @@ def _explain_volume_affinity(pod: PodSeen, seen: Observed) -> Trouble:
     return Trouble(Refusal.DISK_UNREACHABLE, f"{text} ({pod.trouble})")
 
 
-def _explain_cordoned_node(pod: PodSeen, seen: Observed) -> str:
+def _explain_cordoned_node(pod: ObservedPod, seen: Observed) -> str:
     """Return advice for a pod whose volume is on an unschedulable node, usually cordoned by a drain."""
     claim = seen.claims.get(seen.names.claim_of(pod.name))
     node = claim.node if claim is not None else ""
@@ -323,7 +323,7 @@ def _explain_cordoned_node(pod: PodSeen, seen: Observed) -> str:
     return f"{there}: after a drain, run `kubectl uncordon {node}`; {_advise_on_claim(pod, seen)}"
 
 
-def _advise_on_claim(pod: PodSeen, seen: Observed, *, by_force: bool = False) -> str:
+def _advise_on_claim(pod: ObservedPod, seen: Observed, *, by_force: bool = False) -> str:
     """Advise when a missing pod's claim may be deleted. `by_force` means that the kubelet cannot stop the pod."""
     if seen.membership is None or seen.needs_disk_of(pod.name):
         return "do not delete its claim, because its disk may have messages that no other disk has"
@@ -334,7 +334,7 @@ def _advise_on_claim(pod: PodSeen, seen: Observed, *, by_force: bool = False) ->
     return f"only if {disk} is lost for good, delete the claim {claim}, then the pod {pod.name}{how}"
 
 
-def _explain_never_ready(pod: PodSeen, seen: Observed) -> Trouble | None:
+def _explain_never_ready(pod: ObservedPod, seen: Observed) -> Trouble | None:
     """Return why a pod is not ready long after its creation, if Kubernetes gives no reason."""
     if pod.terminating or pod.stuck_s < limits.START_S:
         return None
@@ -369,7 +369,7 @@ def _unhealthy_voters(seen: Observed) -> Iterator[Trouble]:
             yield Trouble(DegradedReason.MEMBERS_UNFIT, f"{member.name} {text}")
 
 
-def _describe_health(member: MemberSeen) -> str:
+def _describe_health(member: ObservedMember) -> str:
     if member.unhealthy_because:
         return f"is unhealthy: {member.unhealthy_because}"
     if not member.healthy:

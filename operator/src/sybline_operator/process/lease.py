@@ -41,7 +41,7 @@ class Candidate:
 
 
 class Lease:
-    """One Lease, as one process sees it. `try_once` and `release` block and exclude each other; call them from threads.
+    """One process's view of a Lease. `try_acquire` and `release` block and exclude each other; run them in threads.
 
     A renewal in progress still ends after its task was cancelled, and must not take the Lease again after `release`.
     """
@@ -66,7 +66,7 @@ class Lease:
         if not self.is_held:
             raise NotLeaseHolderError
 
-    def try_once(self) -> bool:
+    def try_acquire(self) -> bool:
         """Acquire or renew the Lease and return whether it is held. A failed request changes nothing."""
         with self._turn:
             return not self._is_released and self._acquire_or_renew()
@@ -152,7 +152,7 @@ async def acquire(lease: Lease, stop: asyncio.Event) -> bool:
     """Wait until the Lease is held. Return False if `stop` is set first."""
     holder = ""
     while not stop.is_set():
-        if await asyncio.to_thread(lease.try_once):
+        if await asyncio.to_thread(lease.try_acquire):
             log.info("lease_taken")
             return True
         if lease.holder != holder:
@@ -169,7 +169,7 @@ async def keep(lease: Lease) -> None:
     """Renew the Lease and return when it is lost."""
     while lease.is_held:
         await asyncio.sleep(limits.LEASE_RETRY_S)
-        await asyncio.to_thread(lease.try_once)
+        await asyncio.to_thread(lease.try_acquire)
 
 
 def _holder(found: Json) -> str:

@@ -242,7 +242,7 @@ def _check_peers(field: str, peers: list[Json] | None) -> Iterator[str]:
     """Yield invalid address ranges. The API server would reject the whole policy, and then every pod could connect."""
     blocks = [peer["ipBlock"] for peer in peers or () if peer.get("ipBlock")]
     ranges = (each for block in blocks for each in (block["cidr"], *block.get("except", ())))
-    yield from _check_ranges(f"spec.networkPolicy.{field}", ranges)
+    yield from _check_cidrs(f"spec.networkPolicy.{field}", ranges)
 
 
 def _check_service(where: str, service: Service) -> Iterator[str]:
@@ -251,7 +251,7 @@ def _check_service(where: str, service: Service) -> Iterator[str]:
         yield f"{where}.externalTrafficPolicy: only for the types NodePort and LoadBalancer"
     if service.load_balancer_source_ranges and service.type != "LoadBalancer":
         yield f"{where}.loadBalancerSourceRanges: only for the type LoadBalancer"
-    yield from _check_ranges(f"{where}.loadBalancerSourceRanges", service.load_balancer_source_ranges)
+    yield from _check_cidrs(f"{where}.loadBalancerSourceRanges", service.load_balancer_source_ranges)
     yield from pod_rules.check_reserved_names(f"{where}.annotations", service.annotations)
 
 
@@ -281,7 +281,7 @@ def _check_optional_ports(spec: ClusterSpec) -> Iterator[str]:
                 )
 
 
-def _check_ranges(where: str, ranges: Iterable[str]) -> Iterator[str]:
+def _check_cidrs(where: str, ranges: Iterable[str]) -> Iterator[str]:
     for text in ranges:
         try:
             ip_network(text, strict=False)
@@ -315,11 +315,11 @@ def _check_config(spec: ClusterSpec) -> list[str]:
     try:
         check_tree(given, under="spec.config")
     except ConfigError as error:
-        return [_with_field(problem) for problem in error.problems]
+        return [_with_spec_field(problem) for problem in error.problems]
     return []
 
 
-def _with_field(problem: str) -> str:
+def _with_spec_field(problem: str) -> str:
     """Rewrite `spec.config` paths in an error to the `spec.amqp` or `spec.sessions.redis` fields they came from."""
     for name, field in Amqp.model_fields.items():
         problem = problem.replace(f"spec.config.amqp.{name}", f"spec.amqp.{field.alias}")

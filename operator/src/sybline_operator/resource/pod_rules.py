@@ -78,7 +78,7 @@ def containers(where: str, found: Sequence[Json], own: Set[str] = OWN_VOLUMES) -
                 yield f"{here}: the port {port['containerPort']} or its name is the broker's"
             if port.get("hostPort"):
                 yield f"{here}: it may not take a port of the node"
-        for right in _escalations(container.get("securityContext") or {}):
+        for right in _privilege_escalations(container.get("securityContext") or {}):
             yield f"{here}: securityContext.{right} would give it more privileges than the broker has"
 
 
@@ -118,7 +118,7 @@ def _hosts(found: Any) -> Iterator[str]:
             yield from _hosts(each)
 
 
-def _escalations(context: Json) -> Iterator[str]:
+def _privilege_escalations(context: Json) -> Iterator[str]:
     """Yield the security context settings that are less restrictive than allowed. Null means not set."""
     for key, refused in (
         ("privileged", True),

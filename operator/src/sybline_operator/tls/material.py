@@ -69,7 +69,7 @@ class Material:
         """Return the same certificate and key with other CAs."""
         trusted = frozenset(authorities)
         leaf, *chain = parse_certificates(self.certificate, Path(CERTIFICATE_KEY))
-        return Material(self.certificate, self.key, self.leaf, trusted, _anchors(leaf, chain, trusted))
+        return Material(self.certificate, self.key, self.leaf, trusted, _trust_anchors(leaf, chain, trusted))
 
     def to_data(self) -> dict[str, str]:
         """Return the material as the data of a Secret."""
@@ -91,7 +91,7 @@ def read_material(data: Mapping[str, str]) -> Material:
         key=check_key(key, leaf, Path(PRIVATE_KEY)),
         leaf=certificate_id(leaf),
         authorities=authorities,
-        anchors=_anchors(leaf, chain, authorities),
+        anchors=_trust_anchors(leaf, chain, authorities),
     )
 
 
@@ -133,7 +133,7 @@ def _ca(certificate: x509.Certificate) -> Ca:
     return Ca(certificate_id(certificate), encode_certificates([certificate]))
 
 
-def _anchors(leaf: x509.Certificate, chain: list[x509.Certificate], authorities: frozenset[Ca]) -> frozenset[Ca]:
+def _trust_anchors(leaf: x509.Certificate, chain: list[x509.Certificate], authorities: frozenset[Ca]) -> frozenset[Ca]:
     """Return the CAs that the leaf chains to, directly or through its intermediates."""
     reached, rest = [leaf], list(chain)
     for below in reached:  # the loop appends to it

@@ -21,7 +21,7 @@ from cryptography import x509
 from prometheus_client.parser import text_string_to_metric_families
 
 from sybline.tls.files import TlsFileError
-from sybline.tls.material import load_pair
+from sybline.tls.material import load_key_pair
 from sybline_operator import limits
 from sybline_operator.names import CLIENT_PORT, HTTP_PORT
 from sybline_operator.tls.material import Ca, CertificateId, Material, certificate_id
@@ -104,7 +104,7 @@ def probing_context(authorities: Iterable[Ca], pair: Material) -> ssl.SSLContext
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # as members do
     context.set_alpn_protocols(["h2", "http/1.1"])
     context.load_verify_locations(cadata=b"".join(ca.pem for ca in authorities).decode())
-    load_pair(context, pair.certificate, pair.key)
+    load_key_pair(context, pair.certificate, pair.key)
     return context
 
 

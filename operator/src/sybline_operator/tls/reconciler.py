@@ -30,7 +30,7 @@ from sybline_operator.status import Condition
 from sybline_operator.tls.material import CA_KEY, Ca, Material, read_authorities, read_material
 from sybline_operator.tls.members import Probe, probing_context
 from sybline_operator.tls.replacement import MemberTls, MountedMaterial, Replacement, plan_replacement
-from sybline_operator.tls.sources import Given, Source, SourceUnusable, put
+from sybline_operator.tls.sources import Source, SourceMaterial, SourceUnusable, put
 
 CONDITION: Final = "TLSReady"
 
@@ -85,7 +85,7 @@ class CertificateReconciler:
         self._may_write = may_write
         self._found: Json | None = None  # the Secret that pods mount, as it was read
         self._composed: MountedMaterial | None = None
-        self._given: Given | _SourceFailure = _SourceFailure(Refusal.CERTIFICATE_MISSING, "not checked yet")
+        self._given: SourceMaterial | _SourceFailure = _SourceFailure(Refusal.CERTIFICATE_MISSING, "not checked yet")
 
     def prepare(self) -> None:
         """Read the TLS material that pods mount, and the desired material from the certificate source."""
@@ -148,7 +148,7 @@ class CertificateReconciler:
         running = {pod.name: pod.ip for pod in seen.pods if pod.running}
         addresses = {name: running.get(name, "") for name in names}
         applied = self._composed.material
-        given = self._given.material if isinstance(self._given, Given) else applied
+        given = self._given.material if isinstance(self._given, SourceMaterial) else applied
         try:
             context = probing_context(verifying_authorities(given, applied), applied)
         except ssl.SSLError as error:
@@ -158,7 +158,7 @@ class CertificateReconciler:
     # --- the replacement ---
     def _advance(self, members: Mapping[str, MemberTls]) -> tuple[Replacement | None, str]:
         """Plan and execute the next rotation step. Return the plan and the step's error, or "" if there was none."""
-        if not (isinstance(self._given, Given) and self._may_write):
+        if not (isinstance(self._given, SourceMaterial) and self._may_write):
             return None, ""
         source = self._given.material
         if self._composed is None:  # the Secret was lost: members may still serve certificates of published CAs
@@ -248,7 +248,7 @@ class CertificateReconciler:
             "phase": self._phase(plan, trouble),
             "rotateCA": self._before.get("rotateCA", ""),
         }
-        if isinstance(self._given, Given) and plan is not None and plan.is_done:
+        if isinstance(self._given, SourceMaterial) and plan is not None and plan.is_done:
             status["rotateCA"] = self._given.request
         material = self._composed.material if self._composed is not None else None
         anchors = material.anchors if material is not None else ()

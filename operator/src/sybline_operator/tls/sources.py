@@ -39,7 +39,7 @@ ISSUER_ANNOTATION: Final = "cert-manager.io/issuer-name"  # … and this one, wi
 
 
 @dataclass(frozen=True, slots=True)
-class Given:
+class SourceMaterial:
     """The TLS material obtained from a certificate source."""
 
     material: Material
@@ -56,7 +56,7 @@ class Source:
         self._recorder = recorder
         self._now = now
 
-    def material(self, applied: Material | None, *, may_write: bool) -> Given:
+    def material(self, applied: Material | None, *, may_write: bool) -> SourceMaterial:
         """Return the material that members should get; `applied` is their present material.
 
         Raises:
@@ -68,9 +68,9 @@ class Source:
             case "CertManager":
                 if may_write:
                     apply_if_changed(self._api, self._wanted.names, certificates.certificate(self._wanted))
-                return Given(self._from_cert_manager())
+                return SourceMaterial(self._from_cert_manager())
             case "Secret":
-                return Given(self._read_usable(tls.secret_name, "create it, or name another one"))
+                return SourceMaterial(self._read_usable(tls.secret_name, "create it, or name another one"))
             case _:
                 return self._sign(applied, may_write=may_write)
 
@@ -122,7 +122,7 @@ class Source:
         return self._api.get("v1", "Secret", self._wanted.names.namespace, name)
 
     # --- our own CA ---
-    def _sign(self, applied: Material | None, *, may_write: bool) -> Given:
+    def _sign(self, applied: Material | None, *, may_write: bool) -> SourceMaterial:
         names, terms, now = self._wanted.names, self._parameters(), self._now
         ca_found, issued_found = self._secret(names.ca_secret), self._secret(names.issued_secret)
         authority, request = self._authority(ca_found)
@@ -148,7 +148,7 @@ class Source:
                 issued = self._new_leaf(authority, terms, issued_found)
         if issued is None:
             raise SourceUnusable(Refusal.CERTIFICATE_MISSING, "no certificate has been created yet")
-        return Given(issued, request, kept)
+        return SourceMaterial(issued, request, kept)
 
     def _authority(self, found: Json | None) -> tuple[Authority | None, str]:
         if found is None:
@@ -165,7 +165,7 @@ class Source:
     def _new_authority(self, terms: CertificateParameters, found: Json | None, request: str) -> Authority:
         """Generate a CA and store it, replacing the Secret `found`. Rotation starts once it issues a certificate."""
         if found is not None:
-            self._check_ours(found, self._wanted.names.ca_secret)
+            self._check_operator_owns(found, self._wanted.names.ca_secret)
         made = self_signed.make_authority(terms, self._now)
         data = self_signed.authority_data(made)
         reach(f"before-{CertificateStep.MAKE_CA}")
@@ -183,12 +183,12 @@ class Source:
         if found is not None:
             ordered_as = _annotations(found).get(CERT_MANAGER_ANNOTATION)
             if ordered_as != names.certificate:
-                self._check_ours(found, names.issued_secret)
+                self._check_operator_owns(found, names.issued_secret)
         made = self_signed.make_material(authority, terms, self._now)
         put(self._api, certificates.issued_secret(self._wanted, made.to_data()), found)
         return made
 
-    def _check_ours(self, found: Json, name: str) -> None:
+    def _check_operator_owns(self, found: Json, name: str) -> None:
         """Fail instead of overwriting a Secret that the operator did not create, because its key would be lost."""
         if not is_ours(found, self._wanted.names):
             raise SourceUnusable(Refusal.CERTIFICATE_REFUSED, _describe_foreign_secret(name))

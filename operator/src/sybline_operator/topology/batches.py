@@ -23,7 +23,7 @@ from sybline_operator.topology.resources import ClusterUnavailable, NotReady, Ow
 log = structlog.get_logger(__name__)
 
 
-def joins_batch(topology: Topology, resource: Resource) -> bool:
+def belongs_in_batch(topology: Topology, resource: Resource) -> bool:
     """Return whether a resource's edit may affect messages, and so belongs in the atomic batch."""
     vhost = topology.vhosts.get(topology.resolve(resource.vhost))
     if resource.was_applied or not topology.has_batches or vhost is None or not vhost.queues:
@@ -36,7 +36,7 @@ def joins_batch(topology: Topology, resource: Resource) -> bool:
     )
 
 
-def apply_together(topology: Topology, vhost: Vhost, resources: Sequence[Resource], deleted: Sequence[Owned]) -> None:
+def apply_as_batch(topology: Topology, vhost: Vhost, resources: Sequence[Resource], deleted: Sequence[Owned]) -> None:
     """Apply `resources` and delete `deleted` in one atomic batch, skipping changes that the broker would reject.
 
     Raises:

@@ -25,14 +25,14 @@ _CLAIM_BYTES_MAX: Final = 1024
 _FIXED: Final = ("internal", "hash_header", "hash_property")  # Of an exchange, beside its kind.
 
 
-class Applied(NamedTuple):
+class ApplyResult(NamedTuple):
     """The result of applying a spec."""
 
     is_created: bool
     changes: list[str]
 
 
-class Claimed(ABC):
+class ClaimedObject(ABC):
     """A broker object identified by its ownership claim, so that it can be deleted after its resource is gone."""
 
     # Users of a virtual host can write its claims. So an object that they may not delete is deleted only if a watch
@@ -47,11 +47,11 @@ class Claimed(ABC):
         """Yield violations of the namespace's tenant scope. `spec` is empty if the resource was deleted."""
 
     @abstractmethod
-    def apply(self, topology: Topology, vhost: Vhost, spec: Json) -> Applied:
+    def apply(self, topology: Topology, vhost: Vhost, spec: Json) -> ApplyResult:
         """Make the object match a spec, or raise NotReady."""
 
     @abstractmethod
-    def confine(self, vhost: Vhost, scope: Scope) -> None:
+    def restrict_to_scope(self, vhost: Vhost, scope: Scope) -> None:
         """Remove this object's links to names that its namespace may no longer use."""
 
     @abstractmethod
@@ -63,14 +63,14 @@ class Claimed(ABC):
         """Delete the object, if it exists."""
 
 
-class _Vhost(Claimed):
+class _Vhost(ClaimedObject):
     is_administrative = True
 
     def check_scope(self, scope: Scope, spec: Json) -> Iterator[str]:
         if not scope.is_own:
             yield f"a {specs.VHOST_KIND} is allowed only in the cluster's own namespace, because it sets the limits"
 
-    def apply(self, topology: Topology, vhost: Vhost, spec: Json) -> Applied:
+    def apply(self, topology: Topology, vhost: Vhost, spec: Json) -> ApplyResult:
         given, key = specs.VhostSpec.model_validate(spec), topology.resolve(self.name)
         limits = given.limits.model_dump(exclude_none=True)
         if given.limits.max_bytes is not None:
@@ -97,9 +97,9 @@ class _Vhost(Claimed):
             vhost.call("Vhosts.PutVhost", wanted)
         if found is None:
             topology.vhosts[key] = Vhost(topology.broker, key, vhosts_pb2.Vhost(name=self.name))
-        return Applied(found is None, changes)
+        return ApplyResult(found is None, changes)
 
-    def confine(self, vhost: Vhost, scope: Scope) -> None:
+    def restrict_to_scope(self, vhost: Vhost, scope: Scope) -> None:
         """Do nothing, because tenants cannot own virtual hosts."""
 
     def is_in_use(self, vhost: Vhost) -> bool:
@@ -110,12 +110,12 @@ class _Vhost(Claimed):
         vhost.call("Vhosts.DeleteVhost", vhosts_pb2.DeleteVhostRequest(name=self.name))
 
 
-class _Exchange(Claimed):
+class _Exchange(ClaimedObject):
     def check_scope(self, scope: Scope, spec: Json) -> Iterator[str]:
         yield from scope.check("spec.name", [self.name])
         yield from scope.check("spec.alternate", filter(None, [spec.get("alternate")]))
 
-    def apply(self, topology: Topology, vhost: Vhost, spec: Json) -> Applied:
+    def apply(self, topology: Topology, vhost: Vhost, spec: Json) -> ApplyResult:
         given = specs.ExchangeSpec.model_validate(spec)
         if self.name.startswith("amq."):
             raise NotReady(
@@ -128,7 +128,7 @@ class _Exchange(Claimed):
         if found is None:
             vhost.call("Exchanges.CreateExchange", wanted)
             vhost.created_exchanges.add(self.name)
-            return Applied(True, [])
+            return ApplyResult(True, [])
         if found.auto_delete:
             raise NotReady(Reason.CONFLICT, f"{self.name} is an auto-delete exchange, which the operator cannot manage")
         others = {"type": kind_from_proto(found.kind)} if found.kind != wanted.kind else {}
@@ -140,9 +140,9 @@ class _Exchange(Claimed):
             raise NotReady(Reason.INVALID_SPEC, f"{texts} to match the existing exchange {self.name}")
         if changes := _differences(found, wanted, "alternate"):
             self._set_alternate(vhost, given.alternate)
-        return Applied(False, changes)
+        return ApplyResult(False, changes)
 
-    def confine(self, vhost: Vhost, scope: Scope) -> None:
+    def restrict_to_scope(self, vhost: Vhost, scope: Scope) -> None:
         alternate = vhost.exchanges.get(self.name, exchanges_pb2.Exchange()).alternate
         if alternate and scope.allows(self.name) and not scope.allows(alternate):
             self._set_alternate(vhost, "")
@@ -158,7 +158,7 @@ class _Exchange(Claimed):
         vhost.call("Exchanges.UpdateExchange", exchanges_pb2.UpdateExchangeRequest(name=self.name, alternate=alternate))
 
 
-class _Binding(Claimed):
+class _Binding(ClaimedObject):
     def __init__(self, name: str) -> None:
         super().__init__(name)
         key = self._key = BindingKey.parse(name)
@@ -177,13 +177,13 @@ class _Binding(Claimed):
         yield from scope.check("spec.source", [self._key.source])
         yield from scope.check("spec.destination", [self._key.destination])
 
-    def apply(self, topology: Topology, vhost: Vhost, spec: Json) -> Applied:
+    def apply(self, topology: Topology, vhost: Vhost, spec: Json) -> ApplyResult:
         is_missing = self.name not in vhost.bindings
         if is_missing:
             vhost.call("Exchanges.Bind", exchanges_pb2.BindRequest(**self._fields))
-        return Applied(is_missing, [])
+        return ApplyResult(is_missing, [])
 
-    def confine(self, vhost: Vhost, scope: Scope) -> None:
+    def restrict_to_scope(self, vhost: Vhost, scope: Scope) -> None:
         if scope.allows(self._key.source) != scope.allows(self._key.destination) and self.name in vhost.bindings:
             self.delete(vhost)
 
@@ -198,14 +198,14 @@ class _Binding(Claimed):
                 raise
 
 
-class _Policy(Claimed):
+class _Policy(ClaimedObject):
     def check_scope(self, scope: Scope, spec: Json) -> Iterator[str]:
         if self.is_administrative and not scope.is_own:
             yield "spec.operator is allowed only in the cluster's own namespace, because it sets the limits"
         elif not scope.allows(""):
             yield "a policy needs an empty prefix in its virtual host, because its pattern can match every name"
 
-    def apply(self, topology: Topology, vhost: Vhost, spec: Json) -> Applied:
+    def apply(self, topology: Topology, vhost: Vhost, spec: Json) -> ApplyResult:
         given = specs.PolicySpec.model_validate(spec)
         wanted = vhosts_pb2.Policy(
             name=self.name,
@@ -218,9 +218,9 @@ class _Policy(Claimed):
             changes = _differences(found, wanted, "pattern", "apply_to", "priority", "definition")
         if found is None or changes:
             vhost.call("Vhosts.PutPolicy", vhosts_pb2.PutPolicyRequest(policy=wanted))
-        return Applied(found is None, changes)
+        return ApplyResult(found is None, changes)
 
-    def confine(self, vhost: Vhost, scope: Scope) -> None:
+    def restrict_to_scope(self, vhost: Vhost, scope: Scope) -> None:
         """Delete the policy if its tenant is now limited to a prefix, as it could divert others' dead letters."""
         is_shared = bool(scope.prefixes) and not scope.allows("")
         if is_shared and not self.is_administrative and (self.name, False) in vhost.policies:
@@ -239,7 +239,7 @@ class _OperatorPolicy(_Policy):
     is_administrative = True
 
 
-_BY_NOUN: Final[dict[str, type[Claimed]]] = {
+_BY_NOUN: Final[dict[str, type[ClaimedObject]]] = {
     ClaimNoun.VHOST: _Vhost,
     ClaimNoun.EXCHANGE: _Exchange,
     ClaimNoun.BINDING: _Binding,
@@ -248,7 +248,7 @@ _BY_NOUN: Final[dict[str, type[Claimed]]] = {
 }
 
 
-def read_claim(claim: str) -> Claimed:
+def read_claim(claim: str) -> ClaimedObject:
     """Return the object that a claim such as "exchange/orders" names.
 
     Raises:
@@ -265,14 +265,14 @@ def check_claimed_scope(resource: Resource, scope: Scope) -> Iterator[str]:
     return read_claim(resource.key).check_scope(scope, resource.spec)
 
 
-def confine_claimed(topology: Topology, resource: Resource, scope: Scope) -> None:
+def restrict_claimed_to_scope(topology: Topology, resource: Resource, scope: Scope) -> None:
     """Undo the parts of an applied resource that are now outside its namespace's scope."""
     vhost = topology.vhosts.get(topology.resolve(resource.vhost))
     if vhost is not None and vhost.claim(resource.key).name == resource.owner:
-        read_claim(resource.key).confine(vhost, scope)
+        read_claim(resource.key).restrict_to_scope(vhost, scope)
 
 
-def change_claimed(topology: Topology, vhost: Vhost, resource: Resource) -> Applied:
+def change_claimed(topology: Topology, vhost: Vhost, resource: Resource) -> ApplyResult:
     """Create or update a resource's broker object without recording ownership, or raise NotReady."""
     if len(resource.key.encode()) > _CLAIM_BYTES_MAX:
         raise NotReady(

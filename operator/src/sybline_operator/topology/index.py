@@ -15,13 +15,13 @@ from sybline_operator.resource.topology import USER_KIND, OnDelete
 from sybline_operator.topology.resources import Owned, Resource
 
 
-class _Seen(NamedTuple):
+class _WatchedResource(NamedTuple):
     namespace: str
     version: tuple[str, int]
     at_s: float
 
 
-class _Deleted(NamedTuple):
+class _DeletedResource(NamedTuple):
     uid: str
     on_delete: OnDelete
     was_applied: bool
@@ -34,8 +34,8 @@ class Index:
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self.clock = clock
         self._clusters: dict[Key, object] = {}
-        self._seen: dict[Key, dict[Owned, _Seen]] = {}
-        self._deleted: dict[Key, dict[Owned, _Deleted]] = {}
+        self._seen: dict[Key, dict[Owned, _WatchedResource]] = {}
+        self._deleted: dict[Key, dict[Owned, _DeletedResource]] = {}
         self._lock = threading.Lock()
 
     def note_cluster(self, body: Json, *, is_deleted: bool = False) -> bool:
@@ -63,9 +63,11 @@ class Index:
             seen.pop(owned, None)
             deleted.pop(owned, None)
             if not is_deleted:
-                seen[owned] = _Seen(resource.namespace, resource.version, self.clock())
+                seen[owned] = _WatchedResource(resource.namespace, resource.version, self.clock())
                 return before is None or before.version != resource.version
-            deleted[owned] = _Deleted(uid, resource.on_delete, "appliedGeneration" in resource.status, self.clock())
+            deleted[owned] = _DeletedResource(
+                uid, resource.on_delete, "appliedGeneration" in resource.status, self.clock()
+            )
             if len(deleted) > limits.DELETIONS_REMEMBERED_MAX:
                 del deleted[next(iter(deleted))]
             return True
@@ -75,7 +77,7 @@ class Index:
         with self._lock:
             return {each.namespace for each in self._seen.get(cluster, {}).values()}
 
-    def final_policy(self, cluster: Key, owned: Owned) -> OnDelete | None:
+    def policy_at_deletion(self, cluster: Key, owned: Owned) -> OnDelete | None:
         """Return the `onDelete` with which a resource was deleted, or None if no watch saw the deletion."""
         with self._lock:
             found = self._deleted.get(cluster, {}).get(owned)

@@ -131,7 +131,7 @@ class Topology:
         self.broker = broker
         self._settings = broker.call("ListSettings", admin_pb2.ListSettingsRequest())
         if self._settings.state_version < _STATE_VERSION:
-            raise ClusterUnavailable(Reason.MEMBERS_TOO_OLD, _too_old("0.3.0"))
+            raise ClusterUnavailable(Reason.MEMBERS_TOO_OLD, _upgrade_required_message("0.3.0"))
         pb = accounts_pb2
         self._has_vhosts = self._settings.state_version >= _VHOSTS_VERSION
         self.has_batches = self._settings.state_version >= BATCHES_SINCE
@@ -168,12 +168,12 @@ class Topology:
     def require_vhosts(self) -> None:
         """Raise NotReady unless the cluster's state version supports virtual hosts and ownership claims."""
         if not self._has_vhosts:
-            raise NotReady(Reason.MEMBERS_TOO_OLD, _too_old("0.4.0"))
+            raise NotReady(Reason.MEMBERS_TOO_OLD, _upgrade_required_message("0.4.0"))
 
     def require_tags(self, tags: Collection[str]) -> None:
         """Raise NotReady unless the cluster's state version supports these user tags."""
         if {*tags} - {"monitoring"} and self._settings.state_version < _TAGS_VERSION:
-            raise NotReady(Reason.MEMBERS_TOO_OLD, _too_old("0.5.0"))
+            raise NotReady(Reason.MEMBERS_TOO_OLD, _upgrade_required_message("0.5.0"))
         self.require_vhosts()
 
     def require_service_accounts(self) -> None:
@@ -182,7 +182,7 @@ class Topology:
             text = "spec.serviceAccountName needs spec.serviceAccounts.enabled in the SyblineCluster"
             raise NotReady(Reason.NOT_ALLOWED, text)
         if self._settings.state_version < _IDENTITIES_VERSION:
-            raise NotReady(Reason.MEMBERS_TOO_OLD, _too_old("0.5.0"))
+            raise NotReady(Reason.MEMBERS_TOO_OLD, _upgrade_required_message("0.5.0"))
 
     def find_vhost(self, name: str) -> Vhost:
         """Return the virtual host that a spec names, or raise NotReady."""
@@ -280,7 +280,7 @@ class Topology:
         return f"{self.cluster['metadata']['uid']}/{self.cluster['status']['clusterUid']}"
 
 
-def _too_old(release: str) -> str:
+def _upgrade_required_message(release: str) -> str:
     return f"every member must run Sybline {release} or newer; see status.stateVersionHeldBackBecause of the cluster"
 
 

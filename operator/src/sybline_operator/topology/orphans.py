@@ -45,7 +45,7 @@ def collect(
         return _collect_queue(topology, vhost, owned.key, policy)
     claimed = read_claim(owned.key)
     if _awaits_replacement(topology, owned, resources):
-        claimed.confine(vhost, scope)
+        claimed.restrict_to_scope(vhost, scope)
         return None
     if (
         owned.kind == VHOST_KIND

@@ -39,7 +39,7 @@ def check_queue_scope(resource: Resource, scope: Scope) -> Iterator[str]:
     yield from scope.check("spec.arguments", filter(None, [target]))
 
 
-def confine_queue(topology: Topology, resource: Resource, scope: Scope) -> None:
+def restrict_queue_to_scope(topology: Topology, resource: Resource, scope: Scope) -> None:
     """Remove the bindings and the dead-letter target that a queue's namespace may no longer use. Its messages stay."""
     vhost = topology.vhosts.get(topology.resolve(resource.vhost))
     queue = vhost.queues.get(resource.target) if vhost else None
@@ -62,7 +62,7 @@ def plan_queue(topology: Topology, vhost: Vhost, resource: Resource) -> list[Cha
     found = vhost.queues.get(name)
     if found is not None and found.dead_letters_of:
         raise NotReady(Reason.CONFLICT, f"{name} is the dead-letter queue of {found.dead_letters_of}")
-    if found is not None and QueueOptions.from_queue(found).ends_with_consumers:
+    if found is not None and QueueOptions.from_queue(found).is_exclusive_or_auto_delete:
         raise NotReady(
             Reason.CONFLICT, f"{name} is an exclusive or auto-delete queue, which the operator cannot manage"
         )
@@ -97,7 +97,7 @@ def apply_queue(topology: Topology, resource: Resource, outcome: Outcome) -> Non
             outcome.events.append(("Normal", "Adopted", f"Adopted the existing queue {name}"))
     if found.owner.name != resource.owner:
         _claim(topology, vhost, resource)
-    outcome.status |= _count(vhost, found)
+    outcome.status |= _message_counts(vhost, found)
     _change_or_undo(topology, vhost, name, changes)
     _claim(topology, vhost, resource)  # A new `onDelete` applies only with the rest of its edit.
     if resource.was_applied:
@@ -209,7 +209,7 @@ def _pick_keys(definition: Definition, *keys: str) -> Definition:
     return {key: definition[key] for key in keys if key in definition}
 
 
-def _count(vhost: Vhost, queue: pb.Queue) -> Json:
+def _message_counts(vhost: Vhost, queue: pb.Queue) -> Json:
     letters = vhost.queues.get(queue.dead_letter_queue, pb.Queue())
     dead_letters = count_messages(letters.counts) + queue.counts.waiting
     return {

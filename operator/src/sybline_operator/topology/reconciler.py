@@ -24,13 +24,13 @@ from sybline_operator.resource.claimed import BINDING_KIND, POLICY_KIND, VHOST_K
 from sybline_operator.resource.spec import Amqp
 from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, OnDelete, Scope
 from sybline_operator.tls.material import CA_KEY
-from sybline_operator.topology.batches import apply_together, joins_batch
+from sybline_operator.topology.batches import apply_as_batch, belongs_in_batch
 from sybline_operator.topology.brokers import Brokers, Rejected, has_tls
-from sybline_operator.topology.claims import apply_claimed, check_claimed_scope, confine_claimed
+from sybline_operator.topology.claims import apply_claimed, check_claimed_scope, restrict_claimed_to_scope
 from sybline_operator.topology.index import Index
 from sybline_operator.topology.observed import Outcome, Topology
 from sybline_operator.topology.orphans import Event, choose_policy, collect
-from sybline_operator.topology.queues import apply_queue, check_queue_scope, confine_queue
+from sybline_operator.topology.queues import apply_queue, check_queue_scope, restrict_queue_to_scope
 from sybline_operator.topology.resources import (
     API_VERSION,
     KINDS,
@@ -43,13 +43,13 @@ from sybline_operator.topology.resources import (
 )
 from sybline_operator.topology.restored_users import disable_restored_user
 from sybline_operator.topology.status import Reporter
-from sybline_operator.topology.user_privileges import undo_promotion
+from sybline_operator.topology.user_privileges import revoke_extra_privileges
 from sybline_operator.topology.user_secret import Listeners
-from sybline_operator.topology.users import apply_user, check_user_scope, confine_user, create_without_secret
+from sybline_operator.topology.users import apply_user, check_user_scope, create_without_secret, restrict_user_to_scope
 
 log = structlog.get_logger(__name__)
 _CHECKS: Final = {QUEUE_KIND: check_queue_scope, USER_KIND: check_user_scope}  # The other kinds are claims.
-_CONFINEMENTS: Final = {QUEUE_KIND: confine_queue, USER_KIND: confine_user}
+_CONFINEMENTS: Final = {QUEUE_KIND: restrict_queue_to_scope, USER_KIND: restrict_user_to_scope}
 
 
 @dataclass(slots=True)
@@ -236,7 +236,9 @@ class _Reconcile:
         live = (each for each in resources if "deletionTimestamp" not in each.metadata)
         due = sorted((each for each in live if self._version_key(each) not in self._round.checked), key=_rank)
         edits = {
-            each.owner: each for each in due if joins_batch(self._topology, each) and self._check_scope(each) is None
+            each.owner: each
+            for each in due
+            if belongs_in_batch(self._topology, each) and self._check_scope(each) is None
         }
         slow = {each.owner: self._round.slow[each.owner] for each in due if each.owner in self._round.slow}
         self._round.slow = dict(slow)
@@ -302,7 +304,7 @@ class _Reconcile:
                 self._index.clock(),
                 [each for each in deleted if each.vhost == name and each not in waiting],
             )
-            apply_together(topology, topology.vhosts[name], own, gone)
+            apply_as_batch(topology, topology.vhosts[name], own, gone)
             self._ends_s += self._index.clock() - began_s  # Otherwise, a slow batch could be repeated for ever.
             self._batched.add(name)
             yield from own
@@ -314,18 +316,18 @@ class _Reconcile:
                 (ClaimNoun.VHOST, ClaimNoun.EXCHANGE)
             ):
                 with suppress(ValueError):  # `_collect` reports a claim that the operator has not written.
-                    if choose_policy(self._topology, owned, owner, self._final_policy(owned)) != "Retain":
+                    if choose_policy(self._topology, owned, owner, self._policy_at_deletion(owned)) != "Retain":
                         yield owned
 
     def _apply(self, resource: Resource, outcome: Outcome) -> NotReady | ApiError | None:
         """Apply a resource. Return None, why it is not ready, or an ApiError for a write conflict on its Secret."""
-        topology, confine = self._topology, _CONFINEMENTS.get(resource.kind, confine_claimed)
+        topology, restrict_to_scope = self._topology, _CONFINEMENTS.get(resource.kind, restrict_claimed_to_scope)
         scope = Scope.of(topology.cluster, resource.namespace, resource.vhost)
         try:
             if resource.kind == USER_KIND:
-                outcome.drift += undo_promotion(topology, resource, scope)
+                outcome.drift += revoke_extra_privileges(topology, resource, scope)
             if (problem := self._check_scope(resource)) is not None:
-                confine(topology, resource, scope)
+                restrict_to_scope(topology, resource, scope)
                 return problem
             if resource.kind == QUEUE_KIND:
                 apply_queue(topology, resource, outcome)
@@ -337,7 +339,7 @@ class _Reconcile:
         except NotReady as error:
             if not scope.is_own and not isinstance(error, ClusterUnavailable):
                 with suppress(NotReady):  # An earlier spec still applies, and may have had a wider scope.
-                    confine(topology, resource, scope)
+                    restrict_to_scope(topology, resource, scope)
             return error
         except ApiError as error:
             if error.status != HTTPStatus.CONFLICT:
@@ -416,22 +418,26 @@ class _Reconcile:
         wanted = {(each.kind, each.vhost, each.key) for each in located if each.owner not in self._failed_users}
         deleted = self._index.deleted_users(self._key).difference(topology.existing)
         for owned, owner in self._find_owned().items():
-            if owned.kind == USER_KIND and topology.is_from_backup(owner) and self._final_policy(owned) != "Delete":
+            if (
+                owned.kind == USER_KIND
+                and topology.is_from_backup(owner)
+                and self._policy_at_deletion(owned) != "Delete"
+            ):
                 continue  # It stays disabled, and keeps its owner for the resource that may still come.
             if (owned.kind, owned.vhost, owned.key) not in wanted and (owned in deleted or topology.is_orphan(owned)):
                 yield owned, owner
 
-    def _final_policy(self, owned: Owned) -> OnDelete | None:
+    def _policy_at_deletion(self, owned: Owned) -> OnDelete | None:
         """Return the deleted resource's last `onDelete`, or None if no deletion was seen or two disagree."""
-        found = {self._index.final_policy(self._key, each) for each in self._topology.equivalent_references(owned)} - {
-            None
-        }
+        found = {
+            self._index.policy_at_deletion(self._key, each) for each in self._topology.equivalent_references(owned)
+        } - {None}
         return found.pop() if len(found) == 1 else None
 
     def _collect(self, owned: Owned, owner: accounts_pb2.Owner, resources: list[Resource]) -> None:
         topology = self._topology
         try:
-            event = collect(topology, owned, owner, self._final_policy(owned), resources)
+            event = collect(topology, owned, owner, self._policy_at_deletion(owned), resources)
             if owned.kind == USER_KIND:
                 self._index.forget_deletion(self._key, owned)
         except (Rejected, ValueError) as error:

@@ -58,7 +58,7 @@ class Reporter:
             status["countsChangedAt"] = self._now()
         if changed and not self._write(resource, status):
             return False
-        is_new = problem is not None and problem.reason != _ready(resource).get("reason")
+        is_new = problem is not None and problem.reason != _ready_condition(resource).get("reason")
         if problem is not None and is_new and not isinstance(problem, ClusterUnavailable):  # The cluster has its own.
             self.record_event(resource.body, "Warning", problem.reason, str(problem))
         return True
@@ -87,7 +87,7 @@ class Reporter:
         """
         if problem.reason is not Reason.NOT_ALLOWED:
             return problem.is_permanent
-        ready = _ready(resource)
+        ready = _ready_condition(resource)
         return (
             ready.get("reason") == problem.reason
             and seconds_between(ready["lastTransitionTime"], self._now()) >= limits.TENANT_ENTRY_DELAY_S
@@ -117,5 +117,5 @@ def _names(resource: Resource) -> Json:
     return {} if resource.kind == BINDING_KIND else {"name": resource.target}
 
 
-def _ready(resource: Resource) -> Json:
+def _ready_condition(resource: Resource) -> Json:
     return next((each for each in resource.status.get("conditions", ()) if each["type"] == "Ready"), {})

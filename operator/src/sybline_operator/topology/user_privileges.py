@@ -68,7 +68,7 @@ def demote(topology: Topology, user: pb.User, kept_tags: Iterable[str] = ()) -> 
     return taken + _clear_expressions(topology, user)
 
 
-def undo_promotion(topology: Topology, resource: Resource, scope: Scope) -> list[str]:
+def revoke_extra_privileges(topology: Topology, resource: Resource, scope: Scope) -> list[str]:
     """Revoke a managed user's undeclared privileges, even if its spec is invalid, and describe each one."""
     user = topology.users.get(resource.target)
     if user is None or not resource.manages(user.owner.name):
@@ -82,7 +82,9 @@ def apply_privileges(topology: Topology, resource: Resource, user: pb.User, outc
     if user.tags and resource.was_applied and "tags" not in {*resource.status, *resource.spec}:
         return []  # Before spec.tags existed, a monitor could get its tag only by hand. It stays until the next edit.
     wanted = resource.spec.get("tags", [])
-    changes = [] if resource.manages(user.owner.name) else _clear_expressions(topology, user)  # See `undo_promotion`.
+    changes = (
+        [] if resource.manages(user.owner.name) else _clear_expressions(topology, user)
+    )  # See `revoke_extra_privileges`.
     if user.inactive_tags or {*user.tags} != {*wanted}:
         changes.append(_set_tags(topology, user, {*wanted}))
     outcome.status["tags"] = wanted

@@ -98,7 +98,7 @@ class UserSecret:
     def _submit(self, apply: Callable[[Json], Json], password: str, listeners: Listeners) -> Json | None:
         body = self._build(password, listeners)
         if self._found is not None:
-            if _covers(self._found, body):
+            if _is_up_to_date(self._found, body):
                 return None
             body["metadata"]["resourceVersion"] = self.resource_version
         try:
@@ -175,7 +175,7 @@ def _read_text(secret: Json | None, key: str) -> str:
         return ""
 
 
-def _covers(found: Json, body: Json) -> bool:
+def _is_up_to_date(found: Json, body: Json) -> bool:
     has, wanted = found["metadata"], body["metadata"]
     return (
         body["data"].items() <= (found.get("data") or {}).items()

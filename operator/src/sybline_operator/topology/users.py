@@ -65,7 +65,7 @@ def _check_spec(topology: Topology, resource: Resource, spec: UserSpec) -> None:
         _check_reserved(topology, resource)
 
 
-def confine_user(topology: Topology, resource: Resource, scope: Scope) -> None:
+def restrict_user_to_scope(topology: Topology, resource: Resource, scope: Scope) -> None:
     """Revoke a user's permissions outside its namespace's current scope; all of them if it is no longer a tenant."""
     listed = topology.users.get(resource.target)
     if listed is None or listed.owner.name != resource.owner:
@@ -74,11 +74,11 @@ def confine_user(topology: Topology, resource: Resource, scope: Scope) -> None:
     is_expelled = bool(vhost) and not scope.prefixes  # Any role would still let it connect to that virtual host.
     if listed.name == topology.broker.access.user:  # The operator would lock itself out.
         return
-    _unassign(topology, listed, _roles_elsewhere(topology, listed, None if is_expelled else vhost))
+    _unassign(topology, listed, _roles_in_other_vhosts(topology, listed, None if is_expelled else vhost))
     if is_expelled or (vhost and vhost not in listed.vhosts):
         return
     user = topology.find_user(listed.name, vhost) or listed
-    has = _read_allowed(topology, user.name)
+    has = _permissions_in_role(topology, user.name)
     kept = {action: frozenset(filter(scope.allows, names)) for action, names in has.items()}
     if user.roles and (kept != has or _read_roles(user)):
         request = _build_request(resource, kept)
@@ -87,7 +87,7 @@ def confine_user(topology: Topology, resource: Resource, scope: Scope) -> None:
         topology.broker.call("Accounts.ApplyUser", request, vhost=vhost)
 
 
-def _roles_elsewhere(topology: Topology, user: pb.User, home: str | None) -> list[tuple[str, str]]:
+def _roles_in_other_vhosts(topology: Topology, user: pb.User, home: str | None) -> list[tuple[str, str]]:
     """Return the virtual host and name of each role, except DENY, that a user has outside `home`."""
     others = sorted({"", *(name for name in user.vhosts if name in topology.vhosts)} - {home})
     found = ((vhost, topology.find_user(user.name, vhost) or pb.User()) for vhost in others)
@@ -101,13 +101,13 @@ def _unassign(topology: Topology, user: pb.User, roles: list[tuple[str, str]]) -
         )
 
 
-def _confine_to_vhost(topology: Topology, resource: Resource, user: pb.User, vhost: str) -> list[str]:
+def _restrict_to_vhost(topology: Topology, resource: Resource, user: pb.User, vhost: str) -> list[str]:
     """Remove a user's roles in other virtual hosts, so that its Secret cannot access them, and describe each.
 
     Raises:
         NotReady: the resource may not adopt this user.
     """
-    roles = _roles_elsewhere(topology, user, vhost)
+    roles = _roles_in_other_vhosts(topology, user, vhost)
     if not resource.manages(user.owner.name) or ROOT in user.roles:  # Only the operator's own login still has ROOT.
         scope = Scope.of(topology.cluster, resource.namespace, vhost)
         check_adoption(topology, user, scope, vhost, has_roles_elsewhere=bool(roles))
@@ -131,7 +131,7 @@ def apply_user(
     vhost, listed = topology.find_vhost(resource.vhost).name, topology.users.get(name)
     found = topology.find_user(name, vhost)
     secret = UserSecret(api, resource, spec, vhost)
-    elsewhere = [] if listed is None else _confine_to_vhost(topology, resource, listed, vhost)
+    elsewhere = [] if listed is None else _restrict_to_vhost(topology, resource, listed, vhost)
     is_bound = bool(spec.service_account_name)  # Its password is "", which removes the one that it had.
     drift = [*elsewhere, *_find_drift(topology, found, resource, has_secret=is_bound or bool(secret.password))]
     restored = found if found is not None and topology.is_from_backup(found.owner) else None
@@ -167,7 +167,7 @@ def apply_user(
     if user is not listed:  # It was changed.
         user = topology.read_user(name, "") or user
         found = topology.read_user(name, vhost) if vhost else user
-    _describe(user, secret, outcome)
+    _fill_status(user, secret, outcome)
     if DISABLED in (*user.roles, *(found or user).roles):
         raise NotReady(Reason.DISABLED, f"user {name} is disabled; `sybline users enable {name}` enables it")
 
@@ -192,7 +192,7 @@ def _send(
     topology: Topology, resource: Resource, vhost: str, restored: pb.User | None, password: str, version: str
 ) -> None:
     """Call ApplyUser with the spec and `password`. A `restored` user keeps its owner data from the backup."""
-    name, request = resource.target, _build_request(resource, _allowed_by(resource))
+    name, request = resource.target, _build_request(resource, _permissions_in_spec(resource))
     before = topology.users.get(name, pb.User())
     request.owner.CopyFrom(topology.build_owner(resource.owner, resource.on_delete))
     request.expected_owner, request.password, request.password_version = before.owner.name, password, version
@@ -242,12 +242,12 @@ def _list_identities(resource: Resource) -> list[pb.Identity]:
     )
 
 
-def _allowed_by(resource: Resource) -> Allowed:
+def _permissions_in_spec(resource: Resource) -> Allowed:
     given = ((field, actions) for field, actions in ACTIONS.items() if resource.spec.get(field))
     return {action: frozenset(resource.spec[field]) for field, actions in given for action in actions}
 
 
-def _read_allowed(topology: Topology, username: str) -> Allowed:
+def _permissions_in_role(topology: Topology, username: str) -> Allowed:
     role = topology.roles.get(own_role(username), pb.Role())
     return {right.action: frozenset(right.allow) for right in role.rights}
 
@@ -273,7 +273,9 @@ def _find_drift(topology: Topology, user: pb.User | None, resource: Resource, *,
 def _find_other_permissions(topology: Topology, user: pb.User, resource: Resource) -> Iterator[str]:
     name = user.name
     role = topology.roles.get(own_role(name), pb.Role())
-    if _read_allowed(topology, name) != _allowed_by(resource) or any(right.deny for right in role.rights):
+    if _permissions_in_role(topology, name) != _permissions_in_spec(resource) or any(
+        right.deny for right in role.rights
+    ):
         yield f"user {name} had other permissions"
     if list(user.identities) != _list_identities(resource):
         yield f"user {name} had the identities [{', '.join(each.subject for each in user.identities)}]"
@@ -283,7 +285,7 @@ def _find_other_permissions(topology: Topology, user: pb.User, resource: Resourc
         yield f"user {name} had the roles [{', '.join(user.roles)}]"
 
 
-def _describe(user: pb.User, secret: UserSecret, outcome: Outcome) -> None:
+def _fill_status(user: pb.User, secret: UserSecret, outcome: Outcome) -> None:
     until = datetime.fromtimestamp(user.previous_password_until_ms // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     outcome.status |= {
         "secretName": secret.name,

@@ -10,7 +10,7 @@ from sybline import limits
 from sybline.membership.configuration import static_configuration
 from sybline.replication.calls.codec import decode_command, encode_request
 from sybline.replication.calls.leader_commands import CLOCK_DRIFT_MS_MAX, CLOCK_LAG_MS, LeaderCommands
-from sybline.replication.calls.leader_route import Intake
+from sybline.replication.calls.leader_route import ProposalAdmission
 from sybline.replication.calls.log_time import TICK_INTERVAL_S, LogTime
 from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.calls.peer_clocks import REPORT_INTERVAL_S, PeerClocks, describe_skew
@@ -33,7 +33,7 @@ class Leader:
         self.uptime_ms, self.wall = 50_000, 1_700_000_000_000
         self.term, self.is_ready_leader = 1, True
         self.obstacle: Obstacle | None = None
-        self.to_raise: int | None = None
+        self.upgrade_target: int | None = None
         self.queued: list[bytes] = []
         self.state = MachineState(factory=StateMachine, replied=lambda *_: None, counters=Counters())
         self.log_time = LogTime(self)
@@ -44,10 +44,10 @@ class Leader:
             clock=self,
             log_time=self.log_time,
             peer_clocks=self.peers,
-            version_to_raise=lambda _now_s: self.to_raise,
+            version_to_raise=lambda _now_s: self.upgrade_target,
             counters=Counters(),
         )
-        self.intake = Intake(
+        self.intake = ProposalAdmission(
             node=self,
             log_time=self.log_time,
             wire=Mock(),
@@ -162,13 +162,13 @@ def test_rejected_clock_correction_is_proposed_again(leader: Leader) -> None:
 
 def test_clock_is_set_directly_after_the_version_upgrade_and_not_before() -> None:
     leader = Leader(version=1)
-    leader.to_raise = 2
+    leader.upgrade_target = 2
     assert leader.turn() == [RaiseVersion]
-    leader.to_raise, leader.obstacle = 3, Obstacle.TOO_MANY
+    leader.upgrade_target, leader.obstacle = 3, Obstacle.TOO_MANY
     assert leader.turn() == []
-    leader.to_raise = leader.obstacle = None
+    leader.upgrade_target = leader.obstacle = None
     assert leader.turn() == []
-    leader.to_raise = 3
+    leader.upgrade_target = 3
     assert leader.turn() == [RaiseVersion, SetClock]
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from sybline import limits
 from sybline.replication.calls.codec import UnknownFormat, decode_header, encode_request
-from sybline.replication.calls.leader_route import Intake
+from sybline.replication.calls.leader_route import ProposalAdmission
 from sybline.replication.counters import Counters
 from sybline.replication.raft.messages import Obstacle, ProposeRejected, decode
 from sybline.state_machine.commands import Caller, Enqueue, Tick
@@ -18,7 +18,7 @@ class Bench:
     def __init__(self) -> None:
         self.appended: list[tuple[bytes, Callable[[Obstacle], None]]] = []
         self.told: list[tuple[int, int, int, Obstacle]] = []
-        self.intake = Intake(
+        self.intake = ProposalAdmission(
             node=Mock(propose=lambda payload, refused: self.appended.append((payload, refused))),
             log_time=Mock(stamp_ms=lambda: 123_456),
             wire=Mock(send=self._send),

@@ -10,7 +10,7 @@ from sybline import limits
 from sybline.errors import DiskFull, Overloaded
 from sybline.replication.calls.administration import LeaderCalls
 from sybline.replication.calls.codec import encode_request
-from sybline.replication.calls.leader_route import Intake, LeaderRoute
+from sybline.replication.calls.leader_route import LeaderRoute, ProposalAdmission
 from sybline.replication.calls.peer_calls import PeerCalls
 from sybline.replication.calls.proposals import Proposals
 from sybline.replication.calls.reads import Reads
@@ -110,7 +110,9 @@ class Bench:
         self.node, self.wire, self.counters = FakeNode(), FakeWire(), Counters()
         self.deaths: list[str] = []
         self.wakes = self.answered = 0
-        intake = Intake(node=self.node, log_time=Mock(stamp_ms=lambda: 1), wire=self.wire, counters=self.counters)
+        intake = ProposalAdmission(
+            node=self.node, log_time=Mock(stamp_ms=lambda: 1), wire=self.wire, counters=self.counters
+        )
         self.route = LeaderRoute(
             node=self.node,
             wire=self.wire,

@@ -39,20 +39,20 @@ class Case:
 def test_leader_raises_the_version_once_all_members_support_it() -> None:
     case = Case()
     case.members.known_versions = {3: 1}
-    assert case.version.to_raise(0.0) is None
+    assert case.version.upgrade_target(0.0) is None
     case.members.known_versions = {}
-    assert case.version.to_raise(CHECK_INTERVAL_S / 2) is None, "it looks now and then only"
-    assert case.version.to_raise(CHECK_INTERVAL_S) == versions.KNOWN
+    assert case.version.upgrade_target(CHECK_INTERVAL_S / 2) is None, "it looks now and then only"
+    assert case.version.upgrade_target(CHECK_INTERVAL_S) == versions.KNOWN
     case.members.known_versions = {3: 2}
-    assert case.version.to_raise(5 * CHECK_INTERVAL_S) == 2, "it rises as far as the oldest member allows"
+    assert case.version.upgrade_target(5 * CHECK_INTERVAL_S) == 2, "it rises as far as the oldest member allows"
     case.raise_version()
-    assert case.version.to_raise(10 * CHECK_INTERVAL_S) is None
+    assert case.version.upgrade_target(10 * CHECK_INTERVAL_S) is None
 
 
 def test_disconnected_member_blocks_the_version_upgrade() -> None:
     case = Case()
     case.members.heard_ages_s = {2: math.inf}
-    assert case.version.to_raise(0.0) is None
+    assert case.version.upgrade_target(0.0) is None
     assert upgrade_blocker(case.members.membership()) == "member 2 (m2) is not connected"
 
 

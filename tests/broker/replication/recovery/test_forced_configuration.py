@@ -18,9 +18,9 @@ from sybline.membership.configuration import (
 )
 from sybline.replication.recovery.forced_configuration import (
     RecoveryRefused,
-    check_choice,
+    check_chosen_survivor,
     compare,
-    consent_token,
+    confirmation_token,
     make_sole_voter,
 )
 from sybline.replication.recovery.inspection import Survivor, inspect, read_survivor
@@ -196,7 +196,7 @@ def test_interrupted_recovery_can_be_rerun_with_the_same_survivor(disk: Disk) ->
     journal.close()
     outlook = compare([disk.read_survivor(1), less])
     assert outlook.best.member == 1
-    check_choice(outlook, outlook.best, consent_token(outlook.best))
+    check_chosen_survivor(outlook, outlook.best, confirmation_token(outlook.best))
     assert disk.recover(outlook.best).ids == (1,)
 
 
@@ -210,7 +210,7 @@ def test_duplicate_survivor_is_detected(disk: Disk) -> None:
 def test_recovery_is_rejected_while_a_majority_survives(disk: Disk) -> None:
     survivors = [disk.member(1), disk.member(2)]
     with pytest.raises(RecoveryRefused, match="2 of 3 voters survive, a majority"):
-        check_choice(compare(survivors), survivors[0], consent_token(survivors[0]))
+        check_chosen_survivor(compare(survivors), survivors[0], confirmation_token(survivors[0]))
 
 
 def test_a_survivor_with_a_shorter_log_is_rejected(disk: Disk) -> None:
@@ -218,28 +218,28 @@ def test_a_survivor_with_a_shorter_log_is_rejected(disk: Disk) -> None:
     less = disk.member(1, entries=5, configuration=five)
     more = disk.member(2, entries=6, configuration=five)
     with pytest.raises(RecoveryRefused, match="member 2 has a longer log: recover from /data/2"):
-        check_choice(compare([less, more]), less, consent_token(less))
-    check_choice(compare([less, more]), more, consent_token(more))
+        check_chosen_survivor(compare([less, more]), less, confirmation_token(less))
+    check_chosen_survivor(compare([less, more]), more, confirmation_token(more))
 
 
 def test_removed_member_cannot_be_the_survivor(disk: Disk) -> None:
     found = disk.member(3, configuration=without(FORMED, 3))
     with pytest.raises(RecoveryRefused, match="member 3 was removed from its cluster"):
-        check_choice(compare([found]), found, consent_token(found))
+        check_chosen_survivor(compare([found]), found, confirmation_token(found))
 
 
 def test_dry_run_token_is_valid_until_the_directory_changes(disk: Disk) -> None:
     found = disk.member(1)
-    token = consent_token(found)
-    check_choice(compare([found]), found, token)
-    assert consent_token(disk.read_survivor(1)) == token
+    token = confirmation_token(found)
+    check_chosen_survivor(compare([found]), found, token)
+    assert confirmation_token(disk.read_survivor(1)) == token
     journal = disk.journal(1)
     journal.set_vote(4, 1)
     journal.close()
     changed = disk.read_survivor(1)
     for wrong in (token, "", token[:-1]):
         with pytest.raises(RecoveryRefused, match="the token does not match"):
-            check_choice(compare([changed]), changed, wrong)
+            check_chosen_survivor(compare([changed]), changed, wrong)
     with pytest.raises(RecoveryRefused, match="has changed since it was inspected"):
         disk.recover(found)
 

@@ -33,7 +33,7 @@ from sybline.state_machine.commands import (
     Unbind,
 )
 from sybline.state_machine.permissions.actions import ADMIN_ACTIONS, ANY, KEY_ACTIONS, QUEUE_ACTIONS, Action
-from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.replies import Done, Leased, Moved, Reason, Rejected
 from tests.support.replicas import PASSWORD, Replicas, batch, reason_of
 
@@ -94,7 +94,7 @@ def test_built_in_role_grants_exactly_its_specified_actions(replicas: Replicas, 
     caller = replicas.user("ann", name)
     for action in Action:
         entities = () if action in ADMIN_ACTIONS else ("anything",)
-        refused = replicas.machine.decide(caller, Perform(action, entities))
+        refused = replicas.machine.decide(caller, PerformAction(action, entities))
         assert (refused is None) is (action in BUILT_IN[name]), action
 
 
@@ -163,7 +163,7 @@ def test_a_redrive_needs_the_permission_on_source_and_target(replicas: Replicas)
 def test_a_command_that_comes_after_a_revocation_in_the_log_is_denied(replicas: Replicas) -> None:
     caller = replicas.user("ann", "PRODUCER")
     replicas.declare("q")
-    at_the_door = replicas.machine.decide(caller, Perform(Action.SUBMIT_BATCHED_MESSAGES, ("q",)))
+    at_the_door = replicas.machine.decide(caller, PerformAction(Action.SUBMIT_BATCHED_MESSAGES, ("q",)))
     assert at_the_door is None
     replicas.apply(UnassignRole(replicas.root, "ann", "PRODUCER"))
     assert reason_of(replicas.apply(batch(caller, ("q", b"x")))) is Reason.FORBIDDEN
@@ -278,7 +278,7 @@ def test_trailing_star_matches_a_prefix_once_all_members_support_patterns() -> N
     caller = replicas.user("ann", "press", "news")
 
     def permitted(action: Action, *names: str) -> list[str]:
-        return [name for name in names if replicas.machine.decide(caller, Perform(action, (name,))) is None]
+        return [name for name in names if replicas.machine.decide(caller, PerformAction(action, (name,))) is None]
 
     keys = ("secret.plans", "secret.", "secret", "s3", "s33", "plan")
     queues = ("news.a", "news.old", "news.older", "n", "nn")
@@ -377,7 +377,7 @@ class RolesAgainstModel(RuleBasedStateMachine):
                 entities = (ANY,) if action in ADMIN_ACTIONS else ENTITIES
                 for entity in entities:
                     asked = () if action in ADMIN_ACTIONS else (entity,)
-                    refused = self.replicas.machine.decide(self.callers[user], Perform(action, asked))
+                    refused = self.replicas.machine.decide(self.callers[user], PerformAction(action, asked))
                     assert (refused is None) is self._may(user, action, entity)
 
     def _may(self, user: str, action: Action, entity: str) -> bool:

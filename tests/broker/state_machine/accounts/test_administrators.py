@@ -2,7 +2,7 @@
 
 from sybline.state_machine.commands import AssignRole, EndSessions, Permission, RenewSession, ReplaceRole
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.replies import Done, Moved, Reason, Rejected, SessionOpened
 from tests.support.replicas import START_MS, Replicas, consumer_named, reason_of, token_named
 
@@ -16,8 +16,8 @@ def test_replaced_role_applies_immediately_to_all_its_users() -> None:
     ann = replicas.user("ann", "clerk")
     assert replicas.apply(ReplaceRole(replicas.root, "clerk", "2", PURGING)) == Done()
     assert replicas.apply(ReplaceRole(replicas.root, "clerk", "3", PURGING)) == Done(changed=False)
-    assert replicas.machine.decide(ann, Perform(Action.PURGE_QUEUE, ("q",))) is None
-    assert replicas.machine.decide(ann, Perform(Action.GET_MESSAGES, ("q",))) is not None
+    assert replicas.machine.decide(ann, PerformAction(Action.PURGE_QUEUE, ("q",))) is None
+    assert replicas.machine.decide(ann, PerformAction(Action.GET_MESSAGES, ("q",))) is not None
 
 
 def test_replacing_an_assigned_role_needs_the_assign_permission() -> None:

@@ -175,11 +175,11 @@ def test_exclusive_queue_is_locked_for_other_sessions_of_the_same_user(replicas:
     replicas.publish("q")
     assert subscribe(replicas, owner, "own", "name") == Done()
     for other in (connect(replicas, "b"), replicas.root):
-        assert replicas.machine.is_foreign_queue("q", other)
+        assert replicas.machine.is_exclusive_to_another("q", other)
         assert declare(replicas, other) == LOCKED
         assert subscribe(replicas, other, "foreign") == subscribe(replicas, other, "foreign", "name") == LOCKED
         assert reason_of(lease(replicas, other, "foreign")) is Reason.FETCH_NOT_ALLOWED
-    assert not replicas.machine.is_foreign_queue("q", owner)
+    assert not replicas.machine.is_exclusive_to_another("q", owner)
     assert isinstance(declare(replicas, owner), Done)
 
 

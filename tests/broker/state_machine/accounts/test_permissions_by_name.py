@@ -24,7 +24,7 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.replies import Done, PartlyEnqueued, Reason, Rejected
 from tests.support.replicas import Replicas, frame, reason_of
 
@@ -175,7 +175,7 @@ def test_publishing_to_an_exchange_needs_the_permission_on_exchange_and_key(repl
 
 def test_exchange_with_the_reply_queue_prefix_still_requires_publish_permission(replicas: Replicas) -> None:
     ann, entity = replicas.user("ann", "CONSUMER"), "sybline.reply.x/key"
-    assert replicas.machine.decide(ann, Perform(Action.SUBMIT_MESSAGE, (entity,))) is not None
+    assert replicas.machine.decide(ann, PerformAction(Action.SUBMIT_MESSAGE, (entity,))) is not None
 
 
 def test_user_without_the_permission_gets_the_same_denial_as_in_earlier_releases() -> None:

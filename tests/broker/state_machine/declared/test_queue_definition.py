@@ -18,7 +18,7 @@ from sybline.state_machine.commands import RaiseVersion, Tick
 from sybline.state_machine.declared.declared_queue import Declared
 from sybline.state_machine.declared.legacy_options import write_legacy_declaration
 from sybline.state_machine.declared.policy_keys import read_definition
-from sybline.state_machine.declared.queue_definition import derive_options, derive_own
+from sybline.state_machine.declared.queue_definition import derive_options, derive_options_without_policy
 from sybline.state_machine.declared.stored_options import StoredOptions
 from sybline.state_machine.meta import Meta
 from sybline.v1 import accounts_pb2, admin_pb2
@@ -37,8 +37,8 @@ def test_every_valid_policy_applies_to_every_queue():
         except ValueError:
             continue
         definition = random_definition(rng)
-        legacy = Declared(derive_own(definition), declaration=write_legacy_declaration(definition))
-        for effective in (derive_options(definition, policy), legacy.under_policy(policy)):
+        legacy = Declared(derive_options_without_policy(definition), declaration=write_legacy_declaration(definition))
+        for effective in (derive_options(definition, policy), legacy.options_under_policy(policy)):
             assert StoredOptions.of(effective, dead_letters=False).by_name() == effective
         applied += 1
     assert applied > 200
@@ -49,14 +49,14 @@ def test_upgraded_queue_keeps_its_options_and_never_drops_messages_sooner():
     rng = random.Random(2)
     for _ in range(3_000):
         definition = random_definition(rng)
-        legacy = Declared(derive_own(definition), declaration=write_legacy_declaration(definition))
+        legacy = Declared(derive_options_without_policy(definition), declaration=write_legacy_declaration(definition))
         upgraded = legacy.upgrade({})
         assert upgraded.own == legacy.own, definition
         try:
             policy = read_definition(json.dumps(random_keys(rng)), is_operator=False)
         except ValueError:
             continue
-        old, new = legacy.under_policy(policy), derive_options(upgraded.definition, policy)
+        old, new = legacy.options_under_policy(policy), derive_options(upgraded.definition, policy)
         assert new["max_messages"] >= old["max_messages"], (definition, policy)
         # Under a policy, release 0.4.0 may ignore an option that overrides the argument, and take "" for a choice.
         named = definition.table.get("x-overflow")

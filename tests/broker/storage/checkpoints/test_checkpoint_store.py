@@ -11,7 +11,12 @@ from zlib import crc32
 import pytest
 
 from sybline.storage.checkpoints.checkpoint import NO_CHECKPOINT, checkpoint_name
-from sybline.storage.checkpoints.checkpoint_store import CheckpointStore, load_saved, newest_checkpoint, stale_files
+from sybline.storage.checkpoints.checkpoint_store import (
+    CheckpointStore,
+    load_saved_state,
+    newest_checkpoint,
+    stale_files,
+)
 from sybline.storage.checkpoints.page_files import SMALL_FILES_MAX, PageFileUse, PageFileWriter, files_to_rewrite
 from sybline.storage.errors import CorruptData
 from sybline.storage.files import RealFile, RealFiles
@@ -134,7 +139,7 @@ def test_pinned_files_stay_until_they_are_unpinned() -> None:
         member.save()
     later = {name for name, _ in member.store.newest.names()}
     assert set(member.disk.names(ROOT)) == {*names, *later}, "only these stay, however long it takes"
-    assert read_state(load_saved(member.disk, ROOT, OWNER, 1)) == state
+    assert read_state(load_saved_state(member.disk, ROOT, OWNER, 1)) == state
     unpin()
     assert checkpoint_name(1) not in member.disk.names(ROOT)
 

@@ -38,7 +38,7 @@ def test_index_lookups_use_little_memory() -> None:
         for n in (0, 1_023, 1_024, 30_000, ENTRIES - 1):
             assert span_of(file, 10 + 3 * n) == (PATH, 100 * n, 100 * n + 100)
             assert file.at(11 + 3 * n) is None
-        file.cut_at(6_010)
+        file.truncate_from(6_010)
         assert (file.next_index, file.at(6_007), file.at(6_010)) == (6_008, 1_999, None)
 
 

@@ -19,7 +19,7 @@ from sybline.state_machine.commands import (
     EnqueueFrame,
     EnqueueRun,
     Tick,
-    plain_runs,
+    uniform_size_runs,
 )
 from sybline.state_machine.metadata.headers import join_headers
 from sybline.state_machine.metadata.labels import Label
@@ -40,7 +40,7 @@ def published(messages: list[tuple[str, bytes]], *, by_stream: bool = False) -> 
 def bodies_of(payload: bytes, numbers: list[int]) -> list[bytes]:
     command = codec.decode_command(payload)
     assert isinstance(command, Enqueue)
-    sizes = [run.size_bytes for run in plain_runs(command) for _ in range(run.count)]
+    sizes = [run.size_bytes for run in uniform_size_runs(command) for _ in range(run.count)]
     stored = EntryBodies(command)
     return [body for n in numbers for body in found(stored, n, 1, sizes[n])]
 

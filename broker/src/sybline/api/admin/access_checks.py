@@ -4,12 +4,12 @@ from typing import Final
 
 from sybline import limits
 from sybline.service.error_mapping import rejection_error
-from sybline.service.errors import Word, build_text
+from sybline.service.errors import TrustedText, build_text
 from sybline.service.validation import invalid
 from sybline.state_machine.accounts.expressions import NO_PERMISSIONS
 from sybline.state_machine.accounts.listing import ListedUser
 from sybline.state_machine.permissions.actions import ENTITY_ACTIONS, NAMED_ACTIONS, Action
-from sybline.state_machine.permissions.questions import BINDING_ACTIONS, GENERAL_QUESTIONS, Question
+from sybline.state_machine.permissions.questions import BINDING_ACTIONS, GENERAL_QUESTIONS, AccessQuery
 from sybline.state_machine.permissions.subject import ACCESS_LIST, Verdict
 from sybline.state_machine.replies import Reason
 from sybline.v1 import accounts_pb2 as pb
@@ -17,7 +17,7 @@ from sybline.v1 import accounts_pb2 as pb
 _NAME_BYTES_MAX: Final = 2 * limits.QUEUE_NAME_BYTES_MAX + 1  # EXCHANGE/KEY
 
 
-def read_access_check(request: pb.CheckAccessRequest) -> Question:
+def read_access_check(request: pb.CheckAccessRequest) -> AccessQuery:
     """Validate a CheckAccess request. For an action without a named resource, the name does not affect the result."""
     if request.action not in GENERAL_QUESTIONS:
         raise invalid("action", "there is no action {}; `sybline roles --help` lists them", request.action)
@@ -26,10 +26,10 @@ def read_access_check(request: pb.CheckAccessRequest) -> Question:
     if max(len(request.entity.encode()), len(request.target.encode())) > _NAME_BYTES_MAX:
         raise invalid("entity", "a name must be at most {} bytes", _NAME_BYTES_MAX)
     name = request.entity if request.action in (*ENTITY_ACTIONS, *NAMED_ACTIONS) else ""
-    return Question(request.action, name, request.target, request.amqp)
+    return AccessQuery(request.action, name, request.target, request.amqp)
 
 
-def explain_verdict(user: ListedUser, question: Question, denial: Verdict) -> pb.CheckAccessResponse:
+def explain_verdict(user: ListedUser, question: AccessQuery, denial: Verdict) -> pb.CheckAccessResponse:
     """Return a verdict with its reason as a sentence."""
     if denial is None:
         text = build_text("user {} may do it", user.name)
@@ -42,7 +42,9 @@ def explain_verdict(user: ListedUser, question: Question, denial: Verdict) -> pb
         text = build_text(template, denial.subject, user.name)
     else:
         what, name = "roles" if user.permissions == NO_PERMISSIONS else "permissions", denial.subject or question.name
-        text = build_text("the {} of user {} do not allow {}", Word(what), user.name, Word(denial.values[0]))
+        text = build_text(
+            "the {} of user {} do not allow {}", TrustedText(what), user.name, TrustedText(denial.values[0])
+        )
         text += build_text(" on {}", name) if name else ""
         text += f"; {rejection_error(denial).text}" if denial.values[1:] else ""
     return pb.CheckAccessResponse(allowed=denial is None, text=text, target=question.target, amqp=question.amqp)

@@ -29,7 +29,7 @@ from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.commands import Permission, RenewSession
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.permissions.privileges import ACT_AS_ROOT, SEE_CLIENTS
 from sybline.state_machine.permissions.questions import GENERAL_QUESTIONS
 from sybline.state_machine.replies import Reason, Rejected, SessionOpened
@@ -112,7 +112,7 @@ class AccountAdministration:
         question = read_access_check(request)
         await self._gate.catch_up(call)
         if user != call.caller.user:
-            self._gate.check(call, Perform(Action.LIST_ACCOUNTS))
+            self._gate.check(call, PerformAction(Action.LIST_ACCOUNTS))
         vhost = self._machine().vhost(call.caller.vhost)
         if (found := vhost.user(user)) is None:
             raise unknown_role_user_error(user)
@@ -124,7 +124,7 @@ class AccountAdministration:
 
         A hash allows offline guessing without the login throttle, including the passwords of ROOT users.
         """
-        await self._gate.admit_current(call, Perform(Action.LIST_ACCOUNTS))
+        await self._gate.catch_up_and_admit(call, PerformAction(Action.LIST_ACCOUNTS))
         if request.password_hashes and self._machine().decide(call.caller, ACT_AS_ROOT):
             text = "password hashes are only for users with the role ROOT"
             raise call_error("PERMISSION_DENIED", text, reason="FORBIDDEN", metadata={"role": ROOT})
@@ -138,7 +138,7 @@ class AccountAdministration:
                 assert credential is not None, "the state has not changed since the users were listed"
                 user.password_hash = write_password_hash(credential.password)
             audit_password_hashes(call, page)
-        may_create = vhost.may(call.caller.user, Perform(Action.CREATE_USER))
+        may_create = vhost.may(call.caller.user, PerformAction(Action.CREATE_USER))
         return pb.ListUsersResponse(
             users=shown,
             next_page_token=following,
@@ -219,7 +219,7 @@ class AccountAdministration:
     # --- roles ---
     async def list_roles(self, call: Call, request: pb.ListRolesRequest) -> bytes:
         """Return a page of the roles."""
-        await self._gate.admit_current(call, Perform(Action.LIST_ACCOUNTS))
+        await self._gate.catch_up_and_admit(call, PerformAction(Action.LIST_ACCOUNTS))
         roles = {role.name: role for role in self._machine().roles() if role.name.startswith(request.prefix)}
         page, following = paginate_names(sorted(roles), request.page_size, request.page_token)
         shown = (
@@ -266,7 +266,7 @@ class AccountAdministration:
         """Return the sessions that the caller may see. Monitoring users see only connections and lease holders."""
         await self._gate.catch_up(call)
         machine = self._machine()
-        if user == call.caller.user or machine.decide(call.caller, Perform(Action.LIST_ACCOUNTS)) is None:
+        if user == call.caller.user or machine.decide(call.caller, PerformAction(Action.LIST_ACCOUNTS)) is None:
             return machine.sessions(user)
         self._gate.check(call, SEE_CLIENTS)
         return [each for each in machine.sessions(user) if each.connection or each.held]

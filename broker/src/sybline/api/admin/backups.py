@@ -17,13 +17,13 @@ from sybline.replication.interface import PinnedSnapshot
 from sybline.service.audit import audit_backup
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
-from sybline.service.errors import CallError, Word, call_error
+from sybline.service.errors import CallError, TrustedText, call_error
 from sybline.service.gate import Gate
 from sybline.service.validation import invalid
 from sybline.service.waiters import LongCalls
 from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.permissions.privileges import ACT_AS_ROOT
 from sybline.v1 import backups_pb2 as pb
 
@@ -47,7 +47,7 @@ class BackupsService(grpc.GenericRpcHandler):
         return self._handler if handler_call_details.method == _PATH and self._api_context.open_snapshot else None
 
     async def _serve(self, call: Call) -> None:
-        await self._gate.admit_current(call, Perform(Action.MANAGE_CLUSTER))
+        await self._gate.catch_up_and_admit(call, PerformAction(Action.MANAGE_CLUSTER))
         if self._api_context.machine().decide(call.caller, ACT_AS_ROOT):
             text = "backups are only for users with the role ROOT"
             raise call_error("PERMISSION_DENIED", text, reason="FORBIDDEN", metadata={"role": ROOT})
@@ -163,4 +163,4 @@ def _check_pinned(snapshot: PinnedSnapshot) -> None:
 
 
 def _snapshot_lost_error(reason: str) -> CallError:
-    return call_error("ABORTED", "the snapshot was released: {}", Word(reason), reason="SNAPSHOT_LOST")
+    return call_error("ABORTED", "the snapshot was released: {}", TrustedText(reason), reason="SNAPSHOT_LOST")

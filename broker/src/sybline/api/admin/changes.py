@@ -63,7 +63,7 @@ class ChangeAdministration:
         if not 0 < len(request.changes) <= limits.CHANGES_PER_BATCH_MAX:
             text = "changes must have 1 to {} entries, not {}"
             raise invalid("changes", text, limits.CHANGES_PER_BATCH_MAX, len(request.changes))
-        commands = await self._stage(call, request.changes)
+        commands = await self._build_commands(call, request.changes)
         _check_distinct(commands)
         if request.dry_run:
             batch, now_ms = ChangeBatch(call.caller, commands), self._context.log.now_ms()
@@ -77,10 +77,10 @@ class ChangeAdministration:
             reply = await self._gate.execute(call, ChangeBatch(call.caller, commands))
             assert isinstance(reply, Moved)
             commands = commands[reply.count :]
-        await self._operations.wait_for_queues(call)
+        await self._operations.wait_until_policies_applied(call)
         return b""
 
-    async def _stage(self, call: Call, changes: Sequence[pb.TopologyChange]) -> tuple[BatchedChange, ...]:
+    async def _build_commands(self, call: Call, changes: Sequence[pb.TopologyChange]) -> tuple[BatchedChange, ...]:
         await self._gate.catch_up(call)
         staged: list[Any] = []
         call.staged, size_bytes, weight = staged, 0, 0
@@ -160,7 +160,7 @@ def _check_distinct(commands: Sequence[BatchedChange]) -> None:
 
 def _show_queues(policy: Policy, queues: list[str]) -> pb.PolicyQueues:
     shown, named = queues[:_QUEUES_SHOWN], f"{'operator ' * policy.is_operator}policy {policy.name}"
-    kinds = {*policy_keys.list_kinds(policy.apply_to, policy_keys.parse_valid(policy.definition))}
+    kinds = {*policy_keys.list_kinds(policy.apply_to, policy_keys.parse_validated_definition(policy.definition))}
     if queues:
         text = (
             f"{named} applies to {format_count(len(queues), 'queue')}: {', '.join(shown)}{', ...' * (shown != queues)}"

@@ -17,7 +17,7 @@ from sybline.service.activity import ActivityDirectory
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import rejection_error
-from sybline.service.errors import Word, escape
+from sybline.service.errors import TrustedText, escape
 from sybline.service.exchange_records import ExchangeRecord
 from sybline.service.gate import Gate
 from sybline.service.header_sets import amqp_header_set
@@ -30,10 +30,10 @@ from sybline.service.validation import (
     read_json_object,
 )
 from sybline.state_machine.commands import AddBinding, ConfigureExchange, DeleteExchange, RemoveBinding
-from sybline.state_machine.declared.arguments import HASH_HEADER, HASH_PROPERTY, hashed_value
+from sybline.state_machine.declared.arguments import HASH_HEADER, HASH_PROPERTY, hash_source_argument
 from sybline.state_machine.declared.binding_arguments import write_arguments
 from sybline.state_machine.declared.policy_keys import ALTERNATE
-from sybline.state_machine.metadata.header_values import list_copies, read_copies
+from sybline.state_machine.metadata.header_values import list_cc_keys, read_cc_keys
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.privileges import See
 from sybline.state_machine.permissions.topology import ChangeBinding
@@ -86,7 +86,7 @@ class ExchangeAdministration:
     async def get_exchange(self, call: Call, request: pb.GetExchangeRequest) -> bytes:
         """Return one exchange. A caller that may not see it does not learn whether it exists (A-2)."""
         check_exchange_name(request.name, field="name")
-        vhost = await self._gate.admit_current(call, See("exchange", request.name))
+        vhost = await self._gate.catch_up_and_admit(call, See("exchange", request.name))
         shown = describe_exchange(vhost, request.name)
         if request.with_rates:
             await self._add_rates(call, [shown])
@@ -127,7 +127,7 @@ class ExchangeAdministration:
         check_binding_key(key, field="routing_key")
         headers = _read_headers(request.headers)
         await self._gate.catch_up(call)
-        queues = [See("queue", each) for each in (key, *read_copies(headers))]
+        queues = [See("queue", each) for each in (key, *read_cc_keys(headers))]
         for each in queues if exchange in DEFAULT_EXCHANGES else [See("exchange", exchange)]:
             self._gate.check(call, each)
         return explain_route(self._machine(), call.caller, exchange, key, headers).SerializeToString()
@@ -166,7 +166,7 @@ class ExchangeAdministration:
     async def bind(self, call: Call, request: pb.BindRequest) -> bytes:
         """Bind a queue or an exchange to an exchange."""
         command = AddBinding(call.caller, *_read_binding(request), _read_arguments(request.arguments))
-        await self._gate.admit_to(call, ChangeBinding.of(command), (command.destination,))
+        await self._gate.admit_operation(call, ChangeBinding.of(command), (command.destination,))
         await self._gate.execute(call, command)
         return b""
 
@@ -174,7 +174,7 @@ class ExchangeAdministration:
         """Remove a binding."""
         arguments = _read_arguments(request.arguments) if request.HasField("arguments") else None
         command = RemoveBinding(call.caller, *_read_binding(request), arguments)
-        await self._gate.admit_to(call, ChangeBinding.of(command), (command.destination,))
+        await self._gate.admit_operation(call, ChangeBinding.of(command), (command.destination,))
         reply = await self._gate.execute(call, command)
         return encode_removal(pb.UnbindResponse, reply)
 
@@ -215,7 +215,7 @@ def _read_record(request: pb.CreateExchangeRequest) -> ExchangeRecord:
     try:
         declared = ExchangeRecord.from_amqp(record.amqp_type, record.amqp_arguments, durable=True)
     except ValueError as error:
-        raise invalid("arguments", "{}", Word(escape(str(error)))) from error
+        raise invalid("arguments", "{}", TrustedText(escape(str(error)))) from error
     for name in (name for name in others if others[name] and name not in declared.others):
         raise invalid("arguments", "{} must be set in its own request field, not in arguments", name)
     return record
@@ -230,9 +230,9 @@ def _read_hash_source(request: pb.CreateExchangeRequest, kind: ExchangeKind) -> 
         raise invalid("kind", "only a consistent-hash exchange has hash_header or hash_property")
     check_binding_key(request.hash_header, field="hash_header")
     try:
-        return hashed_value(kind, given)
+        return hash_source_argument(kind, given)
     except ValueError as error:
-        raise invalid("hash_property", "{}", Word(escape(str(error)))) from error
+        raise invalid("hash_property", "{}", TrustedText(escape(str(error)))) from error
 
 
 def _read_arguments(text: str) -> bytes:
@@ -241,7 +241,7 @@ def _read_arguments(text: str) -> bytes:
 
 def _read_headers(text: str) -> bytes:
     headers = read_json_object(text, field="headers")
-    if len(copies := list_copies(headers)) > limits.COPY_KEYS_MAX:
+    if len(copies := list_cc_keys(headers)) > limits.COPY_KEYS_MAX:
         raise invalid("headers", "CC and BCC may have at most {} routing keys", limits.COPY_KEYS_MAX)
     return amqp_header_set(join_properties({"headers": encode_table(headers)}), has_copies=bool(copies))
 

@@ -13,7 +13,7 @@ from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
 from sybline.state_machine.accounts.listing import ListedUser
 from sybline.state_machine.commands import ClientIdentity, SetIdentities
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.replies import Rejected
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 from sybline.v1 import accounts_pb2 as pb
@@ -38,7 +38,7 @@ class IdentityMethods:
 
     async def explain_token(self, call: Call, request: pb.ExplainTokenRequest) -> bytes:
         """Return the permissions that a token would get, or why it is rejected."""
-        await self._gate.admit_current(call, Perform(Action.LIST_ACCOUNTS))
+        await self._gate.catch_up_and_admit(call, PerformAction(Action.LIST_ACCOUNTS))
         try:
             token = await self._gate.identities.read_token(request.token)
         except LoginRejectedError as error:

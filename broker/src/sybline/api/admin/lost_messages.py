@@ -12,7 +12,7 @@ from sybline.service.errors import call_error
 from sybline.service.gate import Gate
 from sybline.state_machine.commands import DiscardLost
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.replies import Moved
 from sybline.util.ranges import Range, join_ranges
 from sybline.v1 import admin_pb2 as admin
@@ -51,7 +51,7 @@ class LostMessageMethods:
         return admin.DiscardLostMessagesResponse(messages=messages).SerializeToString()
 
     async def _admit(self, call: Call) -> LostData:
-        await self._gate.admit_current(call, Perform(Action.MANAGE_CLUSTER))
+        await self._gate.catch_up_and_admit(call, PerformAction(Action.MANAGE_CLUSTER))
         return self._log.lost_data()
 
     async def _find(self, call: Call, lost: LostData) -> AsyncIterator[tuple[admin.LostMessages, DiscardLost]]:

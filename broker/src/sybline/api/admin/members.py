@@ -35,7 +35,7 @@ from sybline.service.context import ApiContext
 from sybline.service.credentials import Credentials
 from sybline.service.error_mapping import (
     change_error,
-    foreign_member,
+    foreign_member_error,
     not_a_voter,
     too_old,
     transfer_failed_error,
@@ -45,7 +45,7 @@ from sybline.service.error_mapping import (
 from sybline.service.gate import Gate
 from sybline.service.validation import invalid
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.permissions.privileges import SEE_CLUSTER
 from sybline.v1 import admin_pb2 as admin
 
@@ -73,7 +73,7 @@ class Members:
             await self._authorize_leaderless(call)
             view = self._log.membership()
         else:
-            await self._gate.admit_to(call, SEE_CLUSTER)
+            await self._gate.admit_operation(call, SEE_CLUSTER)
             view = await self._ask_leader(call)
         shown = show_membership(view, self._heard_s, is_confirmed=not request.own_view)
         return admin.ListMembersResponse(membership=shown).SerializeToString()
@@ -134,7 +134,7 @@ class Members:
         """Note that a backup has been completed."""
         if not 0 < len(request.id) <= _BACKUP_ID_MAX or not request.id.isprintable():
             raise invalid("id", "id must have 1 to {} printable characters: {}", _BACKUP_ID_MAX, request.id)
-        await self._gate.admit_current(call, Perform(Action.MANAGE_CLUSTER))
+        await self._gate.catch_up_and_admit(call, PerformAction(Action.MANAGE_CLUSTER))
         await self._activity.record_backup(call, request.id)
         return b""
 
@@ -154,11 +154,11 @@ class Members:
     async def add_member(self, call: Call, request: admin.AddMemberRequest) -> bytes:
         """Ask the member at an address for its identity, and add it as a learner."""
         check_new_member(request)
-        await self._gate.admit_current(call, Perform(Action.MANAGE_CLUSTER))
+        await self._gate.catch_up_and_admit(call, PerformAction(Action.MANAGE_CLUSTER))
         found = await self._identify(call, request.address)
         view = self._log.membership()
         if found.cluster_uid not in (0, view.configuration.cluster_uid):
-            raise foreign_member(request.address)
+            raise foreign_member_error(request.address)
         if found.known_state_version < view.state_version:
             raise too_old(request.address, view.state_version)
         change = AddLearner(found.id, request.name or found.name, request.address)
@@ -177,21 +177,21 @@ class Members:
     async def promote_member(self, call: Call, request: admin.PromoteMemberRequest) -> bytes:
         """Promote a learner to a voter."""
         check_change(request)
-        await self._gate.admit_current(call, Perform(Action.MANAGE_CLUSTER))
+        await self._gate.catch_up_and_admit(call, PerformAction(Action.MANAGE_CLUSTER))
         after = await self._change(call, Promote(request.id), request.expected_version)
         return admin.PromoteMemberResponse(configuration=after).SerializeToString()
 
     async def remove_member(self, call: Call, request: admin.RemoveMemberRequest) -> bytes:
         """Remove a member from the cluster."""
         check_change(request)
-        await self._gate.admit_current(call, Perform(Action.MANAGE_CLUSTER))
+        await self._gate.catch_up_and_admit(call, PerformAction(Action.MANAGE_CLUSTER))
         after = await self._change(call, Remove(request.id), request.expected_version, force=request.force)
         return admin.RemoveMemberResponse(configuration=after).SerializeToString()
 
     async def update_member(self, call: Call, request: admin.UpdateMemberRequest) -> bytes:
         """Change a member's address."""
         check_update(request)
-        await self._gate.admit_current(call, Perform(Action.MANAGE_CLUSTER))
+        await self._gate.catch_up_and_admit(call, PerformAction(Action.MANAGE_CLUSTER))
         change = UpdateAddress(request.id, request.address)
         after = await self._change(call, change, request.expected_version)
         return admin.UpdateMemberResponse(configuration=after).SerializeToString()
@@ -199,14 +199,14 @@ class Members:
     async def take_messages(self, call: Call, request: admin.TakeMessagesRequest) -> bytes:
         """Make a new cluster accept publishes before it has its initial number of voters."""
         check_version(request)
-        await self._gate.admit_current(call, Perform(Action.MANAGE_CLUSTER))
+        await self._gate.catch_up_and_admit(call, PerformAction(Action.MANAGE_CLUSTER))
         after = await self._change(call, TakeMessages(), request.expected_version)
         return admin.TakeMessagesResponse(configuration=after).SerializeToString()
 
     async def transfer_leadership(self, call: Call, request: admin.TransferLeadershipRequest) -> bytes:
         """Transfer leadership to another member."""
         check_transfer(request)
-        await self._gate.admit_current(call, Perform(Action.MANAGE_CLUSTER))
+        await self._gate.catch_up_and_admit(call, PerformAction(Action.MANAGE_CLUSTER))
         view = await self._ask_leader(call)
         target = request.target or None
         if target is not None:
@@ -233,7 +233,7 @@ class Members:
         if call.is_by_password and shown is not None:
             await self._credentials.check_first_admin(call, *shown)
         else:
-            await self._gate.admit_to(call, SEE_CLUSTER)
+            await self._gate.admit_operation(call, SEE_CLUSTER)
 
     async def _ask_leader(self, call: Call) -> Membership:
         return await self._log.ask_leader_membership(

@@ -22,7 +22,7 @@ from sybline.service.wall_time import wall_time
 from sybline.state_machine.commands import PositionRange, Purge, Redrive
 from sybline.state_machine.metadata.labels import Label
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.queues.peeking import BLOCKED, DELAYED, LEASED, PARKED, READY, SCHEDULED, PeekedMessage
 from sybline.state_machine.replies import Delivery, Moved, Reason, Rejected
 from sybline.state_machine.vhosts.names import QueueKey, name_of
@@ -65,7 +65,7 @@ class MessageAdministration:
         if request.id and request.after:
             raise invalid("id", "id and after cannot be used together")
         holder = read_session_id(request.session, field="session") if request.session else b""
-        await self._gate.admit_current(call, Perform(Action.PEEK_QUEUE, (request.name,)))
+        await self._gate.catch_up_and_admit(call, PerformAction(Action.PEEK_QUEUE, (request.name,)))
         key = call.caller.key(request.name)
         if (queue := self._machine().queue(key)) is None:
             raise queue_not_found(request.name)

@@ -10,7 +10,7 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 from sybline.amqp_codec.fields import decode_table, encode_table
 from sybline.limits import HEADERS_BYTES_MAX
 from sybline.queue_options import LIMITS, InvalidOption, QueueOptions
-from sybline.service.errors import Word
+from sybline.service.errors import TrustedText
 from sybline.service.validation import check_dead_letter_target, invalid
 from sybline.state_machine.declared.queue_requests import QueueRequest
 from sybline.v1 import queues_pb2 as pb
@@ -23,10 +23,10 @@ def translate_option_errors() -> Iterator[None]:
         yield
     except InvalidOption as error:
         parent = "definition" if error.option in ("type", "arguments") else "options"
-        raise invalid(f"{parent}.{error.option}", "{}", Word(error)) from error
+        raise invalid(f"{parent}.{error.option}", "{}", TrustedText(error)) from error
 
 
-def read_requested(message: pb.QueueOptions | pb.PartialLimits) -> QueueOptions:
+def read_requested_options(message: pb.QueueOptions | pb.PartialLimits) -> QueueOptions:
     """Validate and return the options that a request specifies."""
     unknown = UnknownFieldSet(message)
     if len(unknown):  # an option of a later release must not be ignored
@@ -47,8 +47,8 @@ def read_definition(request: pb.DefineQueueRequest) -> QueueRequest:
         durable=given.durable or not given.HasField("durable"),
         arguments=_read_arguments(given.arguments),
         dead_letters=request.dead_letters,
-        options=read_requested(given.options),
-        defaults=read_requested(given.defaults),
+        options=read_requested_options(given.options),
+        defaults=read_requested_options(given.defaults),
     )
 
 
@@ -63,10 +63,10 @@ def _read_arguments(text: str) -> dict[str, Any]:
         ) from error
 
 
-def read_creation(request: pb.CreateQueueRequest) -> QueueOptions:
+def read_create_queue_limits(request: pb.CreateQueueRequest) -> QueueOptions:
     """Validate and return the limits that a CreateQueueRequest specifies."""
     if request.HasField("options"):
-        return read_requested(request.options)
+        return read_requested_options(request.options)
     return read_limits(request.limits) if request.HasField("limits") else QueueOptions()
 
 

@@ -7,15 +7,15 @@ from typing import Any
 from google.protobuf.message import Message
 
 from sybline.api.admin.option_requests import (
-    read_creation,
+    read_create_queue_limits,
     read_definition,
     read_limits,
-    read_requested,
+    read_requested_options,
     translate_option_errors,
 )
 from sybline.api.admin.paging import paginate_names
 from sybline.api.admin.removals import encode_removal
-from sybline.api.admin.streams import show_risks
+from sybline.api.admin.streams import show_retention_risks
 from sybline.queue_options import LIMITS, QueueOptions
 from sybline.queue_options.advice import find_warnings, warn_of_pause
 from sybline.role_names import ROLE_PREFIX
@@ -69,7 +69,7 @@ class QueueAdministration:
     async def get_queue(self, call: Call, request: pb.GetQueueRequest) -> bytes:
         """Return one queue. A caller that may not see it does not learn whether it exists (A-2)."""
         check_queue_name(request.name, field="name")
-        vhost = await self._gate.admit_current(call, See("queue", request.name))
+        vhost = await self._gate.catch_up_and_admit(call, See("queue", request.name))
         consumers = (
             await self._consumers.list_consumers(call, vhost.key(request.name)) if request.with_consumers else []
         )
@@ -100,7 +100,7 @@ class QueueAdministration:
             shown.stream.first_ms = 0 if stream.first_ms is None else machine.calendar.timer_to_wall(stream.first_ms)
         shown.expiry_suspended = machine.is_affected_by_suspension(stats.number)
         if (view := machine.stream(stats.number)) is not None:
-            shown.stream.MergeFrom(show_risks(view, self._log.now_ms(), self._settings.retention_grace_ms()))
+            shown.stream.MergeFrom(show_retention_risks(view, self._log.now_ms(), self._settings.retention_grace_ms()))
         if (owner := machine.queue_owner(key)) is not None:
             shown.owner.name, shown.owner.data = owner.name, owner.data
         return shown
@@ -130,14 +130,14 @@ class QueueAdministration:
     # --- changes ---
     async def declare_queue(self, call: Call, request: pb.DeclareQueueRequest) -> bytes:
         """Create a queue with any options, or check that it has them (Q-3)."""
-        await self._declare(call, request, _read_request(request, read_requested(request.options)))
+        await self._declare(call, request, _read_request(request, read_requested_options(request.options)))
         return pb.DeclareQueueResponse(
             queue=self._describe_queue(call, request.name), warnings=self._list_option_warnings(call, request.name)
         ).SerializeToString()
 
     async def create_queue(self, call: Call, request: pb.CreateQueueRequest) -> bytes:
         """Create a queue whose only options are its limits."""
-        await self._declare(call, request, _read_request(request, read_creation(request)))
+        await self._declare(call, request, _read_request(request, read_create_queue_limits(request)))
         return pb.CreateQueueResponse(queue=self._describe_queue(call, request.name)).SerializeToString()
 
     async def define_queue(self, call: Call, request: pb.DefineQueueRequest) -> bytes:
@@ -191,7 +191,7 @@ class QueueAdministration:
     async def configure_queue(self, call: Call, request: pb.ConfigureQueueRequest) -> bytes:
         """Change the specified options of a queue, and keep the others (Q-9)."""
         check_queue_name(request.name, field="name")
-        requested = read_requested(request.options)
+        requested = read_requested_options(request.options)
         if not requested.specified():
             raise invalid("options", "options must specify at least one option to change")
         await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
@@ -338,7 +338,9 @@ def _show_options(stored: StoredOptions) -> tuple[dict[str, Any], dict[str, Any]
 
 
 def _read_request(request: pb.DeclareQueueRequest | pb.CreateQueueRequest, options: QueueOptions) -> QueueRequest:
-    return QueueRequest(dead_letters=request.dead_letters, options=options, defaults=read_requested(request.defaults))
+    return QueueRequest(
+        dead_letters=request.dead_letters, options=options, defaults=read_requested_options(request.defaults)
+    )
 
 
 def _age_ms(at_ms: int | None, now_ms: int) -> int:

@@ -5,7 +5,7 @@ from typing import Final
 from sybline.queue_options.setting_names import stored_setting
 from sybline.service.call import Call
 from sybline.service.context import ApiContext, CommonSetting, InvalidSetting, SettingSource
-from sybline.service.errors import Word
+from sybline.service.errors import TrustedText
 from sybline.service.gate import Gate
 from sybline.service.validation import invalid
 from sybline.state_machine.commands import ChooseSettings
@@ -26,7 +26,7 @@ class SettingsAdministration:
     async def list_settings(self, call: Call, _: admin.ListSettingsRequest) -> bytes:
         """Return all settings. They are not secret, and clients that create queues may need them."""
         await self._gate.catch_up(call)
-        listed = map(_show, self._settings.listed())
+        listed = map(_show, self._settings.list_settings())
         return admin.ListSettingsResponse(settings=listed, state_version=self._machine().version).SerializeToString()
 
     async def update_settings(self, call: Call, request: admin.UpdateSettingsRequest) -> bytes:
@@ -40,20 +40,20 @@ class SettingsAdministration:
         values = [(name, self._check_value(name, text)) for name, text in sorted(texts.items())]
         await self._gate.admit(call, Action.MANAGE_CLUSTER)
         await self._gate.execute(call, ChooseSettings(call.caller, tuple(values), reset))
-        return admin.UpdateSettingsResponse(settings=map(_show, self._settings.listed())).SerializeToString()
+        return admin.UpdateSettingsResponse(settings=map(_show, self._settings.list_settings())).SerializeToString()
 
     def _read_name(self, name: str, *, field: str) -> str:
         """Return the name under which a setting is stored."""
-        known = [each.name for each in self._settings.listed()]
+        known = [each.name for each in self._settings.list_settings()]
         if (stored := stored_setting(name)) not in known:
-            raise invalid(field, "the cluster has no setting {}; it has {}", name, Word(", ".join(known)))
+            raise invalid(field, "the cluster has no setting {}; it has {}", name, TrustedText(", ".join(known)))
         return stored
 
     def _check_value(self, name: str, text: str) -> str:
         try:
-            return self._settings.checked(name, text)
+            return self._settings.normalize_value(name, text)
         except InvalidSetting as error:
-            raise invalid("values", "{}", Word(error)) from error
+            raise invalid("values", "{}", TrustedText(error)) from error
 
 
 def _show(setting: CommonSetting) -> admin.Setting:

@@ -118,7 +118,7 @@ class StreamAdministration:
     async def list_readers(self, call: Call, request: pb.ListReadersRequest) -> bytes:
         """Return the named readers of a stream."""
         check_queue_name(request.name, field="name")
-        vhost = await self._gate.admit_current(call, See("queue", request.name))
+        vhost = await self._gate.catch_up_and_admit(call, See("queue", request.name))
         if not (number := self._machine().queue_number(vhost.key(request.name))):
             raise queue_not_found(request.name)
         if (stream := self._machine().stream(number)) is None:
@@ -147,7 +147,7 @@ class StreamAdministration:
         return encode_removal(pb.DeleteReaderResponse, reply)
 
 
-def show_risks(stream: StreamView, now_ms: int, grace_ms: int) -> pb.StreamCounts:
+def show_retention_risks(stream: StreamView, now_ms: int, grace_ms: int) -> pb.StreamCounts:
     """Return the fields that describe the messages which retention is about to delete."""
     shown = pb.StreamCounts()
     if (pending := stream.pending_deletion(now_ms)) is not None:

@@ -87,7 +87,7 @@ class VhostAdministration:
 
     async def list_claims(self, call: Call, request: pb.ListClaimsRequest) -> bytes:
         """Return a page of the claims, which record the controller that owns a name."""
-        claims = (await self._gate.admit_current(call, ManageAllQueues())).owners()
+        claims = (await self._gate.catch_up_and_admit(call, ManageAllQueues())).owners()
         page, following = paginate_names(sorted(claims), request.page_size, request.page_token)
         shown = (pb.Claim(name=name, owner={"name": claims[name].name, "data": claims[name].data}) for name in page)
         return pb.ListClaimsResponse(claims=shown, next_page_token=following).SerializeToString()
@@ -99,7 +99,7 @@ class VhostAdministration:
         check_metadata_size((request.name,), what="name", field="name")
         check_metadata_size((request.expected_owner,), what="expected_owner", field="expected_owner")
         owner = read_owner(request.owner)
-        await self._gate.admit_to(call, ManageAllQueues())
+        await self._gate.admit_operation(call, ManageAllQueues())
         await self._gate.execute(call, SetClaim(call.caller, request.name, owner, request.expected_owner))
         return b""
 

@@ -16,11 +16,11 @@ from sybline.api.delivery_columns import fill_response
 from sybline.api.direct import find_try_write, read_each
 from sybline.api.messaging.consume_request import (
     CREDIT_MAX,
+    encode_session_id,
     parse_request,
-    read_failures,
+    read_nacks_and_rejects,
     read_ranges,
     read_resumption,
-    write_session,
 )
 from sybline.api.preauth import read_request
 from sybline.api.stream_reads import read_options
@@ -44,7 +44,7 @@ from sybline.state_machine.commands import Discard, Nack
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import Delivery, Reason, Rejected
 from sybline.util.large_field import LargeField
-from sybline.util.tasks import Wakeup, note_outcome
+from sybline.util.tasks import Wakeup, retrieve_exception
 from sybline.v1 import streams_pb2 as pb
 
 ANSWER_DELAY_S: Final = 0.25  # A busy member holds a confirm of acks this long, to send it with a delivery.
@@ -154,7 +154,7 @@ class ConsumeStream:
 
     def _announce_session(self, first: pb.ConsumeRequest, consumer: Consumer) -> None:
         holder = consumer.token if isinstance(consumer, OffsetStoringReader) else consumer.holder.consumer
-        self._session = pb.ConsumerSession(id=write_session(first, self._call.caller, holder))
+        self._session = pb.ConsumerSession(id=encode_session_id(first, self._call.caller, holder))
         self._is_resumable = self._is_keepalive_due = True
         if (kept := consumer.kept) is not None:
             self._session.kept.SetInParent()
@@ -215,7 +215,7 @@ class ConsumeStream:
         return self._consumer.unsettled_ranges < CREDIT_MAX
 
     def _end_reading(self, reading: "asyncio.Task[None]") -> None:
-        note_outcome(reading)
+        retrieve_exception(reading)
         self._is_half_closed = True
         self._consumer.stop_leasing()
         self._writer.wake()
@@ -227,7 +227,7 @@ class ConsumeStream:
         messages = sum([each.count for each in done])
         others: list[Nack | Discard] = []
         if request.HasField("returned") or request.HasField("rejected"):
-            others = read_failures(request, consumer)
+            others = read_nacks_and_rejects(request, consumer)
             messages += sum(each.count for command in others for each in command.ranges)
         if messages > CREDIT_MAX:
             raise invalid("ranges", "acks and nacks of {} messages exceed the limit of {}", messages, CREDIT_MAX)

@@ -30,7 +30,7 @@ def parse_request(raw: bytes) -> pb.ConsumeRequest:
         raise invalid("request", "request is malformed") from error
 
 
-def read_failures(request: pb.ConsumeRequest, consumer: Consumer) -> list[Nack | Discard]:
+def read_nacks_and_rejects(request: pb.ConsumeRequest, consumer: Consumer) -> list[Nack | Discard]:
     """Return the commands for the nacked and the rejected messages of a request."""
     commands: list[Nack | Discard] = []
     if returned := read_ranges(request.returned, consumer.uses_leases):
@@ -83,14 +83,14 @@ def _delays_ms(request: pb.ConsumeRequest, returned: Sequence[PositionRange]) ->
     return tuple(delays[each.position] for each in returned)
 
 
-def write_session(first: pb.ConsumeRequest, caller: Caller, holder: bytes) -> bytes:
+def encode_session_id(first: pb.ConsumeRequest, caller: Caller, holder: bytes) -> bytes:
     """Encode the id with which a client resumes a session or named reader. It is bound to the user and subscription."""
     return lineage.derive(caller.account, caller.key(first.queue), first.subscription) + holder
 
 
 def read_resumption(first: pb.ConsumeRequest, caller: Caller) -> Resumption:
     """Validate the first request of a client that can resume."""
-    own, given = write_session(first, caller, b""), first.resume
+    own, given = encode_session_id(first, caller, b""), first.resume
     if not first.HasField("resume"):
         return Resumption(own)
     check_known_fields(given, "resume")

@@ -23,7 +23,7 @@ from msgspec import structs
 from sybline import limits
 from sybline.api.direct import find_try_write, read_each
 from sybline.api.messaging.publish_frame import FrameContent, RejectedMessages, read_frame
-from sybline.api.messaging.publish_outcome import SkippedMessages, find_unstored
+from sybline.api.messaging.publish_outcome import SkippedMessages, find_rejected_and_skipped
 from sybline.api.messaging.publish_parts import cut, find_split_point, is_cheap_frame, split_by_headers
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.in_flight import LARGE_BYTES, Reservation
@@ -37,7 +37,7 @@ from sybline.state_machine.commands import EnqueueFrame, EnqueuePart
 from sybline.state_machine.replies import Enqueued, PartEnqueued, PartlyEnqueued, PartRejected, Reason, Rejected
 from sybline.util.binary import encode_varint
 from sybline.util.large_field import LargeField
-from sybline.util.tasks import Wakeup, note_outcome
+from sybline.util.tasks import Wakeup, retrieve_exception
 from sybline.v1 import streams_pb2 as pb
 
 PRODUCER_BYTES_MAX: Final = 64
@@ -60,7 +60,7 @@ class _Frame:
         self.rejected = content.rejected
         self.outcome: Outcome | None = None
 
-    def parts_of(self, outcome: Outcome) -> Sequence[PartRejected]:
+    def rejections_in(self, outcome: Outcome) -> Sequence[PartRejected]:
         """Return the rejections in the reply to the frame, whether it was stored in parts or as a whole."""
         if isinstance(outcome, PartlyEnqueued):
             return [PartRejected(self.first - 1, self.last, outcome.keys)]
@@ -93,7 +93,7 @@ class PublishStream:
             CallError, SyblineError: the stream cannot continue. The client must resend unconfirmed messages.
         """
         reading = asyncio.create_task(self._read())
-        reading.add_done_callback(note_outcome)
+        reading.add_done_callback(retrieve_exception)
         reading.add_done_callback(lambda _: self.end())
         try:
             await asyncio.create_task(self._confirm())  # Each wakeup would otherwise resume the whole call stack.
@@ -255,8 +255,8 @@ class PublishStream:
                 frame = frames.popleft()
                 self._frames_bytes -= frame.bytes
                 if type(outcome) is not Enqueued:
-                    frame.rejected, skips = find_unstored(
-                        frame.parts_of(outcome), frame.first, frame.rows, frame.rejected
+                    frame.rejected, skips = find_rejected_and_skipped(
+                        frame.rejections_in(outcome), frame.first, frame.rows, frame.rejected
                     )
                     skipped += skips
                 rejected += frame.rejected

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from sybline import limits
-from sybline.service.errors import CallError, Word, strip_traceback
+from sybline.service.errors import CallError, TrustedText, strip_traceback
 from sybline.service.validation import check_binding_key, check_known_fields, invalid
 from sybline.state_machine.commands import DeliveryOptions
 from sybline.v1 import streams_pb2 as pb
@@ -39,7 +39,9 @@ def read_destinations(request: pb.PublishRequest) -> list[tuple[str, str]]:
     """
     if not request.destinations:
         column = next(name for name in _COLUMNS if getattr(request, name))
-        raise invalid("destinations", "a frame with {} must have destinations instead of routing_keys", Word(column))
+        raise invalid(
+            "destinations", "a frame with {} must have destinations instead of routing_keys", TrustedText(column)
+        )
     if request.routing_keys:
         raise invalid("destinations", "a frame must have either destinations or routing_keys, not both")
     for each in request.destinations:
@@ -74,7 +76,7 @@ def _read_delivery_options(request: pb.PublishRequest, rows: int) -> list[Delive
     for name, default in zip(_COLUMNS, DeliveryOptions.__struct_defaults__, strict=True):
         column = getattr(request, name)
         if column and len(column) != rows:
-            raise invalid(name, "{} has {} rows, and sizes has {}", Word(name), len(column), rows)
+            raise invalid(name, "{} has {} rows, and sizes has {}", TrustedText(name), len(column), rows)
         columns.append(column[:] or [default] * rows)
     return list(map(DeliveryOptions, *columns))
 
@@ -104,7 +106,7 @@ def _options_error(delivery_options: DeliveryOptions) -> CallError | None:
         ("priority", delivery_options.priority, limits.PRIORITY_MAX),
     ):
         if value > most:
-            return invalid(option, "{} must be from 0 to {}, not {}", Word(option), most, value)
+            return invalid(option, "{} must be from 0 to {}, not {}", TrustedText(option), most, value)
     if (size := len(delivery_options.group.encode())) > limits.GROUP_BYTES_MAX:
         return invalid("group", "group of {} bytes exceeds the limit of {} bytes", size, limits.GROUP_BYTES_MAX)
     return None

@@ -24,7 +24,7 @@ class SkippedMessages(NamedTuple):
     queue: str
 
 
-def find_unstored(
+def find_rejected_and_skipped(
     parts: Iterable[PartRejected], first: int, rows: Sequence[EnqueueRun], invalid: Sequence[RejectedMessages]
 ) -> tuple[list[RejectedMessages], list[SkippedMessages]]:
     """Return all rejected and all skipped messages of a frame, in order.
@@ -39,12 +39,12 @@ def find_unstored(
         for at in range(bisect_right(firsts, part.after), min(bisect_right(firsts, part.sequence), len(rows))):
             if firsts[at] not in left_out:
                 proposed[rows[at].key_number].append((firsts[at], rows[at].count))
-        _add_unstored(part.keys, proposed, rejected, skipped)
+        _add_rejected_and_skipped(part.keys, proposed, rejected, skipped)
     skips = [SkippedMessages(*each, queue) for queue, ranges in skipped.items() for each in _join(sorted(ranges))]
     return sorted(rejected, key=_first), sorted(skips)
 
 
-def _add_unstored(
+def _add_rejected_and_skipped(
     keys: Sequence[KeyRejected],
     proposed: Mapping[int, list[tuple[int, int]]],
     rejected: list[RejectedMessages],

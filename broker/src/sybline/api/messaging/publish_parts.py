@@ -12,7 +12,7 @@ from sybline.delivery.publish_batch import ROW_MESSAGES, EntryBudget
 from sybline.service.validation import invalid
 from sybline.state_machine.commands import EnqueueFrame, EnqueueRun
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.metadata.sizes import has_own_sizes
+from sybline.state_machine.metadata.sizes import has_mixed_sizes
 from sybline.state_machine.queues.enqueue.publishing import SIZES_PER_RUN
 from sybline.state_machine.reads.vhost import VhostReads
 from sybline.v1 import streams_pb2 as pb
@@ -52,7 +52,7 @@ def is_cheap_frame(vhost: VhostReads, command: EnqueueFrame) -> bool:
     budget = EntryBudget(vhost, command.caller, is_marked=bool(command.delivery_options))
     destinations = vhost.destinations(command)
     for run in command.runs:
-        runs = 1 + run.count // SIZES_PER_RUN if has_own_sizes(run.size_bytes) else 1
+        runs = 1 + run.count // SIZES_PER_RUN if has_mixed_sizes(run.size_bytes) else 1
         if not budget.spend(destinations.of(run.key_number), runs):
             return False
     return budget.cost <= limits.PUBLISH_COST_MAX // 4

@@ -20,7 +20,7 @@ STREAMS_SERVICE_NAME: Final = "sybline.v1.Streams"
 _AGE_JITTER: Final = 0.1  # Jitter, so that streams that started together do not end together.
 
 
-def longest_stream_s(age_s: float) -> float:
+def max_stream_lifetime_s(age_s: float) -> float:
     """Return the longest lifetime of a stream: its maximum age plus the time to ack its last messages."""
     return (1 + _AGE_JITTER) * min(age_s, limits.STREAM_AGE_S_MAX) + limits.LEASE_RENEWAL_MS_MAX / 1000
 

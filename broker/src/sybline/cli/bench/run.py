@@ -98,8 +98,8 @@ class Bench:
     async def _measure(self, broker: Broker) -> None:
         arguments = self._arguments
         async with (
-            _connected(self._access, arguments.producers) as producers,
-            _connected(self._access, arguments.consumers) as consumers,
+            _connect_clients(self._access, arguments.producers) as producers,
+            _connect_clients(self._access, arguments.consumers) as consumers,
         ):
             progress = asyncio.create_task(self._show_progress())
             cpu_before_s = time.process_time()
@@ -221,7 +221,7 @@ def _now_s() -> float:
 
 
 @asynccontextmanager
-async def _connected(access: Access, count: int) -> AsyncIterator[list[Broker]]:
+async def _connect_clients(access: Access, count: int) -> AsyncIterator[list[Broker]]:
     """Connect `count` clients, each with its own session and connection."""
     brokers = [Broker(access, timeout=_TIMEOUT_S) for _ in range(count)]
     try:

@@ -126,7 +126,7 @@ def _verify(repository: Repository, arguments: Namespace) -> CommandResult:
         chosen = history.choose(listed, arguments.backup, where, cluster_id=source)
         repository.cipher_of(chosen)
         listed = [each for each in listed if each.manifest is chosen]
-    elif not (listed := history.of_cluster(listed, source)):
+    elif not (listed := history.backups_of_cluster(listed, source)):
         raise BackupError(f"there is no backup{source and f' of {source}'} in {where}")
     data, lines = [], []
     for uid, backups in history.by_cluster_uid(listed).items():
@@ -156,7 +156,7 @@ def _summarise_verification(results: Any) -> dict[str, str]:
 
 def _prune(repository: Repository, arguments: Namespace) -> CommandResult:
     everything, where = repository.backups(), repository.store.location
-    listed = history.of_cluster(everything, arguments.source_cluster)
+    listed = history.backups_of_cluster(everything, arguments.source_cluster)
     clusters = history.cluster_ids(listed)
     if len(clusters) > 1 or (arguments.source_cluster and not clusters):
         found = ", ".join(history.cluster_ids(everything)) or "no cluster"

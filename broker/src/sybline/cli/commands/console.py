@@ -136,7 +136,7 @@ def _serve(arguments: argparse.Namespace, access: Access) -> int:
 
     if (sign_on := _load_sign_on(arguments)) is not None:
         configure_logging(level="warning", member=None, stream=sys.stderr)
-        for scope in sign_on.granting_scopes:
+        for scope in sign_on.permission_scopes:
             print(_GRANTING_SCOPE.format(scope), file=sys.stderr, flush=True)
     try:
         run_until_stopped(

@@ -12,7 +12,7 @@ from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult
 from sybline.definitions.batches import extra_timeout_s
 from sybline.definitions.changes import ChangePlan
-from sybline.definitions.model import Change, Definitions, InvalidDefinitions, VhostCalling
+from sybline.definitions.model import Change, Definitions, InvalidDefinitions, VhostApiCall
 from sybline.definitions.planning import describe_effects, export_definitions, plan_changes
 from sybline.definitions.rabbitmq.accounts import Logins
 from sybline.definitions.rabbitmq.conversion import Conversion, plan_import
@@ -115,7 +115,7 @@ async def _apply_changes(client: MemberClient, arguments: Namespace, plan: Chang
         done += change.parts
 
 
-def _build_caller(client: MemberClient, arguments: Namespace, *, extra_s: int = 0) -> VhostCalling:
+def _build_caller(client: MemberClient, arguments: Namespace, *, extra_s: int = 0) -> VhostApiCall:
     async def call(method: str, request: Any, *, vhost: str = "") -> Any:
         client.extend(arguments.timeout + extra_s)
         return await client.call(method, request, vhost=vhost)

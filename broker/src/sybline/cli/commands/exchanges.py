@@ -75,7 +75,7 @@ def _read_fields(arguments: Namespace) -> str:
 
 
 async def _call(client: MemberClient, method: str, request: Any) -> Any:
-    return await client.call_newer(f"Exchanges.{method}", request)
+    return await client.call_version_gated(f"Exchanges.{method}", request)
 
 
 async def _list(client: MemberClient, method: str, request: Any, found: Any) -> Any:

@@ -13,7 +13,9 @@ _SHOWN_RANGES: Final = 5
 
 
 async def _list(client: MemberClient) -> pb.ListLostMessagesResponse:
-    listed: pb.ListLostMessagesResponse = await client.call_newer("ListLostMessages", pb.ListLostMessagesRequest())
+    listed: pb.ListLostMessagesResponse = await client.call_version_gated(
+        "ListLostMessages", pb.ListLostMessagesRequest()
+    )
     return listed
 
 
@@ -46,7 +48,9 @@ async def _list_or_discard(client: MemberClient, arguments: Namespace) -> Comman
         return CommandResult(listed, _describe(listed))
     if not listed.queues:
         return CommandResult(pb.DiscardLostMessagesResponse(), _describe(listed))
-    done = await client.call_newer("DiscardLostMessages", pb.DiscardLostMessagesRequest(fingerprint=listed.fingerprint))
+    done = await client.call_version_gated(
+        "DiscardLostMessages", pb.DiscardLostMessagesRequest(fingerprint=listed.fingerprint)
+    )
     return CommandResult(done, f"discarded {format_count(done.messages, 'message')}")
 
 

@@ -24,7 +24,7 @@ from sybline.cli.commands.member_tables import (
     role_of,
 )
 from sybline.cli.member_client import PAUSE_S, CallFailed, CommandFailed, MemberClient, connected
-from sybline.cli.output import CommandResult, add_output_arguments, describe_stop, show_result
+from sybline.cli.output import CommandResult, add_output_arguments, describe_interruption, show_result
 from sybline.cli.runner import WRONG_ARGUMENTS_STATUS, add_client_arguments, run_client
 from sybline.cli.signals import run_until_stopped
 from sybline.client.access import Access
@@ -105,7 +105,7 @@ def _run(arguments: argparse.Namespace) -> int:
     return run_client(
         arguments,
         lambda access: _confirm_and_run(arguments, access),
-        if_stopped=describe_stop(arguments, "the change may have been made, see `sybline members list`"),
+        if_stopped=describe_interruption(arguments, "the change may have been made, see `sybline members list`"),
     )
 
 

@@ -36,7 +36,7 @@ def _policy_kind_label(*, is_operator: bool) -> str:
 
 @POLICIES.command("list", "list the policies and operator policies")
 async def _list(client: MemberClient, _: Namespace) -> CommandResult:
-    listed = await client.call_newer("Vhosts.ListPolicies", pb.ListPoliciesRequest())
+    listed = await client.call_version_gated("Vhosts.ListPolicies", pb.ListPoliciesRequest())
     rows = [
         (
             f"{each.name}{' (operator)' * each.operator}",
@@ -83,7 +83,7 @@ def _settings_of(policy: pb.Policy) -> tuple[object, ...]:
 @POLICIES.command("create", "create a policy; succeeds if it exists with the same settings", *_DEFINITION)
 async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
     wanted = _read_policy(arguments)
-    for each in (await client.call_newer("Vhosts.ListPolicies", pb.ListPoliciesRequest())).policies:
+    for each in (await client.call_version_gated("Vhosts.ListPolicies", pb.ListPoliciesRequest())).policies:
         if (each.name, each.operator) == (wanted.name, wanted.operator) and _settings_of(each) != _settings_of(wanted):
             named = f"{_policy_kind_label(is_operator=each.operator)} {each.name}"
             raise CommandFailed(f"{named} already exists with different settings; `sybline policies set` replaces it")
@@ -97,7 +97,7 @@ async def _set(client: MemberClient, arguments: Namespace) -> CommandResult:
     if arguments.dry_run:
         return await dry_run(client, put_policy=request)
     await print_effects(client, put_policy=request)
-    await client.call_newer("Vhosts.PutPolicy", request)
+    await client.call_version_gated("Vhosts.PutPolicy", request)
     if json.loads(policy.definition).get("paused"):
         await _warn_of_pause(client, policy)
     return CommandResult(policy, f"{_policy_kind_label(is_operator=policy.operator)} {policy.name} is set")

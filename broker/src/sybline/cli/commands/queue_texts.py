@@ -10,7 +10,7 @@ from sybline.cli.output import (
     format_duration,
     format_table,
     format_text,
-    with_owners,
+    with_owner_column,
     without_empty_columns,
 )
 from sybline.console.troubles import describe_active_limit
@@ -43,7 +43,7 @@ def list_queues_table(queues: Sequence[pb.Queue]) -> list[str]:
     """Return the lines of `sybline queues list`."""
     if not queues:
         return ["no queues"]
-    return format_table(with_owners(without_empty_columns([*map(_queue_row, queues)]), queues))
+    return format_table(with_owner_column(without_empty_columns([*map(_queue_row, queues)]), queues))
 
 
 def _queue_row(queue: pb.Queue) -> _Row:

@@ -156,7 +156,7 @@ async def _pause(client: MemberClient, arguments: Namespace) -> CommandResult:
 
 @QUEUES.command("resume", "end the pause of a queue", _NAME)
 async def _resume(client: MemberClient, arguments: Namespace) -> CommandResult:
-    queue = await update_queue(client.call_newer, arguments.name, QueueOptions(paused=False))
+    queue = await update_queue(client.call_version_gated, arguments.name, QueueOptions(paused=False))
     if source := queue.option_sources.get("paused"):
         name = queue.policy if source == "policy" else queue.operator_policy
         raise CommandFailed(f"queue {queue.name} is still paused by the {source} {name}; remove the key paused there")
@@ -174,7 +174,7 @@ def _read_options(arguments: Namespace) -> QueueOptions:
 async def _call_with_options(client: MemberClient, method: str, request: object) -> Any:
     if method not in OPTION_METHODS:
         return await client.call_with_retries(method, request)
-    response = await client.call_newer(method, request)
+    response = await client.call_version_gated(method, request)
     print_lines(map(escape_controls, response.warnings), kind="warning: ")
     return response
 
@@ -296,7 +296,7 @@ async def _preview_trim(client: MemberClient, arguments: Namespace) -> str:
     preview=_preview_trim,
 )
 async def _trim(client: MemberClient, arguments: Namespace) -> CommandResult:
-    response = await client.call_newer("Queues.TrimStream", pb.TrimStreamRequest(name=arguments.name))
+    response = await client.call_version_gated("Queues.TrimStream", pb.TrimStreamRequest(name=arguments.name))
     return CommandResult(response, f"{format_count(response.trimmed, 'message')} deleted")
 
 

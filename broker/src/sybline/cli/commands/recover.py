@@ -67,7 +67,7 @@ def run(arguments: argparse.Namespace) -> int:
 
     from sybline.replication.recovery.forced_configuration import (
         RecoveryRefused,
-        check_choice,
+        check_chosen_survivor,
         compare,
         make_sole_voter,
     )
@@ -82,10 +82,10 @@ def run(arguments: argparse.Namespace) -> int:
         print(_describe(outlook))
         if chosen is not None:
             survivor = survivors[arguments.directories.index(chosen)]
-            check_choice(outlook, survivor, arguments.i_accept_data_loss)
+            check_chosen_survivor(outlook, survivor, arguments.i_accept_data_loss)
             _check_owner(chosen)
             others = [each for each in survivors if each is not survivor]
-            print(_describe_end(survivor, make_sole_voter(files, survivor, others=others)))
+            print(_describe_result(survivor, make_sole_voter(files, survivor, others=others)))
     except BrokenPipeError:  # `main` handles it
         raise
     except (CorruptData, DirectoryInUse, RecoveryRefused, OSError) as error:
@@ -107,7 +107,7 @@ def _check_owner(directory: Path) -> None:
         raise RecoveryRefused(f"{directory} belongs to user {owner}: run this command as that user")
 
 
-def _describe_end(survivor: "Survivor", made: "Configuration") -> str:
+def _describe_result(survivor: "Survivor", made: "Configuration") -> str:
     return (
         f"\ndone: member {survivor.member} is the only member of the new cluster {made.cluster_uid:016x} "
         f"(configuration {made.version}).\nStart it, then add new members with empty directories: "
@@ -116,7 +116,7 @@ def _describe_end(survivor: "Survivor", made: "Configuration") -> str:
 
 
 def _describe(outlook: "SurvivorComparison") -> str:
-    from sybline.replication.recovery.forced_configuration import consent_token
+    from sybline.replication.recovery.forced_configuration import confirmation_token
 
     best = outlook.best
     lines = [line for each in outlook.survivors for line in _describe_survivor(each)]
@@ -129,14 +129,14 @@ def _describe(outlook: "SurvivorComparison") -> str:
         lines.append("They repair damaged files by themselves. Message bodies in cold files were not checked.")
         return "\n".join(lines)
     lines += [
-        *(_describe_damage(outlook) if outlook.is_damaged else _describe_longest(best)),
+        *(_describe_damage(outlook) if outlook.is_damaged else _describe_longest_log(best)),
         "- the cluster gets a new UID: no other old member can ever join again.",
         "",
         "If no other copy can be brought back, and the directory is backed up:"
         if outlook.is_damaged
         else "If the missing members are permanently lost, and the directory is backed up:",
         f"  sybline recover {' '.join(str(each.directory) for each in outlook.survivors)} "
-        f"--make-sole-voter {best.directory} --i-accept-data-loss {consent_token(best)}",
+        f"--make-sole-voter {best.directory} --i-accept-data-loss {confirmation_token(best)}",
     ]
     return "\n".join(lines)
 
@@ -162,7 +162,7 @@ def _describe_damage(outlook: "SurvivorComparison") -> list[str]:
     ]
 
 
-def _describe_longest(best: "Survivor") -> list[str]:
+def _describe_longest_log(best: "Survivor") -> list[str]:
     return [
         f"The longest log is that of member {best.member}: it ends at entry {best.last_index:,} of term "
         f"{best.last_term}.",

@@ -8,7 +8,7 @@ from sybline.cli.output import CommandResult
 
 async def remove(client: MemberClient, method: str, request: Any, *, done: str, missing: str) -> CommandResult:
     """Make the call, and return the text `done`, or `missing` if there was nothing to remove."""
-    response = await client.call_newer(method, request)
+    response = await client.call_version_gated(method, request)
     if not response.unchanged:
         return CommandResult(response, done)
     effect = (

@@ -47,7 +47,7 @@ def _parse_permission(text: str) -> tuple[str, str]:
     return action, entity or "*"
 
 
-def _permissions(verdict: str) -> AddArguments:
+def _permission_flag(verdict: str) -> AddArguments:
     text = f"{verdict} an action, on all names or on NAME; repeatable (`sybline roles --help` lists the actions)"
     return repeatable(f"--{verdict}", type=_parse_permission, metavar="ACTION[:NAME]", help=text)
 
@@ -95,7 +95,7 @@ def _by_action(rights: Iterable[pb.Right]) -> dict[str, tuple[set[str], set[str]
     return {each.action: (set(each.allow), set(each.deny)) for each in rights}
 
 
-_DEFINITION: Final = (_ROLE, _permissions("allow"), _permissions("deny"))
+_DEFINITION: Final = (_ROLE, _permission_flag("allow"), _permission_flag("deny"))
 
 
 @ROLES.command("create", "create a role; succeeds if it exists with the same permissions", *_DEFINITION)

@@ -49,12 +49,12 @@ def run(arguments: argparse.Namespace) -> int:
     signal.signal(signal.SIGHUP, signal.SIG_IGN)  # loading the settings reads the files anyway
     gc.disable()  # it would take a tenth of the start and find nothing; `app` turns it on again
     if arguments.stop_with_stdin:
-        threading.Thread(target=_stop_with_stdin, name="stdin", daemon=True).start()
+        threading.Thread(target=_stop_on_stdin_eof, name="stdin", daemon=True).start()
     loaded = load_settings_or_report(arguments)
     if loaded is None:
         return WRONG_SETTINGS_STATUS
 
-    load_program()
+    import_member_modules()
     import structlog
     import uvloop
 
@@ -77,7 +77,7 @@ def run(arguments: argparse.Namespace) -> int:
         return 1
 
 
-def load_program() -> None:
+def import_member_modules() -> None:
     """Import the modules of a member, which takes most of its start."""
     # Otherwise gRPC writes lines of its own for each failed handshake. It reads this variable when it is imported.
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
@@ -91,7 +91,7 @@ def load_program() -> None:
     importlib.import_module("sybline.app")
 
 
-def _stop_with_stdin() -> None:
+def _stop_on_stdin_eof() -> None:
     """Stop when standard input ends. That also happens when the parent process is killed."""
     while os.read(sys.stdin.fileno(), 4096):
         pass

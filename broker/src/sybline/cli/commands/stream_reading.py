@@ -103,7 +103,7 @@ async def _replay_batch(
     client: MemberClient, request: queues_pb2.ReplayStreamRequest, total: queues_pb2.ReplayStreamResponse
 ) -> None:
     """Make one call, add it to the total, and advance the request."""
-    done = await client.call_newer("Queues.ReplayStream", request)
+    done = await client.call_version_gated("Queues.ReplayStream", request)
     if request.start.isdigit() and (missed := done.next_offset - done.replayed - int(request.start)) > 0:
         _warn_of_missed(missed)
     total.replayed += done.replayed

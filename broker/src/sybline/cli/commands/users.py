@@ -12,7 +12,7 @@ from sybline.cli.commands.roles import describe_expressions, find_role
 from sybline.cli.commands.vhosts import find_vhost
 from sybline.cli.connection import UsageError, ask_password, load_secret
 from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
-from sybline.cli.output import CommandResult, format_table, with_owners, without_empty_columns
+from sybline.cli.output import CommandResult, format_table, with_owner_column, without_empty_columns
 from sybline.client.listing import list_all
 from sybline.client.vhosts import USUAL_DEFAULT_VHOST
 from sybline.exchange_kinds import PREDECLARED, kind_from_proto
@@ -116,7 +116,7 @@ async def _list_users(client: MemberClient, arguments: Namespace) -> CommandResu
         }
         for user in found.users
     ]
-    table = with_owners(without_empty_columns(rows), found.users) if rows else [("USER", "SESSIONS", "ROLES")]
+    table = with_owner_column(without_empty_columns(rows), found.users) if rows else [("USER", "SESSIONS", "ROLES")]
     return CommandResult(found, "\n".join(format_table(table)))
 
 
@@ -262,13 +262,15 @@ async def _unassign(client: MemberClient, arguments: Namespace) -> CommandResult
 async def _set_permissions(client: MemberClient, arguments: Namespace) -> CommandResult:
     given = pb.Permissions(configure=arguments.configure, write=arguments.write, read=arguments.read)
     request = pb.SetPermissionsRequest(username=arguments.name, permissions=given)
-    response = await client.call_newer("Accounts.SetPermissions", request)
+    response = await client.call_version_gated("Accounts.SetPermissions", request)
     return CommandResult(response, f"user {arguments.name} may {describe_expressions(pb.User(permissions=given))}")
 
 
 @USERS.command("clear-permissions", "remove the three expressions of a user", _NAME)
 async def _clear_permissions(client: MemberClient, arguments: Namespace) -> CommandResult:
-    response = await client.call_newer("Accounts.ClearPermissions", pb.ClearPermissionsRequest(username=arguments.name))
+    response = await client.call_version_gated(
+        "Accounts.ClearPermissions", pb.ClearPermissionsRequest(username=arguments.name)
+    )
     return _report_cleared(client, response, arguments.name, "expressions")
 
 
@@ -283,7 +285,7 @@ async def _clear_permissions(client: MemberClient, arguments: Namespace) -> Comm
 async def _set_topic_permissions(client: MemberClient, arguments: Namespace) -> CommandResult:
     given = pb.TopicPermissions(exchange=arguments.exchange, write=arguments.write, read=arguments.read)
     request = pb.SetTopicPermissionsRequest(username=arguments.name, permissions=given)
-    response = await client.call_newer("Accounts.SetTopicPermissions", request)
+    response = await client.call_version_gated("Accounts.SetTopicPermissions", request)
     if await _lacks_topic_exchange(client, arguments.exchange):
         text = f"this has no effect until {arguments.exchange} exists as a topic exchange"
         print_lines([escape_controls(text)], kind="warning: ")
@@ -304,7 +306,7 @@ async def _lacks_topic_exchange(client: MemberClient, name: str) -> bool:
 @USERS.command("clear-topic-permissions", "lift the restriction of a user on a topic exchange", _NAME, _EXCHANGE)
 async def _clear_topic_permissions(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.ClearTopicPermissionsRequest(username=arguments.name, exchange=arguments.exchange)
-    response = await client.call_newer("Accounts.ClearTopicPermissions", request)
+    response = await client.call_version_gated("Accounts.ClearTopicPermissions", request)
     return _report_cleared(client, response, arguments.name, f"topic permissions on {arguments.exchange}")
 
 
@@ -331,7 +333,7 @@ async def _set_tags(client: MemberClient, arguments: Namespace) -> CommandResult
     if not all(arguments.tags):  # as an unset shell variable leaves it
         raise UsageError("a tag must not be empty; to remove all tags, pass no tags")
     request = pb.SetUserTagsRequest(username=arguments.name, tags=arguments.tags)
-    response = await client.call_newer("Accounts.SetUserTags", request)
+    response = await client.call_version_gated("Accounts.SetUserTags", request)
     tags = f"the tags {', '.join(arguments.tags)}" if arguments.tags else "no tags"
     return CommandResult(response, f"user {arguments.name} has {tags}")
 
@@ -340,7 +342,10 @@ USERS.command(
     "set-identities", "replace the identities that log in as a user", _NAME, *identities.IDENTITIES, in_vhost=False
 )(identities.set_identities)
 USERS.command(
-    "explain-token", "show what a JWT would be allowed, or why it is rejected", identities.add_token, in_vhost=False
+    "explain-token",
+    "show what a JWT would be allowed, or why it is rejected",
+    identities.add_token_argument,
+    in_vhost=False,
 )(identities.explain_token)
 
 

@@ -22,7 +22,7 @@ from sybline.auth.first_admin import load_or_create_password_file, read_password
 from sybline.cli.dev.guest import GUEST, marker_path
 from sybline.cli.dev.processes import MemberPlan
 from sybline.clock import SystemClock
-from sybline.config.compat.original_names import names_that_set
+from sybline.config.compat.original_names import variables_that_set
 from sybline.config.settings import KEYS
 from sybline.util.text import trim
 
@@ -100,7 +100,7 @@ def plan_cluster(options: DevOptions, environment: Mapping[str, str]) -> list[Me
         if not is_new:
             _check_member_count(options)
         load_or_create_password_file(_secret_path(options))
-        _provide_password(options, chosen=_chosen_password(environment), is_new=is_new)
+        _write_password_files(options, chosen=_password_from_environment(environment), is_new=is_new)
         if options.with_tls:
             _issue_certificates(options)
         if is_new:
@@ -136,10 +136,10 @@ def _plan(options: DevOptions, member: int, ports: Mapping[str, int], environmen
         "tls.enabled": str(options.with_tls).lower(),
         "tls.directory": str(_tls_path(options) / f"member-{member}"),
     }
-    if options.with_guest and not names_that_set(("rest.origins",)) & environment.keys():
+    if options.with_guest and not variables_that_set(("rest.origins",)) & environment.keys():
         # By default any web page may call REST, and one in the developer's browser could log in as guest.
         settings["rest.origins"] = f"http{'s' * options.with_tls}://{HOST}:{ports['listen.http_port']}"
-    others = names_that_set((*settings, "listen.rest_port"))  # one port cannot serve several members
+    others = variables_that_set((*settings, "listen.rest_port"))  # one port cannot serve several members
     return MemberPlan(
         id=member,
         grpc_address=f"{HOST}:{ports['listen.grpc_port']}",
@@ -204,19 +204,19 @@ def _issue_certificates(options: DevOptions) -> None:
 
 def warn_of_login(options: DevOptions, environment: Mapping[str, str]) -> Iterator[str]:
     """Yield a warning for each environment variable that conflicts with the existing administrator's login."""
-    chosen, kept = _chosen_password(environment), _password_path(options)
+    chosen, kept = _password_from_environment(environment), _password_path(options)
     if chosen and read_password_file(kept) != chosen:
         yield f"SYBLINE_ADMIN_PASSWORD has no effect: the data beside {kept} has the password in that file"
-    for name in sorted(names_that_set(("admin.username",)) & environment.keys()):
+    for name in sorted(variables_that_set(("admin.username",)) & environment.keys()):
         if trim(environment[name]) not in ("", ADMIN):
             yield f"{name} has no effect: the administrator is {ADMIN}"
-    files = names_that_set(("admin.password_file",)) - names_that_set(("admin.password",))
+    files = variables_that_set(("admin.password_file",)) - variables_that_set(("admin.password",))
     for name in sorted(files & environment.keys()):
         if trim(environment[name]):
             yield f"{name} has no effect: use --password-file"
 
 
-def _chosen_password(environment: Mapping[str, str]) -> str:
+def _password_from_environment(environment: Mapping[str, str]) -> str:
     """Return the administrator's password from the environment, or an empty string if it has none.
 
     Raises:
@@ -237,7 +237,7 @@ def _chosen_password(environment: Mapping[str, str]) -> str:
     return password
 
 
-def _provide_password(options: DevOptions, *, chosen: str, is_new: bool) -> None:
+def _write_password_files(options: DevOptions, *, chosen: str, is_new: bool) -> None:
     """Store the administrator's password in the data directory and in --password-file.
 
     A new cluster uses the password in that file, else `chosen`, else a random password.
@@ -284,7 +284,7 @@ def warn_of_ports(options: DevOptions, plans: Sequence[MemberPlan]) -> Iterator[
             preferred, service = options.preferred_port(key, plan.id), _STANDARD_PORTS[key][0]
             if preferred is not None and address != f"{HOST}:{preferred}":
                 instead = f"member {plan.id} serves {service} at {address}"
-                yield f"port {preferred} is in use: {instead}; see {_option_of(key)}"
+                yield f"port {preferred} is in use: {instead}; see {_flag_for_setting(key)}"
 
 
 def _choose_ports(options: DevOptions) -> dict[int, dict[str, int]]:
@@ -295,7 +295,12 @@ def _choose_ports(options: DevOptions) -> dict[int, dict[str, int]]:
         for key in sorted(_STANDARD_PORTS.keys() - ports.keys()):
             port = options.preferred_port(key, member)
             # macOS lets a socket bind loopback while another listens on all addresses, and would divert its clients.
-            if port is None or port in reserved or _why_not_free(HOST, port) or _why_not_free(ALL_INTERFACES, port):
+            if (
+                port is None
+                or port in reserved
+                or _why_port_unavailable(HOST, port)
+                or _why_port_unavailable(ALL_INTERFACES, port)
+            ):
                 port = _find_free_port(options.listen_host, reserved)
             ports[key] = port
             reserved.add(port)
@@ -310,7 +315,7 @@ def _find_free_port(host: str, reserved: set[int]) -> int:
         return _find_free_port(host, reserved) if port in reserved else port
 
 
-def _option_of(key: str) -> str:
+def _flag_for_setting(key: str) -> str:
     return f"--{key.removeprefix('listen.').replace('_', '-')}"
 
 
@@ -319,7 +324,7 @@ def _check_ports(options: DevOptions) -> None:
     owners: dict[int, str] = {}
     for member in range(1, options.members + 1):
         for key, port in options.ports(member).items():
-            problems += _check_port(options.listen_host, port, f"{_option_of(key)} of member {member}", owners)
+            problems += _check_port(options.listen_host, port, f"{_flag_for_setting(key)} of member {member}", owners)
     if problems:
         raise DevError("\n".join(problems))
 
@@ -329,11 +334,11 @@ def _check_port(host: str, port: int, owner: str, owners: dict[int, str]) -> Ite
         yield f"port {port} ({owner}) does not exist"
     elif owners.setdefault(port, owner) != owner:
         yield f"port {port} is assigned twice: {owners[port]}, {owner}"
-    elif reason := _why_not_free(host, port):
+    elif reason := _why_port_unavailable(host, port):
         yield f"port {port} ({owner}) {reason}"
 
 
-def _why_not_free(host: str, port: int) -> str:
+def _why_port_unavailable(host: str, port: int) -> str:
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:

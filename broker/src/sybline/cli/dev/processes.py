@@ -127,7 +127,7 @@ class RunningMember:
         url = f"{self.plan.http_url}/readyz"
         return await asyncio.to_thread(_why_not_ready, url, self.plan.ca_path)
 
-    def describe_end(self, status: int) -> str:
+    def describe_exit(self, status: int) -> str:
         """Return one line that names the member and says how it ended, with its last line of output."""
         name = f"member {self.plan.id} (pid {self.pid})"
         if status < 0:
@@ -173,7 +173,7 @@ class Fleet:
                 f"see {member.plan.log_path}{member.describe_last_output()}"
             ) from None
 
-    async def wait_none_left(self) -> None:
+    async def wait_until_all_exited(self) -> None:
         """Wait until no member runs or will be started again."""
         while pending := [watch for watch in self._watches.values() if not watch.done()]:
             await asyncio.wait(pending)
@@ -223,7 +223,7 @@ class Fleet:
             status = await member.wait()
             if member.is_expected_to_end:
                 return
-            self._report(member.describe_end(status))
+            self._report(member.describe_exit(status))
             if not self.restarts:
                 return
             pause_s = RESTART_S_MIN if member.ran_s > STEADY_S else pause_s

@@ -134,7 +134,7 @@ class _Run:
         addresses = [member.plan.grpc_address for member in self._fleet.members.values()]
         async with serving_console(addresses, self._ca_path(), self._console_host, self._console_port) as console:
             print(self._as_json_line(console, amqp) if self._as_json else self._as_text(console, amqp), flush=True)
-            await self._fleet.wait_none_left()
+            await self._fleet.wait_until_all_exited()
         _print_error("no member is left")
         return 1
 

@@ -155,7 +155,7 @@ def _queue_rows(history: History, vhost: str, queues: Sequence[queues_pb2.Queue]
 
 
 def _cells(history: History, queue: queues_pb2.Queue, totals: dict[str, int]) -> tuple[str, ...]:
-    _, rates_in, rates_out = history.rings(queue.name)
+    _, rates_in, rates_out = history.time_series(queue.name)
     counts, dead = queue.counts, totals.get(queue.dead_letter_queue)
     return (
         f"{counts.ready:,}",

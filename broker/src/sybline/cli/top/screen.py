@@ -70,15 +70,15 @@ def lay_out(columns: Sequence[str], rows: Rows, width: int) -> Table:
     if "TROUBLE" in columns:  # The most severe trouble is first, so the rest may be cut.
         widths[-1] = min(widths[-1], max(_TROUBLE_MIN, width - sum(_GAP + each for each in widths[:-1])))
 
-    def left_for_names() -> int:
+    def width_left_for_names() -> int:
         return width - sum(_GAP + widths[place] for place in shown[1:])
 
     for name in _LEAST_NEEDED:
-        if left_for_names() >= min(_NAME_MIN, widths[0]):
+        if width_left_for_names() >= min(_NAME_MIN, widths[0]):
             break
         if name in columns:
             shown.remove(columns.index(name))
-    widths[0] = max(1, min(widths[0], left_for_names()))
+    widths[0] = max(1, min(widths[0], width_left_for_names()))
     table = Table(box=None, padding=(0, _GAP, 0, 0), pad_edge=False, header_style="bold")
     for place in shown:
         is_text = place == 0 or columns[place] in ("VHOST", "ROLE", "STATE", "TROUBLE")

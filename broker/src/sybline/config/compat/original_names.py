@@ -12,7 +12,7 @@ from pydantic import TypeAdapter, ValidationError
 from sybline import limits
 from sybline.config.problems import not_allowed, show
 from sybline.config.settings import KEYS
-from sybline.config.sources import ALTERNATIVES, Given, Reading, is_service_link
+from sybline.config.sources import ALTERNATIVES, RawSetting, SourceValues, is_service_link
 from sybline.util.text import trim
 
 # The first name that is set wins.
@@ -95,13 +95,13 @@ def original_name_of(key: str) -> str | None:
     return next((name for name, aliased in (*ALIASES, *REDIS_ALIASES) if aliased == key), None)
 
 
-def read_original_names(environment: Mapping[str, str], *, with_redis: bool) -> Reading:
+def read_original_names(environment: Mapping[str, str], *, with_redis: bool) -> SourceValues:
     """Return the values from variables of earlier versions. Empty variables count as missing."""
     texts = {name: trim(environment[name]) for name in NAMES if name in environment}
     present = {name: text for name, text in texts.items() if text and not is_service_link(name, text)}
-    reading = Reading()
+    reading = SourceValues()
     aliases = (*ALIASES, *REDIS_ALIASES) if with_redis else ALIASES
-    _read_aliases({name: Given.read(name, environment[name]) for name in present}, aliases, reading)
+    _read_aliases({name: RawSetting.read(name, environment[name]) for name in present}, aliases, reading)
     if _read_flag(present, "K8S_AUTO", reading):
         _read_stateful_set(present, reading)
     else:
@@ -115,13 +115,13 @@ def read_original_names(environment: Mapping[str, str], *, with_redis: bool) -> 
     return reading
 
 
-def settings_implied_by(original: Reading) -> Reading:
+def settings_implied_by(original: SourceValues) -> SourceValues:
     """Return `member.bootstrap` if a legacy variable sets the member id, which makes it an initial member."""
     number = original.given.get("member.id")
-    return Reading() if number is None else Reading({"member.bootstrap": Given(number.name, "true")})
+    return SourceValues() if number is None else SourceValues({"member.bootstrap": RawSetting(number.name, "true")})
 
 
-def find_missing(given: Mapping[str, Given]) -> list[str]:
+def check_member_id_is_set(given: Mapping[str, RawSetting]) -> list[str]:
     """Report a member that has peers but no id, because it would wait forever."""
     peers = given.get("member.peers")
     has_bootstrap_setting = "member.bootstrap" in given or "member.bootstrap_seed_file" in given
@@ -133,7 +133,7 @@ def find_missing(given: Mapping[str, Given]) -> list[str]:
     ]
 
 
-def _read_aliases(present: Mapping[str, Given], aliases: Iterable[tuple[str, str]], reading: Reading) -> None:
+def _read_aliases(present: Mapping[str, RawSetting], aliases: Iterable[tuple[str, str]], reading: SourceValues) -> None:
     for name, key in aliases:
         if name not in present:
             continue
@@ -146,16 +146,16 @@ def _find_ignored(environment: Mapping[str, str]) -> dict[str, str]:
     return {name: why for name, why in NEVER_READ.items() if trim(environment.get(name, ""))}
 
 
-def _raise_checkpoint_interval(reading: Reading) -> None:
+def _raise_checkpoint_interval(reading: SourceValues) -> None:
     """Raise the short checkpoint intervals of old manifests, which suited small checkpoints, to the minimum."""
     key, least = "raft.checkpoint_entries", limits.CHECKPOINT_ENTRIES_MIN
     given = reading.given.get(key)
     if given is not None and _SMALL_NUMBER.fullmatch(str(given.value)) and int(str(given.value)) < least:
-        reading.given[key] = Given(given.name, str(least))
+        reading.given[key] = RawSetting(given.name, str(least))
         reading.warnings.append(f"{given.name}: {given.value} is below the minimum; {least} is used")
 
 
-def _read_flag(present: Mapping[str, str], name: str, reading: Reading) -> bool:
+def _read_flag(present: Mapping[str, str], name: str, reading: SourceValues) -> bool:
     if name not in present:
         return False
     try:
@@ -165,7 +165,7 @@ def _read_flag(present: Mapping[str, str], name: str, reading: Reading) -> bool:
         return False
 
 
-def _read_unsupported(present: Mapping[str, str], reading: Reading) -> None:
+def _read_unsupported(present: Mapping[str, str], reading: SourceValues) -> None:
     if _read_flag(present, "TLS_VERIFY_SKIP", reading):
         reading.problems.append(
             "TLS_VERIFY_SKIP: true is not allowed: certificates are always verified; "
@@ -173,7 +173,7 @@ def _read_unsupported(present: Mapping[str, str], reading: Reading) -> None:
         )
 
 
-def _read_peers(present: Mapping[str, str], reading: Reading) -> None:
+def _read_peers(present: Mapping[str, str], reading: SourceValues) -> None:
     ids, addresses = (
         [item.strip() for item in present[name].split(",")] if name in present else [] for name in PEER_NAMES
     )
@@ -188,10 +188,10 @@ def _read_peers(present: Mapping[str, str], reading: Reading) -> None:
         reading.problems.append(f"{_PEERS}: {show(present['NODES'])} is not allowed; allowed: each id once")
     elif ids:
         peers = dict(zip(ids, addresses, strict=True))
-        reading.given["member.peers"] = Given(_PEERS, peers)
+        reading.given["member.peers"] = RawSetting(_PEERS, peers)
 
 
-def _read_stateful_set(present: Mapping[str, str], reading: Reading) -> None:
+def _read_stateful_set(present: Mapping[str, str], reading: SourceValues) -> None:
     """Compute id and peers from the pod's name: member id = ordinal + 1, on every pod alike."""
     reading.warnings += [
         f"{name}: has no effect: K8S_AUTO computes the peers" for name in PEER_NAMES if name in present
@@ -215,14 +215,14 @@ def _read_stateful_set(present: Mapping[str, str], reading: Reading) -> None:
     given = reading.given.get("member.id")
     if given is not None and given.value != str(ordinal + 1):
         reading.warnings.append(f"{given.name}: has no effect: K8S_AUTO makes this member {ordinal + 1}")
-    reading.given["member.id"] = Given("K8S_AUTO", str(ordinal + 1))
+    reading.given["member.id"] = RawSetting("K8S_AUTO", str(ordinal + 1))
     reading.unusable.clear()
-    reading.given["member.peers"] = Given(
+    reading.given["member.peers"] = RawSetting(
         "K8S_AUTO", {str(o + 1): f"{name}-{o}.{service}" for o in range(replicas) if o != ordinal}
     )
 
 
-def _read_pod_name(present: Mapping[str, str], reading: Reading) -> tuple[str, int] | None:
+def _read_pod_name(present: Mapping[str, str], reading: SourceValues) -> tuple[str, int] | None:
     expected = present.get("STATEFULSET_NAME")
     match = _POD_NAME.fullmatch(present.get("HOSTNAME", ""))
     if match is None or expected not in (None, match[1]):
@@ -235,7 +235,7 @@ def _read_pod_name(present: Mapping[str, str], reading: Reading) -> tuple[str, i
     return match[1], int(match[2])
 
 
-def _read_replica_count(present: Mapping[str, str], reading: Reading) -> int | None:
+def _read_replica_count(present: Mapping[str, str], reading: SourceValues) -> int | None:
     text = present.get("REPLICA_COUNT", "")
     if text.isascii() and text.isdigit() and 1 <= int(text[:9]) <= limits.MEMBERS_MAX:
         return int(text[:9])
@@ -244,7 +244,7 @@ def _read_replica_count(present: Mapping[str, str], reading: Reading) -> int | N
     return None
 
 
-def names_that_set(keys: Iterable[str]) -> frozenset[str]:
+def variables_that_set(keys: Iterable[str]) -> frozenset[str]:
     """Return the environment variables that set these keys or, for a `_file` key, its inline alternative."""
     wanted = set(keys)
     wanted |= {plain for plain, file in ALTERNATIVES.items() if file in wanted}

@@ -13,7 +13,7 @@ from typing import Final
 
 from sybline.config.problems import show
 from sybline.config.settings import KEYS
-from sybline.config.sources import Given
+from sybline.config.sources import RawSetting
 
 DATA_KEY: Final = "member.data_dir"
 # Any of them shows that a member used a directory (`storage.data_directory`).
@@ -21,10 +21,10 @@ MEMBER_FILES: Final = ("IDENTITY", "group-0")
 
 
 @dataclass(slots=True)
-class Choice:
+class ResolvedPaths:
     """The raw settings, with their data paths resolved."""
 
-    given: dict[str, Given]
+    given: dict[str, RawSetting]
     warnings: list[str] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
 
@@ -43,7 +43,7 @@ class Choice:
                 f"{wanted.name}: {names} are both in use, and {why}; move the one that is not needed to another name"
             )
             return
-        self.given[key] = Given(wanted.name, stored)
+        self.given[key] = RawSetting(wanted.name, stored)
         if is_as_good:
             return
         self.warnings.append(
@@ -52,12 +52,12 @@ class Choice:
         )
 
 
-def choose_paths(given: Mapping[str, Given], *, overriding: Given | None = None) -> Choice:
+def choose_paths(given: Mapping[str, RawSetting], *, overriding: RawSetting | None = None) -> ResolvedPaths:
     """Resolve the path settings, falling back to release 0.1.0's path where only that one has data.
 
     `overriding` is the container image's data directory, if it overrode the given one in that release.
     """
-    choice = Choice(dict(given))
+    choice = ResolvedPaths(dict(given))
     for key, each in given.items():
         if KEYS[key].is_path and each.untrimmed:
             choice.resolve(key, each.untrimmed, "white space around a value is not part of it")

@@ -13,10 +13,10 @@ from sybline.definitions.model import (
     Definition,
     Definitions,
     InvalidDefinitions,
-    VhostCalling,
+    VhostApiCall,
     show_differences,
 )
-from sybline.definitions.planning import fetch_definitions, plan_from
+from sybline.definitions.planning import fetch_definitions, plan_changes_from
 from sybline.definitions.rabbitmq.accounts import ConvertedVhost, Logins, RabbitAccounts
 from sybline.definitions.rabbitmq.export import RabbitExport, RabbitVhost
 from sybline.definitions.rabbitmq.omissions import Omission
@@ -169,7 +169,7 @@ class _VhostOptions:
 
 
 async def plan_import(
-    call: VhostCalling, export: RabbitExport, logins: Logins, *, is_dry_run: bool, is_repair: bool = False
+    call: VhostApiCall, export: RabbitExport, logins: Logins, *, is_dry_run: bool, is_repair: bool = False
 ) -> tuple[ChangePlan, Conversion]:
     """Return an import's change plan and its conversion, after a successful dry run on a copy of the cluster.
 
@@ -179,5 +179,5 @@ async def plan_import(
     current = await fetch_definitions(call)
     converted = convert_repairs(export, current) if is_repair else convert(export, current, logins)
     # The plan's warnings are about what the conversion has already ruled out or listed.
-    plan = await plan_from(call, current, converted.wanted, delete=False, is_dry_run=is_dry_run)
+    plan = await plan_changes_from(call, current, converted.wanted, delete=False, is_dry_run=is_dry_run)
     return replace(plan, warnings=[]), converted

@@ -14,7 +14,7 @@ from sybline.definitions.model import (
     Definitions,
     InvalidDefinitions,
     define_policy,
-    name_object,
+    describe_object,
     show_differences,
     write_definition,
 )
@@ -69,7 +69,7 @@ class RabbitPolicies:
                 self.omissions |= dict.fromkeys(self._add(section, exported))
 
     def _add(self, section: str, policy: RabbitPolicy) -> Iterator[Omission]:
-        item = name_object(section, policy.name)
+        item = describe_object(section, policy.name)
         definition, is_imported = _convert_keys(policy), False
         try:
             pattern = compile_pattern(policy.pattern)
@@ -110,7 +110,7 @@ class RabbitPolicies:
         may_change_queues = {*exported.kinds} - {EXCHANGE} and not INERT_KEYS.issuperset(policy["definition"])
         if may_change_queues and (foreign := [*filter(exported.pattern.matches, self._foreign_queues)]):
             cause = f"it would also change the cluster's queue {foreign[0]}, which the export lacks"
-            if (narrowed := self._narrow(section, exported, policy, foreign)) is None:
+            if (narrowed := self._narrow_pattern(section, exported, policy, foreign)) is None:
                 raise InvalidDefinitions(f"{cause}; set it with `sybline policies set` before its queues are used")
             policy, compiled = policy | {"pattern": narrowed.stored.pattern}, narrowed
             yield f"{cause}, so its pattern is narrowed to {policy['pattern']}"
@@ -118,7 +118,7 @@ class RabbitPolicies:
         self._afterwards.put(compiled)
         self._imported.put(compiled)
 
-    def _narrow(
+    def _narrow_pattern(
         self, section: str, exported: _ExportedPolicy, policy: Definition, foreign: list[str]
     ) -> CompiledPolicy | None:
         """Narrow a pattern to exclude some queues.
@@ -161,7 +161,7 @@ class RabbitPolicies:
         ]
         if not matching:
             return {}
-        chosen, named = matching[0], name_object(section, matching[0].name)
+        chosen, named = matching[0], describe_object(section, matching[0].name)
         for other in matching[1:]:
             if other.priority == chosen.priority and other.definition != chosen.definition:
                 reason = (

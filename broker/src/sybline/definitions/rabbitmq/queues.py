@@ -86,7 +86,7 @@ class ConvertedQueue:
         except InvalidDefinitions as error:
             raise ValueError(str(error)) from error
 
-    def without_type(self) -> Definition:
+    def to_legacy_entry(self) -> Definition:
         """Return the entry for older members that store only options, chosen to match RabbitMQ's current behaviour."""
         if "type" not in self.entry:
             return self.entry
@@ -154,7 +154,7 @@ class ConvertedQueue:
         if has_types or self.kind == STREAM:
             return _show_differences(_describe(has), _describe(self.entry))
         differences = _show_differences(_effective_options(has), _effective_options(self.entry | {"defaults": {}}))
-        return differences and _show_differences(_effective_options(has), _effective_options(self.without_type()))
+        return differences and _show_differences(_effective_options(has), _effective_options(self.to_legacy_entry()))
 
 
 def _may_lose_more_messages(option: str, before: Any, after: Any) -> bool:

@@ -37,11 +37,11 @@ from sybline.documents.document import Document
 from sybline.management import permissions, users, vhosts
 from sybline.management.bodies import BODY_BYTES_MAX, decode, read_body, read_table
 from sybline.management.context import ManagementRequest
-from sybline.management.definitions import admit_definitions
+from sybline.management.definitions import authorize_definitions
 from sybline.management.errors import ManagementError
 from sybline.management.responses import respond_to_change
 from sybline.rest.calls import Dispatch
-from sybline.service.errors import Word
+from sybline.service.errors import TrustedText
 from sybline.state_machine import versions
 from sybline.util.text import escape_controls
 
@@ -58,11 +58,11 @@ _ADVICE: Final = "`sybline definitions import` imports the rest, and lists what 
 
 async def import_definitions(dispatch: Dispatch, request: ManagementRequest) -> Response:
     """Add the definitions in the body. With a virtual host in the path, only its contents count, and all go there."""
-    await admit_definitions(request)
+    await authorize_definitions(request)
     try:
         await _Import(dispatch, request).run(await _read_export(request))
     except InvalidDefinitions as error:
-        raise ManagementError(400, "{}", Word(escape_controls(str(error)))) from error
+        raise ManagementError(400, "{}", TrustedText(escape_controls(str(error)))) from error
     return respond_to_change()
 
 
@@ -130,7 +130,7 @@ class _Import:
         for each in omissions:
             if each.fault:
                 text = escape_controls(f"{each.item}: {each.reason}; {_ADVICE}")
-                raise ManagementError(404 if each.fault == "missing" else 400, "{}", Word(text))
+                raise ManagementError(404 if each.fault == "missing" else 400, "{}", TrustedText(text))
             self._logged_notes += 1
             if self._logged_notes <= _LOGGED_NOTES_MAX:
                 log.warning("definitions_import_note", item=each.item, reason=each.reason)

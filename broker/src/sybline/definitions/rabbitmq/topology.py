@@ -6,7 +6,7 @@ It only adds to a cluster, except that it repairs the queues that earlier releas
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from sybline.definitions.exchanges import compare_records
+from sybline.definitions.exchanges import diff_declaration_fields
 from sybline.definitions.model import (
     CONSUMERS,
     DECLARER,
@@ -133,7 +133,7 @@ class RabbitTopology:
             raise _SkippedError("streams need all members to be upgraded; import again after that")
         self.queue_names.add(name)
         if has is None:
-            self.queues[name] = converted.entry if self._declares else converted.without_type()
+            self.queues[name] = converted.entry if self._declares else converted.to_legacy_entry()
             of_policy = self.policies.find_effective(name, converted.kind).get("dead-letter-exchange", "")
             self._dead_letter_exchanges[name] = options["dead_letter_exchange"] or of_policy
         elif self._lists_types and (repaired := converted.repair(has)):
@@ -291,5 +291,5 @@ def _compare_exchanges(has: Definition, wanted: Definition) -> Iterator[str]:
     if has.get("internal") != wanted.get("internal"):
         what = "an internal exchange, which rejects" if has.get("internal") else "an ordinary exchange, which accepts"
         yield f"it already exists as {what} publishes; delete that one and import again"
-    if keys := compare_records(has, wanted):
+    if keys := diff_declaration_fields(has, wanted):
         yield f"it already exists with a different {' and '.join(keys)}; it routes alike, but a tool may replace it"

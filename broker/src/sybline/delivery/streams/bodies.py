@@ -19,7 +19,7 @@ class StreamBodies(BodyReader):
 
     decoding_s = 0.0  # The time that it has spent on entries that were not cached.
 
-    def _describe(
+    def _with_dead_letter_info(
         self, queue: QueueKey, deliveries: Sequence[Delivery]
     ) -> tuple[Sequence[Delivery], Mapping[int, DeadLetterInfo]]:
         retained = cast("Sequence[Retained]", deliveries)

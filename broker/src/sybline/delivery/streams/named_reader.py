@@ -94,7 +94,7 @@ class OffsetStoringReader(StreamReader):
         if not self._is_leasing:
             return
         self._turns.retry(self)
-        if not self._is_claiming and stream.is_vacant(known, self._turns.now_ms()):
+        if not self._is_claiming and stream.is_reader_vacant(known, self._turns.now_ms()):
             self._is_claiming = True
             named = self.login, self.queue, self.number, self._options.name
             claim = OpenReader(*named, self.token, 0, is_renewed=True, replaces=lineage.of(known.holder))
@@ -122,7 +122,7 @@ class OffsetStoringReader(StreamReader):
             deliveries = super()._advance(stream, messages, body_bytes)
             self._pending.update(range(deliveries[0].position, self._cursor) if deliveries else ())
         if self.missed > missed:
-            self._store_soon()
+            self._schedule_offset_store()
         return deliveries
 
     def _take_nacked(self, stream: StreamView) -> list[Retained]:
@@ -136,7 +136,7 @@ class OffsetStoringReader(StreamReader):
             if offset >= stream.first_offset:
                 return [structs.replace(found[0], failures=failures, acquired_count=failures + 1)]
             self._count_missed(1)
-            self._pass(offset, offset + 1)
+            self._mark_offsets_done(offset, offset + 1)
         if self._redelivery is not None:
             self._redelivery.cancel()
         self._redelivery = loop.call_at(self._nacked[0][0], self.offer) if self._nacked else None
@@ -146,13 +146,13 @@ class OffsetStoringReader(StreamReader):
         kept = super()._select(read, start, end)
         if kept.messages < end - start:
             for row in kept.rows:
-                self._pass(start, row.position)
+                self._mark_offsets_done(start, row.position)
                 start = row.position + row.count
-            self._pass(start, end)
-            self._store_soon()
+            self._mark_offsets_done(start, end)
+            self._schedule_offset_store()
         return kept
 
-    def _pass(self, start: int, end: int) -> None:
+    def _mark_offsets_done(self, start: int, end: int) -> None:
         self._pending.difference_update(range(start, end))
         for offset in range(start, end) if self._failures else ():
             self._failures.pop(offset, None)
@@ -161,7 +161,7 @@ class OffsetStoringReader(StreamReader):
     def settle(self, tag: int, acked: Sequence[PositionRange], others: Sequence[Nack | Discard] = ()) -> None:
         self._free_credit(acked, others)
         for each in (*acked, *(each for command in others if type(command) is Discard for each in command.ranges)):
-            self._pass(each.position, each.position + each.count)
+            self._mark_offsets_done(each.position, each.position + each.count)
         for command in others:
             if type(command) is Nack:
                 self._nack(command)
@@ -169,7 +169,7 @@ class OffsetStoringReader(StreamReader):
                 self._count_skipped((command,))
         self._tag = tag
         self.unsettled_ranges += 1
-        self._store_soon()
+        self._schedule_offset_store()
 
     def _nack(self, command: Nack) -> None:
         now_s = asyncio.get_running_loop().time()
@@ -180,18 +180,18 @@ class OffsetStoringReader(StreamReader):
                 heappush(self._nacked, (now_s + delay_ms / 1000, offset))
         self.offer()
 
-    def _store_soon(self) -> None:
+    def _schedule_offset_store(self) -> None:
         if not self._is_storing:
             self._is_storing = True
             self._multiplexer.defer(self._store)
 
     def _store(self) -> None:
         if not self._is_closed:
-            command = self._build_store()
+            command = self._build_store_offset()
             self._turns.own_entries += 1
             self._multiplexer.submit(command, partial(self._on_stored, command, self._tag, self.unsettled_ranges))
 
-    def _build_store(self) -> StoreOffset:
+    def _build_store_offset(self) -> StoreOffset:
         # A standby has forgotten its unacked messages, and its claim may be committed before this.
         offset = 0 if self._is_standby else min(self._pending, default=self._cursor)
         return StoreOffset(self.login, self.queue, self.number, self._options.name, self.token, offset)
@@ -204,8 +204,8 @@ class OffsetStoringReader(StreamReader):
         if isinstance(outcome, Done) or (_is_fenced(outcome) and self._may_stand_by and self.failure is None):
             self._stored, self.settled_tag, self._is_storing, self._retry_until_s = command.offset, tag, False, 0.0
             self.unsettled_ranges -= settlements
-            if self.unsettled_ranges or self._build_store().offset > self._stored:
-                self._store_soon()
+            if self.unsettled_ranges or self._build_store_offset().offset > self._stored:
+                self._schedule_offset_store()
         elif isinstance(outcome, SyblineError) and now_s < self._retry_until_s:
             asyncio.get_running_loop().call_later(RETRY_S, self._store)
         else:
@@ -222,7 +222,7 @@ class OffsetStoringReader(StreamReader):
             self._release()
             on_closed(outcome)
 
-        if (command := self._build_store()).offset > self._stored:
+        if (command := self._build_store_offset()).offset > self._stored:
             self._multiplexer.submit(command, on_stored)
         else:
             on_stored(Done(changed=False))

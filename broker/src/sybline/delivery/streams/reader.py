@@ -11,7 +11,7 @@ from sybline.delivery.consumer import LEASE_BYTES, Consumer, ConsumerIdentity
 from sybline.delivery.multiplexer import Multiplexer
 from sybline.delivery.rows import Rows
 from sybline.delivery.streams.bodies import apply_filter
-from sybline.delivery.streams.turns import ReaderTurns
+from sybline.delivery.streams.turns import ReaderScheduler
 from sybline.errors import DataDamaged
 from sybline.state_machine.commands import Discard, Nack, PositionRange
 from sybline.state_machine.declared.stream_starts import ReadOptions
@@ -30,7 +30,7 @@ _TAIL_MS: Final = 2_000  # A reader of older messages is in a backlog.
 class ReaderStart(NamedTuple):
     """The stream-specific arguments of a reader."""
 
-    turns: ReaderTurns
+    turns: ReaderScheduler
     number: int  # Of the stream.
     offset: int  # The first one to deliver.
     options: ReadOptions

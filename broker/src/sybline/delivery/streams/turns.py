@@ -27,7 +27,7 @@ class ScheduledReader(Protocol):
         """Deliver the next batch of messages, a smaller one if `is_short`, and return their count."""
 
 
-class ReaderTurns:
+class ReaderScheduler:
     """The readers that have credit, and the counters of all readers."""
 
     def __init__(self, log: ReplicatedLog, machine: Callable[[], StateMachine], bodies: StreamBodies) -> None:
@@ -65,10 +65,10 @@ class ReaderTurns:
     def retry(self, reader: ScheduledReader) -> None:
         """Schedule a retry for a reader that is waiting for a repair, or is on standby."""
         if not self._retrying:
-            asyncio.get_running_loop().call_later(REPAIR_POLL_S, self._end_retries)
+            asyncio.get_running_loop().call_later(REPAIR_POLL_S, self._run_retries)
         self._retrying[reader] = None
 
-    def _end_retries(self) -> None:
+    def _run_retries(self) -> None:
         while self._retrying:
             self.offer(self._retrying.popitem()[0])
 

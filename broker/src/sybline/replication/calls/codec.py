@@ -23,7 +23,7 @@ from sybline.state_machine.commands import (
     Enqueue,
     EnqueueFrame,
     EnqueueRun,
-    plain_runs,
+    uniform_size_runs,
 )
 from sybline.state_machine.metadata.headers import HeaderRows, join_headers
 from sybline.state_machine.metadata.labels import REMOVED, Label, LabelRows, split_destinations
@@ -178,7 +178,7 @@ def _live_parts(command: Enqueue, live: Iterable[tuple[int, int]]) -> Iterator[t
     """Yield (first message number, count, body size, offset, label) for the live ranges, split at run boundaries."""
     first = offset = 0  # of the current run
     labels = LabelRows(command)
-    runs = iter(plain_runs(command))
+    runs = iter(uniform_size_runs(command))
     run = next(runs, None)
     for begin, count in live:
         number, end = begin, begin + count

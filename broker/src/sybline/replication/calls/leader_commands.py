@@ -13,7 +13,7 @@ from sybline.clock import Clock
 from sybline.replication.calls.codec import encode_request
 from sybline.replication.calls.log_time import LogTime, TickSource
 from sybline.replication.calls.machine_state import MachineState
-from sybline.replication.calls.peer_clocks import PeerClocks, agrees
+from sybline.replication.calls.peer_clocks import PeerClocks, is_skew_tolerable
 from sybline.replication.counters import Counters
 from sybline.replication.raft.messages import Obstacle
 from sybline.replication.raft.node import RaftNode
@@ -43,7 +43,7 @@ class LeaderCommands:
         version_to_raise: Callable[[float], int | None],
         counters: Counters,
     ) -> None:
-        """`version_to_raise` is `StateVersion.to_raise`."""
+        """`version_to_raise` is `StateVersion.upgrade_target`."""
         self._node = node
         self._state = state
         self._clock = clock
@@ -110,9 +110,9 @@ class LeaderCommands:
     def _is_confirmed(self) -> bool:
         """Return whether a majority of the voters agrees with this member's wall clock. Warn once if others do not."""
         node, skews_ms = self._node, self._peer_clocks.skews_ms()
-        if node.is_quorum([node.member, *(peer for peer, skew_ms in skews_ms.items() if agrees(skew_ms))]):
+        if node.is_quorum([node.member, *(peer for peer, skew_ms in skews_ms.items() if is_skew_tolerable(skew_ms))]):
             return True
-        skewed = {str(peer): skew_ms for peer, skew_ms in sorted(skews_ms.items()) if not agrees(skew_ms)}
+        skewed = {str(peer): skew_ms for peer, skew_ms in sorted(skews_ms.items()) if not is_skew_tolerable(skew_ms)}
         if skewed and not self._has_warned:
             self._has_warned = True
             log.warning(

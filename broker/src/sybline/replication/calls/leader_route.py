@@ -1,8 +1,8 @@
 """Routes commands and reads to the leader, and into its log.
 
-`LeaderRoute` sends the commands and reads of this member's callers to the leader, which may be this member. `Intake` is
-the receiving end: it stamps a command with log time and passes it to the node. It responds to a peer only if a command
-was definitely not appended. The peer sees every other outcome in its own log (ADR-0003).
+`LeaderRoute` sends the commands and reads of this member's callers to the leader, which may be this member.
+`ProposalAdmission` is the receiving end: it stamps a command with log time and passes it to the node. It responds to a
+peer only if a command was definitely not appended. The peer sees every other outcome in its own log (ADR-0003).
 """
 
 import asyncio
@@ -62,7 +62,7 @@ def overload_error_for(leader: int, obstacle: int) -> Overloaded | None:
     return Overloaded("the leader's queue of proposals") if obstacle else None
 
 
-class Intake:
+class ProposalAdmission:
     """Admits commands to the leader's log. On a follower, the node rejects all of them."""
 
     def __init__(
@@ -169,7 +169,7 @@ class LeaderRoute:
         *,
         node: RaftNode,
         wire: Wire,
-        intake: Intake,
+        intake: ProposalAdmission,
         counters: Counters,
         serve_note: NoteHook,
         group_commit: GroupCommit,

@@ -11,7 +11,13 @@ from functools import partial
 from sybline import limits
 from sybline.replication.calls.administration import Administration, LeaderCalls
 from sybline.replication.calls.codec import UnknownFormat
-from sybline.replication.calls.leader_route import Intake, LeaderRoute, Wire, overload_error_for, send_message
+from sybline.replication.calls.leader_route import (
+    LeaderRoute,
+    ProposalAdmission,
+    Wire,
+    overload_error_for,
+    send_message,
+)
 from sybline.replication.calls.peer_clocks import PeerClocks
 from sybline.replication.calls.proposals import Proposals
 from sybline.replication.calls.reads import Reads
@@ -52,7 +58,7 @@ class PeerCalls:
         *,
         node: RaftNode,
         wire: Wire,
-        intake: Intake,
+        intake: ProposalAdmission,
         route: LeaderRoute,
         proposals: Proposals,
         reads: Reads,
@@ -140,7 +146,7 @@ class PeerCalls:
         needs_turn = False
         with self._edge:
             try:
-                needs_turn = self._take(peer, message)
+                needs_turn = self._handle_message(peer, message)
             except (UnknownFormat, BadFrame) as error:
                 rejected = error
         if rejected is not None:
@@ -148,7 +154,7 @@ class PeerCalls:
         if needs_turn:
             self._wake()
 
-    def _take(self, peer: int, message: Message) -> bool:
+    def _handle_message(self, peer: int, message: Message) -> bool:
         """Handle a peer's message, and return whether the engine must run afterwards."""
         match message:
             case Append() | AppendReply():  # the most frequent by far
@@ -176,7 +182,7 @@ class PeerCalls:
             case AlarmReport():
                 self._pressure.reported(peer, _read_alarms(message))
             case HeadroomReport():
-                self._pressure.reported_headroom(peer, message.disk)
+                self._pressure.record_headroom(peer, message.disk)
                 return False
             case DigestRequest() | DigestReport():
                 self._on_digest(peer, message)

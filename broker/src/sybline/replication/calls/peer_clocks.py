@@ -61,7 +61,7 @@ class PeerClocks:
         return int(self._clock.monotonic_s() * 1000)
 
 
-def agrees(skew_ms: int | None) -> bool:
+def is_skew_tolerable(skew_ms: int | None) -> bool:
     """Return whether a peer's clock skew is known and within the tolerance."""
     return skew_ms is not None and abs(skew_ms) <= limits.CLOCK_SKEW_MS_MAX
 
@@ -71,12 +71,12 @@ def describe_skew(view: Membership) -> str:
     skewed = [
         _describe(each, each.clock_skew_ms)
         for each in view.members
-        if each.clock_skew_ms is not None and not agrees(each.clock_skew_ms)
+        if each.clock_skew_ms is not None and not is_skew_tolerable(each.clock_skew_ms)
     ]
     if not skewed:
         return ""
     voters = [each for each in view.members if each.info.voter]
-    is_confirmed = sum(agrees(each.clock_skew_ms) for each in voters) >= quorums.needed(len(voters))
+    is_confirmed = sum(is_skew_tolerable(each.clock_skew_ms) for each in voters) >= quorums.needed(len(voters))
     effect = (
         "" if is_confirmed or view.member != view.leader else ", so the leader does not correct the cluster's clock"
     )

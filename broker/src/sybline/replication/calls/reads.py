@@ -84,7 +84,7 @@ class Reads:
         if self._waiting >= limits.FORWARDED_PER_PEER_MAX:
             raise Overloaded("reads in flight on this member")
         now_s = self._clock.monotonic_s()
-        number = self._join(note)
+        number = self._join_or_create_request(note)
         barrier = _Barrier(future, now_s, deadline_s)
         self._requests[number].barriers.append(barrier)
         self._waiting += 1
@@ -168,7 +168,7 @@ class Reads:
             self._waiting -= len(request.barriers)
             self._forget(number)
 
-    def _join(self, note: bytes) -> int:
+    def _join_or_create_request(self, note: bytes) -> int:
         if not note and self._collecting is not None:
             return self._collecting
         number = self._next_request

@@ -32,7 +32,7 @@ class StateVersion:
         self._membership = membership
         self.next_check_s = 0.0
 
-    def to_raise(self, now_s: float) -> int | None:
+    def upgrade_target(self, now_s: float) -> int | None:
         """Return the newest version that all members support, or None if it is already effective.
 
         The leader calls this regularly, and proposes the result.

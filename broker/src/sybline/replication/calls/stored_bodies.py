@@ -3,11 +3,11 @@
 import contextlib
 from pathlib import Path
 
-from sybline.replication.body_check import count_messages, find_missing, list_slices
+from sybline.replication.body_check import count_messages, find_missing, list_cold_body_slices
 from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.counters import Counters
 from sybline.state_machine.machine import StateMachine
-from sybline.storage.checkpoints.checkpoint_store import load_saved
+from sybline.storage.checkpoints.checkpoint_store import load_saved_state
 from sybline.storage.cold.cold_store import ColdTier
 from sybline.storage.errors import REPAIR_ADVICE, CorruptData
 from sybline.storage.files import ReadableFiles
@@ -30,7 +30,7 @@ def check_stored_bodies(
     tier = ColdTier(file for file in recovered.cold if file.offsets)
     first = last = messages = 0
     with (
-        contextlib.closing(load_saved(files, path, owner, recovered.checkpoint.index)) as saved,
+        contextlib.closing(load_saved_state(files, path, owner, recovered.checkpoint.index)) as saved,
         contextlib.closing(SegmentReader(files)) as reader,
     ):
         state = MachineState(factory=StateMachine, replied=lambda *_: None, counters=Counters(), read_page=saved.page)
@@ -38,7 +38,7 @@ def check_stored_bodies(
         if pages := state.missing_pages(saved.pages):
             reason = f"the index of {sum(each.messages for each in pages):,} messages of streams is missing"
             raise CorruptData(path, 0, reason, REPAIR_ADVICE)
-        for part in list_slices(state, tier, range(1, recovered.index.first)):
+        for part in list_cold_body_slices(state, tier, range(1, recovered.index.first)):
             if missing := find_missing(state, part, reader if reads_entries else None):
                 first, last, messages = first or min(missing), max(missing), messages + count_messages(missing)
     if messages:

@@ -18,7 +18,7 @@ from sybline.errors import Unreachable
 from sybline.membership.admission import Introduction
 from sybline.replication.peers.handshake import HANDSHAKE_FRAME_BYTES_MAX, Handshake, HandshakeKind, HandshakeRejected
 from sybline.replication.raft.messages import BadFrame
-from sybline.util.binary import join_small
+from sybline.util.binary import join_small_parts
 
 
 class PeerSecurity(Protocol):
@@ -27,10 +27,10 @@ class PeerSecurity(Protocol):
     They are requested for each connection, so a renewed certificate is used from the next one on.
     """
 
-    def for_listening(self) -> ssl.SSLContext:
+    def server_context(self) -> ssl.SSLContext:
         """Return the context for an accepted connection. It requires a certificate."""
 
-    def for_dialling(self) -> ssl.SSLContext:
+    def client_context(self) -> ssl.SSLContext:
         """Return the context for dialling a member. It checks the host name."""
 
     def refusal(self, certificate: Mapping[str, Any] | None) -> str:
@@ -115,7 +115,7 @@ class PeerConnection(asyncio.BufferedProtocol):
         parts, transport = self._queued, self._transport
         self._queued, self._queued_bytes = [], 0
         if parts and transport is not None:
-            for part in join_small(parts):
+            for part in join_small_parts(parts):
                 if transport.is_closing():  # A write that fails closes it.
                     break
                 transport.write(part)

@@ -159,7 +159,7 @@ class PeerTransport:
             None, partial(listen, self._settings.listen_host, self._settings.listen_port, purpose="members")
         )
         self._acceptor = Acceptor(listener, accepted=self._on_accepted, failed=self._accept_failed)
-        self._tasks.append(self._edge.spawn(self._check_all()))
+        self._tasks.append(self._edge.spawn(self._check_keepalives()))
 
     def set_links(self, links: Mapping[int, Link]) -> None:
         """Set the peers. Connections to peers that are not among them are closed."""
@@ -245,7 +245,7 @@ class PeerTransport:
     # --- connection events (peer_connection.ConnectionOwner) ---
     def opened(self, connection: PeerConnection) -> None:
         """Use this connection for its peer from now on, and close an older one."""
-        self._close_opening(connection)
+        self._cancel_handshake_timer(connection)
         peer = connection.peer
         assert peer is not None
         older = self._live.pop(peer, None)
@@ -287,7 +287,7 @@ class PeerTransport:
 
     def lost(self, connection: PeerConnection) -> None:
         """Forget a lost connection."""
-        self._close_opening(connection)
+        self._cancel_handshake_timer(connection)
         self._unflushed.discard(connection)
         peer = connection.peer
         if peer is None or self._live.get(peer) is not connection:
@@ -313,7 +313,7 @@ class PeerTransport:
         oldest = next((each for each in self._openings if not each.handshake.is_dialer), None)
         if oldest is None:
             return
-        self._close_opening(oldest)
+        self._cancel_handshake_timer(oldest)
         oldest.abort()
         if oldest in self._accepting:  # during a TLS handshake there is no transport to abort yet
             self._accepting[oldest].cancel()
@@ -325,7 +325,7 @@ class PeerTransport:
             await asyncio.get_running_loop().connect_accepted_socket(
                 lambda: connection,
                 accepted,
-                ssl=None if tls is None else tls.for_listening(),
+                ssl=None if tls is None else tls.server_context(),
                 ssl_handshake_timeout=None if tls is None else TLS_TIMEOUT_S,
             )
         except OSError as error:
@@ -334,7 +334,7 @@ class PeerTransport:
 
     def _on_open_done(self, accepted: socket.socket, connection: PeerConnection, task: asyncio.Task[None]) -> None:
         del self._accepting[connection]
-        self._forget_unopened(connection)
+        self._discard_unopened_connection(connection)
         if task.cancelled():  # perhaps before its first step
             accepted.close()
 
@@ -382,7 +382,7 @@ class PeerTransport:
             self._note_tls_failure(address, error)
             return None
         finally:
-            self._forget_unopened(connection)
+            self._discard_unopened_connection(connection)
         return connection
 
     async def _open_connection(self, address: str, connection: PeerConnection) -> None:
@@ -398,7 +398,7 @@ class PeerTransport:
             lambda: connection,
             host,
             port,
-            ssl=None if tls is None else tls.for_dialling(),
+            ssl=None if tls is None else tls.client_context(),
             server_hostname=None if tls is None else host.removesuffix("."),
         )
 
@@ -424,17 +424,17 @@ class PeerTransport:
         if isinstance(error, ssl.SSLError):
             self._note_rejection(self._unauthenticated_warnings, address, f"TLS: {error.args[-1]}")
 
-    def _forget_unopened(self, connection: PeerConnection) -> None:
+    def _discard_unopened_connection(self, connection: PeerConnection) -> None:
         """Forget a connection that never opened, which would otherwise count against OPENINGS_MAX."""
         if connection.is_closing:
-            self._close_opening(connection)
+            self._cancel_handshake_timer(connection)
 
-    def _close_opening(self, connection: PeerConnection) -> None:
+    def _cancel_handshake_timer(self, connection: PeerConnection) -> None:
         timer = self._openings.pop(connection, None)
         if timer is not None:
             timer.cancel()
 
-    async def _check_all(self) -> None:
+    async def _check_keepalives(self) -> None:
         """Send keepalives, and disconnect peers that are silent.
 
         Silence is counted in checks, not in seconds. After a pause of this process, frames of the peers may still wait

@@ -87,7 +87,7 @@ class Checkpointing:
         now_s, newest = self._core.now_s(), journal.checkpoints.newest.index
         if now_s >= self._retention_due_s:
             self._retention_due_s = now_s + RETENTION_POLL_S
-            if self._job is None and journal.exceeds_margin and self._first_retained(index) is None:
+            if self._job is None and journal.retains_extra_log and self._first_retained(index) is None:
                 self.request(index)
             if 0 < newest < journal.first:  # Release 0.5.0 cannot read such a log, or its snapshot.
                 self.request(journal.first)

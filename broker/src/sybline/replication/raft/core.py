@@ -237,7 +237,7 @@ class RaftCore(LibraryNode):
         self._outbox, self._awaiting_sync = [], []
         self._note_vote_write(self.now_s() - began_s)
 
-    def store_cluster(self, uid: int) -> None:
+    def store_cluster_uid(self, uid: int) -> None:
         """Persist the cluster UID, which is stored beside term and vote."""
         began_s = self.now_s()
         self.journal.set_cluster_uid(uid)

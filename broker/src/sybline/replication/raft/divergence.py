@@ -28,12 +28,12 @@ def check_append(journal: Journal, leader: int, message: Append) -> None:
     Raises:
         Diverged: the append contradicts a committed entry, or has another entry with the same index and term.
     """
-    if _contradicts(journal, message.prev, message.prev_term):
+    if _conflicts_with_committed(journal, message.prev, message.prev_term):
         raise Diverged(leader, message.prev)
     for entry in message.entries:
         if entry.index > journal.last:
             return
-        if _contradicts(journal, entry.index, entry.term):
+        if _conflicts_with_committed(journal, entry.index, entry.term):
             raise Diverged(leader, entry.index)
         # A leader whose VM was restored together with its memory continues its term, and reuses indexes.
         is_known = entry.index >= journal.first and journal.term(entry.index) == entry.term
@@ -47,11 +47,11 @@ def check_snapshot(journal: Journal, leader: int, message: SnapshotChunk) -> Non
     Raises:
         Diverged: it contradicts a committed entry.
     """
-    if _contradicts(journal, message.index, message.index_term):
+    if _conflicts_with_committed(journal, message.index, message.index_term):
         raise Diverged(leader, message.index)
 
 
-def _contradicts(journal: Journal, index: int, term: int) -> bool:
+def _conflicts_with_committed(journal: Journal, index: int, term: int) -> bool:
     """Return whether the committed history of this log cannot contain an entry with this index and term."""
     if index > journal.committed:
         return False

@@ -53,7 +53,7 @@ class Elections:
         """
         return len(self._met) >= self._must_meet
 
-    def meet(self, peer: int) -> None:
+    def on_peer_connected(self, peer: int) -> None:
         """Record that a connection to a peer is open, which means that each side has accepted the other."""
         if peer in self._core.journal.first_configuration.voters:
             self._met.add(peer)
@@ -104,7 +104,7 @@ class Elections:
         """
         self._is_reported_removed = self._core.was_member
 
-    def note_cluster(self) -> None:
+    def store_cluster_uid_if_committed(self) -> None:
         """Store the cluster UID as soon as a committed configuration of that cluster contains this member.
 
         It must not be stored earlier: after a forced recovery, a joining member replays the previous cluster's log.
@@ -114,7 +114,7 @@ class Elections:
             return
         committed = core.configurations.at(core.commit_index)
         if committed.cluster_uid and committed.get(core.member) is not None:
-            core.store_cluster(committed.cluster_uid)
+            core.store_cluster_uid(committed.cluster_uid)
             self._extend_for_slow_disk()
 
     # --- timers ---

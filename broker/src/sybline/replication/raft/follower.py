@@ -104,12 +104,12 @@ class Follower:
         self.leader_commit = max(self.leader_commit, message.commit)
         if prev < commit:
             # Beyond the message, claim only what the leader has committed: a diverged log must commit nothing.
-            return self._accepted(message, min(commit, max(prev + len(message.entries), message.commit)))
+            return self._success_reply(message, min(commit, max(prev + len(message.entries), message.commit)))
         if prev > journal.last:
-            return self._rejected(message, journal.last + 1)
+            return self._rejection_reply(message, journal.last + 1)
         if journal.term(prev) != message.prev_term:
             hint = rules.conflict_hint(prev, commit=journal.committed, start_of_term=journal.start_of_term)
-            return self._rejected(message, hint)
+            return self._rejection_reply(message, hint)
         new = message.entries if prev == journal.last else self._truncate_at_conflict(message.entries)
         if new:
             core.append(new)
@@ -119,13 +119,13 @@ class Follower:
             core.set_commit(advanced)
             if self._installation is not None and self._installation.index <= advanced:
                 self._drop_installation()  # another leader still had the entries
-        return self._accepted(message, match)
+        return self._success_reply(message, match)
 
-    def _accepted(self, message: Append, match: int) -> AppendReply:
+    def _success_reply(self, message: Append, match: int) -> AppendReply:
         hint = 0 if self._awaits_commit() else COMMIT_NOTICE_CAN_WAIT
         return AppendReply(self._core.term, ok=True, prev=message.prev, match=match, hint=hint, round=message.round)
 
-    def _rejected(self, message: Append, hint: int) -> AppendReply:
+    def _rejection_reply(self, message: Append, hint: int) -> AppendReply:
         return AppendReply(self._core.term, ok=False, prev=message.prev, match=0, hint=hint, round=message.round)
 
     def _truncate_at_conflict(self, entries: tuple[Entry, ...]) -> tuple[Entry, ...]:
@@ -148,9 +148,9 @@ class Follower:
             return
         self._record_leader_contact(peer, message.term, now_s)
         self.leader_commit = max(self.leader_commit, message.commit)
-        self._offer_base(peer, message.round)
+        self._send_snapshot_base(peer, message.round)
 
-    def _offer_base(self, peer: int, round_: int) -> None:
+    def _send_snapshot_base(self, peer: int, round_: int) -> None:
         core, journal = self._core, self._core.journal
         base = EntryId(journal.term(journal.committed), journal.committed)
         term, index = NO_ENTRY if base == self._failed_base or core.wants_snapshot else base
@@ -214,7 +214,7 @@ class Follower:
             self._retried_base = base
         elif base != NO_ENTRY:
             self._failed_base = base
-            self._offer_base(snapshot.peer, 0)
+            self._send_snapshot_base(snapshot.peer, 0)
 
     def _chunk_reply(self, message: SnapshotChunk, offset: int, match: int) -> SnapshotReply:
         pause_ms = math.ceil(max(0.0, self._no_room_until_s - self._core.now_s()) * 1000)
@@ -229,7 +229,7 @@ class Follower:
         return (0, 0) if installation is None else (installation.received, installation.total_bytes)
 
     @property
-    def lacks_room(self) -> bool:
+    def is_out_of_disk_space(self) -> bool:
         """Return whether the last attempt to receive entries or a snapshot failed for lack of disk space."""
         next_try_ended_s = self._no_room_until_s + self._core.timing.election_s
         return self._core.now_s() < next_try_ended_s

@@ -87,7 +87,7 @@ class LogRecovery:
             case EntriesReply():
                 self.exchange.on_reply(peer, message, now_s)
 
-    def defers(self, leader: int, message: RaftMessage, now_s: float) -> bool:
+    def should_ignore_leader(self, leader: int, message: RaftMessage, now_s: float) -> bool:
         """Return whether to ignore a leader for now, because it would send entries that can be salvaged locally."""
         if not isinstance(message, Append | BaseRequest | SnapshotChunk) or self._elections.has_recent_leader_contact(
             now_s
@@ -155,7 +155,7 @@ class LogRecovery:
 
     # --- what the reports show ---
     @property
-    def _witnesses(self) -> frozenset[int]:
+    def _recovery_peers(self) -> frozenset[int]:
         """Return the peers that may have what this member has lost: the voters, or the learners of a sole voter."""
         reported = (report.configuration for report in self.exchange.reports.values())
         newest = max(self._core.configuration, self.last_known, *reported, key=lambda each: each.version)
@@ -170,9 +170,13 @@ class LogRecovery:
 
     def _lower_floor_if_all_reported(self) -> None:
         # Entries that are still to be fetched may add voters.
-        if not self._witnesses <= self.exchange.reports.keys() or self.exchange.wanted(self._core.now_s()):
+        if not self._recovery_peers <= self.exchange.reports.keys() or self.exchange.wanted(self._core.now_s()):
             return
-        if self._witnesses and (best := self._best_reported_log_end()) is not None and best < self._elections.floor:
+        if (
+            self._recovery_peers
+            and (best := self._best_reported_log_end()) is not None
+            and best < self._elections.floor
+        ):
             log.info("vote_floor_lowered", term=best.term, index=best.log_index, reason="no member has more")
             self._elections.floor = best
 
@@ -183,7 +187,7 @@ class LogRecovery:
             return "free disk space"
         if self._core.leader is not None or self.exchange.wanted(self._core.now_s()) is not None:
             return "the entries or the snapshot that it is copying"
-        if silent := sorted(self._witnesses - self.exchange.reports.keys()):
+        if silent := sorted(self._recovery_peers - self.exchange.reports.keys()):
             return f"a leader, or these members, which may have the entries that it has lost: {silent}"
         if self._best_reported_log_end() is None:
             return (

@@ -116,7 +116,7 @@ class MemberChanges:
         fit = {core.member} if core.own_lag_entries <= limits.CAUGHT_UP_LAG_ENTRIES_MAX else set()
         for peer in self._replicator.progress:
             lag_entries, heard_age_s = self._lag_and_response_age(peer)
-            if quorums.is_fit(lag_entries=lag_entries, heard_age_s=heard_age_s, heard_s=heard_s):
+            if quorums.is_responsive_and_caught_up(lag_entries=lag_entries, heard_age_s=heard_age_s, heard_s=heard_s):
                 fit.add(peer)
         return {member for member in fit if not self._health.report_of(member).problems}
 

@@ -143,7 +143,7 @@ class RaftNode(RaftCore):
         self.follower = Follower(self, self.elections, state, awaits_commit)
         self.health = MemberHealth(self, self.elections, self.leadership, supports_health)
         self.health.watch(HealthProblem.DIVERGED, lambda: self.is_state_diverged)
-        self.health.watch(HealthProblem.DISK_FULL, lambda: self.lacks_room and not self.ready)
+        self.health.watch(HealthProblem.DISK_FULL, lambda: self.is_out_of_disk_space and not self.ready)
         self.changes = MemberChanges(self, self.replicator, self.leadership, self.health)
         self.upkeep = Upkeep(self, state)
         self.checkpointing = Checkpointing(
@@ -227,7 +227,7 @@ class RaftNode(RaftCore):
     def peer_connected(self, peer: int) -> None:
         """A connection to a peer opened; a tick must follow."""
         self.health.connected(peer)
-        self.elections.meet(peer)
+        self.elections.on_peer_connected(peer)
         self.replicator.connected(peer)
         self.repairs.copies.connected.add(peer)
         self.recovery.connected(peer)
@@ -286,7 +286,7 @@ class RaftNode(RaftCore):
     def _handle_committed_changes(self) -> None:
         """After a commit, complete a membership change, store the cluster UID, form the cluster, or step down."""
         self.leadership.complete_change()
-        self.elections.note_cluster()
+        self.elections.store_cluster_uid_if_committed()
         if self.role_number == LEADER:
             self.changes.form_cluster()
             if not self.is_voter and self.leadership.is_settled:
@@ -296,7 +296,7 @@ class RaftNode(RaftCore):
         """Dispatch a message to the part that handles it."""
         now_s = self.now_s()
         if not self.elections.is_participating or (
-            self.recovery.is_recovering and self.recovery.defers(peer, message, now_s)
+            self.recovery.is_recovering and self.recovery.should_ignore_leader(peer, message, now_s)
         ):
             return
         match message:
@@ -339,7 +339,7 @@ class RaftNode(RaftCore):
             case SnapshotChunk():
                 snapshot = self.follower.on_chunk(peer, message, now_s)
                 if snapshot is not None:
-                    self.start_file_work(snapshot.verify, partial(self._end_snapshot, snapshot))
+                    self.start_file_work(snapshot.verify, partial(self._install_snapshot, snapshot))
             case SnapshotReply():
                 self.replicator.on_chunk_reply(peer, message, now_s)
             case SnapshotDemand():
@@ -355,7 +355,7 @@ class RaftNode(RaftCore):
             self._write_sent()
         self._apply()
 
-    def _end_snapshot(self, snapshot: ReceivedSnapshot) -> None:
+    def _install_snapshot(self, snapshot: ReceivedSnapshot) -> None:
         """Install a verified snapshot, and continue from it."""
         if self.follower.end_snapshot(snapshot):
             self._steady = None
@@ -381,7 +381,7 @@ class RaftNode(RaftCore):
             rejected(Obstacle.TOO_MANY)
         else:
             self.expect_proposal()
-            self.queue_command(payload, lambda _result, error: rejected(_obstacle_of(error)))
+            self.queue_command(payload, lambda _result, error: rejected(_rejection_reason(error)))
 
     def expect_proposal(self, *, is_urgent: bool = False) -> None:
         """Count a proposal for group commit. It is either queued already, or `before_append` will add it."""
@@ -550,9 +550,9 @@ class RaftNode(RaftCore):
         return self.follower.snapshot_progress
 
     @property
-    def lacks_room(self) -> bool:
+    def is_out_of_disk_space(self) -> bool:
         """Return whether the last attempt to receive entries or a snapshot failed for lack of disk space."""
-        return self.follower.lacks_room
+        return self.follower.is_out_of_disk_space
 
     def peers(self) -> tuple[PeerProgress, ...]:
         """Return the leader's view of its followers; empty on a follower."""
@@ -563,6 +563,6 @@ class RaftNode(RaftCore):
         )
 
 
-def _obstacle_of(error: int) -> Obstacle:
+def _rejection_reason(error: int) -> Obstacle:
     """Convert an error of pysyncobj's proposal queue to a rejection reason."""
     return Obstacle.TOO_MANY if error == QUEUE_FULL else Obstacle.NOT_LEADING

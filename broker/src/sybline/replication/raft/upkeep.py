@@ -29,7 +29,7 @@ WORK_POLL_S: Final = 0.1  # poll interval while there is no work
 _PER_ENTRY: Final = limits.BATCH_MESSAGES_MAX
 
 
-class _Survey:
+class _FileScan:
     """The scan of one cold file, with the live messages found so far."""
 
     def __init__(self, file: ColdFile) -> None:
@@ -54,10 +54,10 @@ class Upkeep:
         """Forget everything about the files, because a snapshot has replaced them."""
         self._store: ColdStore = self._core.journal.cold
         self._to_survey: list[ColdFile] = []
-        self._survey: _Survey | None = None
+        self._survey: _FileScan | None = None
         self._costly: dict[Path, bool] = {}  # The files of the second lane, and whether they are in its line.
         self._line: deque[ColdFile] = deque()
-        self._costly_survey: _Survey | None = None
+        self._costly_survey: _FileScan | None = None
         self._is_costly_turn = False
         self._surveyed_index = 0  # applied when the last round began
         self._survey_due_s = self._survey_again_s = -math.inf
@@ -84,7 +84,7 @@ class Upkeep:
         """Run the next step of the live-message scan, and the next file job, if they are due."""
         now_s = self._core.now_s()
         if now_s >= self._survey_due_s:
-            self._advance_survey(now_s)
+            self._advance_scan(now_s)
             ended_s = self._core.now_s()
             self._survey_due_s = ended_s + max(SURVEY_STEP_S, SURVEY_RESTS * (ended_s - now_s))
         if not self._is_working and now_s >= self._work_due_s:
@@ -92,37 +92,37 @@ class Upkeep:
 
     # ------------------------------------------------------------------ the survey
 
-    def _advance_survey(self, now_s: float) -> None:
+    def _advance_scan(self, now_s: float) -> None:
         """Scan the next slice of the cold files for live messages."""
         self._is_costly_turn = not self._is_costly_turn
-        if (self._line or self._costly_survey) and (self._is_costly_turn or not self._next_survey(now_s)):
-            self._advance_slow_survey()
+        if (self._line or self._costly_survey) and (self._is_costly_turn or not self._select_next_scan(now_s)):
+            self._advance_slow_scan()
             return
         left = limits.SURVEY_RUNS
         for _ in range(limits.SURVEY_FILES):
-            if left <= 0 or not self._next_survey(now_s):
+            if left <= 0 or not self._select_next_scan(now_s):
                 return
             survey = self._survey
             assert survey is not None
-            left -= self._survey_slice(survey, left)
+            left -= self._scan_slice(survey, left)
             if survey.is_over or len(survey.positions) > ROUND_RUNS_MAX:
                 self._survey = None
                 if not survey.is_over:
-                    self._queue_slow_survey(survey.file)
+                    self._queue_slow_scan(survey.file)
                 self._check_dead_bytes()
 
-    def _queue_slow_survey(self, file: ColdFile) -> None:
+    def _queue_slow_scan(self, file: ColdFile) -> None:
         """Queue a file for the slow scan. One that was never scanned goes first."""
         if not self._costly.get(file.path):
             self._costly[file.path] = True
             self._line.insert(0 if file.needs is None else len(self._line), file)
 
-    def _advance_slow_survey(self) -> None:
+    def _advance_slow_scan(self) -> None:
         if (survey := self._costly_survey) is None:
-            survey = self._costly_survey = _Survey(self._line.popleft())
+            survey = self._costly_survey = _FileScan(self._line.popleft())
             self._costly[survey.file.path] = False  # A round that begins meanwhile lines it up again.
         if survey.file in self._store.tier.files:
-            self._survey_slice(survey, limits.SURVEY_RUNS)
+            self._scan_slice(survey, limits.SURVEY_RUNS)
             if not survey.is_over:
                 return
         self._costly_survey = None
@@ -130,7 +130,7 @@ class Upkeep:
             self._costly.pop(survey.file.path, None)
         self._check_dead_bytes()
 
-    def _next_survey(self, now_s: float) -> bool:
+    def _select_next_scan(self, now_s: float) -> bool:
         """Choose the next file unless one is being surveyed. Return False if there is nothing to do now."""
         files = self._store.tier.files
         while self._survey is None or self._survey.file not in files:
@@ -139,7 +139,7 @@ class Upkeep:
                     self._survey = None
                     self._check_dead_bytes()
                 return False
-            self._survey = _Survey(self._to_survey.pop())
+            self._survey = _FileScan(self._to_survey.pop())
         return True
 
     def _begin_round(self, now_s: float) -> bool:
@@ -155,11 +155,11 @@ class Upkeep:
         costly = [file for file in store.tier.files if file.path in self._costly]
         self._costly = {file.path: self._costly[file.path] for file in costly}
         for file in costly:
-            self._queue_slow_survey(file)
+            self._queue_slow_scan(file)
         self._to_survey = [file for file in reversed(store.tier.files) if file.path not in self._costly]
         return bool(self._to_survey)
 
-    def _survey_slice(self, survey: _Survey, runs_max: int) -> int:
+    def _scan_slice(self, survey: _FileScan, runs_max: int) -> int:
         """Scan one slice of a file. Return its cost: the number of runs or of queues, whichever is larger."""
         try:
             live = self._state.live_bodies(survey.position, survey.end, runs_max)
@@ -168,7 +168,7 @@ class Upkeep:
             return runs_max
         retained_bytes = survey.record_bytes + live.retained[0] * RECORD_COST_BYTES + live.retained[1]
         # A file that a stream fills stays as it is, so its other runs need not be listed.
-        is_filled = live.retained[0] and live.positions and not self._store.is_movable(survey.file, retained_bytes)
+        is_filled = live.retained[0] and live.positions and not self._store.is_compactable(survey.file, retained_bytes)
         survey.record_bytes += live.body_bytes + len(live.positions) * RECORD_COST_BYTES
         survey.positions += live.positions
         survey.counts += live.counts
@@ -177,12 +177,12 @@ class Upkeep:
             survey.record_bytes = max(survey.record_bytes, retained_bytes)
         if is_filled or live.end >= survey.end:
             survey.is_over = True
-            self._note(survey)
+            self._record_live_runs(survey)
         return max(len(live.positions), live.queues)
 
-    def _note(self, survey: _Survey) -> None:
+    def _record_live_runs(self, survey: _FileScan) -> None:
         file, applied, needed = survey.file, self._core.applied_index, survey.record_bytes
-        if survey.positions and not self._store.is_movable(file, needed):
+        if survey.positions and not self._store.is_compactable(file, needed):
             nothing = array(KEYS), array(NUMBERS)
             file.needs = LiveMessages(applied, *nothing, needed, is_counted_only=True)
         else:

@@ -17,7 +17,7 @@ from sybline.storage.files import Files
 from sybline.storage.journal import NO_OP, Entry, Journal
 from sybline.storage.log.runs import EntryRun, best_log, merged
 from sybline.storage.salvage.remains import SalvagedGeneration
-from sybline.storage.salvage.startup import read_remains
+from sybline.storage.salvage.startup import read_salvageable_generation
 from sybline.storage.salvage.store import Salvage
 
 
@@ -54,7 +54,7 @@ def write_joined_log(files: Files, journal: Journal, chosen: Survivor, survivors
         sources = list(journal.salvage.generations.values())
         for other in (each for each in survivors if each != chosen):
             place = locks.enter_context(contextlib.closing(DataDirectory.open_to_read(files, other.directory)))
-            sources += (read_remains(place)[1], *Salvage(place).generations.values())
+            sources += (read_salvageable_generation(place)[1], *Salvage(place).generations.values())
         for run in join_logs(chosen, survivors).runs:
             for entry in _entries(run, sources):
                 if not journal.has_entry(entry.index, entry.term):

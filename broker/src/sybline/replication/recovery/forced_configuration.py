@@ -85,13 +85,13 @@ def compare(survivors: Sequence[Survivor]) -> SurvivorComparison:
     return SurvivorComparison(tuple(survivors), best, len(voters), len(voters.intersection(members)))
 
 
-def consent_token(survivor: Survivor) -> str:
+def confirmation_token(survivor: Survivor) -> str:
     """Return the token for a survivor. It is valid only for the current content of its directory."""
     fields = (survivor.identity, survivor.cluster_uid, survivor.term, survivor.position, survivor.configuration)
     return hashlib.sha256(repr((fields, survivor.runs)).encode()).hexdigest()[:TOKEN_CHARACTERS]
 
 
-def check_choice(outlook: SurvivorComparison, chosen: Survivor, token: str) -> None:
+def check_chosen_survivor(outlook: SurvivorComparison, chosen: Survivor, token: str) -> None:
     """Reject a survivor unless it is the best one and the token shows that the dry run was read.
 
     Raises:
@@ -108,8 +108,8 @@ def check_choice(outlook: SurvivorComparison, chosen: Survivor, token: str) -> N
         )
     if chosen.position < outlook.best.position:
         raise RecoveryRefused(f"member {outlook.best.member} has a longer log: recover from {outlook.best.directory}")
-    _entry_of(chosen)
-    if token != consent_token(chosen):  # the token is no secret, it only shows that the dry run was read
+    _member_info_of(chosen)
+    if token != confirmation_token(chosen):  # the token is no secret, it only shows that the dry run was read
         raise RecoveryRefused(
             "the token does not match: the dry run prints it, and it is valid until the directory changes"
         )
@@ -149,7 +149,7 @@ def make_sole_voter(
             write_joined_log(files, journal, chosen, survivors)
         version = max(each.configuration.version for each in survivors) + 1
         origin = ClusterOrigin(chosen.configuration.cluster_uid or chosen.cluster_uid, chosen.last_index)
-        alone = structs.replace(_entry_of(chosen), voter=True)
+        alone = structs.replace(_member_info_of(chosen), voter=True)
         configuration = Configuration(version, uid, (alone,), origin=origin)
         index = journal.last + 1
         payload = encode_configuration(configuration)
@@ -159,7 +159,7 @@ def make_sole_voter(
     return configuration
 
 
-def _entry_of(survivor: Survivor) -> MemberInfo:
+def _member_info_of(survivor: Survivor) -> MemberInfo:
     info = survivor.configuration.get(survivor.member)
     if info is None:
         raise RecoveryRefused(f"member {survivor.member} was removed from its cluster")

@@ -27,7 +27,7 @@ from sybline.storage.log.runs import EntryRun, best_log, merged, runs_of
 from sybline.storage.log.segment import Segment
 from sybline.storage.log.segment_reader import SegmentReader
 from sybline.storage.salvage.last_write import LastWrite, classify_tail
-from sybline.storage.salvage.startup import read_remains
+from sybline.storage.salvage.startup import read_salvageable_generation
 from sybline.storage.salvage.store import Salvage, newest_configuration, vote_floor_of
 from sybline.storage.vote import load_vote
 
@@ -104,7 +104,10 @@ def read_survivor(files: Files, directory: Path) -> Survivor:
 
 def _damaged_survivor(place: DataDirectory, salvage: Salvage, damage: str) -> Survivor:
     """Describe a damaged data directory, treating its log as ending at the first gap."""
-    vote, (_, remains) = load_vote(place.files, place.vote_path, place.identity), read_remains(place, load_stored_state)
+    vote, (_, remains) = (
+        load_vote(place.files, place.vote_path, place.identity),
+        read_salvageable_generation(place, load_stored_state),
+    )
     check_vote(place, vote, remains.highest.term)
     checkpoint, runs = remains.checkpoint, merged([*remains.runs, *salvage.runs])
     last = best_log(EntryId(checkpoint.term, checkpoint.index), runs)[-1]

@@ -10,10 +10,10 @@ def check_equivalent(subject: str, received: Mapping[str, Any], current: Mapping
     """Compare a redeclaration's values with the current ones, and raise an error for the first difference."""
     for name, value in received.items():
         if value != current.get(name):
-            raise inequivalent(subject, name, value, current.get(name))
+            raise inequivalent_arg_error(subject, name, value, current.get(name))
 
 
-def inequivalent(subject: str, name: str, received: object, current: object) -> AmqpError:
+def inequivalent_arg_error(subject: str, name: str, received: object, current: object) -> AmqpError:
     """Return the error for a redeclaration that differs."""
     text = f"inequivalent arg '{name}' for {subject}: received {_show(received)} but current is {_show(current)}"
     return precondition_failed(text)

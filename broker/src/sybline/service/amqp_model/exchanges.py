@@ -16,9 +16,9 @@ from sybline.state_machine.accounts.expressions import permissions_to_bind, perm
 from sybline.state_machine.declared import arguments
 from sybline.state_machine.declared.declarations import read_declaration
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Perform, Publish
+from sybline.state_machine.permissions.messages import PerformAction, Publish
 from sybline.state_machine.permissions.privileges import DeclarePassively
-from sybline.state_machine.permissions.topology import SendMethod
+from sybline.state_machine.permissions.topology import SendAmqpMethod
 from sybline.state_machine.queues.routing.exchanges import Binding, ExchangeTraits
 from sybline.state_machine.reads.vhost import DeclaredExchange
 from sybline.state_machine.replies import Done, Reason, Rejected
@@ -36,7 +36,7 @@ async def declare_exchange(client: Actor, method: methods.ExchangeDeclare) -> me
         await client.catch_up()
         client.check(DeclarePassively("exchange", name))
         if not method.passive:
-            client.check(SendMethod(Action.CREATE_QUEUE, required_permissions(Action.CREATE_QUEUE, name)))
+            client.check(SendAmqpMethod(Action.CREATE_QUEUE, required_permissions(Action.CREATE_QUEUE, name)))
         found = _ROUTING_KEYS if name == ROUTING_KEYS_ALIAS else client.vhost().declared_exchange(name)
         if found is not None or method.passive:
             if found is None:
@@ -46,7 +46,7 @@ async def declare_exchange(client: Actor, method: methods.ExchangeDeclare) -> me
             return methods.ExchangeDeclareOk()
         check_not_reserved("exchange", name)
         if isinstance(alternate := method.arguments.get("alternate-exchange"), str):
-            client.check(SendMethod(Action.CREATE_QUEUE, permissions_to_forward(name, alternate)))
+            client.check(SendAmqpMethod(Action.CREATE_QUEUE, permissions_to_forward(name, alternate)))
         reply = await client.propose(_build_declaration(client, method))
         if reply == Done():
             return methods.ExchangeDeclareOk()
@@ -121,7 +121,7 @@ async def delete_exchange(client: Actor, method: methods.ExchangeDelete) -> meth
     check_not_reserved("exchange", name)
     if method.if_unused:
         await client.catch_up()
-        client.check(Perform(Action.DELETE_QUEUE, (name,)))
+        client.check(PerformAction(Action.DELETE_QUEUE, (name,)))
         if (found := client.vhost().declared_exchange(name)) is not None and found.bindings:
             raise precondition_failed(f"{client.describe('exchange', name)} in use")
     await client.execute(commands.DeleteExchange(client.login, name))
@@ -141,7 +141,7 @@ async def bind_exchange(client: Actor, method: methods.ExchangeBind) -> methods.
     await client.catch_up()
     client.check(DeclarePassively("exchange", binding.destination))
     needs = permissions_to_bind(binding.exchange, binding.destination)
-    client.check(SendMethod(Action.ADD_ROUTING_KEY, needs, (method.source, method.routing_key)))
+    client.check(SendAmqpMethod(Action.ADD_ROUTING_KEY, needs, (method.source, method.routing_key)))
     await add_binding(client, binding, method.arguments)
     return methods.ExchangeBindOk()
 

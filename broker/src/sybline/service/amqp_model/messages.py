@@ -33,7 +33,7 @@ from sybline.service.wall_time import ToWall
 from sybline.state_machine import versions
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, DeliveryOptions
 from sybline.state_machine.declared.arguments import DELAY, delay_ms
-from sybline.state_machine.metadata.header_values import COPY_HEADERS, is_amqp_set, list_copies
+from sybline.state_machine.metadata.header_values import COPY_HEADERS, is_amqp_header_set, list_cc_keys
 from sybline.state_machine.permissions.privileges import IMPERSONATE
 from sybline.state_machine.queues.dead_lettering import deaths
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo, Route
@@ -54,7 +54,7 @@ def check_cc_headers(state_version: int, headers: FieldTable) -> bool:
         # Programs of earlier releases may send an empty value for no keys.
         if headers.get(name) not in (None, "", b"", {}) and not isinstance(headers[name], list):
             raise precondition_failed(f"invalid message: the header {name} must be an array of routing keys")
-    keys = list_copies(to_json({name: headers.get(name) for name in COPY_HEADERS}))
+    keys = list_cc_keys(to_json({name: headers.get(name) for name in COPY_HEADERS}))
     if len(keys) > limits.COPY_KEYS_MAX or any(len(key.encode()) > limits.QUEUE_NAME_BYTES_MAX for key in keys):
         most = f"{limits.COPY_KEYS_MAX} routing keys of {limits.QUEUE_NAME_BYTES_MAX} bytes"
         raise precondition_failed(f"invalid message: the headers CC and BCC may have at most {most}")
@@ -140,7 +140,7 @@ def delivered_properties(stored: bytes) -> bytes:
     A republished copy is then not delayed again.
     """
     properties = read_properties(stored)
-    if _DELAY_NAME not in stored or not is_amqp_set(stored):
+    if _DELAY_NAME not in stored or not is_amqp_header_set(stored):
         return properties
     values = split_properties(properties)
     if not (delay := delay_ms(decode_table(values.get("headers", b"")))):
@@ -156,7 +156,7 @@ def add_group(properties: bytes, group: str) -> bytes:
     return join_properties(values | {"headers": b"".join(entries.values())})
 
 
-def shown_exchange(exchange: str) -> str:
+def amqp_exchange_name(exchange: str) -> str:
     """Convert an exchange's stored name to the name that AMQP clients see."""
     return "" if exchange == BY_QUEUE_NAME else exchange
 
@@ -178,7 +178,7 @@ def amend_properties(
         return join_properties(values)
     entries = split_table(values.get("headers", b""))
     if dead_letter_info is not None:
-        copies = list_copies(decode_table(entries["CC"])) if "CC" in entries else []
+        copies = list_cc_keys(decode_table(entries["CC"])) if "CC" in entries else []
         added |= _describe_deaths(dead_letter_info, published, copies, values.pop("expiration", None), to_wall)
     entries |= {name: encode_table({name: value}) for name, value in added.items()}
     return join_properties(values | {"headers": b"".join(entries.values())})
@@ -194,7 +194,7 @@ def _describe_deaths(
             "reason": _REASONS.get(death.reason, death.reason),
             "queue": death.queue,
             "time": Timestamp(max(0, to_wall(death.at_ms)) // 1000),
-            "exchange": shown_exchange((death.route or published)[0]),
+            "exchange": amqp_exchange_name((death.route or published)[0]),
             "routing-keys": [
                 (death.route or published)[1],
                 *(copies if not death.route or death.queue in dead_letter_info.copied_to else ()),

@@ -9,7 +9,7 @@ from sybline.exchange_kinds import ROUTING_KEYS_ALIAS
 from sybline.queue_options import QueueOptions
 from sybline.service.amqp_model.actor import Actor
 from sybline.service.amqp_model.bindings import add_binding, propose_removal, remove_binding
-from sybline.service.amqp_model.declarations import inequivalent
+from sybline.service.amqp_model.declarations import inequivalent_arg_error
 from sybline.service.amqp_model.errors import AmqpError, ReplyCode, precondition_failed, translate_argument_errors
 from sybline.service.amqp_model.misspellings import warn_of_arguments
 from sybline.service.amqp_model.names import (
@@ -26,9 +26,9 @@ from sybline.state_machine.accounts.expressions import permissions_to_bind, perm
 from sybline.state_machine.declared import arguments
 from sybline.state_machine.declared.queue_requests import QueueRequest
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.permissions.privileges import DeclarePassively
-from sybline.state_machine.permissions.topology import SendMethod
+from sybline.state_machine.permissions.topology import SendAmqpMethod
 from sybline.state_machine.queues.routing.exchanges import Binding
 from sybline.state_machine.reads.state import QueueStats
 from sybline.state_machine.replies import Done, Moved, Reason, Rejected
@@ -135,7 +135,7 @@ class QueueMethods:
         needs = required_permissions(Action.CREATE_QUEUE, name)
         if is_new and isinstance(exchange := method.arguments.get("x-dead-letter-exchange"), str):
             needs += permissions_to_forward(name, exchange)
-        self._client.check(SendMethod(Action.CREATE_QUEUE, needs))
+        self._client.check(SendAmqpMethod(Action.CREATE_QUEUE, needs))
 
     def _compare(self, queue: QueueStats, method: methods.QueueDeclare) -> None:
         if method.exclusive != queue.options.exclusive:
@@ -144,7 +144,7 @@ class QueueMethods:
         with translate_argument_errors(subject):
             difference = compare_arguments(queue, self._read_request(method))
         if difference is not None:
-            raise inequivalent(subject, *difference)
+            raise inequivalent_arg_error(subject, *difference)
 
     # --- bindings ---
     def _read_binding(self, method: methods.QueueBind | methods.QueueUnbind) -> Binding:
@@ -166,7 +166,7 @@ class QueueMethods:
         self._client.check(DeclarePassively("queue", name))
         source = key if exchange == ROUTING_KEYS_ALIAS else exchange
         client.check(
-            SendMethod(Action.ADD_ROUTING_KEY, permissions_to_bind(source, name), (stored_exchange(exchange), key))
+            SendAmqpMethod(Action.ADD_ROUTING_KEY, permissions_to_bind(source, name), (stored_exchange(exchange), key))
         )
         client.check_exclusive_owner(name)
         if exchange != ROUTING_KEYS_ALIAS:
@@ -189,7 +189,7 @@ class QueueMethods:
     async def _check_may_modify(self, action: Action, name: str) -> int:
         """Catch up, check that the client may change the queue, and return the number of its consumers."""
         consumers = await self._count_consumers(name)
-        self._client.check(Perform(action, (name,)))
+        self._client.check(PerformAction(action, (name,)))
         self._client.check_exclusive_owner(name)
         return consumers
 

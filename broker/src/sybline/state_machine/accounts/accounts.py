@@ -272,7 +272,7 @@ class Accounts:
         for user in self._token_users.values():
             user.resolve_roles(self._roles)
 
-    def leave_vhost(self, vhost: int, version: int) -> None:
+    def remove_vhost_permissions(self, vhost: int, version: int) -> None:
         """Remove all assignments and permissions in a virtual host that is deleted."""
         for user in self:
             user.grants.pop(vhost, None)

@@ -26,7 +26,7 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.dedup.operations import Operation
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.permissions.access import authenticate, authorise, decide, unlist
+from sybline.state_machine.permissions.access import authenticate, authorise, decide, remove_from_access_lists
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.privileges import ACT_AS_ROOT
 from sybline.state_machine.permissions.subject import forbidden
@@ -80,7 +80,7 @@ def decide_create_user(state: State, meta: Meta, command: CreateUser) -> Decisio
         # An earlier user of this name may still have external sessions.
         if state.version >= versions.EXTERNAL_SESSIONS:
             state.outside.cut(command.username, state.now_ms)
-        _remember(state, command.caller, operation)
+        _record_operation(state, command.caller, operation)
         return Done()
 
     return change
@@ -112,8 +112,8 @@ def decide_delete_user(state: State, meta: Meta, command: DeleteUser) -> Decisio
         if state.version < versions.USER_GENERATIONS:  # Later, a new user of this name gets another scope.
             state.idempotency.forget_user(user.name)
             state.producers.forget_user(user.name)
-        unlist(state, user.name)
-        _remember(state, command.caller, operation)
+        remove_from_access_lists(state, user.name)
+        _record_operation(state, command.caller, operation)
         return Done()
 
     return change
@@ -139,13 +139,13 @@ def decide_change_password(state: State, meta: Meta, command: ChangePassword) ->
     def change() -> AnyReply:
         state.accounts.set_password(user, command.password, meta.index)
         login.end_all(state, user.name, spared=caller.consumer)
-        _remember(state, caller, operation)
+        _record_operation(state, caller, operation)
         return Done()
 
     return change
 
 
-def _find_for_new_login(state: State, command: SetPassword | SetIdentities) -> User | Rejected:
+def _authorise_credential_change(state: State, command: SetPassword | SetIdentities) -> User | Rejected:
     """Return the user whose credentials change. Only a user with ROOT may change those of a user with ROOT."""
     for action in SET_PASSWORD_NEEDS:
         rejected = authorise(state, command.caller, action, ())
@@ -161,10 +161,10 @@ def _find_for_new_login(state: State, command: SetPassword | SetIdentities) -> U
 
 def decide_set_identities(state: State, _meta: Meta, command: SetIdentities) -> Decision:
     """Decide which identities log in as a user (J-1)."""
-    user = _find_for_new_login(state, command)
+    user = _authorise_credential_change(state, command)
     if isinstance(user, Rejected):
         return user
-    if (rejected := identity_login.check_unbound(state, user.name, command.identities)) is not None:
+    if (rejected := identity_login.check_identities_unbound(state, user.name, command.identities)) is not None:
         return rejected
 
     def change() -> AnyReply:
@@ -176,7 +176,7 @@ def decide_set_identities(state: State, _meta: Meta, command: SetIdentities) -> 
 
 def decide_set_password(state: State, meta: Meta, command: SetPassword) -> Decision:
     """Decide SetPassword."""
-    user = _find_for_new_login(state, command)
+    user = _authorise_credential_change(state, command)
     if isinstance(user, Rejected):
         return user
 
@@ -285,8 +285,8 @@ def decide_delete_role(state: State, meta: Meta, command: DeleteRole) -> Decisio
 
     def change() -> AnyReply:
         state.accounts.remove_role(role)
-        unlist(state, ROLE_PREFIX + role.name)
-        _remember(state, command.caller, operation)
+        remove_from_access_lists(state, ROLE_PREFIX + role.name)
+        _record_operation(state, command.caller, operation)
         return Done()
 
     return change
@@ -307,7 +307,7 @@ def decide_assign_role(state: State, meta: Meta, command: AssignRole) -> Decisio
     vhost = command.caller.vhost
     is_new = role.name not in user.roles_in(vhost)
     # The owner of a user that an administrator has disabled must not enable it (M-6).
-    ends_hold = role.name == roles.DENY and not vhost and state.ownership.is_held(user.name)
+    ends_hold = role.name == roles.DENY and not vhost and state.ownership.is_disabled_by_restore(user.name)
     if not (is_new or ends_hold):
         return _ALREADY
     if not vhost and role.denies(Action.UNASSIGN_ROLE) and accounts.is_last_root(user):
@@ -317,7 +317,7 @@ def decide_assign_role(state: State, meta: Meta, command: AssignRole) -> Decisio
 
     def change() -> AnyReply:
         if ends_hold:
-            state.ownership.end_hold(user.name)
+            state.ownership.clear_disabled_by_restore(user.name)
         if is_new:
             accounts.assign(user, role, vhost)
             identity_login.end_if_disabled(state, user)
@@ -348,7 +348,7 @@ def decide_unassign_role(state: State, meta: Meta, command: UnassignRole) -> Dec
 
     def change() -> AnyReply:
         accounts.unassign(user, role, vhost, state.version)
-        _remember(state, command.caller, operation)
+        _record_operation(state, command.caller, operation)
         return Done()
 
     return change
@@ -364,7 +364,7 @@ def _is_duplicate(state: State, caller: Caller, operation: Operation) -> bool:
     return state.accounts.operations.was_performed(caller.consumer, operation, state.now_ms)
 
 
-def _remember(state: State, caller: Caller, operation: Operation) -> None:
+def _record_operation(state: State, caller: Caller, operation: Operation) -> None:
     """Record the operation for deduplication, unless it has ended the caller's own session."""
     if state.sessions.get(caller.consumer) is not None or authenticate(state, caller) is None:
         state.accounts.operations.remember(caller.consumer, operation, state.now_ms)

@@ -55,7 +55,7 @@ class Grant:
         is_allowed = self._allows_any or any(each.match(prefix) for each in self._allowed_patterns)
         return is_allowed and not _overlap(self._denied, self._denied_patterns, prefix)
 
-    def allows_some(self, prefix: str) -> bool:
+    def allows_any_with_prefix(self, prefix: str) -> bool:
         """Return whether a name with the prefix is allowed, and no deny pattern includes all such names."""
         is_allowed = self._allows_any or _overlap(self._allowed, self._allowed_patterns, prefix)
         return is_allowed and not any(each.match(prefix) for each in self._denied_patterns)

@@ -48,10 +48,10 @@ def decide_open_identity_session(state: State, meta: Meta, command: OpenIdentity
     resumed = _find_resumable(state, command)
     if isinstance(user, TokenUser):
         user.name = token_user_name(user.name, meta.index) if resumed is None else resumed.user
-    rejected = _check_new(state, command, user) if resumed is None else _check_renewal(state, resumed, user)
+    rejected = _check_new_session(state, command, user) if resumed is None else _check_renewal(state, resumed, user)
     if (rejected := rejected or _check_size(state, user)) is not None:
         return rejected
-    ended = login.make_room(state, user.name) if resumed is None else []
+    ended = login.choose_sessions_to_evict(state, user.name) if resumed is None else []
     if isinstance(ended, Rejected):
         return ended
     if (expired := sessions.of_token(command.token_hash)) is not None and expired is not resumed:
@@ -87,7 +87,7 @@ def _find_resumable(state: State, command: OpenIdentitySession) -> Session | Non
     return session if session.login.identity == command.login.identity else None
 
 
-def _check_new(state: State, command: OpenIdentitySession, user: User) -> Rejected | None:
+def _check_new_session(state: State, command: OpenIdentitySession, user: User) -> Rejected | None:
     if not command.consumer:
         return Rejected(Reason.INVALID_LOGIN, "the connection has expired, or belongs to another subject")
     if not command.token_hash or state.sessions.get(command.consumer) is not None:
@@ -124,7 +124,7 @@ def load_token_users(state: State) -> None:
 
 
 # --- bindings ---
-def check_unbound(state: State, username: str, identities: tuple[ClientIdentity, ...]) -> Rejected | None:
+def check_identities_unbound(state: State, username: str, identities: tuple[ClientIdentity, ...]) -> Rejected | None:
     """Return a rejection if another user has one of these identities."""
     for each in identities:
         if (other := state.accounts.bound_user(each)) is not None and other.name != username:

@@ -8,7 +8,7 @@ A consume stream likewise gets its session with its first lease, so an idle cons
 
 from sybline import limits
 from sybline.state_machine.accounts import lineage
-from sybline.state_machine.accounts.login import check_session_limits, end, make_room
+from sybline.state_machine.accounts.login import check_session_limits, choose_sessions_to_evict, end
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.commands import Caller, LeaseMessages, Renew, ResumeConsumer
 from sybline.state_machine.meta import Decision, Meta
@@ -63,7 +63,7 @@ def _with_new_session(state: State, caller: Caller, login: Caller, decided: Deci
     sessions = state.sessions
     if isinstance(decided, Reply):
         return decided
-    evicted = make_room(state, caller.user)
+    evicted = choose_sessions_to_evict(state, caller.user)
     if isinstance(evicted, Rejected):
         return evicted
     evicted = [

@@ -35,7 +35,7 @@ class ListedRole(Struct, frozen=True):
     expressions: tuple[str, ...] = ()
 
 
-class Held(Struct, frozen=True):
+class QueueLeases(Struct, frozen=True):
     """The messages that a session leases in one queue."""
 
     queue: str
@@ -60,7 +60,7 @@ class ListedSession(Struct, frozen=True):
     consumer: bytes
     live_until_ms: int  # The log time at which the last token expires.
     used_ms: int  # The log time of its last command, to the second, or 0 if unknown.
-    held: tuple[Held, ...]  # sorted by queue
+    held: tuple[QueueLeases, ...]  # sorted by queue
     connection: ListedConnection | None = None  # The connection that it is, or of which it is a consumer.
 
 
@@ -116,17 +116,17 @@ def connection_of(state: State, consumer: bytes) -> ListedConnection | None:
     return ListedConnection(session.consumer, session.connection, account_of(session.user), session.vhost)
 
 
-def _leases_in_queue(queue: Queue, consumer: bytes) -> Held | None:
+def _leases_in_queue(queue: Queue, consumer: bytes) -> QueueLeases | None:
     """Return a consumer's leases in a queue, or None if it has none."""
     holding = queue.holdings[consumer]
     if not holding.messages:
         return None
     first = queue.leased.at(min(holding.deadlines))
     assert first is not None
-    return Held(queue.name, holding.messages, first.since_ms, queue.vhost)
+    return QueueLeases(queue.name, holding.messages, first.since_ms, queue.vhost)
 
 
-def joined_permissions(state: State, user: str, vhost: int) -> tuple[Permission, ...]:
+def merged_permissions(state: State, user: str, vhost: int) -> tuple[Permission, ...]:
     """Return the merged permissions of an existing user's roles and tags, one per action."""
     found = state.accounts.acting_user(user)
     assert found is not None

@@ -39,11 +39,11 @@ def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decis
     user = state.accounts.user(command.username)
     if user is None or user.epoch != command.credential_epoch:
         return Rejected(Reason.INVALID_LOGIN)
-    _check_fresh(state, command)
+    _check_ids_unused(state, command)
     if command.connection is not None and (rejected := check_vhost(state, user, command.vhost)) is not None:
         return rejected
     resumed = _resumable(state, command)
-    evicted = make_room(state, command.username) if resumed is None else []
+    evicted = choose_sessions_to_evict(state, command.username) if resumed is None else []
     if isinstance(evicted, Rejected):
         return evicted
 
@@ -77,7 +77,7 @@ def check_vhost(state: State, user: User, vhost: int) -> Rejected | None:
     return None
 
 
-def _check_fresh(state: State, command: OpenSession) -> None:
+def _check_ids_unused(state: State, command: OpenSession) -> None:
     """Raise ValueError unless the consumer id and the token are new and not empty."""
     if not command.consumer or state.sessions.get(command.consumer) is not None:
         raise ValueError("consumer identity is empty or in use")
@@ -92,7 +92,7 @@ def _resumable(state: State, command: OpenSession) -> Session | None:
     return session if session.login is None else None
 
 
-def _sessions_per_user(state: State) -> int:
+def _max_sessions_per_user(state: State) -> int:
     most = limits.SESSIONS_PER_USER_MAX
     return most if state.version >= versions.FLEET_LIMITS else min(most, _SESSIONS_BEFORE_V3)
 
@@ -101,12 +101,12 @@ def check_session_limits(state: State, user: str) -> Rejected | None:
     """Return a rejection if there is no room for another session of a user."""
     if len(state.sessions) >= limits.SESSIONS_MAX:
         return Rejected(Reason.LIMIT, "sessions", (limits.SESSIONS_MAX,))
-    if state.sessions.count_of(user) >= _sessions_per_user(state):
-        return Rejected(Reason.LIMIT, "sessions of a user", (_sessions_per_user(state),))
+    if state.sessions.count_of(user) >= _max_sessions_per_user(state):
+        return Rejected(Reason.LIMIT, "sessions of a user", (_max_sessions_per_user(state),))
     return None
 
 
-def make_room(state: State, user: str) -> list[Session] | Rejected:
+def choose_sessions_to_evict(state: State, user: str) -> list[Session] | Rejected:
     """Return the sessions to evict for a new one: at a limit, the least recently used ones without leases (S-8).
 
     Programs that never log out fill their user's sessions, and without eviction every later login of that user would be
@@ -118,14 +118,14 @@ def make_room(state: State, user: str) -> list[Session] | Rejected:
     if state.version < versions.SESSION_EVICTION:
         return rejected
     sessions = state.sessions
-    candidates = sessions.of_user(user) if sessions.count_of(user) >= _sessions_per_user(state) else sessions
+    candidates = sessions.of_user(user) if sessions.count_of(user) >= _max_sessions_per_user(state) else sessions
     count = max(1, len(candidates) // _EVICTED_SHARE) if state.version >= versions.FLEET_LIMITS else 1
     alone = (each for each in candidates if not (each.connection or each.parent or sessions.children_of(each.consumer)))
-    free = (each for each in alone if not _leases_anything(state, each.consumer))
+    free = (each for each in alone if not _has_leases(state, each.consumer))
     return nsmallest(count, free, key=lambda session: session.used_ms) or rejected
 
 
-def _leases_anything(state: State, consumer: bytes) -> bool:
+def _has_leases(state: State, consumer: bytes) -> bool:
     queues = state.holders.get(consumer)
     return queues is not None and any(queue.holdings[consumer].messages for queue in queues.values())
 

@@ -38,7 +38,7 @@ def select_scopes(scopes: Iterable[Scope], vhost: str) -> list[Scope]:
     return [each for each in fill_in_vhost(scopes, vhost) if matches(_join([each.vhost]), vhost)]
 
 
-def join_names(scopes: Sequence[Scope]) -> Expressions:
+def merge_scope_patterns(scopes: Sequence[Scope]) -> Expressions:
     """Return the expressions that allow the union of the scopes."""
     return Expressions(
         *(_join(each.name for each in scopes if each.access == a) for a in Expressions.__struct_fields__)

@@ -20,7 +20,7 @@ from sybline.state_machine.commands import ClientIdentity, ConnectionInfo, Verif
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
 from sybline.state_machine.versions import IDENTITY_LOGINS, Stored, trimmed
 from sybline.state_machine.vhosts.names import account_of
-from sybline.util.binary import KEYS, column_bytes, column_from
+from sybline.util.binary import KEYS, column_bytes, column_from_bytes
 
 USE_GRAIN_MS: Final = 1_000  # The use of a busy session is recorded at this interval.
 _Key = TypeVar("_Key", str, bytes, ClientIdentity)
@@ -342,7 +342,7 @@ def _encode(rows: dict[bytes, Session]) -> bytes:
 def _decode(page: bytes) -> Iterator[tuple[bytes, Session]]:
     stored = _decoder.decode(page)
     tokens = zip(stored.token_hashes, stored.token_ends, strict=True)
-    uses = column_from(KEYS, stored.uses) if stored.uses else [0] * len(stored.consumers)
+    uses = column_from_bytes(KEYS, stored.uses) if stored.uses else [0] * len(stored.consumers)
     rows = zip(stored.consumers, stored.users, stored.dues, stored.token_counts, uses, strict=True)
     connections, parents, vhosts = dict(stored.connections), dict(stored.parents), dict(stored.vhosts)
     logins = dict(stored.logins)

@@ -9,7 +9,7 @@ from sybline.state_machine.accounts import roles
 from sybline.state_machine.accounts.expressions import EVERYTHING, NO_PERMISSIONS, VhostPermissions
 from sybline.state_machine.accounts.grants import Grants
 from sybline.state_machine.accounts.roles import Role
-from sybline.state_machine.accounts.scopes import ScopedTopics, join_names, select_scopes
+from sybline.state_machine.accounts.scopes import ScopedTopics, merge_scope_patterns, select_scopes
 from sybline.state_machine.commands import ClientIdentity, PasswordHash, Scope, TokenPermissions
 from sybline.state_machine.permissions.actions import CLUSTER_ACTIONS, IMPERSONATOR, MANAGEMENT_TAGS, MONITORING
 
@@ -122,7 +122,7 @@ class TokenUser(User):
 
     def permissions_in(self, vhost: int) -> VhostPermissions:
         if vhost not in self.permissions and (scopes := self._scopes_in(vhost)):
-            self.permissions[vhost] = VhostPermissions(join_names(scopes))
+            self.permissions[vhost] = VhostPermissions(merge_scope_patterns(scopes))
         return super().permissions_in(vhost)
 
     def build_grants(self, vhost: int) -> Grants:

@@ -23,7 +23,7 @@ from sybline.state_machine.timing.calendar import Calendar
 from sybline.state_machine.versions import Stored
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 from sybline.state_machine.vhosts.vhost import VhostPages
-from sybline.util.binary import column_bytes, column_from
+from sybline.util.binary import column_bytes, column_from_bytes
 
 # Release 0.1.0 reads only FORMAT_OF_FIRST, and silently drops unknown fields. A state with newer fields therefore uses
 # another format number, which that release rejects.
@@ -116,19 +116,19 @@ def begin_capture(state: State, capture: Capture) -> Capture:
         exchanges=default.exchanges.capture(capture),
         subscribing=tuple(state.subscribing.items()),
         waits=state.waits.encode(),
-        turns=_turns(state),
+        turns=_round_robin_positions(state),
         vhosts=tuple(each.capture(capture) for each in state.vhosts.values())
         if state.version >= versions.VHOSTS
         else (),
         next_vhost=state.next_vhost,
-        shares=_shares(state),
+        shares=_vhost_shares(state),
         is_expiry_suspended=state.is_expiry_suspended,
     )
     capture.set_root(_encoder.encode(versions.trimmed(root)))
     return capture
 
 
-def _turns(state: State) -> _Turns:
+def _round_robin_positions(state: State) -> _Turns:
     without_turns = state.timers.trims, state.timers.sweeps
     turns = tuple(tuple(sorted(timers.served.items())) for timers in state.timers if timers not in without_turns)
     return turns if any(turns) else ()
@@ -200,7 +200,7 @@ def _load_vhosts(state: State, root: Root, reader: PageReader) -> None:
     for number, max_share in root.shares:
         state.vhosts[number].max_share = max_share
     owners: dict[Queue, str] = {}
-    for number in column_from(PAGE_NUMBERS, root.queues):
+    for number in column_from_bytes(PAGE_NUMBERS, root.queues):
         queue, owner = Queue.decode(reader.read(number), reader)
         state.index_queue(queue)
         owners[queue] = owner
@@ -267,8 +267,16 @@ def _dump_versioned_parts(state: State, expand: Expand, vhosts: object) -> tuple
     if state.version < versions.VHOSTS:
         return third
     suspension = filter(None, (state.is_expiry_suspended,))
-    return *third, state.waits.encode(), _turns(state), state.next_vhost, vhosts, *_shares(state), *suspension
+    return (
+        *third,
+        state.waits.encode(),
+        _round_robin_positions(state),
+        state.next_vhost,
+        vhosts,
+        *_vhost_shares(state),
+        *suspension,
+    )
 
 
-def _shares(state: State) -> tuple[tuple[int, int], ...]:
+def _vhost_shares(state: State) -> tuple[tuple[int, int], ...]:
     return tuple((each.number, each.max_share) for each in state.vhosts.values() if each.max_share is not None)

@@ -14,8 +14,8 @@ from collections.abc import Callable, Container, Iterable, Iterator
 from itertools import islice
 from typing import Final, Generic, NamedTuple, TypeAlias, TypeVar
 
-from sybline.state_machine.checkpoints.rows import Part, cut_window
-from sybline.util.binary import column_bytes, column_from
+from sybline.state_machine.checkpoints.rows import Part, select_window
+from sybline.util.binary import column_bytes, column_from_bytes
 
 NUMBERS: Final = "Q"
 _PAGE_COST_BYTES: Final = 4096
@@ -84,7 +84,7 @@ class Capture:
     # --- adding parts ---
     def include(self, part: Paged) -> int:
         """Return the number of a part's page. A part without a page gets a number and is encoded later."""
-        if not part.page or (self._stored is not None and self.lacks((part.page,)) and not part.is_evicted):
+        if not part.page or (self._stored is not None and self.has_damaged_page((part.page,)) and not part.is_evicted):
             part.page = self.next_page
             part.capture = self
             self.next_page += 1
@@ -94,12 +94,12 @@ class Capture:
         self._needed.append(part.page)
         return part.page
 
-    def lacks(self, pages: Iterable[int]) -> bool:
+    def has_damaged_page(self, pages: Iterable[int]) -> bool:
         """Return whether one of these pages is damaged."""
         stored = self._stored
         return stored is not None and any(each < self._first_page and each not in stored for each in pages)
 
-    def include_known(self, pages: "array[int]") -> None:
+    def include_stored_pages(self, pages: "array[int]") -> None:
         """Keep already stored pages in this checkpoint, because an unchanged page references them."""
         self._needed.extend(pages)
 
@@ -313,7 +313,7 @@ class Table(Generic[K, V]):
     def window(self, turn: int) -> list[Part]:
         """Return one window of rows for the state digest; see `LongList`."""
         chunks = list(self._chunks.values())
-        return cut_window(chunks, [len(each.rows) for each in chunks], self._encode_row, turn, are_large=True)
+        return select_window(chunks, [len(each.rows) for each in chunks], self._encode_row, turn, are_large=True)
 
     def _encode_row(self, chunk: _Rows[K, V], at: int) -> bytes:
         return self.encode_rows(dict(islice(chunk.rows.items(), at, at + 1)))
@@ -325,7 +325,7 @@ class Table(Generic[K, V]):
 
     def load(self, pages: bytes, reader: PageReader, decode: Callable[[bytes], Iterable[tuple[K, V]]]) -> None:
         """Fill an empty table from its pages."""
-        for number in column_from(NUMBERS, pages):
+        for number in column_from_bytes(NUMBERS, pages):
             chunk = self._new_chunk()
             chunk.rows.update(decode(reader.read(number)))
             chunk.is_full = True  # rows that come later begin a new page

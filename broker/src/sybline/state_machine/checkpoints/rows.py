@@ -33,7 +33,7 @@ def expand_rows(rows: LongList) -> Any:
     return rows.dump()
 
 
-def cut_window(
+def select_window(
     chunks: Sequence[Chunk],
     lengths: Iterable[int],
     read: Callable[[Chunk, int], object],

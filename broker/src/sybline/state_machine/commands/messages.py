@@ -7,10 +7,10 @@ from typing import ClassVar, Final, TypeAlias
 from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.commands.base import Caller, Command, PositionRange
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderColumns
-from sybline.state_machine.metadata.sizes import has_own_sizes
+from sybline.state_machine.metadata.sizes import has_mixed_sizes
 from sybline.state_machine.versions import MOVED_MESSAGES, RESUMED_CONSUMERS, Stored
 from sybline.state_machine.vhosts.names import QueueKey
-from sybline.util.binary import NUMBERS, column_from
+from sybline.util.binary import NUMBERS, column_from_bytes
 
 
 class EnqueueRun(Stored, frozen=True):
@@ -93,11 +93,11 @@ class EnqueueMoved(EnqueueFrame, frozen=True, tag=150):
 UNBATCHED_PUBLISHES: Final = (EnqueuePart, EnqueueMoved)
 
 
-def plain_runs(command: Enqueue) -> Iterator[EnqueueRun]:
+def uniform_size_runs(command: Enqueue) -> Iterator[EnqueueRun]:
     """Yield the runs of a batch, split so that all messages within a run have the same size."""
-    sizes = iter(column_from(NUMBERS, command.sizes) if isinstance(command, EnqueueFrame) else ())
+    sizes = iter(column_from_bytes(NUMBERS, command.sizes) if isinstance(command, EnqueueFrame) else ())
     for run in command.runs:
-        if has_own_sizes(run.size_bytes):
+        if has_mixed_sizes(run.size_bytes):
             yield from (EnqueueRun(run.key_number, 1, size) for size in islice(sizes, run.count))
         else:
             yield run

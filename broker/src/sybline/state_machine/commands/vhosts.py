@@ -6,7 +6,7 @@ from sybline.state_machine.commands.base import Caller, Command, Owner
 from sybline.state_machine.declared.flow_keys import (
     FLOW_KEYS,
 )
-from sybline.state_machine.declared.policy_keys import parse_valid
+from sybline.state_machine.declared.policy_keys import parse_validated_definition
 from sybline.state_machine.versions import FIRST, FLOW_CONTROL, SHARES, Stored
 
 
@@ -55,7 +55,9 @@ class PutPolicy(Command, frozen=True, tag=114):
     since = 4
 
     def min_version_for_values(self) -> int:
-        return FIRST if FLOW_KEYS.keys().isdisjoint(parse_valid(self.policy.definition)) else FLOW_CONTROL
+        return (
+            FIRST if FLOW_KEYS.keys().isdisjoint(parse_validated_definition(self.policy.definition)) else FLOW_CONTROL
+        )
 
 
 class DeletePolicy(Command, frozen=True, tag=115):

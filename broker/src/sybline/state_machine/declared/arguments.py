@@ -249,7 +249,7 @@ def exchange_kind(type_name: str, arguments: Mapping[str, object]) -> ExchangeKi
     raise ValueError(f"unknown exchange type {type_name!r}; use one of {', '.join(AMQP_TYPES.values())}")
 
 
-def hashed_value(kind: ExchangeKind, arguments: Mapping[str, object]) -> dict[str, str]:
+def hash_source_argument(kind: ExchangeKind, arguments: Mapping[str, object]) -> dict[str, str]:
     """Return the argument that names what a consistent-hash exchange hashes instead of the routing key, if any."""
     names = (HASH_HEADER, HASH_PROPERTY) if kind == "consistent_hash" else ()
     found = {name: value for name in names if (value := _read(arguments, name, str))}

@@ -10,7 +10,7 @@ from sybline.state_machine.declared.queue_definition import (
     QueueDefinition,
     QueueType,
     derive_options,
-    derive_own,
+    derive_options_without_policy,
 )
 from sybline.state_machine.declared.stored_options import Options, QueueConfig, QueueFeatures, StoredOptions
 
@@ -28,7 +28,7 @@ class Declared:
 
     @classmethod
     def of(cls, definition: QueueDefinition, original: QueueDefinition | None = None) -> "Declared":
-        return cls(derive_own(definition), (definition, original or definition))
+        return cls(derive_options_without_policy(definition), (definition, original or definition))
 
     @cached_property
     def definition(self) -> QueueDefinition:
@@ -54,16 +54,16 @@ class Declared:
     def first(self) -> StoredOptions:
         """Return the options that the queue had at its creation, without policies."""
         if self.definitions:
-            return derive_own(self.original)
+            return derive_options_without_policy(self.original)
         return StoredOptions(self.first_config or self.own.config, self.first_features or self.own.features)
 
-    def under_policy(self, policy: policy_keys.Definition) -> Options:
+    def options_under_policy(self, policy: policy_keys.Definition) -> Options:
         """Return the effective options, given the combined keys of the queue's policies."""
         if self.definitions:
             return derive_options(self.definition, policy)
         return legacy_options.apply_policy(self.own, self.declaration, policy)
 
-    def with_own(self, own: StoredOptions) -> "Declared":
+    def with_own_options(self, own: StoredOptions) -> "Declared":
         """Return a copy with these option values. Those that differ become explicit."""
         if self.definitions:
             return Declared.of(self.definition.matching(own.by_name()), self.original)

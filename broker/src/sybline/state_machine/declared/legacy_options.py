@@ -15,7 +15,7 @@ from sybline.state_machine.declared import arguments
 from sybline.state_machine.declared.binding_arguments import write_json
 from sybline.state_machine.declared.declarations import read_declaration, write_declaration
 from sybline.state_machine.declared.policy_keys import LIMIT_KEYS, Definition, to_arguments
-from sybline.state_machine.declared.queue_definition import QueueDefinition, derive_own
+from sybline.state_machine.declared.queue_definition import QueueDefinition, derive_options_without_policy
 from sybline.state_machine.declared.stored_options import Options, StoredOptions
 
 _TARGET_OPTIONS: Final = ("dead_letter_exchange", "dead_letter_routing_key", "empty_dead_letter_routing_key")
@@ -72,7 +72,10 @@ def write_legacy_declaration(definition: QueueDefinition) -> bytes:
     """Return the `declaration` for a cluster that stores no definitions yet."""
     if not definition.type:
         return b""
-    flags = {"durable": definition.durable, "auto_delete": derive_own(definition).features.auto_delete}
+    flags = {
+        "durable": definition.durable,
+        "auto_delete": derive_options_without_policy(definition).features.auto_delete,
+    }
     table = {name: value for name, value in definition.table.items() if name in arguments.EFFECTIVE_ARGUMENTS}
     return write_declaration(flags | table | {arguments.QUEUE_TYPE: definition.type})
 

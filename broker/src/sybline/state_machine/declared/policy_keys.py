@@ -84,7 +84,7 @@ def read_definition(text: str, *, is_operator: bool) -> Definition:
 
 
 @lru_cache(maxsize=256)
-def parse_valid(text: str) -> Definition:
+def parse_validated_definition(text: str) -> Definition:
     """Parse a definition that `read_definition` has accepted."""
     definition: Definition = json.loads(text)
     return definition

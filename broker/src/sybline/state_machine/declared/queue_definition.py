@@ -160,7 +160,7 @@ def _combine(definition: QueueDefinition, policy: PolicyKeys) -> dict[str, Any]:
 
 
 @lru_cache(maxsize=256)  # Most queues are alike.
-def derive_own(definition: QueueDefinition) -> StoredOptions:
+def derive_options_without_policy(definition: QueueDefinition) -> StoredOptions:
     """Return the options of a queue that no policy matches."""
     return StoredOptions.of(derive_options(definition, {}), dead_letters=definition.dead_letters)
 

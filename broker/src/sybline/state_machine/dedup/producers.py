@@ -50,17 +50,17 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
 
     def last_sequence(self, user: str, producer: bytes) -> int:
         """Return the sequence number of the newest frame, or 0 for an unknown producer."""
-        row = self.rows.get(_name(user, producer))
+        row = self.rows.get(_producer_key(user, producer))
         return 0 if row is None else row.sequence
 
     def reply_to(self, user: str, producer: bytes, sequence: int) -> AnyReply:
         """Return the reply to a frame that was applied before."""
-        row = self.rows[_name(user, producer)]
+        row = self.rows[_producer_key(user, producer)]
         return next((reply for rejected, reply in row.refused if rejected == sequence), Enqueued(0, duplicate=True))
 
     def remember(self, user: str, producer: bytes, sequence: int, reply: AnyReply, now_ms: int) -> None:
         """Record a frame that is applied now."""
-        name = _name(user, producer)
+        name = _producer_key(user, producer)
         row = self.rows.get(name)
         rejected = [] if row is None else row.refused
         if not isinstance(reply, Enqueued):
@@ -74,13 +74,13 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
 
         The parts of a frame share one reply, so a resent frame gets the same rejections however it is cut.
         """
-        name = _name(user, part.producer)
+        name = _producer_key(user, part.producer)
         row = self.rows.get(name)
         replies = [] if row is None else row.refused
         rejected: tuple[PartRejected, ...] = ()
         if replies and replies[-1][0] == part.part_of and isinstance(earlier := replies[-1][1], PartEnqueued):
             replies, rejected = replies[:-1], earlier.rejected
-        reply = PartEnqueued(index, _extend(rejected, PartRejected(part.after, part.sequence, keys)))
+        reply = PartEnqueued(index, _merge_rejections(rejected, PartRejected(part.after, part.sequence, keys)))
         if reply.rejected:
             replies = [*replies[1 - limits.FRAMES_IN_HAND_MAX :], (part.part_of, reply)]
         if part.producer:
@@ -97,7 +97,7 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
 
     def advance(self, user: str, producer: bytes, after: int, sequence: int, now_ms: int) -> bool:
         """Advance a producer's sequence for a fully stored frame. Return False if it is unknown or out of order."""
-        name = _name(user, producer)
+        name = _producer_key(user, producer)
         row = self.rows.get(name)
         if row is None or not sequence > after == row.sequence:
             return False
@@ -106,7 +106,7 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
 
     def forget_user(self, user: str) -> None:
         """Drop the producers of a user that is deleted, before state version 4 (U-3)."""
-        prefix = _name(user, b"")
+        prefix = _producer_key(user, b"")
         for name in [name for name in self.rows if name.startswith(prefix)]:
             self.rows.remove(name)
 
@@ -117,7 +117,7 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
         assert len(silent_since) <= limits.PRODUCERS_MAX
 
 
-def _extend(rejected: tuple[PartRejected, ...], part: PartRejected) -> tuple[PartRejected, ...]:
+def _merge_rejections(rejected: tuple[PartRejected, ...], part: PartRejected) -> tuple[PartRejected, ...]:
     """Append a frame part's rejections, merging repeated skips so that a full queue costs no extra memory."""
     if not part.keys:
         return rejected
@@ -127,5 +127,5 @@ def _extend(rejected: tuple[PartRejected, ...], part: PartRejected) -> tuple[Par
     return *rejected, part
 
 
-def _name(user: str, producer: bytes) -> bytes:
+def _producer_key(user: str, producer: bytes) -> bytes:
     return user.encode() + _SEPARATOR + producer

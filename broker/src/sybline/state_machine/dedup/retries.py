@@ -20,7 +20,7 @@ from sybline import limits
 from sybline.state_machine.checkpoints.pages import Table
 from sybline.state_machine.dedup.expiring_table import ExpiringTable
 from sybline.state_machine.versions import Stored
-from sybline.util.binary import KEYS, column_bytes, column_from
+from sybline.util.binary import KEYS, column_bytes, column_from_bytes
 
 _SETTLEMENT_BITS: Final = 2
 _POSITION_BITS = 64
@@ -210,7 +210,7 @@ def _decode(page: bytes) -> Iterator[tuple[bytes, _Ranges]]:
 def _load_ranges(row: RangesRow) -> _Ranges:
     ranges = _Ranges()
     columns = (row.scopes, row.positions, row.counts, row.times)
-    rows = zip(*(column_from(KEYS, column) for column in columns), strict=True)
+    rows = zip(*(column_from_bytes(KEYS, column) for column in columns), strict=True)
     for scope, position, count, time_ms in rows:
         start = scope << _POSITION_BITS | position
         ranges.by_start[start] = (start + count, time_ms)

@@ -26,7 +26,7 @@ class HeaderValues(NamedTuple):
     properties: Mapping[str, str]  # Those that a consistent-hash exchange can hash, by their names there.
 
 
-def is_amqp_set(stored: bytes) -> bool:
+def is_amqp_header_set(stored: bytes) -> bool:
     """Return whether a stored header set holds AMQP properties, which follow a one-byte marker."""
     return stored[:1] in (AMQP_MARK, COPIES_MARK)
 
@@ -36,23 +36,23 @@ def has_copies(stored: bytes) -> bool:
     return stored[:1] == COPIES_MARK
 
 
-def without_copies(stored: bytes) -> bytes:
+def without_cc_routing(stored: bytes) -> bytes:
     """Return the header set with CC and BCC turned into ordinary headers that do not affect routing."""
     return AMQP_MARK + stored[1:] if has_copies(stored) else stored
 
 
-def read_copies(stored: bytes) -> list[str]:
+def read_cc_keys(stored: bytes) -> list[str]:
     """Return the routing keys in CC and BCC."""
-    return list_copies(read_values(stored).headers) if has_copies(stored) else []
+    return list_cc_keys(read_values(stored).headers) if has_copies(stored) else []
 
 
-def list_copies(headers: Mapping[str, Any]) -> list[str]:
+def list_cc_keys(headers: Mapping[str, Any]) -> list[str]:
     """Return the routing keys in CC and BCC of decoded headers. As in RabbitMQ, other elements are ignored."""
     arrays = (headers.get(name) for name in COPY_HEADERS)
     return [key for array in arrays if isinstance(array, list) for key in array if isinstance(key, str)]
 
 
-def reading_steps(stored: bytes) -> int:
+def header_decode_steps(stored: bytes) -> int:
     """Return the cost of reading a header set, in routing steps."""
     return len(stored) // _BYTES_PER_STEP
 
@@ -60,7 +60,7 @@ def reading_steps(stored: bytes) -> int:
 @lru_cache(maxsize=16)  # A route may pass several exchanges.
 def read_values(stored: bytes) -> HeaderValues:
     """Decode the values of a valid stored header set."""
-    if not is_amqp_set(stored):
+    if not is_amqp_header_set(stored):
         entries = (dict(_read_fields(entry)) for number, entry in _read_fields(stored) if number in (1, 2))
         headers = {to_json(entry.get(1, b"")): to_json(entry.get(2, b"")) for entry in entries}
         named = {name: headers[name] for name in _HASHED_PROPERTIES if name in headers}

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from sybline.state_machine.versions import Stored
-from sybline.util.binary import NUMBERS, column_bytes, column_from
+from sybline.util.binary import NUMBERS, column_bytes, column_from_bytes
 
 
 class HeaderColumns(Stored, frozen=True):
@@ -56,8 +56,8 @@ class HeaderRows:
 
     def __init__(self, columns: HeaderColumns) -> None:
         self._sets = columns.sets
-        self._firsts = column_from(NUMBERS, columns.firsts)
-        self._numbers = column_from(NUMBERS, columns.numbers)
+        self._firsts = column_from_bytes(NUMBERS, columns.firsts)
+        self._numbers = column_from_bytes(NUMBERS, columns.numbers)
 
     def of(self, number: int, messages: int) -> Iterator[tuple[int, bytes]]:
         """Yield (message count, header set) pairs for the messages from `number` on."""

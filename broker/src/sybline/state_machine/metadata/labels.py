@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, DeliveryOptions, Enqueue, EnqueueFrame
-from sybline.util.binary import NUMBERS, column_from
+from sybline.util.binary import NUMBERS, column_from_bytes
 
 # The key number of a run whose messages compaction has removed. Their size of 0 could also be that of an empty body.
 REMOVED: Final = -1
@@ -54,7 +54,7 @@ class LabelRows:
         # messages left in a scattered order would otherwise have hundreds, and crowd others out of the body cache.
         self.has_empty = any(run.key_number != REMOVED for run in command.runs if not run.size_bytes)
         if isinstance(command, EnqueueFrame) and command.sizes:
-            self.has_empty |= 0 in column_from(NUMBERS, command.sizes)
+            self.has_empty |= 0 in column_from_bytes(NUMBERS, command.sizes)
         number, last_key, last_options = 0, None, NO_DELIVERY_OPTIONS
         for run, delivery_options in zip(command.runs, delivery_options_of(command), strict=True):
             key = run.key_number

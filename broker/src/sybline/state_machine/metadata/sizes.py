@@ -1,7 +1,7 @@
 """How a run encodes message sizes: one size for all messages, or one per message.
 
 A size with the OWN_SIZES bit means that the sizes are in a column beside the run. Its other bits hold their average,
-for estimates. `OwnSizes` keeps these columns for a queue, at 4 bytes per message.
+for estimates. `PerMessageSizes` keeps these columns for a queue, at 4 bytes per message.
 """
 
 from array import array
@@ -15,8 +15,8 @@ from msgspec import msgpack
 from sybline import limits
 from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader
-from sybline.state_machine.checkpoints.rows import Part, cut_window
-from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from
+from sybline.state_machine.checkpoints.rows import Part, select_window
+from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from_bytes
 
 OWN_SIZES: Final = 1 << 31  # Larger than any body size.
 _MIXED_RUNS_MIN: Final = 4  # From this many sizes on, small messages become one run with a column of sizes.
@@ -26,7 +26,7 @@ _RUNS_PER_PAGE: Final = 64
 _decoder = msgpack.Decoder(list[tuple[int, bytes]])
 
 
-def has_own_sizes(size_bytes: int) -> bool:
+def has_mixed_sizes(size_bytes: int) -> bool:
     """Return whether a run's size field indicates per-message sizes."""
     return size_bytes >= OWN_SIZES
 
@@ -79,7 +79,7 @@ class _Chunk(Paged):
         return msgpack.encode(list(zip(self.keys, map(column_bytes, self.columns), strict=True)))
 
 
-class OwnSizes:
+class PerMessageSizes:
     """The per-message sizes of mixed-size runs, keyed by each run's first message and kept until it is empty."""
 
     __slots__ = ("_chunks", "_firsts")
@@ -151,17 +151,17 @@ class OwnSizes:
 
     def load(self, pages: bytes, reader: PageReader) -> None:
         """Load the sizes from checkpoint pages. Then call `keep_only` with all messages that still use them."""
-        for number in column_from(PAGE_NUMBERS, pages):
+        for number in column_from_bytes(PAGE_NUMBERS, pages):
             chunk = _Chunk()
             for key, sizes in _decoder.decode(reader.read(number)):
-                chunk.append(key, column_from(NUMBERS, sizes))
+                chunk.append(key, column_from_bytes(NUMBERS, sizes))
             reader.adopt(chunk, number)
             self._chunks.append(chunk)
             self._firsts.append(chunk.keys[0])
 
     def window(self, turn: int) -> list[Part]:
         """Return one window of rows for the state digest; see `LongList`."""
-        return cut_window(self._chunks, (len(each.keys) for each in self._chunks), _Chunk.row, turn, are_large=True)
+        return select_window(self._chunks, (len(each.keys) for each in self._chunks), _Chunk.row, turn, are_large=True)
 
     def dump(self) -> list[tuple[int, bytes, int]]:
         """Return the contents in a canonical form, for comparing states."""

@@ -23,7 +23,7 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.owners.ownership import OwnedUser
-from sybline.state_machine.permissions.access import authorise, unlist
+from sybline.state_machine.permissions.access import authorise, remove_from_access_lists
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.queues import admin as queues
 from sybline.state_machine.queues import deletion
@@ -97,7 +97,7 @@ def decide_delete_owned_queue(state: State, meta: Meta, command: DeleteOwnedQueu
 def decide_apply_user(state: State, meta: Meta, command: ApplyUser) -> Decision:
     """Decide ApplyUser, which creates or updates a user with this owner, roles and password (M-3, M-4)."""
     rejected = _check_apply(state, command) or _check_roles(state, command)
-    rejected = rejected or identity_login.check_unbound(state, command.username, command.identities)
+    rejected = rejected or identity_login.check_identities_unbound(state, command.username, command.identities)
     if rejected is not None:
         return rejected
     roles.check_permissions(command.permissions, state.version)
@@ -109,7 +109,7 @@ def decide_apply_user(state: State, meta: Meta, command: ApplyUser) -> Decision:
             assert command.password is not None
             user = state.accounts.add_user(command.username, command.password, meta.index, state.version)
             state.outside.cut(user.name, state.now_ms)  # An earlier user of this name may have external sessions.
-        if command.password is not None and state.ownership.is_held(user.name):
+        if command.password is not None and state.ownership.is_disabled_by_restore(user.name):
             _set_password(state, meta, user, structs.replace(command, grace_ms=0))
             _enable_restored_user(state, user)
         else:
@@ -170,7 +170,9 @@ def _set_password(state: State, meta: Meta, user: User, command: ApplyUser) -> N
     is_delivered = owned is None or bool(owned.password_version)
     if owned is None or owned.epoch != user.epoch:
         is_delivered = owned is None  # An adopted user keeps its password for a while, but one set by hand is undone.
-        owned = OwnedUser(command.owner, user.epoch, meta.index, "", is_held=state.ownership.is_held(user.name))
+        owned = OwnedUser(
+            command.owner, user.epoch, meta.index, "", is_held=state.ownership.is_disabled_by_restore(user.name)
+        )
     owned = structs.replace(owned, owner=command.owner)
     if command.password is not None:
         owned = structs.replace(owned, password_version=command.password_version)
@@ -191,7 +193,7 @@ def _set_password(state: State, meta: Meta, user: User, command: ApplyUser) -> N
 
 def _enable_restored_user(state: State, user: User) -> None:
     """Enable a restored user, and end the sessions that were opened with the password of the backup (M-6)."""
-    state.ownership.end_hold(user.name)
+    state.ownership.clear_disabled_by_restore(user.name)
     login.end_all(state, user.name)
     if roles.DENY in user.roles:
         state.accounts.unassign(user, user.roles[roles.DENY], DEFAULT_VHOST, state.version)
@@ -251,7 +253,7 @@ def _decide_deletion(state: State, meta: Meta, caller: Caller, username: str) ->
         role = state.accounts.role(own_role(username))
         if role is not None and not role.user_count:
             state.accounts.remove_role(role)
-            unlist(state, ROLE_PREFIX + role.name)
+            remove_from_access_lists(state, ROLE_PREFIX + role.name)
         return Done()
 
     return change

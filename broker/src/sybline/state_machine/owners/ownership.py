@@ -57,11 +57,11 @@ class Ownership:
         if name in self.users:
             self.users.remove(name)
 
-    def is_held(self, name: str) -> bool:
+    def is_disabled_by_restore(self, name: str) -> bool:
         """Return whether a restored user is disabled until its controller applies it again."""
         return name in self.users and self.users[name].is_held
 
-    def end_hold(self, name: str) -> None:
+    def clear_disabled_by_restore(self, name: str) -> None:
         """Clear the mark that a restored user is waiting for its controller."""
         self.users.put(name, structs.replace(self.users[name], is_held=False))
 

@@ -97,7 +97,7 @@ class _Programs(dict[str, _Program]):
     def __missing__(self, expression: str) -> _Program:
         tree = parse(expression)
         # The length counts too, because the cache keeps the text.
-        weight = _SEARCH_WEIGHT + max(_weigh(tree)[0], len(expression) // _SEARCH_WEIGHT)
+        weight = _SEARCH_WEIGHT + max(_estimate_cost(tree)[0], len(expression) // _SEARCH_WEIGHT)
         _check_weight(weight, WEIGHT_MAX)
         if self._weight + weight > _CACHED_WEIGHT_MAX:
             self.clear()
@@ -110,17 +110,19 @@ class _Programs(dict[str, _Program]):
 _programs: Final = _Programs()
 
 
-def _weigh(node: Node) -> tuple[int, int]:
+def _estimate_cost(node: Node) -> tuple[int, int]:
     """Return a regex node's worst-case cost as (outside a loop, inside a loop)."""
     match node:
         case Group(branches):
-            parts = [_weigh(each) for branch in branches for each in branch] + [(1, _LOOP_WEIGHT)] * len(branches)
+            parts = [_estimate_cost(each) for branch in branches for each in branch] + [(1, _LOOP_WEIGHT)] * len(
+                branches
+            )
             return sum([once for once, _ in parts]), sum([looped for _, looped in parts])
         case Lookaround(body):
-            once, _ = _weigh(body)
+            once, _ = _estimate_cost(body)
             return 1 + once, _LOOP_WEIGHT + once
         case Repeat(body, least, most):
-            once, looped = _weigh(body)
+            once, looped = _estimate_cost(body)
             if most is None and not isinstance(body, Byte):
                 return least * once + looped, (least + 1) * looped
             count = least + 1 if most is None else most
@@ -139,10 +141,10 @@ def _build(node: Node, *, is_forward: bool) -> _Step:
         case Lookaround(body, is_ahead, is_negated):
             return partial(_look_around, _build(body, is_forward=not is_ahead), is_negated)
         case Repeat():
-            return _join(_follow, list(_build_repeat(node, is_forward=is_forward)))
+            return _join(_match_sequence, list(_build_repeat(node, is_forward=is_forward)))
         case Group(branches):
             sequences = (_build_sequence(each, is_forward=is_forward) for each in branches)
-            return _join(_choose, [_join(_follow, list(each)) for each in sequences])
+            return _join(_match_alternatives, [_join(_match_sequence, list(each)) for each in sequences])
 
 
 def _join(combine: Callable[[Sequence[_Step], int, _Subject], int], steps: Sequence[_Step]) -> _Step:
@@ -167,7 +169,7 @@ def _build_repeat(node: Repeat, *, is_forward: bool) -> Iterator[_Step]:
         build = partial(next, repeat(build()))
     yield from (build() for _ in range(node.least))
     if node.most is not None:
-        yield partial(_follow_any_prefix, [build() for _ in range(node.most - node.least)])
+        yield partial(_match_any_prefix, [build() for _ in range(node.most - node.least)])
     elif isinstance(node.body, Byte):
         yield partial(_next_bytes if is_forward else _previous_bytes, _to_table(node.body.members))
     else:
@@ -217,14 +219,14 @@ def _previous_bytes(table: bytes, at: int, subject: _Subject) -> int:
     return at
 
 
-def _follow(steps: Sequence[_Step], at: int, subject: _Subject) -> int:
+def _match_sequence(steps: Sequence[_Step], at: int, subject: _Subject) -> int:
     for step in steps:
         if not (at := step(at, subject)):
             break
     return at
 
 
-def _follow_any_prefix(steps: Sequence[_Step], at: int, subject: _Subject) -> int:
+def _match_any_prefix(steps: Sequence[_Step], at: int, subject: _Subject) -> int:
     reached = at
     for step in steps:
         if not (at := step(at, subject)):
@@ -233,7 +235,7 @@ def _follow_any_prefix(steps: Sequence[_Step], at: int, subject: _Subject) -> in
     return reached
 
 
-def _choose(steps: Sequence[_Step], at: int, subject: _Subject) -> int:
+def _match_alternatives(steps: Sequence[_Step], at: int, subject: _Subject) -> int:
     reached = 0
     for step in steps:
         reached |= step(at, subject)

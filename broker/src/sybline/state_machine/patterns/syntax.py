@@ -44,38 +44,38 @@ class Lookaround(Struct, frozen=True):
 Node: TypeAlias = Byte | Anchor | Group | Repeat | Lookaround
 
 
-def _span(first: int, last: int) -> int:
+def _byte_range_mask(first: int, last: int) -> int:
     return (2 << last) - (1 << first)
 
 
-def _spans(*ranges: bytes) -> int:
-    return sum(_span(each[0], each[-1]) for each in ranges)
+def _byte_ranges_mask(*ranges: bytes) -> int:
+    return sum(_byte_range_mask(each[0], each[-1]) for each in ranges)
 
 
-_ALL: Final = _span(0, 255)
-_NEWLINE: Final = _spans(b"\n")
+_ALL: Final = _byte_range_mask(0, 255)
+_NEWLINE: Final = _byte_ranges_mask(b"\n")
 _CASE_DISTANCE: Final = ord("a") - ord("A")
-_UPPER: Final = _spans(b"A-Z", b"\xc0-\xd6", b"\xd8-\xde")
-_ALPHA: Final = _UPPER | _UPPER << _CASE_DISTANCE | _spans(b"\xaa", b"\xb5", b"\xba", b"\xdf", b"\xff")
-_DIGIT: Final = _spans(b"0-9")
-_GRAPH: Final = _spans(b"!-~", b"\xa0-\xff")
-_SPACE: Final = _spans(b"\t-\r", b" ")
-WORD: Final = _ALPHA | _DIGIT | _spans(b"_")
+_UPPER: Final = _byte_ranges_mask(b"A-Z", b"\xc0-\xd6", b"\xd8-\xde")
+_ALPHA: Final = _UPPER | _UPPER << _CASE_DISTANCE | _byte_ranges_mask(b"\xaa", b"\xb5", b"\xba", b"\xdf", b"\xff")
+_DIGIT: Final = _byte_ranges_mask(b"0-9")
+_GRAPH: Final = _byte_ranges_mask(b"!-~", b"\xa0-\xff")
+_SPACE: Final = _byte_ranges_mask(b"\t-\r", b" ")
+WORD: Final = _ALPHA | _DIGIT | _byte_ranges_mask(b"_")
 _POSIX_CLASSES: Final = {
     "alnum": _ALPHA | _DIGIT,
     "alpha": _ALPHA,
-    "ascii": _span(0, 127),
-    "blank": _spans(b"\t", b" "),
-    "cntrl": _spans(b"\x00-\x1f", b"\x7f-\x9f"),
+    "ascii": _byte_range_mask(0, 127),
+    "blank": _byte_ranges_mask(b"\t", b" "),
+    "cntrl": _byte_ranges_mask(b"\x00-\x1f", b"\x7f-\x9f"),
     "digit": _DIGIT,
     "graph": _GRAPH,
     "lower": _ALPHA ^ _UPPER,
-    "print": _GRAPH | _spans(b" "),
+    "print": _GRAPH | _byte_ranges_mask(b" "),
     "punct": _GRAPH ^ _ALPHA ^ _DIGIT,
     "space": _SPACE,
     "upper": _UPPER,
     "word": WORD,
-    "xdigit": _spans(b"0-9", b"A-F", b"a-f"),
+    "xdigit": _byte_ranges_mask(b"0-9", b"A-F", b"a-f"),
 }
 _ESCAPES: Final = {
     "d": _DIGIT,
@@ -149,7 +149,7 @@ class _Parser:
             elif found := self._take(_ANCHOR):
                 branches[-1].append(_ANCHORS[found[0]])
             elif found := self._take(_PLAIN) or self._take(_QUOTED):
-                *first, last = (Byte(_fold(1 << ord(each), flags)) for each in found[found.lastindex or 0])
+                *first, last = (Byte(_fold_case(1 << ord(each), flags)) for each in found[found.lastindex or 0])
                 branches[-1] += *first, self._quantify(last)
             else:
                 branches[-1].append(self._quantify(self._read_atom(depth, flags)))
@@ -174,7 +174,7 @@ class _Parser:
             raise ValueError("it is malformed: a POSIX class must be inside brackets, as in [[:digit:]]")
         if self._skip("."):
             return Byte(_ALL if "s" in flags else _ALL ^ _NEWLINE)
-        return Byte(self._read_class(flags) if self._skip("[") else _fold(self._read_character(), flags))
+        return Byte(self._read_class(flags) if self._skip("[") else _fold_case(self._read_character(), flags))
 
     def _quantify(self, body: Node) -> Node:
         """Apply the quantifier that follows, if any. A lazy one matches the same names as a greedy one."""
@@ -210,8 +210,8 @@ class _Parser:
                 last = self._read_class_item(flags)
                 if last.bit_count() > 1 or last < item:
                     raise ValueError("it is malformed: a range in a character class is out of order")
-                item = _span(item.bit_length() - 1, last.bit_length() - 1)
-            members |= _fold(item, flags)
+                item = _byte_range_mask(item.bit_length() - 1, last.bit_length() - 1)
+            members |= _fold_case(item, flags)
         return _ALL ^ members if is_negated else members
 
     def _read_class_item(self, flags: frozenset[str]) -> int:
@@ -224,7 +224,7 @@ class _Parser:
         return _ALL ^ members if negation else members
 
 
-def _fold(members: int, flags: frozenset[str]) -> int:
+def _fold_case(members: int, flags: frozenset[str]) -> int:
     """Add the other case of each letter, if case is ignored."""
     if "i" not in flags:
         return members

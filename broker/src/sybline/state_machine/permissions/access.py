@@ -13,7 +13,7 @@ from sybline.state_machine.accounts.roles import DENY
 from sybline.state_machine.accounts.users import User
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.permissions.subject import GuardedOperation, Subject, Verdict
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.state import State
@@ -48,7 +48,7 @@ def decide(state: State, identity: Caller | tuple[User | None, Vhost], operation
 
 def authorise(state: State, caller: Caller, action: Action, names: Sequence[str]) -> Verdict:
     """Check the permission for a plain action."""
-    return decide(state, caller, Perform(action, names))
+    return decide(state, caller, PerformAction(action, names))
 
 
 def authenticate(state: State, caller: Caller) -> Rejected | None:
@@ -78,7 +78,7 @@ def list_entries(entries: frozenset[str] | None) -> tuple[str, ...]:
     return () if entries is None else tuple(sorted(entries)) or (NOBODY,)
 
 
-def unlist(state: State, entry: str) -> None:
+def remove_from_access_lists(state: State, entry: str) -> None:
     """Remove a deleted user or role from all access lists, so that a new one of that name inherits nothing (U-3)."""
     for queue in [q for q in state.queues.values() if entry in (q.producers or ()) or entry in (q.consumers or ())]:
         queue.changes()

@@ -9,7 +9,7 @@ from sybline import limits
 from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.expressions import matches, permissions_to_publish, required_permissions
-from sybline.state_machine.metadata.header_values import read_copies
+from sybline.state_machine.metadata.header_values import read_cc_keys
 from sybline.state_machine.permissions.actions import ANY, KEY_ACTIONS, Action
 from sybline.state_machine.permissions.subject import Subject, Verdict, destination_entity, forbidden
 from sybline.state_machine.queues.queue import Queue
@@ -22,7 +22,7 @@ _OPEN_TO_EXPRESSIONS: Final = (limits.REPLY_QUEUE_PREFIX, limits.DIRECT_REPLY_TO
 _REPLY_PREFIXES: Final = (*_OPEN_TO_EXPRESSIONS, limits.SERVER_NAMED_PREFIX)
 
 
-class Perform(Struct, gc=False):
+class PerformAction(Struct, gc=False):
     """The permission check for an action on all given names. Most administrative actions take no names."""
 
     action: Action
@@ -48,20 +48,20 @@ class Consume(Struct, gc=False):
     action: Action = Action.GET_MESSAGES
 
     def check(self, who: Subject) -> Verdict:
-        rejected, queue = Perform(self.action, (self.queue,)).check(who), who.vhost.queues.get(self.queue)
+        rejected, queue = PerformAction(self.action, (self.queue,)).check(who), who.vhost.queues.get(self.queue)
         if rejected or queue is None or queue.consumers is None:
             return rejected
-        return who.check_list(self.action, self.queue, queue.consumers)
+        return who.check_access_list(self.action, self.queue, queue.consumers)
 
 
-class EnterQueue(Struct, gc=False):
+class AddToQueue(Struct, gc=False):
     """The access list check for adding messages to a queue, as part of an action that is already allowed."""
 
     queue: str
     action: Action
 
     def check(self, who: Subject) -> Verdict:
-        return who.check_list(self.action, self.queue, who.vhost.queues[self.queue].producers)
+        return who.check_access_list(self.action, self.queue, who.vhost.queues[self.queue].producers)
 
 
 class Publish(Struct, gc=False):
@@ -74,11 +74,13 @@ class Publish(Struct, gc=False):
     route: Sequence[Queue] | None = None  # It may depend on headers that have not arrived yet.
 
     def check(self, who: Subject) -> Verdict:
-        for key in (self.key, *read_copies(self.headers)) if self.headers else (self.key,):
+        for key in (self.key, *read_cc_keys(self.headers)) if self.headers else (self.key,):
             if rejected := self._check_key(who, key):
                 return rejected
         for queue in self.route or ():
-            if queue.producers is not None and (rejected := who.check_list(self.action, queue.name, queue.producers)):
+            if queue.producers is not None and (
+                rejected := who.check_access_list(self.action, queue.name, queue.producers)
+            ):
                 return rejected
         return None
 
@@ -97,7 +99,7 @@ class Publish(Struct, gc=False):
             if rejected and not _may_use_reply_queue(who, action, entity):
                 return rejected
         if guard is not None:
-            return who.check_list(action, key, guard.producers)
+            return who.check_access_list(action, key, guard.producers)
         if who.grants.topics and (rejected := who.check_topic(action, exchange, key)):
             return rejected
         found = who.vhost.exchanges.named.get(exchange)
@@ -110,7 +112,9 @@ class DeclareReplyQueue(Struct):
     name: str
 
     def check(self, who: Subject) -> Verdict:
-        is_allowed = _is_open_reply_name(who, Action.CREATE_QUEUE, self.name) and _may_request(who, self.name)
+        is_allowed = _is_permitted_reply_name(who, Action.CREATE_QUEUE, self.name) and _may_send_requests(
+            who, self.name
+        )
         return None if is_allowed else forbidden(Action.CREATE_QUEUE, self.name)
 
 
@@ -119,25 +123,25 @@ def _may_use_reply_queue(who: Subject, action: Action, name: str) -> bool:
 
     A missing reply queue passes too, so that the user gets "not found" instead of "denied".
     """
-    if action not in _MESSAGE_ACTIONS or not _is_open_reply_name(who, action, name):
+    if action not in _MESSAGE_ACTIONS or not _is_permitted_reply_name(who, action, name):
         return False
     queue, bound = who.vhost.queues.get(name), who.vhost.routing.keys.get(name)
     may_reply = not who.grants.keys().isdisjoint(_MESSAGE_ACTIONS)
     if queue is None or queue.subscribers is None or not queue.options.exclusive:
-        is_requester = action not in KEY_ACTIONS and _may_request(who, name)
+        is_requester = action not in KEY_ACTIONS and _may_send_requests(who, name)
         return queue is None and bound is None and (is_requester or may_reply)
     if action in KEY_ACTIONS:
         return bound == (queue,) and may_reply
-    return queue.subscribers.declared_by == account_of(who.user.name) and _may_request(who, name)
+    return queue.subscribers.declared_by == account_of(who.user.name) and _may_send_requests(who, name)
 
 
-def _is_open_reply_name(who: Subject, action: Action, name: str) -> bool:
+def _is_permitted_reply_name(who: Subject, action: Action, name: str) -> bool:
     # With a slash, the name could stand for a routing key of an exchange (A-7).
     if who.state.version < versions.OPEN_REPLY_QUEUES or not name.startswith(_REPLY_PREFIXES) or "/" in name:
         return False
     return not who.role_denies(action, name) and not who.role_denies(action, ANY)
 
 
-def _may_request(who: Subject, reply_queue: str) -> bool:
+def _may_send_requests(who: Subject, reply_queue: str) -> bool:
     by_expressions = who.grants.expressions is not None and reply_queue.startswith(_OPEN_TO_EXPRESSIONS)
     return by_expressions or not who.grants.keys().isdisjoint(KEY_ACTIONS)

@@ -60,7 +60,7 @@ class See(Struct):
         if self.kind != "exchange":
             return rejected
         grant, prefix = who.grants.get(Action.ADD_ROUTING_KEY), destination_entity(self.name, "")
-        by_roles = None if grant and grant.allows_some(prefix) else rejected
+        by_roles = None if grant and grant.allows_any_with_prefix(prefix) else rejected
         return who.check(Action.ADD_ROUTING_KEY, prefix, (("read", self.name),), by_roles) and rejected
 
 
@@ -135,5 +135,7 @@ USE_POLICY_ROUTES: Final = Privilege(POLICYMAKER, lambda who: _may_use_route(who
 USE_ADMIN_ROUTES: Final = Privilege(ADMINISTRATOR, lambda who: _may_use_route(who, ADMINISTRATOR))
 CHECK_ALIVENESS: Final = Privilege(  # As in RabbitMQ, the tag `administrator` does not replace permissions here.
     "CheckAliveness",
-    lambda who: may_connect(who) or (_may_use_route(who) if who.is_monotonic else ADMINISTRATOR not in who.grants.tags),
+    lambda who: (
+        may_connect(who) or (_may_use_route(who) if who.has_monotonic_denies else ADMINISTRATOR not in who.grants.tags)
+    ),
 )

@@ -11,9 +11,9 @@ from sybline.state_machine.accounts.expressions import permissions_to_bind, requ
 from sybline.state_machine.commands import Caller, DeclareQueue
 from sybline.state_machine.permissions import privileges
 from sybline.state_machine.permissions.actions import KEY_ACTIONS, Action
-from sybline.state_machine.permissions.messages import Consume, EnterQueue, Perform, Publish
+from sybline.state_machine.permissions.messages import AddToQueue, Consume, PerformAction, Publish
 from sybline.state_machine.permissions.subject import GuardedOperation, Subject, Verdict
-from sybline.state_machine.permissions.topology import ChangeBinding, DefineQueue, SendMethod, change_policy
+from sybline.state_machine.permissions.topology import ChangeBinding, DefineQueue, SendAmqpMethod, change_policy
 from sybline.state_machine.queues.routing.exchanges import Binding
 from sybline.state_machine.vhosts.vhost import Vhost
 
@@ -29,7 +29,7 @@ GENERAL_QUESTIONS: Final[Mapping[str, GuardedOperation]] = {
 }
 
 
-class Question(Struct):
+class AccessQuery(Struct):
     """An access check, with the fields of CheckAccessRequest."""
 
     action: str
@@ -55,29 +55,29 @@ class Question(Struct):
         elif action is Action.GET_MESSAGES:
             yield Consume(name)
             if self.amqp:
-                yield Perform(Action.BATCH_ACK, (name,))
+                yield PerformAction(Action.BATCH_ACK, (name,))
         elif action is Action.CREATE_QUEUE:
             if self.amqp:
-                yield from (_declare_passively(vhost, name), SendMethod(action, required_permissions(action, name)))
+                yield from (_declare_passively(vhost, name), SendAmqpMethod(action, required_permissions(action, name)))
             if name not in vhost.queues and vhost.exchanges.find(name) is None:
                 yield DefineQueue(DeclareQueue(Caller("", b""), name, name, 0, 0, dead_letter=False))
             elif not self.amqp:
-                yield Perform(action, (name,))
+                yield PerformAction(action, (name,))
         else:
-            yield Perform(action, (name, self.target) if self.target else (name,))
+            yield PerformAction(action, (name, self.target) if self.target else (name,))
             if self.target in vhost.queues and name in vhost.queues and vhost.queues[name].history is not None:
-                yield from (Consume(name, action), EnterQueue(self.target, action))  # A replay.
+                yield from (Consume(name, action), AddToQueue(self.target, action))  # A replay.
 
     def _list_for_binding(self, vhost: Vhost, action: Action, exchange: str, key: str) -> Iterator[GuardedOperation]:
         target, queue = self.target, vhost.queues.get(self.target)
         if self.amqp and target and action is Action.ADD_ROUTING_KEY:
             yield _declare_passively(vhost, target)
-            yield SendMethod(action, permissions_to_bind(exchange or key, target), (exchange, key))
+            yield SendAmqpMethod(action, permissions_to_bind(exchange or key, target), (exchange, key))
             has_key = not exchange and queue is not None and key in queue.keys
             if has_key or Binding(exchange, key, target, queue is None) in vhost.exchanges.bindings:
                 return
         yield GENERAL_QUESTIONS[action]
-        yield ChangeBinding(action, exchange, key, target or None) if exchange else Perform(action, (target, key))
+        yield ChangeBinding(action, exchange, key, target or None) if exchange else PerformAction(action, (target, key))
 
     def _split(self, vhost: Vhost) -> tuple[str, str] | None:
         """Split `exchange/key` into its parts, unless the slash is part of a queue's name or routing key."""

@@ -73,16 +73,16 @@ class Subject(Struct, gc=False):
 
     def may(self, *actions: Action, on: str = "") -> bool:
         """Return whether any of the actions is allowed on a name, or on at least one name if it is ""."""
-        return any(self.check(each, on) is None if on else self._may_on_some_name(each) for each in actions)
+        return any(self.check(each, on) is None if on else self._is_allowed_on_any_name(each) for each in actions)
 
-    def _may_on_some_name(self, action: Action) -> bool:
+    def _is_allowed_on_any_name(self, action: Action) -> bool:
         sides = [
             getattr(self.grants.expressions, access, "") or NOTHING for access, _ in required_permissions(action, "")
         ]
         return action in self.grants or bool(sides and NOTHING not in sides and self.grants.ceiling(action))
 
     @property
-    def is_monotonic(self) -> bool:
+    def has_monotonic_denies(self) -> bool:
         """Return whether the state version has the rule that adding a deny never allows more (A-12)."""
         return self.state.version >= versions.MONOTONIC_PERMISSIONS
 
@@ -104,13 +104,13 @@ class Subject(Struct, gc=False):
     def has_role_in(self, vhost: int) -> bool:
         """Return whether the user has a role with at least one allow rule in this virtual host (A-12)."""
         roles = self.user.roles_in(vhost).values()
-        return ROOT in self.user.roles or any(each.has_allows or not self.is_monotonic for each in roles)
+        return ROOT in self.user.roles or any(each.has_allows or not self.has_monotonic_denies for each in roles)
 
     @property
     def has_role(self) -> bool:
         """Like `has_role_in`, for any virtual host."""
         roles = (role for assigned in self.user.assignments for role in assigned.values())
-        return any(each.has_allows if self.is_monotonic else each.name != DENY for each in roles)
+        return any(each.has_allows if self.has_monotonic_denies else each.name != DENY for each in roles)
 
     def check_topic(self, action: Action, exchange: str, key: str, *, with_tags: bool = True) -> Verdict:
         """Deny the key of a publish or a binding if a topic permission excludes it (A-9)."""
@@ -121,13 +121,13 @@ class Subject(Struct, gc=False):
         if found is None or found.kind != "topic":
             return None
         if isinstance(self.user, TokenUser):  # Scopes add to roles and tags, and do not restrict them.
-            counts_all = action in KEY_ACTIONS or (with_tags and self.is_monotonic)  # No tag allows a publish.
+            counts_all = action in KEY_ACTIONS or (with_tags and self.has_monotonic_denies)  # No tag allows a publish.
             grant = (self.grants if counts_all else Grants(self._rules())).get(action)
             if grant is not None and grant.permits(entity, with_patterns=True):
                 return None
         return forbidden(action, entity, f"topic {access}", key)
 
-    def check_list(self, action: Action, queue: str, entries: frozenset[str] | None) -> Verdict:
+    def check_access_list(self, action: Action, queue: str, entries: frozenset[str] | None) -> Verdict:
         """Deny an action if the queue's producer or consumer list has neither the user nor one of its roles (A-5)."""
         if entries is None or self.user.name in entries:
             return None

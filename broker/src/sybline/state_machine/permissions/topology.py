@@ -23,10 +23,10 @@ from sybline.state_machine.accounts.users import TokenUser
 from sybline.state_machine.commands import AddBinding, ConfigureQueue, DeclareQueue, RemoveBinding
 from sybline.state_machine.declared.queue_definition import TYPES
 from sybline.state_machine.permissions.actions import ADMINISTRATOR, ANY, KEY_ACTIONS, POLICYMAKER, Action
-from sybline.state_machine.permissions.messages import DeclareReplyQueue, Perform, Publish
+from sybline.state_machine.permissions.messages import DeclareReplyQueue, PerformAction, Publish
 from sybline.state_machine.permissions.privileges import may_connect
 from sybline.state_machine.permissions.subject import Subject, Verdict, destination_entity, forbidden
-from sybline.state_machine.queues.dead_lettering.dead_letter_routes import named_target
+from sybline.state_machine.queues.dead_lettering.dead_letter_routes import target_by_queue_name
 from sybline.state_machine.queues.routing import topics
 from sybline.state_machine.replies import Reason, Rejected
 
@@ -80,7 +80,7 @@ class DefineQueue(Struct):
                 return None
         by_roles = _check_target(who, exchange, key)
         may_be_name = not exchange and who.state.version >= versions.DEAD_LETTERS_BY_NAME
-        if may_be_name and named_target(who.vhost, key, kind) is not None:
+        if may_be_name and target_by_queue_name(who.vhost, key, kind) is not None:
             may_publish = any(Publish(each, BY_QUEUE_NAME, key).check(who) is None for each in KEY_ACTIONS)
             if not who.role_allows(_CREATE, "" if may_publish else key):  # Expressions alone need `read` too.
                 by_roles = forbidden(Action.SUBMIT_MESSAGE, key)
@@ -160,7 +160,7 @@ class ChangeBinding(Struct):
         return forbidden(self.action, stem) if prefix and grant.denies(stem) else None
 
 
-class SendMethod(Struct):
+class SendAmqpMethod(Struct):
     """The permission check for any AMQP declare or bind. An actual change also needs its command's permission.
 
     A user with a role may redeclare an object that it could not create, and an administrator may declare objects for an
@@ -175,7 +175,11 @@ class SendMethod(Struct):
         has_role = who.has_role_in(who.vhost.number) or who.state.version < versions.EVALUATED_PERMISSIONS
         name = self.needs[0][1]
         rejected = who.check(self.action, name, self.needs, None if has_role else forbidden(self.action, name))
-        if rejected or self.topic is None or (has_role and who.is_monotonic and isinstance(who.user, TokenUser)):
+        if (
+            rejected
+            or self.topic is None
+            or (has_role and who.has_monotonic_denies and isinstance(who.user, TokenUser))
+        ):
             return rejected
         return who.check_topic(self.action, *self.topic, with_tags=False)
 
@@ -195,6 +199,6 @@ class ManageAllQueues(Struct):
         return next((forbidden(each, ANY, *advice) for each in actions if not who.role_covers(each, "")), None)
 
 
-def change_policy(*, is_operator: bool) -> Perform | ManageAllQueues:
+def change_policy(*, is_operator: bool) -> PerformAction | ManageAllQueues:
     """Return the permission check for a policy change. Operator policies need the permission to manage the cluster."""
-    return Perform(Action.MANAGE_CLUSTER) if is_operator else ManageAllQueues(by_policy=True)
+    return PerformAction(Action.MANAGE_CLUSTER) if is_operator else ManageAllQueues(by_policy=True)

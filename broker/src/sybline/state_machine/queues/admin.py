@@ -146,7 +146,7 @@ def _attach_dead_letter_queue(state: State, queue: Queue) -> None:
         letters = state.add_queue(queue.vhost, name, declared, dead_letter_of=queue.name)
     else:
         had, own = letters.declared, StoredOptions(config, letters.options)
-        declared = had.with_own(own) if had.definitions else replace(had, own=own)
+        declared = had.with_own_options(own) if had.definitions else replace(had, own=own)
     letters.changes()
     letters.declared, letters.config, letters.source = declared, config, queue
     state.waits.wake(letters.number)
@@ -205,7 +205,7 @@ def reconfigure(state: State, queue: Queue, command: ConfigureQueue) -> Declared
     elif command.explicit:
         values = own.by_name()
         has = Declared.of(has.definition.with_options({name: values[name] for name in command.explicit}), has.original)
-    return has.with_own(own)
+    return has.with_own_options(own)
 
 
 def decide_delete_queue(state: State, meta: Meta, command: DeleteQueue) -> Decision:
@@ -260,7 +260,7 @@ def _purge_by_ids(state: State, queue: Queue, command: Purge) -> AnyReply:
     removed, parked = 0, queue.parked.messages
     for span in peeking.messages_at(queue, command.positions):
         if command.include_leased or queue.leased.at(span.key) is None:
-            removal.take_anywhere(state, queue, span)
+            removal.take_in_any_state(state, queue, span)
             removal.remove(state, queue, span, removal.PURGED)
             removed += 1
     if queue.parked.messages < parked:
@@ -277,7 +277,7 @@ def _purge_positions(state: State, queue: Queue, positions: Sequence[PositionRan
         removed += 1
     if state.version >= versions.PURGE_OF_PARKED:
         named = {each.position + number for each in positions for number in range(each.count)}
-        removed += dead_letters.purge_first(state, queue, named)
+        removed += dead_letters.purge_parked_heads(state, queue, named)
     dead_letters.on_space_freed(state, queue)
     return Moved(removed)
 
@@ -346,7 +346,7 @@ def decide_set_queue_access(state: State, meta: Meta, command: SetQueueAccess) -
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
     if max(len(command.producers), len(command.consumers)) > limits.ACCESS_LIST_ENTRIES_MAX:
         return Rejected(Reason.LIMIT, "entries of an access list", (limits.ACCESS_LIST_ENTRIES_MAX,))
-    producers, consumers = _restriction(command.producers), _restriction(command.consumers)
+    producers, consumers = _to_access_list(command.producers), _to_access_list(command.consumers)
     if (producers, consumers) == (queue.producers, queue.consumers):
         return Done(changed=False)
 
@@ -359,5 +359,5 @@ def decide_set_queue_access(state: State, meta: Meta, command: SetQueueAccess) -
     return change
 
 
-def _restriction(entries: tuple[str, ...]) -> frozenset[str] | None:
+def _to_access_list(entries: tuple[str, ...]) -> frozenset[str] | None:
     return frozenset(entries) if entries else None

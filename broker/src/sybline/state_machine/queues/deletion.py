@@ -23,7 +23,7 @@ def retire(state: State, queue: Queue, reason: str = removal.QUEUE_DELETED) -> b
             return False
         state.retired_queues += 1
         if queue.has_dead_letter_target:
-            ttl.expire_in(state, queue)
+            ttl.expire_in_queue(state, queue)
             dead_letters.unpark(state, queue, limits.MOVES_PER_COMMAND_MAX)
             dead_letters.watch(state, queue)
             has_work = queue.parked.messages or queue.surplus is not None or ttl.has_expired(state, queue)

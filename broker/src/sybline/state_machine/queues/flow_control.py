@@ -10,7 +10,7 @@ from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.key_table import END
 from sybline.state_machine.queues.structures.throttle import Throttle
-from sybline.state_machine.queues.structures.turns import GroupTurns, Sweep
+from sybline.state_machine.queues.structures.turns import GroupRoundRobin, Sweep
 from sybline.state_machine.state import State
 
 SWEPT_PER_TICK_MAX: Final = 1_000  # Rows of marks. Each takes up to 20 us.
@@ -21,7 +21,7 @@ def apply_flow_options(state: State, queue: Queue, before: QueueFeatures) -> Non
     queue.changes()
     options = queue.options
     if options.group_max_unacked != before.group_max_unacked:
-        turns = queue.turns = queue.turns or GroupTurns(queue, 0)
+        turns = queue.turns = queue.turns or GroupRoundRobin(queue, 0)
         turns.limit = options.group_max_unacked
         if queue.blocked:
             turns.sweep = Sweep(0, state.now_ms)
@@ -49,7 +49,7 @@ def _sweep(state: State, queue: Queue, budget: int) -> int:
     for key, count, _, _, number, _ in rows[:budget]:
         group = tables.groups.get(number)
         if group is not None and group.blocked and key <= group.key_at(group.slots) < key + count:
-            queue.update_turn(number, group)
+            queue.update_group_schedule(number, group)
     if len(rows) > budget:
         turns.sweep = Sweep(rows[-1][0], state.now_ms)
     else:
@@ -57,7 +57,7 @@ def _sweep(state: State, queue: Queue, budget: int) -> int:
     return len(rows)
 
 
-def _end_sweep(queue: Queue, turns: GroupTurns) -> None:
+def _end_sweep(queue: Queue, turns: GroupRoundRobin) -> None:
     turns.sweep = None
     if not turns.limit:
         queue.turns = None

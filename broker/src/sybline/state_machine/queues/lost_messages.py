@@ -66,7 +66,7 @@ def _discard(state: State, queue: Queue, command: DiscardLost) -> AnyReply:
     batch = list(islice(keys, limits.MOVES_PER_COMMAND_MAX))
     for key in batch:
         span = structs.replace(next(queue.ranges(key, key + 1)), key=key, count=1)
-        removal.take_anywhere(state, queue, span)
+        removal.take_in_any_state(state, queue, span)
         removal.remove(state, queue, span, removal.LOST)
     if batch:
         queue.parked.wake(ROUTES)

@@ -35,12 +35,12 @@ def redefine(state: State, queue: Queue, declared: Declared, caller: Caller) -> 
     matched = queue.policies
     if state.version >= versions.QUEUE_DEFINITIONS:
         matched, _ = match_policies(state.vhosts[queue.vhost].policies, queue, declared)
-    _set(state, queue, declared, matched, caller)
+    _apply_options(state, queue, declared, matched, caller)
 
 
 def refresh(state: State, queue: Queue) -> None:
     """Derive the effective options again, from the same definition and policies."""
-    _set(state, queue, queue.declared, queue.policies, _NOBODY)
+    _apply_options(state, queue, queue.declared, queue.policies, _NOBODY)
 
 
 def apply_matching_policies(state: State, queue: Queue, *, is_new: bool = False) -> int:
@@ -50,7 +50,7 @@ def apply_matching_policies(state: State, queue: Queue, *, is_new: bool = False)
     if matched == queue.policies and declared is queue.declared:
         return steps
     moved_before = state.moved_dead_letters
-    _set(state, queue, declared, matched, _NOBODY, is_new=is_new)
+    _apply_options(state, queue, declared, matched, _NOBODY, is_new=is_new)
     return steps + _CHANGE_STEPS * (1 + state.moved_dead_letters - moved_before)
 
 
@@ -70,18 +70,20 @@ def derive_effective(declared: Declared, matched: PolicyMatch) -> StoredOptions:
     """Return the options of a queue under its policies."""
     if matched == NO_MATCH:
         return declared.own
-    return StoredOptions.of(declared.under_policy(matched.definition()), dead_letters=declared.own.config.dead_letter)
+    return StoredOptions.of(
+        declared.options_under_policy(matched.definition()), dead_letters=declared.own.config.dead_letter
+    )
 
 
 def find_sources(queue: Queue) -> dict[str, str]:
     """Map each option that a policy has changed to its source: "policy" or "operator policy"."""
     stages = (NO_MATCH, PolicyMatch(queue.policies.policy), queue.policies)
-    own, by_policy, effective = (queue.declared.under_policy(each.definition()) for each in stages)
+    own, by_policy, effective = (queue.declared.options_under_policy(each.definition()) for each in stages)
     changed = (name for name, value in effective.items() if value != own[name])
     return {name: "policy" if effective[name] == by_policy[name] else "operator policy" for name in changed}
 
 
-def _set(
+def _apply_options(
     state: State,
     queue: Queue,
     declared: Declared,

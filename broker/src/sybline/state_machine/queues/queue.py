@@ -26,12 +26,12 @@ from sybline.state_machine.queues.structures.parking import ParkingPages
 from sybline.state_machine.queues.structures.runs import RunsPages
 from sybline.state_machine.queues.structures.subscribers import Subscribers, SubscribersPage
 from sybline.state_machine.queues.structures.throttle import Throttle
-from sybline.state_machine.queues.structures.turns import GroupTurns, TurnsPages
+from sybline.state_machine.queues.structures.turns import GroupRoundRobin, TurnsPages
 from sybline.state_machine.streams.history import GracePeriod, HistoryPages, StreamHistory
 from sybline.state_machine.versions import Stored, trimmed
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST, queue_key
 from sybline.state_machine.vhosts.policies import NO_MATCH, PolicyMatch
-from sybline.util.binary import column_from
+from sybline.util.binary import column_from_bytes
 
 _PageNumbers: TypeAlias = bytes  # a column
 
@@ -295,10 +295,10 @@ class Queue(QueueMessages):
     # --- checkpoints ---
     def include_in(self, capture: Capture) -> int:
         """Add the queue with all its messages to a checkpoint, and return its page number."""
-        if capture.lacks(chain((self.page,), self._pages)):
+        if capture.has_damaged_page(chain((self.page,), self._pages)):
             self.changes()
         if self.page:
-            capture.include_known(self._pages)
+            capture.include_stored_pages(self._pages)
         return capture.include(self)
 
     def encode(self, capture: Capture) -> bytes:
@@ -411,7 +411,7 @@ class Queue(QueueMessages):
         queue._load_flow_control(saved, reader)
         if saved.own_sizes:  # Skip the scan of all runs if there are no sizes.
             queue.own_sizes.load(saved.own_sizes, reader)
-            queue.own_sizes.keep_only(queue.with_own_sizes())
+            queue.own_sizes.keep_only(queue.mixed_size_ranges())
         queue.moves.load_pages(saved.moves, reader)
         queue.holdings = {consumer: Holding(due_ms) for consumer, due_ms in saved.holdings}
         for span in queue.leased:
@@ -436,22 +436,22 @@ class Queue(QueueMessages):
             *(() if saved.lanes is None else (saved.lanes.lanes, saved.lanes.rows)),
             saved.moves,
         ):
-            queue._pages.extend(column_from(PAGE_NUMBERS, column))
+            queue._pages.extend(column_from_bytes(PAGE_NUMBERS, column))
         return queue, saved.source
 
     def _load_flow_control(self, saved: QueuePage, reader: PageReader) -> None:
         self.throttle = saved.throttle
         if saved.turns is not None:
-            self.turns = GroupTurns(self, self.options.group_max_unacked)
+            self.turns = GroupRoundRobin(self, self.options.group_max_unacked)
             self.turns.load_pages(saved.turns, reader, Groups() if self.marked is None else self.marked.groups)
-            self._pages.extend(column_from(PAGE_NUMBERS, b"".join(pages for _, pages in saved.turns.lines)))
+            self._pages.extend(column_from_bytes(PAGE_NUMBERS, b"".join(pages for _, pages in saved.turns.lines)))
 
     def _load_history(self, saved: HistoryPages, reader: PageReader) -> None:
         assert self.history is not None
         self.history.load_pages(saved, reader)
         self.retained = sum([each.messages for each in saved.summaries])
         self.retained_bytes = sum([each.body_bytes for each in saved.summaries])
-        self._pages.extend(column_from(PAGE_NUMBERS, saved.segments + saved.readers))
+        self._pages.extend(column_from_bytes(PAGE_NUMBERS, saved.segments + saved.readers))
 
 
 def _decode_declared(saved: QueuePage) -> Declared:

@@ -44,7 +44,7 @@ def remove(
         state.waits.wake(queue.number)
 
 
-def take_anywhere(state: State, queue: Queue, span: MessageRange) -> None:
+def take_in_any_state(state: State, queue: Queue, span: MessageRange) -> None:
     """Remove part of a range, whatever its state. Parked messages must be retried afterwards."""
     if (leased := queue.leased.part(span.key, span.end)[1]) is not None:
         queue.end_lease(leased)

@@ -22,13 +22,13 @@ class Timers:
         self._heap: list[tuple[int, int]] = []
         self.served: dict[int, int] = {}  # When each queue with a backlog last had a turn. It is due from then on.
 
-    def _turn_of(self, queue: Queue) -> int | None:
+    def _scheduling_time_ms(self, queue: Queue) -> int | None:
         due_ms = self._due_of(queue)
         return max(due_ms, self.served.get(queue.number, due_ms)) if self.served and due_ms is not None else due_ms
 
     def arm(self, queue: Queue, due_ms: int | None = None) -> None:
         """Schedule a queue's timer for `due_ms`, or by default for the queue's own due time."""
-        due_ms = self._turn_of(queue) if due_ms is None else due_ms
+        due_ms = self._scheduling_time_ms(queue) if due_ms is None else due_ms
         if due_ms is None or due_ms >= self._armed.get(queue.number, due_ms + 1):
             return
         self._armed[queue.number] = due_ms
@@ -43,7 +43,7 @@ class Timers:
         while self._heap:
             armed_ms, number = self._heap[0]
             is_valid, queue = self._armed.get(number) == armed_ms, self._numbers.get(number)
-            if is_valid and queue is not None and self._turn_of(queue) == armed_ms:
+            if is_valid and queue is not None and self._scheduling_time_ms(queue) == armed_ms:
                 return armed_ms
             heappop(self._heap)
             if is_valid:
@@ -84,7 +84,7 @@ class Timers:
             self.arm(queue)
         return budget - left
 
-    def forget_turns(self) -> None:
+    def reset_round_robin(self) -> None:
         """Reset the round-robin order after the clock was set, so that only due times count."""
         served, self.served = self.served, {}
         for number in served:
@@ -92,7 +92,7 @@ class Timers:
 
     def check_invariants(self) -> None:
         """Raise AssertionError if a queue has pending work but no timer."""
-        dues = [due_ms for due_ms in map(self._turn_of, self._numbers.values()) if due_ms is not None]
+        dues = [due_ms for due_ms in map(self._scheduling_time_ms, self._numbers.values()) if due_ms is not None]
         assert self.next_due_ms() == min(dues, default=None), "no work is forgotten"
 
 

@@ -38,7 +38,7 @@ def expire_due(state: State) -> None:
         _expire_first(state, queue, left)
 
 
-def expire_in(state: State, queue: Queue) -> None:
+def expire_in_queue(state: State, queue: Queue) -> None:
     """Like `expire_due`, for one queue."""
     _expire(state, queue, EXPIRED_PER_ENTRY_MAX - state.expired_units)
 
@@ -55,7 +55,7 @@ def _expire_first(state: State, queue: Queue, budget: int) -> int:
     row = tables.expiries.first_due(state.timer_ms)
     assert row is not None
     key = row[0]
-    messages, units = _size_expiry_step(state, queue, key, row[1], budget)
+    messages, units = _expiry_batch_size(state, queue, key, row[1], budget)
     end = key + messages
     state.expired_units += units
     tables.expiries.remove(key, end)
@@ -75,7 +75,7 @@ def _expire_first(state: State, queue: Queue, budget: int) -> int:
     return units
 
 
-def _size_expiry_step(state: State, queue: Queue, key: int, messages: int, budget: int) -> tuple[int, int]:
+def _expiry_batch_size(state: State, queue: Queue, key: int, messages: int, budget: int) -> tuple[int, int]:
     """Return how many messages from `key` on expire in one step, and the units of work that this takes.
 
     From version 4 on, dead letters beyond the entry's move budget are parked as one range, so they do not delay later

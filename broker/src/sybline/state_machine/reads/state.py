@@ -212,9 +212,9 @@ class StateReads:
     def unknown_routing_keys(self, most: int) -> tuple[int, list[tuple[int, int]]]:
         """Return the next queue whose dead letters await routing keys, and their (order key, position) pairs."""
         number = next(iter(self._state.waits.lists[wait_lists.ROUTING_KEYS]))
-        return number, dead_letter_routes.unknown_keys(self._state, self._state.numbers[number], most)
+        return number, dead_letter_routes.parked_without_routing_data(self._state, self._state.numbers[number], most)
 
-    def has_moved(self, queue: QueueKey) -> bool:
+    def has_moved_messages(self, queue: QueueKey) -> bool:
         """Return whether a queue has messages that were delayed, dead-lettered or redriven."""
         found = self._state.queues.get(queue)
         return found is not None and len(found.moves) > 0

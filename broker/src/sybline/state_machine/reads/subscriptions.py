@@ -109,7 +109,7 @@ class SubscriptionReads:
         """Return the open connection that owns this session, directly or through one of its consumers."""
         return listing.connection_of(self._state, consumer)
 
-    def is_foreign_queue(self, queue: QueueKey, connection: Caller) -> bool:
+    def is_exclusive_to_another(self, queue: QueueKey, connection: Caller) -> bool:
         """Return whether a queue is exclusive, and belongs to anyone but this connection (F-11)."""
         found = self._state.queues.get(queue)
         own = self._state.connection_queues.get(connection.consumer, ())

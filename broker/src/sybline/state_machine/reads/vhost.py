@@ -32,7 +32,7 @@ class ListedExchange(Struct, frozen=True):
     bindings: int  # The number of bindings whose source it is.
     auto_delete: bool = False
     is_internal: bool = False
-    hashed: Mapping[str, str] = {}  # See `arguments.hashed_value`.
+    hashed: Mapping[str, str] = {}  # See `arguments.hash_source_argument`.
 
 
 class DeclaredExchange(Struct, frozen=True):
@@ -136,7 +136,7 @@ class VhostReads:
 
     def permissions_of(self, user: str) -> tuple[Permission, ...]:
         """Return the merged permissions of an existing user's roles, one per action."""
-        return listing.joined_permissions(self._state, user, self.number)
+        return listing.merged_permissions(self._state, user, self.number)
 
     # --- queues and routes ---
     def key(self, queue: str) -> QueueKey:
@@ -213,7 +213,7 @@ class VhostReads:
         Arguments are ignored if the user may not bind, because it then relies on a binding made by an administrator.
         """
         binding = Binding(command.exchange, command.routing_key, command.destination, command.to_exchange)
-        if self._vhost.exchanges.has_variant(binding, command.arguments):
+        if self._vhost.exchanges.has_binding_with_arguments(binding, command.arguments):
             return True
         is_denied = access.decide(self._state, command.caller, ChangeBinding.of(command)) is not None
         return is_denied and binding in self._vhost.exchanges.bindings
@@ -234,13 +234,13 @@ class VhostReads:
             return
         for name in self.exchange_names(exchange):
             if name >= after.exchange and exchange in ("", name):
-                own = exchanges.named[name].own_bindings()
+                own = exchanges.named[name].outgoing_bindings()
                 yield from islice(own, bisect_right(own, after), None)
 
     def bindings_from(self, exchange: str) -> tuple[Binding, ...]:
         """Return the bindings whose source is a named exchange, sorted."""
         found = self._vhost.exchanges.named.get(exchange)
-        return () if found is None else found.own_bindings()
+        return () if found is None else found.outgoing_bindings()
 
     def bindings_to(self, destination: str, *, to_exchange: bool) -> list[Binding]:
         """Return the bindings of a queue or an exchange to named exchanges, sorted."""

@@ -34,7 +34,7 @@ def decide_set_clock(state: State, _meta: Meta, command: SetClock) -> Decision:
     def change() -> AnyReply:
         state.calendar.correct(state.now_ms, command.offset_ms)
         for timers in state.timers:
-            timers.forget_turns()
+            timers.reset_round_robin()
         return Done()
 
     return change
@@ -58,7 +58,7 @@ def decide_raise_version(state: State, _meta: Meta, command: RaiseVersion) -> De
 
     def change() -> AnyReply:
         if state.version < versions.WAIT_LISTS <= command.version:
-            unparking.begin_version_4(state)
+            unparking.migrate_to_version_4(state)
         if state.version < versions.QUEUE_DEFINITIONS <= command.version:
             policy_admin.mark_all_stale(state)
         if state.version < versions.DEAD_LETTER_LANES <= command.version:

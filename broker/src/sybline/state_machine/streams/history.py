@@ -16,7 +16,7 @@ from sybline.state_machine.checkpoints.rows import Expand, Part, expand_rows
 from sybline.state_machine.declared.stored_options import QueueConfig, QueueFeatures
 from sybline.state_machine.streams.segments import IndexPage, IndexSegment, ReadAhead, Retained, Run, Summary
 from sybline.state_machine.versions import Stored
-from sybline.util.binary import column_bytes, column_from
+from sybline.util.binary import column_bytes, column_from_bytes
 
 # Retention deletes whole segments, so these are rules of apply.
 SEGMENT_RUNS: Final = 2_048
@@ -229,7 +229,7 @@ class StreamHistory:
         """Load the stream from checkpoint pages. Closed segments stay on disk if they can be read later."""
         self.next_offset, self.last_batch, self.held_at = saved.next_offset, saved.last_batch, saved.held_at
         self.readers.load(saved.readers, reader, lambda page: _readers_decoder.decode(page).items())
-        for summary, number in zip(saved.summaries, column_from(PAGE_NUMBERS, saved.segments), strict=True):
+        for summary, number in zip(saved.summaries, column_from_bytes(PAGE_NUMBERS, saved.segments), strict=True):
             is_closed = summary is not saved.summaries[-1]
             segment = IndexSegment(summary, b"" if is_closed and reader.read_later else reader.read(number))
             segment.is_closed = is_closed

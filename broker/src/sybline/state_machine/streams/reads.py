@@ -87,9 +87,9 @@ class StreamView:
         """Return the stored offset of a named reader."""
         return self._history.readers.get(name)
 
-    def is_vacant(self, reader: NamedReader, now_ms: int) -> bool:
+    def is_reader_vacant(self, reader: NamedReader, now_ms: int) -> bool:
         """Return whether a standby may take over a named reader. `now_ms` is the log time."""
-        return rules.is_vacant(self._state, reader, max(now_ms, self._state.now_ms))
+        return rules.is_reader_vacant(self._state, reader, max(now_ms, self._state.now_ms))
 
     def readers(self) -> Iterator[ReaderStats]:
         """Yield the named readers, in the order of their creation."""

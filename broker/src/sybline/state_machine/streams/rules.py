@@ -24,7 +24,7 @@ from sybline.state_machine.commands import (
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.access import authorise, decide
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Consume, EnterQueue, Perform
+from sybline.state_machine.permissions.messages import AddToQueue, Consume, PerformAction
 from sybline.state_machine.queues import options
 from sybline.state_machine.queues.dead_lettering import moving
 from sybline.state_machine.queues.leases import subscriptions
@@ -49,7 +49,7 @@ def find_stream(state: State, caller: Caller, name: str, action: Action, number:
     if stream is None or number not in (0, stream.number):
         return authorise(state, caller, action, (name,)) or Rejected(Reason.QUEUE_NOT_FOUND, name)
     is_reading = action in (Action.GET_MESSAGES, Action.REDRIVE_QUEUE)
-    if rejected := decide(state, caller, Consume(name, action) if is_reading else Perform(action, (name,))):
+    if rejected := decide(state, caller, Consume(name, action) if is_reading else PerformAction(action, (name,))):
         return rejected
     return Rejected(Reason.NOT_A_STREAM, name) if stream.history is None else stream
 
@@ -105,7 +105,7 @@ def decide_release_reader(state: State, meta: Meta, command: ReleaseReader) -> D
     return change
 
 
-def is_vacant(state: State, reader: NamedReader, now_ms: int) -> bool:
+def is_reader_vacant(state: State, reader: NamedReader, now_ms: int) -> bool:
     """Return whether a standby may take over a named reader.
 
     The active one or its member has stopped (T-13).
@@ -184,7 +184,7 @@ def decide_replay(state: State, meta: Meta, command: Replay) -> Decision:
         return history
     if (target := state.find_queue(command.caller, command.target)) is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.target)
-    if rejected := decide(state, command.caller, EnterQueue(target.name, Action.REDRIVE_QUEUE)):
+    if rejected := decide(state, command.caller, AddToQueue(target.name, Action.REDRIVE_QUEUE)):
         return rejected
     if target.history is not None:
         return Rejected(Reason.NOT_FOR_STREAMS, target.name, ("being the target of a replay",))

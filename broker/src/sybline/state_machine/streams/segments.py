@@ -14,7 +14,7 @@ from msgspec import Struct, msgpack
 from sybline.state_machine.checkpoints.pages import Capture, Paged, ReadPage
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.replies import Delivery
-from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from
+from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from_bytes
 
 _Columns = tuple["array[int]", ...]  # Of runs: the position, the messages, and the bytes of each body.
 BodyPart = tuple[int, Sequence[int], Sequence[int], Sequence[int]]  # A position, and columns of runs from there on.
@@ -79,7 +79,7 @@ class _Runs(NamedTuple):
     @classmethod
     def decode(cls, page: bytes) -> "_Runs":
         columns, dead_letters = _decoder.decode(page) if page else ([b""] * len(_CODES), {})
-        return cls._make((*map(column_from, _CODES, columns), dead_letters))
+        return cls._make((*map(column_from_bytes, _CODES, columns), dead_letters))
 
 
 class ReadAhead:

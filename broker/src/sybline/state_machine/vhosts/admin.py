@@ -51,7 +51,7 @@ def decide_delete_vhost(state: State, _meta: Meta, command: DeleteVhost) -> Deci
     def change() -> AnyReply:
         vhost.is_deleted, vhost.stale_queues = True, []
         del state.named_vhosts[vhost.name]
-        state.accounts.leave_vhost(vhost.number, state.version)
+        state.accounts.remove_vhost_permissions(vhost.number, state.version)
         state.busy_vhosts.add(vhost.number)
         return Done()
 

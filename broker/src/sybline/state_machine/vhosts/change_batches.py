@@ -54,7 +54,7 @@ def apply_batch(state: State, meta: Meta, batch: ChangeBatch, execute: Execute) 
     for part in split(batch):
         if made:
             yield
-        made += (count := _make(state, meta, part.commands, execute))
+        made += (count := _apply_changes(state, meta, part.commands, execute))
         if count < len(part.commands):
             break
     if any(map(_is_policy, batch.commands[:made])):
@@ -72,7 +72,7 @@ def _is_policy(command: BatchedChange) -> bool:
     return isinstance(command, PutPolicy | DeletePolicy)
 
 
-def _make(state: State, meta: Meta, commands: Sequence[BatchedChange], execute: Execute) -> int:
+def _apply_changes(state: State, meta: Meta, commands: Sequence[BatchedChange], execute: Execute) -> int:
     """Make changes until one is rejected, and return how many were made."""
     made = 0
     for are_policies, group in groupby(commands, _is_policy):

@@ -62,7 +62,9 @@ class PolicyMatch(NamedTuple):
 
     def definition(self) -> dict[str, Any]:
         """Return the effective definition."""
-        return policy_keys.combine(*(policy_keys.parse_valid(each.definition) if each else {} for each in self))
+        return policy_keys.combine(
+            *(policy_keys.parse_validated_definition(each.definition) if each else {} for each in self)
+        )
 
 
 NO_MATCH: Final = PolicyMatch()

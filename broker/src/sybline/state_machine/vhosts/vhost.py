@@ -79,7 +79,7 @@ class Vhost:
         `headers` is the result of `routing_headers`.
         """
         if headers and header_values.has_copies(headers):
-            return self._route_copies(exchange, routing_key, headers)
+            return self._route_with_cc(exchange, routing_key, headers)
         return self._route_key(exchange, routing_key, headers)
 
     def _route_key(self, exchange: str, routing_key: str, headers: bytes) -> tuple[Queue, ...] | None:
@@ -88,29 +88,30 @@ class Vhost:
             return () if queue is None else (queue,)
         return self.exchanges.route(exchange, routing_key, headers) if exchange else self.routing.keys.get(routing_key)
 
-    def _route_copies(self, exchange: str, routing_key: str, headers: bytes) -> tuple[Queue, ...] | None:
+    def _route_with_cc(self, exchange: str, routing_key: str, headers: bytes) -> tuple[Queue, ...] | None:
         if self.route_steps(exchange, routing_key, headers) > limits.ROUTE_STEPS_MAX:
             return ()
         routes = [
-            self._route_key(exchange, key, headers) for key in (routing_key, *self.separate_keys(exchange, headers))
+            self._route_key(exchange, key, headers)
+            for key in (routing_key, *self.separately_routed_cc_keys(exchange, headers))
         ]
         queues = {queue.number: queue for route in routes for queue in route or ()}
         return tuple(queues[number] for number in sorted(queues)) or routes[0]
 
-    def separate_keys(self, exchange: str, headers: bytes) -> list[str]:
+    def separately_routed_cc_keys(self, exchange: str, headers: bytes) -> list[str]:
         """Return the CC and BCC keys that need separate route lookups.
 
         A named exchange matches all in one pass (R-13).
         """
         is_named = exchange not in ("", BY_QUEUE_NAME)
-        return [] if is_named and self.exchanges.matches_copies else header_values.read_copies(headers)
+        return [] if is_named and self.exchanges.matches_copies else header_values.read_cc_keys(headers)
 
     def route_steps(self, exchange: str, routing_key: str, headers: bytes = b"") -> int:
         """Return the cost of a route in routing steps, which is 0 for one key of a default exchange (R-7)."""
         steps = self.exchanges.route_steps(exchange, routing_key, headers)
         if headers:
-            steps += header_values.reading_steps(headers)
-            for key in self.separate_keys(exchange, headers):
+            steps += header_values.header_decode_steps(headers)
+            for key in self.separately_routed_cc_keys(exchange, headers):
                 if steps > limits.ROUTE_STEPS_MAX:
                     break
                 steps += 1 + self.exchanges.route_steps(exchange, key, headers)

@@ -87,7 +87,7 @@ def usable_checkpoint(
             damage.append(error)
     if damage and load_state is not None:
         try:
-            with contextlib.closing(load_saved(files, path, owner, info.index)) as saved:
+            with contextlib.closing(load_saved_state(files, path, owner, info.index)) as saved:
                 load_state(saved)
         except CorruptData as error:
             raise damage[0] from error
@@ -100,7 +100,7 @@ def stale_files(info: CheckpointInfo, names: Iterable[str]) -> list[str]:
     return [name for name in names if is_checkpoint_file(name) and name not in needed]
 
 
-def load_saved(files: ReadableFiles, path: Path, owner: FileOwner, index: int) -> SavedState:
+def load_saved_state(files: ReadableFiles, path: Path, owner: FileOwner, index: int) -> SavedState:
     """Return the state in the checkpoint at an index. Its pages are read and verified when they are asked for.
 
     Raises:
@@ -206,7 +206,7 @@ class CheckpointStore:
         """
         if not self.newest.index:
             return None
-        return load_saved(self._files, self._path, self._owner, self.newest.index)
+        return load_saved_state(self._files, self._path, self._owner, self.newest.index)
 
     def read_page(self, number: int) -> bytes:
         """Return a page of the newest checkpoint.
@@ -322,7 +322,7 @@ class CheckpointStore:
             job.written.append(file.info)
 
     def _finish(self, job: CheckpointJob) -> None:
-        kept = self._rewrite_emptiest(job)
+        kept = self._compact_sparse_files(job)
         self._verify_reused(kept)
         self._finish_file(job)
         if job.written:
@@ -349,7 +349,7 @@ class CheckpointStore:
             if left <= 0:
                 break
 
-    def _rewrite_emptiest(self, job: CheckpointJob) -> list[PageFileInfo]:
+    def _compact_sparse_files(self, job: CheckpointJob) -> list[PageFileInfo]:
         """Copy the needed pages of files that are mostly unneeded. Return the old page files that stay."""
         live = set(job.capture.pages())
         before = {file.number: file for file in self.newest.files}
@@ -410,7 +410,7 @@ class CheckpointStore:
         known = {file.number for file in self.newest.files}
         self.intact = {number: pages for number, pages in self.intact.items() if number in known}
         self._indexed = {number: self._indexed[number] for number in known if number in self._indexed}
-        self._sweep()
+        self._remove_stale_files()
         return True
 
     def cancel(self, job: CheckpointJob) -> None:
@@ -429,11 +429,11 @@ class CheckpointStore:
 
         def unpin() -> None:
             self._pins.remove(pin)
-            self._sweep()
+            self._remove_stale_files()
 
         return unpin
 
-    def _sweep(self) -> None:
+    def _remove_stale_files(self) -> None:
         pinned = frozenset[str]().union(*self._pins)
         for name in self._stale:
             if name not in pinned and self._files.exists(self._path / name):

@@ -22,7 +22,7 @@ from sybline.storage.files import Files, ReadableFile, ReadableFiles, replace_fi
 from sybline.storage.identity import FileOwner
 from sybline.storage.log.records import ENTRY, PACKED, scan_records
 from sybline.storage.log.segment import HEADER_BYTES, Segment, load_header, parse_segment_name, segment_name
-from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from
+from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from_bytes
 
 MAGIC: Final = b"SYBLCOLD"
 SIDECAR_MAGIC: Final = b"SYBLINDX"
@@ -148,7 +148,7 @@ class ColdFile:
             range(base + start, base + stop) if indexes is None else [base + indexes[at] for at in range(start, stop)]
         )
 
-    def cut_at(self, index: int) -> None:
+    def truncate_from(self, index: int) -> None:
         """Remove the entries from `index` on, because later files have the ones that replaced them."""
         keep = self.count_before(index)
         if self.indexes is not None:
@@ -302,7 +302,7 @@ def load_sidecar(
         or end != _SIDECAR.size + entries * row_bytes
     ):
         return None
-    numbers = column_from(NUMBERS, data[_SIDECAR.size : end])
+    numbers = column_from_bytes(NUMBERS, data[_SIDECAR.size : end])
     indexes = None if consecutive else numbers[entries:]
     cold = ColdFile(
         path, name, its_seed, length, base, numbers[:entries], indexes, has_sidecar=True, allocated=size, weight=weight

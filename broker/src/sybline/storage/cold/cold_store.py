@@ -16,7 +16,7 @@ from typing import Final
 import structlog
 
 from sybline.storage.cold.cold_file import SIDECAR_SUFFIX, ColdFile, ColdName, LiveMessages, parse_record_file_name
-from sybline.storage.cold.rewrite import Rewrite, Thin, write_cold, write_sidecar_if_room
+from sybline.storage.cold.rewrite import Rewrite, Thin, write_cold_file, write_sidecar_if_room
 from sybline.storage.damage import Damage
 from sybline.storage.files import Files
 from sybline.storage.identity import FileOwner
@@ -264,7 +264,7 @@ class ColdStore:
     def _rewrite(self, checkpoint_index: int, thin: Thin) -> Work | None:
         if not self.has_rewrites(checkpoint_index):
             return None
-        group = next(self._groups(checkpoint_index))
+        group = next(self._compaction_groups(checkpoint_index))
         name = ColdName(group[0].name.first, group[-1].name.last, self._next_number)
         self._next_number += 1
         sources = [(file, needs) for file in group if (needs := file.needs) is not None]
@@ -273,22 +273,25 @@ class ColdStore:
 
     def has_rewrites(self, checkpoint_index: int) -> bool:
         """Return whether files should be rewritten now."""
-        return not (self._is_full or self.is_repairing) and next(self._groups(checkpoint_index), None) is not None
+        return (
+            not (self._is_full or self.is_repairing)
+            and next(self._compaction_groups(checkpoint_index), None) is not None
+        )
 
-    def _groups(self, checkpoint_index: int) -> Iterator[list[ColdFile]]:
+    def _compaction_groups(self, checkpoint_index: int) -> Iterator[list[ColdFile]]:
         """Yield adjacent files that are worth rewriting as one."""
         group: list[ColdFile] = []
         for file in self.tier:
-            if group and not (self._may_move(file, checkpoint_index) and self._fits(group, file)):
+            if group and not (self._may_compact(file, checkpoint_index) and self._fits(group, file)):
                 if self._is_worth_rewriting(group):
                     yield group
                 group = []
-            if self._may_move(file, checkpoint_index):
+            if self._may_compact(file, checkpoint_index):
                 group.append(file)
         if self._is_worth_rewriting(group):
             yield group
 
-    def _may_move(self, file: ColdFile, checkpoint_index: int) -> bool:
+    def _may_compact(self, file: ColdFile, checkpoint_index: int) -> bool:
         needs = file.needs
         return (
             needs is not None
@@ -314,7 +317,7 @@ class ColdStore:
             return False
         return len(group) >= JOIN_FILES or any(_is_mostly_dead(file) for file in group)
 
-    def is_movable(self, file: ColdFile, record_bytes: int) -> bool:
+    def is_compactable(self, file: ColdFile, record_bytes: int) -> bool:
         """Return whether a file with `record_bytes` of live data may be compacted. Only then are live runs tracked."""
         is_small = file.allocated <= self.segment_bytes * SMALL_SHARE
         return is_small or record_bytes < file.weight * REWRITE_SHARE
@@ -328,7 +331,7 @@ class ColdStore:
             self._is_full = True
             return
         self.rewrites += 1
-        result.needs = _merge_needs([needs for _, needs in rewrite.sources])
+        result.needs = _merge_live_messages([needs for _, needs in rewrite.sources])
         replaced = [file for file, _ in rewrite.sources]
         self.tier.replace(replaced, result)
         for file in replaced:
@@ -382,7 +385,9 @@ class ColdStore:
         """Return the job that writes a new file for these segments. `use_repaired` takes its result."""
         name, seed = ColdName(name.first, name.last, self._next_number), self._files.random32()
         self._next_number += 1
-        return lambda: write_cold(self._files, self._path, self._owner, name, seed, entries, compress=self._compress)
+        return lambda: write_cold_file(
+            self._files, self._path, self._owner, name, seed, entries, compress=self._compress
+        )
 
     def use_repaired(self, new: ColdFile, old: ColdFile | None) -> None:
         """Read from a repaired file from now on."""
@@ -399,7 +404,7 @@ def _is_mostly_dead(file: ColdFile) -> bool:
     return file.needs is not None and file.needs.record_bytes < file.weight * REWRITE_SHARE
 
 
-def _merge_needs(found: list[LiveMessages]) -> LiveMessages:
+def _merge_live_messages(found: list[LiveMessages]) -> LiveMessages:
     positions, counts = array(KEYS), array(NUMBERS)
     for needs in found:
         positions += needs.positions

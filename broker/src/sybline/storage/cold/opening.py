@@ -19,7 +19,7 @@ from sybline.util.binary import NUMBERS
 Rebuild = Callable[[int], ColdFile]  # verifies a segment that was not rewritten, and finds its records
 
 
-def choose_cold(
+def choose_cold_files(
     path: Path, names: Iterable[ColdName], needed: SegmentRanges
 ) -> tuple[list[ColdName], list[CorruptData]]:
     """Return the files to use for the needed segments, and an error for each gap. The other files are leftovers.
@@ -63,28 +63,28 @@ def open_tier(
     for name in names:
         try:
             with reading(path / str(name)):
-                cold.append(open_cold(files, path, owner, name, rebuild))
+                cold.append(open_cold_file(files, path, owner, name, rebuild))
         except ForeignData:
             raise
         except CorruptData as error:
             damage.append(CorruptData(path / str(name), error.offset, error.reason))
             cold.append(_open_damaged(files, path / str(name), owner, name, checkpoint))
         if not (name.number or cold[-1].has_sidecar) and cold[-1].offsets:
-            _cut_uncommitted(files, cold[-1], checkpoint)
+            _truncate_uncommitted(files, cold[-1], checkpoint)
     return cold, damage
 
 
-def _cut_uncommitted(files: ReadableFiles, cold: ColdFile, checkpoint: CheckpointInfo) -> None:
+def _truncate_uncommitted(files: ReadableFiles, cold: ColdFile, checkpoint: CheckpointInfo) -> None:
     """Drop a cold segment's trailing entries that a later leader overwrote, according to the checkpoint's history."""
     with contextlib.closing(SegmentReader(files)) as reader:
         while cold.offsets:
             last = reader.entry(cold, cold.next_index - 1)
             if checkpoint.has_in_history(last.index, last.term) is not False:
                 return
-            cold.cut_at(last.index)
+            cold.truncate_from(last.index)
 
 
-def open_cold(files: ReadableFiles, path: Path, owner: FileOwner, name: ColdName, rebuild: Rebuild) -> ColdFile:
+def open_cold_file(files: ReadableFiles, path: Path, owner: FileOwner, name: ColdName, rebuild: Rebuild) -> ColdFile:
     """Return a cold file as its sidecar describes it. Without a valid sidecar, read the whole file.
 
     Raises:
@@ -115,7 +115,7 @@ def _open_damaged(
     return find_intact(files, unread, range(checkpoint.index + 1), checkpoint)
 
 
-def cut_replaced(cold: Sequence[ColdFile], first_of_log: int) -> None:
+def truncate_replaced(cold: Sequence[ColdFile], first_of_log: int) -> None:
     """Drop the entries that a later file has replaced.
 
     A file does not record which of its entries were truncated later.
@@ -123,6 +123,6 @@ def cut_replaced(cold: Sequence[ColdFile], first_of_log: int) -> None:
     following = first_of_log
     for file in reversed(cold):
         if file.next_index > following:
-            file.cut_at(following)
+            file.truncate_from(following)
         if file.offsets:
             following = file.base

@@ -52,7 +52,9 @@ class Rewrite:
             CorruptData, OSError: the disk failed. A full disk raises nothing, and changes nothing.
         """
         try:
-            written = write_cold(files, path, owner, self.name, self.seed, self._entries(files), compress=self.compress)
+            written = write_cold_file(
+                files, path, owner, self.name, self.seed, self._entries(files), compress=self.compress
+            )
         except CorruptData as error:
             if error.is_failed_write:
                 raise
@@ -69,7 +71,7 @@ class Rewrite:
         """Yield the needed entries with their needed bodies."""
         with contextlib.closing(SegmentReader(files)) as reader:
             for source, needs in self.sources:
-                for index, runs in by_entry(needs.positions, needs.counts):
+                for index, runs in live_runs_by_entry(needs.positions, needs.counts):
                     if source.at(index) is None:
                         raise CorruptData(source.path, 0, f"entry {index} is missing, but a queue still references it")
                     entry = reader.entry(source, index)
@@ -81,7 +83,7 @@ class Rewrite:
                     yield Entry(index, entry.term, entry.kind, payload)
 
 
-def write_cold(
+def write_cold_file(
     files: Files, path: Path, owner: FileOwner, name: ColdName, seed: int, entries: Iterable[Entry], *, compress: bool
 ) -> ColdFile:
     """Write a cold file into the directory `path`, read it back, and give it its name durably.
@@ -118,7 +120,7 @@ def _write_entries(file: File, seed: int, entries: Iterable[Entry], packer: Pack
     _flush(file, at, parts)
 
 
-def by_entry(positions: Iterable[int], counts: Iterable[int]) -> Iterator[tuple[int, list[tuple[int, int]]]]:
+def live_runs_by_entry(positions: Iterable[int], counts: Iterable[int]) -> Iterator[tuple[int, list[tuple[int, int]]]]:
     """Yield the index of each needed entry, with the numbers and counts of its needed messages."""
     runs = zip(positions, counts, strict=True)
     for index, group in groupby(runs, lambda run: run[0] // limits.BATCH_MESSAGES_MAX):

@@ -13,7 +13,7 @@ from zlib_ng.zlib_ng import crc32
 
 from sybline.storage.errors import CorruptData, reading
 from sybline.storage.files import ReadableFiles
-from sybline.util.binary import NUMBERS, column_bytes, column_from
+from sybline.util.binary import NUMBERS, column_bytes, column_from_bytes
 
 NUMBER_BYTES: Final = array(NUMBERS).itemsize
 BLOCK_NUMBERS: Final = 1_024
@@ -59,7 +59,7 @@ class StoredColumn:
             data = file.read_at(offset, min(BLOCK_NUMBERS, self._stored - first) * NUMBER_BYTES)
         if crc32(data) != self._checksums[number]:
             raise CorruptData(self._path, offset, "the index is damaged")
-        return column_from(NUMBERS, data)
+        return column_from_bytes(NUMBERS, data)
 
 
 _cached_block = lru_cache(CACHED_BLOCKS)(StoredColumn.read_block)

@@ -197,16 +197,16 @@ class SalvagedGeneration:
         seed = unverified_seed(file) if header is None else header.seed
         self._previous, self.end = None, LogEnd.LOST
         if header is not None:
-            self._ends_with(EntryId(header.term_before, header.first - 1))
+            self._record_last_entry(EntryId(header.term_before, header.first - 1))
 
         def visit(kind: int, entry_kind: int, index: int, term: int, offset: int) -> None:
             if kind == ENTRY:
                 self._run_for(EntryId(term, index), path, seed, size).offsets.append(offset)
-                self._ends_with(EntryId(term, index))
+                self._record_last_entry(EntryId(term, index))
                 if entry_kind == CONFIGURATION:
                     self.configurations.append(EntryId(term, index))
             elif kind == TRUNC:
-                self._ends_with(EntryId(term, index - 1))
+                self._record_last_entry(EntryId(term, index - 1))
             elif kind == BATCH:
                 self.committed = max(self.committed, term)
 
@@ -223,7 +223,7 @@ class SalvagedGeneration:
         elif last_write is not LastWrite.COMPLETE and self.end is LogEnd.INTACT:
             self.end = LogEnd.DAMAGED if path in self.readable.unreadable else LogEnd.UNCERTAIN
 
-    def _ends_with(self, entry: EntryId) -> None:
+    def _record_last_entry(self, entry: EntryId) -> None:
         self._previous, self.end = entry, LogEnd.INTACT
         self.highest = max(self.highest, entry)
 

@@ -46,7 +46,9 @@ class OnDamage(Enum):
     FORCE = "force"  # Set it aside even then.
 
 
-def read_remains(place: DataDirectory, load_state: LoadState | None = None) -> tuple[Current, SalvagedGeneration]:
+def read_salvageable_generation(
+    place: DataDirectory, load_state: LoadState | None = None
+) -> tuple[Current, SalvagedGeneration]:
     """Return the generation in use, and what is intact in it. See `SalvagedGeneration`."""
     current = _find_generation(place)
     path = place.generation(current.generation)
@@ -120,12 +122,12 @@ class Startup:
         except CorruptData as error:
             if not self._vote.cluster_uid:  # Until the cluster has formed, even committed entries can be replaced.
                 raise
-            self._rebuild(error, *read_remains(self._place, self._load_state))
+            self._rebuild(error, *read_salvageable_generation(self._place, self._load_state))
             return verify_contents(self._place, self._load_state)
         except OSError as error:
             if error.errno not in DAMAGE_ERRORS or not self._vote.cluster_uid:
                 raise
-            current, remains = read_remains(self._place, self._load_state)
+            current, remains = read_salvageable_generation(self._place, self._load_state)
             if not (remains.readable.unreadable and remains.stored):  # The fault has passed, or is not one of sectors.
                 raise
             damage = CorruptData(min(remains.readable.unreadable), 0, f"a block cannot be read: {error.strerror}")
@@ -158,7 +160,7 @@ class Startup:
         tail = contents.recovered.index.tail
         found = classify_tail(self._files, tail)
         if found is LastWrite.DAMAGED and self._vote.cluster_uid:
-            current, remains = read_remains(self._place, self._load_state)
+            current, remains = read_salvageable_generation(self._place, self._load_state)
             if self._may_lack_entries(remains):
                 self._rebuild(CorruptData(tail.path, tail.length, "the last write is damaged"), current, remains)
                 return verify_contents(self._place, self._load_state)

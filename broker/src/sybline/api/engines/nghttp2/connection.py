@@ -14,7 +14,7 @@ import structlog
 from sybline import limits
 from sybline.api.engines.interface import AGE_JITTER, PING_STRIKES_MAX
 from sybline.api.engines.nghttp2.session import ErrorCode, Fields, Http2Session, SessionError
-from sybline.api.engines.nghttp2.shared import Shared
+from sybline.api.engines.nghttp2.shared import PortState
 from sybline.api.engines.nghttp2.stream import Stream
 from sybline.api.engines.nghttp2.wire import GrpcWire
 from sybline.util.port_slots import PortSlot
@@ -42,7 +42,7 @@ class Connection:
 
     session: Http2Session  # It exists while `_is_serving`.
 
-    def __init__(self, shared: Shared, tls: ssl.SSLContext | None, on_lost: Callable[["Connection"], None]) -> None:
+    def __init__(self, shared: PortState, tls: ssl.SSLContext | None, on_lost: Callable[["Connection"], None]) -> None:
         self.shared = shared
         self.wire = GrpcWire(self, tls, shared.lane)
         self.after_receive: list[Callable[[], None]] = []
@@ -175,7 +175,7 @@ class Connection:
     def on_stream_closed(self, stream_id: int) -> None:
         stream = self._streams.pop(stream_id, None)
         if stream is None or not stream.has_status:  # The client has reset it, or has made the library reset it.
-            self.on_overhead()
+            self.on_overhead_frame()
             self.request_flush()  # It may have been the last one after a GOAWAY.
         if stream is not None:
             stream.close()
@@ -191,7 +191,7 @@ class Connection:
                 self.session.reset(stream_id, ErrorCode.NO_ERROR)
 
     # --- floods ---
-    def on_overhead(self) -> None:
+    def on_overhead_frame(self) -> None:
         now_s = self._loop.time()
         earned = (now_s - self._overhead_s) * limits.GRPC_OVERHEAD_FRAMES_PER_S
         self._overhead_left = min(limits.GRPC_OVERHEAD_FRAMES_MAX, self._overhead_left + earned) - 1
@@ -210,14 +210,14 @@ class Connection:
         self.go_away(_GOAWAY_S)
 
     def on_settings(self) -> None:
-        self.on_overhead()
+        self.on_overhead_frame()
         if not self._is_greeted:
             self._is_greeted = True
             self._set_timer("alive", limits.GRPC_KEEPALIVE_S, self._keep_alive)
 
     def on_ping(self, payload: bytes, *, is_ack: bool) -> None:
         if is_ack:
-            self.on_overhead()
+            self.on_overhead_frame()
             if payload == _GOAWAY_PING and self._is_leaving:
                 self._reject_new_calls()
             elif payload == _KEEPALIVE_PING and not self.wire.is_blocked:

@@ -15,7 +15,7 @@ from sybline import limits
 from sybline.api.engines.nghttp2.compression import IDENTITY, too_large
 from sybline.api.engines.nghttp2.headers import StatusError
 from sybline.api.engines.nghttp2.session import INITIAL_WINDOW_BYTES, Http2Session
-from sybline.api.engines.nghttp2.shared import Shared
+from sybline.api.engines.nghttp2.shared import PortState
 from sybline.api.engines.nghttp2.wire import GrpcWire
 from sybline.util.port_slots import PortSlot
 
@@ -29,7 +29,7 @@ _COPY_BYTES_MAX: Final = 4 * limits.KIB  # Up to this size, a second copy is che
 class StreamOwner(Protocol):
     """The interface through which a call uses its connection."""
 
-    shared: Shared
+    shared: PortState
     session: Http2Session
     wire: GrpcWire
     port_slot: PortSlot
@@ -126,7 +126,7 @@ class RequestReader(ABC):
             if len(buffer) >= _PREFIX_BYTES + size or size > self._owner.shared.listener.request_bytes_max:
                 return False
         if self._owed_bytes + len(buffer) >= _CREDIT_BYTES_MIN:
-            self._grant(self._owed_bytes + len(buffer))
+            self._extend_receive_window(self._owed_bytes + len(buffer))
         return True
 
     async def _wait(self, take: Callable[[bytes], bool] | None = None) -> bool:
@@ -169,10 +169,10 @@ class RequestReader(ABC):
         del buffer[:end]
         self._owed_bytes += end
         if self._owed_bytes >= _CREDIT_BYTES_MIN and not (self._is_half_closed or self._is_ended):
-            self._grant(self._owed_bytes)
+            self._extend_receive_window(self._owed_bytes)
         return message
 
-    def _grant(self, size: int) -> None:
+    def _extend_receive_window(self, size: int) -> None:
         session = self._owner.session
         self._owed_bytes -= size
         session.consume(self._id, size)

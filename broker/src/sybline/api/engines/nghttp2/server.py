@@ -12,7 +12,7 @@ from sybline import limits
 from sybline.api.engines.interface import Listener
 from sybline.api.engines.nghttp2.connection import Connection
 from sybline.api.engines.nghttp2.library import read_version
-from sybline.api.engines.nghttp2.shared import Shared
+from sybline.api.engines.nghttp2.shared import PortState
 from sybline.util.acceptor import CLIENT_BACKLOG, EVERY_ADDRESS, Acceptor, listen
 
 log = structlog.get_logger(__name__)
@@ -26,7 +26,7 @@ class Nghttp2Engine:
     """Implements `GrpcEngine`."""
 
     name = "nghttp2"
-    _shared: Shared  # It exists after `start`.
+    _shared: PortState  # It exists after `start`.
 
     def __init__(self) -> None:
         self.version = read_version()
@@ -37,7 +37,7 @@ class Nghttp2Engine:
         self._is_stopping = asyncio.Event()
 
     async def start(self, listener: Listener) -> int:
-        self._shared = Shared(listener)
+        self._shared = PortState(listener)
         sockets = _listen_on_all(listener.host, listener.port)
         self._acceptors = [
             Acceptor(each, accepted=self._accept, failed=_log_failure, lane=self._shared.lane) for each in sockets

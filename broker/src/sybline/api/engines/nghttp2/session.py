@@ -91,7 +91,7 @@ class SessionEvents(Protocol):
 
     def on_ping(self, payload: bytes, *, is_ack: bool) -> None: ...
 
-    def on_overhead(self) -> None:
+    def on_overhead_frame(self) -> None:
         """Count a frame that carries no call data, for flood protection."""
 
 
@@ -263,18 +263,18 @@ def _on_frame(_handle: int, frame: int, session: Http2Session) -> int:
                 fits = session._fields_bytes <= limits.REFUSED_METADATA_BYTES_MAX
                 stream = session._events.on_request(stream_id, fields if fits else None)
             else:
-                session._events.on_overhead()
+                session._events.on_overhead_frame()
         if flags & _END_STREAM and stream is not None:
             stream.on_half_close()
         elif not size:
-            session._events.on_overhead()
+            session._events.on_overhead_frame()
     elif kind == _PING:
         payload = bytes(_MEMORY[frame + _PING_DATA_AT : frame + _PING_DATA_AT + size])
         session._events.on_ping(payload, is_ack=bool(flags & _ACK))
     elif kind == _SETTINGS:
         session._events.on_settings()
     elif kind != _WINDOW_UPDATE:
-        session._events.on_overhead()
+        session._events.on_overhead_frame()
     return 0
 
 

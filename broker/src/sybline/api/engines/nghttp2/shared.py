@@ -28,7 +28,7 @@ class _CallDetails(NamedTuple):
     invocation_metadata: tuple[()] = ()
 
 
-class Shared:
+class PortState:
     """The state of a port."""
 
     def __init__(self, listener: Listener) -> None:

@@ -24,7 +24,7 @@ from sybline.api.engines.nghttp2.requests import PREFIX, RequestReader
 from sybline.api.engines.nghttp2.session import ErrorCode, Fields, HeaderBlock
 from sybline.api.engines.nghttp2.shared import MethodRoute
 from sybline.util.port_slots import PortSlot
-from sybline.util.tasks import note_outcome
+from sybline.util.tasks import retrieve_exception
 
 log = structlog.get_logger(__name__)
 
@@ -273,5 +273,5 @@ class Stream(RequestReader):
 
 
 def _cancel(handler: "asyncio.Task[None]") -> None:
-    handler.add_done_callback(note_outcome)
+    handler.add_done_callback(retrieve_exception)
     handler.cancel()

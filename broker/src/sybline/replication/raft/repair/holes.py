@@ -8,7 +8,7 @@ from functools import partial
 from typing import Final
 
 from sybline import limits
-from sybline.replication.body_check import PER_ENTRY, Bodies, Slice, find_missing, list_needed
+from sybline.replication.body_check import PER_ENTRY, Bodies, Slice, find_missing, list_live_body_slices
 from sybline.replication.interface import ReplicatedState
 from sybline.replication.raft.repair.peer_copies import PeerCopies
 from sybline.replication.raft.repair.routine import Steps, in_thread
@@ -65,7 +65,7 @@ class HoleFiller:
         """Return the fetched entries, and the index at which to continue."""
         fetched: dict[int, Entry] = {}
         size, size_max = 0, min(FETCHED_BYTES_MAX, self._journal.cold.segment_bytes)
-        for needed in list_needed(self._state, entries):
+        for needed in list_live_body_slices(self._state, entries):
             with contextlib.closing(SegmentReader(self._files)) as reader:
                 missing = yield from in_thread(partial(find_missing, self._state, Slice(intact, needed), reader))
             wanted = {index: needed[index] for index in missing}

@@ -44,8 +44,8 @@ class PeerCopies:
         """
         found: dict[int, Entry | None] = dict.fromkeys(list(needed)[:ENTRIES_PER_REQUEST])
         for index in found:
-            own = (self._core.journal.recent(index), *self._salvaged(index))
-            found[index] = next((each for each in own if each and self._fits(each, needed)), None)
+            own = (self._core.journal.recent(index), *self._quarantined_copies(index))
+            found[index] = next((each for each in own if each and self._is_usable_copy(each, needed)), None)
         for peer in self._peers():
             wanted = tuple(index for index, entry in found.items() if entry is None)
             if wanted and (reply := (yield from self._ask(peer, indexes=wanted))) is not None:
@@ -61,11 +61,11 @@ class PeerCopies:
                     del found[index]
         return found
 
-    def _fits(self, entry: Entry, needed: Bodies) -> bool:
+    def _is_usable_copy(self, entry: Entry, needed: Bodies) -> bool:
         is_known = self._core.journal.checkpoints.newest.has_in_history(entry.index, entry.term)
         return bool(is_known) and not self._state.lacking(entry.payload, needed[entry.index])
 
-    def _salvaged(self, index: int) -> Iterator[Entry]:
+    def _quarantined_copies(self, index: int) -> Iterator[Entry]:
         """Yield the copies in generations that were quarantined at startup, except entries known to be overwritten."""
         journal = self._core.journal
         for entry in journal.salvage.copies(index):
@@ -74,7 +74,7 @@ class PeerCopies:
                 yield entry
 
     def _own_copy(self, index: int) -> Entry | None:
-        return self._core.journal.stored(index) or next(self._salvaged(index), None)
+        return self._core.journal.stored(index) or next(self._quarantined_copies(index), None)
 
     def _is_in_history(self, entry: Entry, reply: RepairReply) -> bool:
         """Return whether an entry matches this member's history.

@@ -14,7 +14,7 @@ import structlog
 
 from sybline import limits
 from sybline.errors import DataDamaged, FailStop
-from sybline.replication.body_check import find_missing, list_slices
+from sybline.replication.body_check import find_missing, list_cold_body_slices
 from sybline.replication.interface import LostData, ReplicatedState
 from sybline.replication.raft.checkpointing import Checkpointing
 from sybline.replication.raft.core import RaftCore
@@ -143,7 +143,7 @@ class Repairs:
         journal = self._journal
         if self._missing_pages():
             journal.damage.report_missing_page()
-        for part in list_slices(self._state, journal.cold.tier, range(1, journal.first)):
+        for part in list_cold_body_slices(self._state, journal.cold.tier, range(1, journal.first)):
             if missing := find_missing(self._state, part):
                 journal.report_hole(min(missing))
             yield from next_turn()
@@ -189,14 +189,14 @@ class Repairs:
     def _replace_hot_files(self) -> Steps[None]:
         """Write a checkpoint that replaces damaged page files, and moves damaged segments to the cold tier."""
         journal, applied, checkpoints = self._journal, self._core.applied_index, self._journal.checkpoints
-        if journal.first <= applied < journal.intact_from:  # The log must keep the entry of the checkpoint.
+        if journal.first <= applied < journal.first_intact_index:  # The log must keep the entry of the checkpoint.
             with self._attempt():
                 entries = journal.slice(applied, journal.last, journal.cold.segment_bytes)
                 if entries[-1].index == journal.last:
                     journal.roll_segment(entries)
         for info in checkpoints.damaged_page_files():
             checkpoints.intact[info.number] = yield from in_thread(partial(checkpoints.find_intact, info))
-        if 0 < journal.intact_from <= applied or checkpoints.intact:
+        if 0 < journal.first_intact_index <= applied or checkpoints.intact:
             yield from self._write_checkpoint()
 
     def _stop_if_deadlocked(self) -> Steps[None]:
@@ -207,7 +207,7 @@ class Repairs:
         core, journal, applied = self._core, self._journal, self._core.applied_index
 
         def is_free() -> bool:
-            is_waiting = core.applied_index == applied < min(journal.intact_from, journal.last)
+            is_waiting = core.applied_index == applied < min(journal.first_intact_index, journal.last)
             return not (is_waiting and core.leader == core.member and core.voting_peers)
 
         if not (yield from wait(core, DEADLOCK_ELECTIONS * core.timing.election_s, is_free)):

@@ -15,7 +15,7 @@ import structlog
 
 from sybline import limits
 from sybline.errors import DataDamaged
-from sybline.replication.body_check import find_missing, list_slices
+from sybline.replication.body_check import find_missing, list_cold_body_slices
 from sybline.replication.interface import ReplicatedState
 from sybline.replication.raft.core import RaftCore
 from sybline.replication.raft.repair.routine import Steps, in_thread, wait
@@ -88,23 +88,23 @@ class Scrubber:
         journal, progress, core = self._journal, self._progress, self._core
         end = journal.first  # Later files were checked as a part of the log.
         if self._is_hurrying:
-            yield from self._check_hot()
+            yield from self._check_hot_files()
         while journal.damage.is_suspected == self._is_hurrying:
             if core.now_s() >= self._hot_checked_s + self.interval_s:
-                yield from self._check_hot()
+                yield from self._check_hot_files()
             file = next((each for each in journal.cold.tier if each.next_index > progress.index), None)
             if file is None or file.base >= end:
                 progress.index, progress.passed_ms = 0, core.clock.wall_ms()
                 if journal.cold.tier:  # Without cold files, each start is a full pass.
                     yield from self.save()
                 return
-            yield from self._check_cold(file)
+            yield from self._check_cold_file(file)
             progress.index = file.next_index
             if core.now_s() >= self._saved_s + _SAVE_S:
                 yield from self.save()
 
     # --- checks ---
-    def _check_hot(self) -> Steps[None]:
+    def _check_hot_files(self) -> Steps[None]:
         journal = self._journal
         for path in journal.control_files():
             is_vote = path == journal.directory.vote_path
@@ -115,7 +115,7 @@ class Scrubber:
             yield from self._check_file(path, length)
         self._hot_checked_s = self._core.now_s()
 
-    def _check_cold(self, file: ColdFile) -> Steps[None]:
+    def _check_cold_file(self, file: ColdFile) -> Steps[None]:
         yield from self._check_file(file.path, file.length)
         if file.has_sidecar:
             owner = self._journal.identity.file_owner
@@ -141,7 +141,7 @@ class Scrubber:
 
     def _check_bodies(self, file: ColdFile) -> Steps[None]:
         journal, tier = self._journal, self._journal.cold.tier
-        for part in list_slices(self._state, tier, tier.region(file.base, journal.first)[1]):
+        for part in list_cold_body_slices(self._state, tier, tier.region(file.base, journal.first)[1]):
             with contextlib.closing(SegmentReader(TolerantFiles(journal.directory.files))) as reader:
                 missing = yield from in_thread(partial(find_missing, self._state, part, reader))
             if missing:

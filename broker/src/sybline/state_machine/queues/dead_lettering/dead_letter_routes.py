@@ -6,7 +6,7 @@ from typing import Final
 
 from sybline.state_machine import versions
 from sybline.state_machine.declared.queue_definition import QueueType
-from sybline.state_machine.metadata.header_values import has_copies, without_copies
+from sybline.state_machine.metadata.header_values import has_copies, without_cc_routing
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.key_table import END
 from sybline.state_machine.queues.structures.lanes import LaneRoute
@@ -16,17 +16,17 @@ from sybline.state_machine.vhosts.vhost import Vhost
 _UNREAD: Final = LaneRoute()
 
 
-def _from_log(queue: Queue, key: int) -> tuple[str | None, bytes | None]:
+def _routing_data_from_log(queue: Queue, key: int) -> tuple[str | None, bytes | None]:
     """Return the routing key and headers of a parked message that were supplied from the log."""
     return queue.found_keys.get(key) or queue.parked.route_of(key) or _UNREAD
 
 
-def follows_copies(queue: Queue, key: int) -> bool:
+def is_routed_by_cc(queue: Queue, key: int) -> bool:
     """Return whether a dead letter is also routed by its CC and BCC.
 
     It is not once its routing key was replaced (R-13).
     """
-    if not (has_copies(_from_log(queue, key)[1] or b"") and queue.options.keeps_routing_keys):
+    if not (has_copies(_routing_data_from_log(queue, key)[1] or b"") and queue.options.keeps_routing_keys):
         return False
     record = queue.moves.get(key)
     return (
@@ -47,9 +47,13 @@ def routing_key(state: State, queue: Queue, key: int) -> str | None:
         return queue.name if own is None else own
     record = queue.moves.get(key) if len(queue.moves) else None
     if record is not None and record.dead_letter_info is not None and record.dead_letter_info.route is not None:
-        return _from_log(queue, key)[0] if record.dead_letter_info.has_copies else record.dead_letter_info.route[1]
+        return (
+            _routing_data_from_log(queue, key)[0]
+            if record.dead_letter_info.has_copies
+            else record.dead_letter_info.route[1]
+        )
     if queue.moves.body_position(key) < queue.keys_kept_from:
-        return _from_log(queue, key)[0]
+        return _routing_data_from_log(queue, key)[0]
     return queue.name
 
 
@@ -58,12 +62,12 @@ def destination(state: State, queue: Queue, key: int) -> tuple[str, str, bytes] 
     exchange, name = queue.options.dead_letter_exchange, routing_key(state, queue, key)
     if name is None:
         return None
-    _, headers = _from_log(queue, key)
-    if headers and follows_copies(queue, key):
+    _, headers = _routing_data_from_log(queue, key)
+    if headers and is_routed_by_cc(queue, key):
         return exchange, name, headers
     if not state.vhosts[queue.vhost].exchanges.reads_headers(exchange, name):
         return exchange, name, b""
-    return None if headers is None else (exchange, name, without_copies(headers))
+    return None if headers is None else (exchange, name, without_cc_routing(headers))
 
 
 def lane_route(state: State, queue: Queue, key: int) -> LaneRoute | None:
@@ -96,12 +100,12 @@ def targets(state: State, queue: Queue, key: int) -> Sequence[Queue] | None:
     named = (
         None
         if exchange or state.version < versions.DEAD_LETTERS_BY_NAME
-        else named_target(vhost, name, queue.declared.type)
+        else target_by_queue_name(vhost, name, queue.declared.type)
     )
     return routed if named is None else (*routed, named)
 
 
-def named_target(vhost: Vhost, name: str, source: QueueType) -> Queue | None:
+def target_by_queue_name(vhost: Vhost, name: str, source: QueueType) -> Queue | None:
     """Return the queue called `name` if dead letters reach it by name, without a binding (state version 4 and later).
 
     This is a fallback for a routing key without bindings, unless the source queue always dead-letters by queue name.
@@ -112,7 +116,7 @@ def named_target(vhost: Vhost, name: str, source: QueueType) -> Queue | None:
     return named
 
 
-def unknown_keys(state: State, queue: Queue, most: int) -> list[tuple[int, int]]:
+def parked_without_routing_data(state: State, queue: Queue, most: int) -> list[tuple[int, int]]:
     """Return the order key and body position of the next parked messages whose routing data is only in the log."""
     keys = islice((key for parked in queue.parked.line() for key in range(parked.span.key, parked.span.end)), most)
     lacking = (key for key in keys if key in queue.found_keys or destination(state, queue, key) is None)

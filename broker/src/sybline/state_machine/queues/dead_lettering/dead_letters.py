@@ -80,10 +80,10 @@ def reroute(state: State, queue: Queue) -> None:
 
 def needs_ticks(state: State, queue: Queue) -> bool:
     """Return whether ticks must poll a queue's parked dead letters. Used only before state version 4."""
-    return queue.parked.messages > 0 and (queue.options.routes_dead_letters or has_due(state, queue))
+    return queue.parked.messages > 0 and (queue.options.routes_dead_letters or can_unpark(state, queue))
 
 
-def has_due(state: State, queue: Queue) -> bool:
+def can_unpark(state: State, queue: Queue) -> bool:
     """Return whether the first parked message of the main FIFO could move."""
     return (first := queue.parked.first()) is not None and not waits_for(state, queue, first)
 
@@ -112,7 +112,7 @@ def _advance_fifo(state: State, queue: Queue, budget: int) -> int:
     return budget - left
 
 
-def purge_first(state: State, queue: Queue, positions: Collection[int]) -> int:
+def purge_parked_heads(state: State, queue: Queue, positions: Collection[int]) -> int:
     """Remove the named dead letters at the head of a lane or of the main FIFO, and move those that they blocked."""
     routes = filter(None, (queue.parked.route_of(queue.moves.key_of(each)) for each in sorted(positions)))
     removed = 0

@@ -71,7 +71,7 @@ def _dead_letter_info(state: State, queue: Queue, span: MessageRange, key: int, 
     route, has_copies = (None, False) if earlier is None else (earlier.route, earlier.has_copies)
     if queue.options.routes_dead_letters:
         route = queue.options.dead_letter_exchange, dead_letter_routes.routing_key(state, queue, key) or ""
-        has_copies = dead_letter_routes.follows_copies(queue, key)
+        has_copies = dead_letter_routes.is_routed_by_cc(queue, key)
     failures = span.failures, span.first_failed_ms, span.last_failed_ms
     copied_to = () if earlier is None else earlier.copied_through(queue.name)
     return DeadLetterInfo(queue.name, reason, *failures, deaths, route, has_copies, copied_to)
@@ -88,7 +88,9 @@ def move(state: State, queue: Queue, span: MessageRange, reason: str, messages: 
             moved += 1
         return moved
     for key in range(span.key, span.key + messages):
-        if not move_in(state, queue, target, key, span.size_bytes, _dead_letter_info(state, queue, span, key, reason)):
+        if not move_to_target(
+            state, queue, target, key, span.size_bytes, _dead_letter_info(state, queue, span, key, reason)
+        ):
             break
         moved += 1
     if moved:
@@ -178,7 +180,7 @@ def _accepts(state: State, target: Queue, size_bytes: int) -> bool:
     return overflow.accepts_dead_letter(state, target, size_bytes)
 
 
-def move_in(
+def move_to_target(
     state: State, source: Queue, target: Queue, key: int, size_bytes: int, dead_letter_info: DeadLetterInfo | None
 ) -> bool:
     """Add a message of the source to the target's tail, or return False if it has no room. The source is unchanged.

@@ -11,7 +11,7 @@ from sybline.state_machine.permissions.access import authorise
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.queues import peeking, removal
 from sybline.state_machine.queues.dead_lettering.dead_letters import on_space_freed
-from sybline.state_machine.queues.dead_lettering.moving import move_in
+from sybline.state_machine.queues.dead_lettering.moving import move_to_target
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.replies import AnyReply, Moved, Reason, Rejected
@@ -113,7 +113,7 @@ def _first_ready(source: Queue) -> MessageRange:
 def _transfer(state: State, source: Queue, target: Queue, span: MessageRange) -> int:
     """Move ready messages from the front of a range until the target is full, and return how many."""
     moved = 0
-    while moved < span.count and move_in(state, source, target, span.key + moved, span.size_bytes, None):
+    while moved < span.count and move_to_target(state, source, target, span.key + moved, span.size_bytes, None):
         moved += 1
     if moved:
         span.count = moved

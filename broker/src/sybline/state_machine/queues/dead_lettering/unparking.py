@@ -19,7 +19,7 @@ def is_due(state: State) -> bool:
     """Return whether a tick has parked messages to process."""
     if state.version >= versions.WAIT_LISTS:
         return bool(state.waits.woken)
-    return any(dead_letters.has_due(state, queue) for queue in state.unparking.values())
+    return any(dead_letters.can_unpark(state, queue) for queue in state.unparking.values())
 
 
 def take_turns(state: State) -> None:
@@ -53,14 +53,14 @@ def poll(state: State, budget: int) -> int:
     for number in sorted(state.unparking):
         owner = state.unparking[number]
         # The room may have been taken again, and a member that restarted since does not list this queue as due.
-        if dead_letters.has_due(state, owner):
+        if dead_letters.can_unpark(state, owner):
             used += dead_letters.unpark(state, owner, budget - used)
         if not dead_letters.needs_ticks(state, owner):
             del state.unparking[number]
     return used
 
 
-def begin_version_4(state: State) -> None:
+def migrate_to_version_4(state: State) -> None:
     """Put the queues with parked messages on the wait lists, and note those that may lack routing keys."""
     state.unparking.clear()
     for queue in state.queues.values():

@@ -20,8 +20,8 @@ def fill(state: State, parts: Sequence[Part], loads: dict[Queue, Load]) -> KeyRe
     """
     if state.version < versions.BISECTED_OVERFLOW:
         return _fill_by_size(state, parts, loads)
-    prefixes = _Prefixes(parts)
-    stored, full = _find_cut(state, prefixes, loads)
+    prefixes = _PrefixSums(parts)
+    stored, full = _find_accepted_prefix(state, prefixes, loads)
     if full is None:
         return None  # There are no messages.
     added = prefixes.load(stored)
@@ -31,7 +31,7 @@ def fill(state: State, parts: Sequence[Part], loads: dict[Queue, Load]) -> KeyRe
     return KeyRejected(parts[0].run.key_number, _explain_full(full, loads[full], size_bytes), stored)
 
 
-class _Prefixes:
+class _PrefixSums:
     """Prefix sums: the load of the first N messages, for any N."""
 
     def __init__(self, parts: Sequence[Part]) -> None:
@@ -46,7 +46,7 @@ class _Prefixes:
         return self._before[at] + load_of((self._parts[at].head(rest),)) if rest else self._before[at]
 
 
-def _find_cut(state: State, prefixes: _Prefixes, loads: dict[Queue, Load]) -> tuple[int, Queue | None]:
+def _find_accepted_prefix(state: State, prefixes: _PrefixSums, loads: dict[Queue, Load]) -> tuple[int, Queue | None]:
     """Return how many leading messages all queues accept, and a queue that rejects the next one."""
 
     def max_accepted_by(queue: Queue, too_many: int) -> int:

@@ -130,7 +130,9 @@ def _plan_drop(state: State, queue: Queue, load: Load, over: int, over_bytes: in
         return None if load.scheduled else (END, load.messages, load.body_bytes)
     dropped = dropped_bytes = inspected = 0
     first_key = END
-    for span in islice(_droppable(state, queue), _INSPECTED_MAX if state.version >= versions.DEFERRED_DROPS else None):
+    for span in islice(
+        _droppable_ranges(state, queue), _INSPECTED_MAX if state.version >= versions.DEFERRED_DROPS else None
+    ):
         first_key, inspected = min(first_key, span.key), inspected + 1
         count = _count_to_drop(queue, span, over - dropped, over_bytes - dropped_bytes)
         dropped, dropped_bytes = dropped + count, dropped_bytes + queue.body_bytes(span.key, count, span.size_bytes)
@@ -177,7 +179,7 @@ def _parks_when_full(state: State, target: Queue) -> bool:
     return options.overflow == "reject"
 
 
-def _droppable(state: State, queue: Queue) -> Iterator[MessageRange]:
+def _droppable_ranges(state: State, queue: Queue) -> Iterator[MessageRange]:
     """Yield ready and blocked messages, the lowest priority first. Before version 4, blocked ones have the lowest."""
     for priority, level in zip(queue.priorities, queue.levels, strict=True):
         if state.version >= versions.DROPS_BY_PRIORITY:
@@ -234,7 +236,7 @@ def store(
 def _drop(state: State, queue: Queue, over: int, over_bytes: int, budget: int) -> int:
     """Drop excess messages and return the number of ranges dropped. Work beyond `budget` is deferred to ticks."""
     used = 0
-    while (over > 0 or over_bytes > 0) and (span := next(_droppable(state, queue), None)) is not None:
+    while (over > 0 or over_bytes > 0) and (span := next(_droppable_ranges(state, queue), None)) is not None:
         if used >= budget:
             owed = queue.surplus or Surplus(state.now_ms, 0, 0)
             queue.changes()
@@ -254,7 +256,7 @@ def drop_surplus(state: State) -> None:
 
 
 def _drop_surplus(state: State, queue: Queue, budget: int) -> int:
-    surplus, (over, over_bytes) = queue.surplus, _above_limits(queue, queue.parked.messages, queue.parked_bytes)
+    surplus, (over, over_bytes) = queue.surplus, _usage_above_limits(queue, queue.parked.messages, queue.parked_bytes)
     assert surplus is not None
     queue.changes()
     queue.surplus = None
@@ -263,17 +265,17 @@ def _drop_surplus(state: State, queue: Queue, budget: int) -> int:
     return _drop(state, queue, min(over, surplus.messages), min(over_bytes, surplus.body_bytes), budget)
 
 
-def _above_limits(queue: Queue, leaving: int, leaving_bytes: int) -> tuple[int, int]:
+def _usage_above_limits(queue: Queue, leaving: int, leaving_bytes: int) -> tuple[int, int]:
     config, (used, used_bytes) = queue.config, queue.usage
     return used - leaving - config.size, used_bytes - leaving_bytes - config.max_bytes if config.max_bytes else 0
 
 
 def _trim(state: State, queue: Queue, last_key: int) -> None:
     """Drop messages up to `last_key` from a queue that requeues have pushed above its limits."""
-    over, over_bytes = _above_limits(queue, *_outgoing_parked(state, queue))
+    over, over_bytes = _usage_above_limits(queue, *_outgoing_parked(state, queue))
     left = TRIMMED_PER_ENTRY_MAX
     while left and (over > 0 or over_bytes > 0) and state.dropped_ranges < DROPPED_PER_ENTRY_MAX:
-        span = next(_droppable(state, queue), None)
+        span = next(_droppable_ranges(state, queue), None)
         if span is None or span.key > last_key:
             return
         span.count = min(_count_to_drop(queue, span, over, over_bytes), left, last_key + 1 - span.key)

@@ -20,7 +20,7 @@ from sybline.state_machine.commands import (
 from sybline.state_machine.meta import Meta
 from sybline.state_machine.metadata.header_values import has_copies
 from sybline.state_machine.metadata.headers import HeaderColumns, HeaderRows
-from sybline.state_machine.metadata.sizes import has_own_sizes
+from sybline.state_machine.metadata.sizes import has_mixed_sizes
 from sybline.state_machine.queues.enqueue import overflow, storing
 from sybline.state_machine.queues.enqueue.overflow import Load
 from sybline.state_machine.queues.queue import Queue, count
@@ -31,7 +31,7 @@ from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.replies import KeyRejected, Reason, Rejected
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.vhost import Vhost
-from sybline.util.binary import NUMBERS, column_from
+from sybline.util.binary import NUMBERS, column_from_bytes
 
 
 class Part(NamedTuple):
@@ -116,12 +116,12 @@ def _due_times_ms(state: State, delivery_options: Iterable[DeliveryOptions]) -> 
 
 def _read_own_sizes(command: EnqueueFrame) -> "list[array[int] | None]":
     """Return each run's per-message sizes, or None for a uniform run. Raise ValueError if the frame is malformed."""
-    sizes = column_from(NUMBERS, command.sizes)
+    sizes = column_from_bytes(NUMBERS, command.sizes)
     found: list[array[int] | None] = []
     messages = total = at = 0
     for run in command.runs:
         own = None
-        if has_own_sizes(run.size_bytes):
+        if has_mixed_sizes(run.size_bytes):
             own = sizes[at : at + run.count]
             at += run.count
         if run.count <= 0 or run.size_bytes < 0 or not 0 <= run.key_number < len(command.routing_keys):
@@ -268,7 +268,7 @@ def _schedule_all(state: State, destinations: Destinations, parts: Sequence[Part
         return False
     for queue, of_queue in rows.items():
         queue.counters.published += sum([row[1] for row in of_queue])
-        storing.schedule_unmarked(state, queue, of_queue)
+        storing.schedule_delay_only(state, queue, of_queue)
     return True
 
 

@@ -12,10 +12,10 @@ from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller, Enqueue, EnqueueFrame, EnqueuePart
 from sybline.state_machine.meta import Decision, Effect, Meta
-from sybline.state_machine.metadata.header_values import read_copies
+from sybline.state_machine.metadata.header_values import read_cc_keys
 from sybline.state_machine.permissions.access import authenticate, decide
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import EnterQueue, Perform, Publish
+from sybline.state_machine.permissions.messages import AddToQueue, PerformAction, Publish
 from sybline.state_machine.queues.enqueue import overflow
 from sybline.state_machine.queues.enqueue.filling import fill
 from sybline.state_machine.queues.enqueue.overflow import NO_LOAD, Load
@@ -53,7 +53,7 @@ def decide_enqueue(state: State, meta: Meta, command: Enqueue) -> Decision:
     """Decide SubmitMessage and SubmitBatchedMessages. The first check that fails gives the error (P-1)."""
     caller = command.caller
     action = action_of(command)
-    rejected = decide(state, caller, Perform(action, command.routing_keys))
+    rejected = decide(state, caller, PerformAction(action, command.routing_keys))
     if rejected is not None:
         return rejected
     check_runs(command)
@@ -69,9 +69,9 @@ def decide_enqueue(state: State, meta: Meta, command: Enqueue) -> Decision:
     rejected = check_run_count(_count_runs(vhost, command))
     if rejected is not None:
         return rejected
-    loads = _loads(vhost, command)
+    loads = _load_per_queue(vhost, command)
     for queue in loads:
-        if queue.producers is not None and (rejected := decide(state, caller, EnterQueue(queue.name, action))):
+        if queue.producers is not None and (rejected := decide(state, caller, AddToQueue(queue.name, action))):
             return rejected
     for queue, load in loads.items():
         rejected = _queue_full_rejection(state, queue, load)
@@ -79,7 +79,9 @@ def decide_enqueue(state: State, meta: Meta, command: Enqueue) -> Decision:
             return _count_rejection(state, queue, load, rejected)
     rejected = _check_quota(vhost, sum([load.body_bytes for load in loads.values()]))
     if rejected is not None:
-        return partial(_count_full_vhost, state, {queue: load.messages for queue, load in loads.items()}, rejected)
+        return partial(
+            _count_vhost_full_rejections, state, {queue: load.messages for queue, load in loads.items()}, rejected
+        )
     return lambda: _store(state, meta, command)
 
 
@@ -112,7 +114,7 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
         skips = store_parts(state, meta, destinations, parts, first)
         reply: AnyReply = Enqueued(meta.index)
         if rejections or skips:
-            _count_full_queues(state, command, destinations, rejections)
+            _count_queue_full_rejections(state, command, destinations, rejections)
             reply = PartlyEnqueued(meta.index, (*(rejections[number] for number in sorted(rejections)), *skips))
         if has_key and not rejections:
             state.idempotency.store(user, command.idempotency_key, command.digest, meta.index, state.now_ms)
@@ -167,7 +169,7 @@ def _reject_keys(state: State, destinations: Destinations, parts: Sequence[Part]
         if rejected is not None:
             rejections[number] = KeyRejected(number, rejected)
             continue
-        if has_delays and (rejection := _cut_at_long_delay(state, of_key)) is not None:
+        if has_delays and (rejection := _reject_from_excessive_delay(state, of_key)) is not None:
             rejections[number] = rejection
         load = load_of(of_key)
         added = {queue: loads.get(queue, NO_LOAD) + load for queue in queues}
@@ -189,7 +191,7 @@ def _check_quota(vhost: Vhost, body_bytes: int) -> Rejected | None:
     )
 
 
-def _cut_at_long_delay(state: State, parts: list[Part]) -> KeyRejected | None:
+def _reject_from_excessive_delay(state: State, parts: list[Part]) -> KeyRejected | None:
     """Reject a key's runs from the first one whose delay is too long, and return that rejection (F-1).
 
     The API cannot decide this, because a resent frame must get the same rejections at any later time (T-2).
@@ -204,7 +206,7 @@ def _cut_at_long_delay(state: State, parts: list[Part]) -> KeyRejected | None:
     return None
 
 
-def _count_full_queues(
+def _count_queue_full_rejections(
     state: State, command: EnqueueFrame, destinations: Destinations, rejections: Mapping[int, KeyRejected]
 ) -> None:
     """Count the messages rejected by full queues, which shows an operator that a queue is too small."""
@@ -219,10 +221,10 @@ def _count_full_queues(
             queue.count_rejected(rejected.reason.value, messages[number] - key.stored, state.now_ms)
         elif rejected.reason is Reason.VHOST_FULL:
             queues = state.vhost_of(command.caller).route(*destinations.of(number)) or ()
-            _count_full_vhost(state, dict.fromkeys(queues, messages[number]), rejected)
+            _count_vhost_full_rejections(state, dict.fromkeys(queues, messages[number]), rejected)
 
 
-def _count_full_vhost(state: State, messages: Mapping[Queue, int], rejected: Rejected) -> Rejected:
+def _count_vhost_full_rejections(state: State, messages: Mapping[Queue, int], rejected: Rejected) -> Rejected:
     """Count rejected messages in each queue that they would have entered."""
     for queue, number in messages.items():
         queue.last_vhost_full_ms = state.now_ms
@@ -255,7 +257,7 @@ def permission_steps(state: State, caller: Caller, exchange: str, key: str, head
     grants = state.accounts.grants_of(*split_principal(caller.principal))
     if not exchange or (grants.expressions is None and not grants.topics):
         return 0
-    return sum([grants.publish_steps(exchange, each) for each in (key, *(read_copies(headers) if headers else ()))])
+    return sum([grants.publish_steps(exchange, each) for each in (key, *(read_cc_keys(headers) if headers else ()))])
 
 
 def check_run_count(runs: int) -> Rejected | None:
@@ -289,7 +291,7 @@ def _count_runs(vhost: Vhost, command: Enqueue) -> int:
     return sum(queues[run.key_number] for run in command.runs)
 
 
-def _loads(vhost: Vhost, command: Enqueue) -> dict[Queue, Load]:
+def _load_per_queue(vhost: Vhost, command: Enqueue) -> dict[Queue, Load]:
     """Return the messages that each queue would get, in the order in which the batch reaches the queues."""
     by_key: dict[int, list[Part]] = defaultdict(list)
     for run in command.runs:

@@ -75,7 +75,7 @@ def store(
     queue.account_for_added(span.key, span.count, span.size_bytes, own_sizes)
 
 
-def schedule_unmarked(state: State, queue: Queue, rows: Sequence[tuple[int, int, int, int]]) -> None:
+def schedule_delay_only(state: State, queue: Queue, rows: Sequence[tuple[int, int, int, int]]) -> None:
     """Like `store`, for (key, count, due time, size) rows of messages whose only option is a delay."""
     keys, counts, dues_ms, sizes = zip(*rows, strict=True)
     queue.mark_tables().schedule.extend(keys, counts, dues_ms, sizes, (_entered_s(state),) * len(rows))

@@ -27,7 +27,7 @@ from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.holding import Holding
 from sybline.state_machine.queues.structures.key_table import END
 from sybline.state_machine.queues.structures.ranges import ATTEMPTS_MAX, MessageRange
-from sybline.state_machine.queues.structures.turns import GroupTurns
+from sybline.state_machine.queues.structures.turns import GroupRoundRobin
 from sybline.state_machine.replies import AnyReply, Delivery, Done, Leased, Reason, Rejected, Reply
 from sybline.state_machine.state import State
 
@@ -74,7 +74,7 @@ class _Capacity:
         self.is_full = fits < count or self.messages == 0
         return fits
 
-    def take_own(self, count: int, sizes: "array[int]") -> int:
+    def take_mixed_sizes(self, count: int, sizes: "array[int]") -> int:
         """Like `take`, for messages of different sizes. The caller has already cut `sizes` to the message limit."""
         fits, needed = len(sizes), sum(sizes) + len(sizes) * _OVERHEAD_MAX
         if needed > self.bytes:
@@ -124,7 +124,7 @@ def decide_lease(state: State, command: LeaseMessages, authenticated: Caller) ->
     def change() -> AnyReply:
         if queue.options.expires_ms and not is_subscribed:
             subscriptions.note_fetch(state, queue)
-        ttl.expire_in(state, queue)
+        ttl.expire_in_queue(state, queue)
         if ttl.has_expired(state, queue):  # Ticks and further lease commands remove the rest.
             return Leased(())
         decided = _decide_leases(state, queue, command)
@@ -201,7 +201,7 @@ def _plan_renewals(
     for span in queue.leased_ranges(holding):
         if capacity.is_full:
             break
-        if _renewed_until(span, lease_ms, now_ms) <= now_ms:
+        if _renewed_deadline_ms(span, lease_ms, now_ms) <= now_ms:
             continue  # It cannot be renewed any more (L-5), so the next tick requeues it.
         _plan_range(plan.renewed, queue, span, capacity)
 
@@ -284,7 +284,7 @@ def _renew(state: State, queue: Queue, keys: list[int], lease_ms: int, *, is_end
     for key in keys:
         span = queue.leased.at(key)
         assert span is not None
-        until_ms = state.now_ms + lease_ms if is_endless else _renewed_until(span, lease_ms, state.now_ms)
+        until_ms = state.now_ms + lease_ms if is_endless else _renewed_deadline_ms(span, lease_ms, state.now_ms)
         queue.renew(span, span.count, max(span.deadline_ms, until_ms))
 
 
@@ -293,12 +293,12 @@ def _plan_range(into: list[tuple[MessageRange, int]], queue: Queue, span: Messag
     if span.size_bytes < OWN_SIZES:
         fits = capacity.take(span.count, span.size_bytes)
     else:
-        fits = capacity.take_own(span.count, queue.own_sizes.of(span.key, min(span.count, capacity.messages)))
+        fits = capacity.take_mixed_sizes(span.count, queue.own_sizes.of(span.key, min(span.count, capacity.messages)))
     if fits:
         into.append((span, fits))
 
 
-def _renewed_until(span: MessageRange, lease_ms: int, now_ms: int) -> int:
+def _renewed_deadline_ms(span: MessageRange, lease_ms: int, now_ms: int) -> int:
     return max(span.deadline_ms, min(now_ms + lease_ms, span.since_ms + limits.LEASE_RENEWAL_MS_MAX))
 
 
@@ -307,7 +307,7 @@ def _grant_leases(state: State, queue: Queue, caller: Caller, plan: _Plan, lease
     holding = holding_of(state, queue, caller.consumer, deadline_ms)
     spans: list[MessageRange] = []
     for span, messages in plan.renewed:
-        queue.renew(span, messages, _renewed_until(span, lease_ms, state.now_ms))
+        queue.renew(span, messages, _renewed_deadline_ms(span, lease_ms, state.now_ms))
         spans.append(span)
     for span, messages in plan.ready:
         span.count = messages
@@ -348,7 +348,7 @@ def _take_round_robin(queue: Queue, capacity: _Capacity, consumer: bytes, now_ms
             ungrouped = turns.ungrouped.get(priority, 0) if fresh.messages and top <= priority else END
             if top < priority or (ungrouped < END and ungrouped < next(iter(turns.lines[top]))[0]):
                 span = next(fresh.iterate())
-                if _fit(queue, span, span.count if top < priority else 1, capacity):
+                if _trim_to_capacity(queue, span, span.count if top < priority else 1, capacity):
                     fresh.remove(span.key, span.count)
                     turns.end_ungrouped_turn(priority)
                     yield span
@@ -359,7 +359,7 @@ def _take_round_robin(queue: Queue, capacity: _Capacity, consumer: bytes, now_ms
 
 
 def _take_from_next_groups(
-    queue: Queue, turns: GroupTurns, priority: int, before: int, capacity: _Capacity
+    queue: Queue, turns: GroupRoundRobin, priority: int, before: int, capacity: _Capacity
 ) -> MessageRange | None:
     """Take messages from the next groups in round-robin order, up to the position `before`, within one range."""
     tables, line, limit = queue.mark_tables(), turns.lines[priority], turns.limit or 1
@@ -382,13 +382,13 @@ def _take_from_next_groups(
                 break
             numbers.append(number)
         messages = len(numbers)
-    if not _fit(queue, span, messages, capacity):
+    if not _trim_to_capacity(queue, span, messages, capacity):
         return None
     queue.take_turns(numbers[: span.count], span)
     return span
 
 
-def _fit(queue: Queue, span: MessageRange, messages: int, capacity: _Capacity) -> bool:
+def _trim_to_capacity(queue: Queue, span: MessageRange, messages: int, capacity: _Capacity) -> bool:
     """Shorten `span` to at most `messages` that fit into the response, and return whether any fit."""
     fitting: list[tuple[MessageRange, int]] = []
     span.count = messages
@@ -415,7 +415,7 @@ def _grant(
 
 def transfer(state: State, queue: Queue, spans: list[MessageRange], consumer: bytes, lease_ms: int) -> Leased:
     """Give leases another holder, and renew them. That does not count as a delivery, and they keep their age (L-5)."""
-    deadlines = [_renewed_until(span, lease_ms, state.now_ms) for span in spans]
+    deadlines = [_renewed_deadline_ms(span, lease_ms, state.now_ms) for span in spans]
     holding = holding_of(state, queue, consumer, min(deadlines))
     for span, deadline_ms in zip(spans, deadlines, strict=True):
         queue.end_lease(span)

@@ -126,12 +126,12 @@ def _end(state: State, consumer: bytes) -> None:
     subscribers = _subscribers(queue)
     subscribers.remove(consumer)
     if not subscribers.line and (queue.options.auto_delete or _has_one_subscription(queue)):
-        _retire(state, queue, removal.QUEUE_DELETED)
+        _delete_temporary_queue(state, queue, removal.QUEUE_DELETED)
     elif not subscribers.line:
         note_use(state, queue)
 
 
-def _retire(state: State, queue: Queue, reason: str) -> None:
+def _delete_temporary_queue(state: State, queue: Queue, reason: str) -> None:
     if not deletion.retire(state, queue, reason):
         queue.changes()
         _subscribers(queue).idle_until_ms = state.now_ms + 1
@@ -224,7 +224,9 @@ def expire(state: State) -> None:
         elif _is_in_use(state, queue):
             note_use(state, queue)
         else:
-            _retire(state, queue, removal.QUEUE_EXPIRED if queue.options.expires_ms else removal.QUEUE_DELETED)
+            _delete_temporary_queue(
+                state, queue, removal.QUEUE_EXPIRED if queue.options.expires_ms else removal.QUEUE_DELETED
+            )
 
 
 def _is_in_use(state: State, queue: Queue) -> bool:

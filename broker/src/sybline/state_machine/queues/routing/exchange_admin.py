@@ -127,7 +127,7 @@ def decide_add_binding(state: State, _meta: Meta, command: AddBinding) -> Decisi
     if isinstance(binding, Rejected):
         return binding
     exchanges = state.vhost_of(command.caller).exchanges
-    if exchanges.has_variant(binding, command.arguments):
+    if exchanges.has_binding_with_arguments(binding, command.arguments):
         return _ALREADY
     exchange = exchanges.find(binding.exchange)
     assert exchange is not None
@@ -138,7 +138,7 @@ def decide_add_binding(state: State, _meta: Meta, command: AddBinding) -> Decisi
             return Rejected(Reason.LIMIT, "bindings that differ only in arguments", (limits.BINDING_VARIANTS_MAX,))
         variants = (*known, command.arguments)
         return shares.BINDINGS.check(state, command.caller) or _as_effect(
-            partial(exchanges.set_variants, binding, variants)
+            partial(exchanges.set_binding_arguments, binding, variants)
         )
     rejected = _check_limits(state, command.caller, exchange, binding.routing_key)
     variants = (command.arguments,) if state.version >= versions.BINDING_ARGUMENTS else UNKNOWN_ARGUMENTS
@@ -182,5 +182,5 @@ def decide_remove_binding(state: State, _meta: Meta, command: RemoveBinding) -> 
         if removed not in known:
             return _ALREADY
         if left := tuple(each for each in known if each != removed):
-            return _as_effect(partial(exchanges.set_variants, binding, left))
+            return _as_effect(partial(exchanges.set_binding_arguments, binding, left))
     return _as_effect(partial(exchanges.unbind, binding))

@@ -15,9 +15,9 @@ from sybline.exchange_kinds import FIRST_PREDECLARED, PREDECLARED, ExchangeKind
 from sybline.state_machine import versions
 from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
 from sybline.state_machine.checkpoints.rows import Expand, expand_rows
-from sybline.state_machine.declared.arguments import HASH_HEADER, HASH_PROPERTY, hashed_value
+from sybline.state_machine.declared.arguments import HASH_HEADER, HASH_PROPERTY, hash_source_argument
 from sybline.state_machine.declared.declarations import read_declaration
-from sybline.state_machine.metadata.header_values import read_copies, read_values
+from sybline.state_machine.metadata.header_values import read_cc_keys, read_values
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.routing import topics
 from sybline.state_machine.queues.routing.matching import HeaderRule, choose_by_hash
@@ -103,7 +103,9 @@ class Exchange:
         self.kind = kind
         self.alternate = alternate  # It may name an exchange that does not exist.
         self.bindings = 0
-        self.hashed = hashed_value(kind, read_declaration(traits.declaration)) if kind == "consistent_hash" else {}
+        self.hashed = (
+            hash_source_argument(kind, read_declaration(traits.declaration)) if kind == "consistent_hash" else {}
+        )
         # By `index_key`. Only a headers exchange has rules, one for each of the arguments of a binding.
         self.keys: dict[str, dict[Binding, tuple[HeaderRule, ...]]] = {}
         self.patterns = topics.TopicTrie()  # the keys that have wildcards
@@ -168,7 +170,7 @@ class Exchange:
         found, steps = choose_by_hash(routing_key, candidates)
         return found, _EXCHANGE_STEPS + steps
 
-    def own_bindings(self) -> tuple[Binding, ...]:
+    def outgoing_bindings(self) -> tuple[Binding, ...]:
         """Return the bindings that have this exchange as their source, sorted."""
         if self.sorted is None:
             self.sorted = tuple(sorted(binding for bindings in self.keys.values() for binding in bindings))
@@ -272,7 +274,7 @@ class Exchanges:
         visited = {first}
         waiting = [first]
         steps, reads_headers = 0, False
-        copies = read_copies(headers) if self.matches_copies else ()
+        copies = read_cc_keys(headers) if self.matches_copies else ()
         while waiting:
             exchange = self.find(waiting.pop())
             assert exchange is not None
@@ -307,7 +309,7 @@ class Exchanges:
         """Return the bindings of a queue or an exchange to named exchanges, sorted."""
         return sorted(self._incoming.get((destination, to_exchange), ()))
 
-    def has_variant(self, binding: Binding, arguments: bytes) -> bool:
+    def has_binding_with_arguments(self, binding: Binding, arguments: bytes) -> bool:
         """Return whether a binding exists with these arguments. Unknown stored arguments are treated as empty."""
         known = self.bindings.get(binding) or ()
         return arguments in known or (not arguments and None in known)
@@ -333,7 +335,7 @@ class Exchanges:
         doomed = [name]
         while doomed:
             exchange = self.named[doomed.pop()]
-            for binding in exchange.own_bindings():
+            for binding in exchange.outgoing_bindings():
                 self._unindex(binding)
             for binding in self.bindings_to(exchange.name, to_exchange=True):
                 if self._unindex(binding, now_ms):
@@ -353,7 +355,7 @@ class Exchanges:
         self._index(binding)
         self.clear_cache()
 
-    def set_variants(self, binding: Binding, variants: Variants) -> None:
+    def set_binding_arguments(self, binding: Binding, variants: Variants) -> None:
         """Change the arguments of a binding that exists."""
         self.variants += len(variants) - len(self.bindings[binding])
         self.bindings.put(binding, variants)

@@ -5,8 +5,8 @@ from typing import Final, Literal, NamedTuple, TypeAlias
 
 from sybline import limits
 from sybline.exchange_kinds import BY_QUEUE_NAME
-from sybline.state_machine.metadata.header_values import read_copies, without_copies
-from sybline.state_machine.queues.dead_lettering.dead_letter_routes import named_target
+from sybline.state_machine.metadata.header_values import read_cc_keys, without_cc_routing
+from sybline.state_machine.queues.dead_lettering.dead_letter_routes import target_by_queue_name
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.vhosts.vhost import Vhost
 
@@ -51,7 +51,7 @@ class _Tracer:
 
     def publish(self, hop: Hop, headers: bytes, source: Queue | None = None) -> Iterator[Hop]:
         """Yield the route of a message, or of a dead letter of `source`."""
-        for key in dict.fromkeys((hop.key, *self._vhost.separate_keys(hop.name, headers))):
+        for key in dict.fromkeys((hop.key, *self._vhost.separately_routed_cc_keys(hop.name, headers))):
             yield from self._publish_key(hop._replace(key=key), _Message(hop.key, headers), source)
 
     def _publish_key(self, hop: Hop, message: _Message, source: Queue | None) -> Iterator[Hop]:
@@ -59,7 +59,7 @@ class _Tracer:
         if hop.name in ("", BY_QUEUE_NAME):
             queues = vhost.route(hop.name, hop.key) or ()
             if source is not None and not hop.name:
-                named = named_target(vhost, hop.key, source.declared.type)
+                named = target_by_queue_name(vhost, hop.key, source.declared.type)
                 queues = queues if named is None else (*queues, named)
             yield hop._replace(remark="" if queues else "no_match")
             for queue in queues:
@@ -78,7 +78,7 @@ class _Tracer:
             yield hop._replace(remark="missing" if exchange is None else "repeated")
             return
         visited.add(hop.name)
-        copies = read_copies(message.headers) if self._vhost.exchanges.matches_copies else ()
+        copies = read_cc_keys(message.headers) if self._vhost.exchanges.matches_copies else ()
         bindings = sorted(set(exchange.match(*message, copies)[0]))
         yield hop._replace(remark="" if bindings else "no_match")
         for binding in bindings:
@@ -103,7 +103,7 @@ class _Tracer:
         elif features.routes_dead_letters:
             key = message.key if features.keeps_routing_keys else features.dead_letter_routing_key
             keeps_copies = features.keeps_routing_keys and self._vhost.exchanges.matches_copies
-            headers = message.headers if keeps_copies else without_copies(message.headers)
+            headers = message.headers if keeps_copies else without_cc_routing(message.headers)
             yield from self.publish(
                 Hop(hop.depth + 1, "dead_letters", key, features.dead_letter_exchange), headers, queue
             )

@@ -26,8 +26,8 @@ class MessageGroup(Struct, gc=False):
 
     keys: bytearray  # Ascending. Unlike an array, a bytearray drops its front in constant time.
     slots: int = 0
-    ticket: int = 0  # Its place in a line of `GroupTurns`, or 0 if it is in none.
-    deliverable: int = 0  # Its part of `GroupTurns.deliverable`.
+    ticket: int = 0  # Its place in a line of `GroupRoundRobin`, or 0 if it is in none.
+    deliverable: int = 0  # Its part of `GroupRoundRobin.deliverable`.
 
     @property
     def blocked(self) -> int:

@@ -15,8 +15,8 @@ from msgspec import msgpack
 
 from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader
-from sybline.state_machine.checkpoints.rows import Part, cut_window
-from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from
+from sybline.state_machine.checkpoints.rows import Part, select_window
+from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from_bytes
 
 CHUNK_ROWS: Final = 256  # A timetable scans a chunk for each row that is due, so chunks are small.
 OBJECTS: Final = "O"  # The type code of a column of strings or None. The others are those of `array`.
@@ -201,7 +201,7 @@ class KeyTable:
     def window(self, turn: int) -> list[Part]:
         """Return one window of rows for the state digest; see `LongList`."""
         lengths = (len(each.columns[0]) for each in self._chunks)
-        return cut_window(self._chunks, lengths, lambda chunk, at: [column[at] for column in chunk.columns], turn)
+        return select_window(self._chunks, lengths, lambda chunk, at: [column[at] for column in chunk.columns], turn)
 
     def capture(self, capture: Capture) -> bytes:
         """Add all rows to a checkpoint, and return their page numbers."""
@@ -209,9 +209,9 @@ class KeyTable:
 
     def load_pages(self, pages: bytes, reader: PageReader) -> None:
         """Fill this empty table from checkpoint pages."""
-        for number in column_from(PAGE_NUMBERS, pages):
+        for number in column_from_bytes(PAGE_NUMBERS, pages):
             stored = zip(self._codes, msgpack.decode(reader.read(number)), strict=True)
-            columns = [each if code == OBJECTS else column_from(code, each) for code, each in stored]
+            columns = [each if code == OBJECTS else column_from_bytes(code, each) for code, each in stored]
             self._insert_chunk(len(self._chunks), columns)
             reader.adopt(self._chunks[-1], number)
             self.messages += sum(columns[1])

@@ -13,7 +13,7 @@ from operator import attrgetter, mul
 from typing import Final, NamedTuple
 
 from sybline.state_machine.checkpoints.pages import Paged
-from sybline.state_machine.metadata.sizes import OWN_SIZES, OwnSizes
+from sybline.state_machine.metadata.sizes import OWN_SIZES, PerMessageSizes
 from sybline.state_machine.queues.structures.delays import DelayedRanges
 from sybline.state_machine.queues.structures.groups import Groups, MessageGroup
 from sybline.state_machine.queues.structures.holding import Holding
@@ -23,7 +23,7 @@ from sybline.state_machine.queues.structures.moves import MoveRecords
 from sybline.state_machine.queues.structures.parking import Parked, Parking
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
 from sybline.state_machine.queues.structures.runs import Runs
-from sybline.state_machine.queues.structures.turns import GroupTurns
+from sybline.state_machine.queues.structures.turns import GroupRoundRobin
 from sybline.state_machine.streams.history import StreamHistory
 
 SECOND_MAX: Final = (1 << 32) - 1
@@ -97,8 +97,8 @@ class QueueMessages(Paged):
         self.parked = Parking(self)
         self.parked_bytes = 0  # It is derived, and not checkpointed.
         self.marked: MarkTables | None = None
-        self.turns: GroupTurns | None = None  # Only with `group_max_unacked`.
-        self.own_sizes = OwnSizes()  # The sizes of messages in runs with mixed sizes.
+        self.turns: GroupRoundRobin | None = None  # Only with `group_max_unacked`.
+        self.own_sizes = PerMessageSizes()  # The sizes of messages in runs with mixed sizes.
         self.moves = MoveRecords(self)
         self.history: StreamHistory | None = (
             None  # Only a stream has one. Its other lists are empty, except the schedule.
@@ -205,7 +205,7 @@ class QueueMessages(Paged):
         if self.marked is not None:
             yield from self.marked.scheduled(key, end)
 
-    def with_own_sizes(self) -> Iterator[tuple[int, int]]:
+    def mixed_size_ranges(self) -> Iterator[tuple[int, int]]:
         """Yield (first key, count) for each range that stores per-message sizes in `own_sizes`."""
         return ((span.key, span.count) for span in self.ranges() if span.size_bytes >= OWN_SIZES)
 
@@ -313,7 +313,7 @@ class QueueMessages(Paged):
             tables.blocked.add(rest)
             self._index_blocked(tables, rest)
         if self.turns is not None:
-            self.update_turn(marks.group, group)
+            self.update_group_schedule(marks.group, group)
 
     def append_to_groups(self, span: MessageRange, numbers: Sequence[int]) -> None:
         """Like `append_ready` with round-robin groups. `numbers` gives the group of each message."""
@@ -329,12 +329,12 @@ class QueueMessages(Paged):
             if new:
                 turns.schedule_new_groups(new, priority)
                 new = {}
-            self.update_turn(number, tables.groups.join(number, key, 1))
+            self.update_group_schedule(number, tables.groups.join(number, key, 1))
         if new:
             turns.schedule_new_groups(new, priority)
 
     # --- blocked ---
-    def update_turn(self, number: int, group: MessageGroup) -> None:
+    def update_group_schedule(self, number: int, group: MessageGroup) -> None:
         """Add a group to the round-robin order or remove it, after its messages or its limit changed."""
         turns = self.turns
         assert turns is not None
@@ -359,7 +359,7 @@ class QueueMessages(Paged):
         for number, group in zip(numbers, groups, strict=True):
             group.slots += each
             if group.blocked:
-                self.update_turn(number, group)
+                self.update_group_schedule(number, group)
 
     def has_free_slot(self, key: int) -> bool:
         """Return whether a blocked message's group is below its limit of unacked messages."""
@@ -489,7 +489,7 @@ class QueueMessages(Paged):
             if (group := tables.groups.leave(number, start, count)) is None:
                 continue
             if self.turns is not None and (group.keys or group.ticket):
-                self.update_turn(number, group)
+                self.update_group_schedule(number, group)
             elif group.keys and not group.slots:
                 self._unblock_first(tables, group)
 
@@ -517,7 +517,7 @@ class QueueMessages(Paged):
             self.rebuild_groups()
         if self.turns is not None:
             self.turns.clear()
-        self.own_sizes.keep_only(self.with_own_sizes())
+        self.own_sizes.keep_only(self.mixed_size_ranges())
         self.add_bytes(sum(self.body_bytes(span.key, span.count, span.size_bytes) for span in self.leased) - self.bytes)
         self.moves.keep_only((span.key, span.count) for span in self.leased)
         return before - self.total

@@ -14,11 +14,11 @@ from msgspec import Struct, msgpack, structs
 
 from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader
-from sybline.state_machine.checkpoints.rows import Part, cut_window
+from sybline.state_machine.checkpoints.rows import Part, select_window
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.queues.structures.sorted_pairs import SortedPairs
 from sybline.state_machine.versions import Stored, trimmed
-from sybline.util.binary import KEYS, column_bytes, column_from
+from sybline.util.binary import KEYS, column_bytes, column_from_bytes
 
 CHUNK_RECORDS: Final = 1024
 COPY: Final = 1 << 62  # Above every position.
@@ -125,9 +125,9 @@ class _MoveChunk(Paged):
         """Decode the move records in a checkpoint page."""
         stored = _decoder.decode(page)
         chunk = cls()
-        chunk.keys = column_from(KEYS, stored.keys)
-        chunk.positions = column_from(KEYS, stored.positions)
-        chunk.numbers = column_from(_INFO_NUMBERS, stored.numbers)
+        chunk.keys = column_from_bytes(KEYS, stored.keys)
+        chunk.positions = column_from_bytes(KEYS, stored.positions)
+        chunk.numbers = column_from_bytes(_INFO_NUMBERS, stored.numbers)
         chunk.dead_letter_info += stored.dead_letter_info
         chunk.copies = dict(stored.copies)
         return chunk
@@ -348,7 +348,7 @@ class MoveRecords:
 
     def window(self, turn: int) -> list[Part]:
         """Return one window of rows for the state digest; see `LongList`."""
-        return cut_window(self._chunks, (len(each.keys) for each in self._chunks), _MoveChunk.row, turn)
+        return select_window(self._chunks, (len(each.keys) for each in self._chunks), _MoveChunk.row, turn)
 
     def capture(self, capture: Capture) -> bytes:
         """Add all records to a checkpoint, and return their page numbers."""
@@ -356,7 +356,7 @@ class MoveRecords:
 
     def load_pages(self, pages: bytes, reader: PageReader) -> None:
         """Fill this empty object from checkpoint pages."""
-        for number in column_from(PAGE_NUMBERS, pages):
+        for number in column_from_bytes(PAGE_NUMBERS, pages):
             chunk = _MoveChunk.decode(reader.read(number))
             reader.adopt(chunk, number)
             self._chunks.append(chunk)

@@ -15,8 +15,8 @@ from msgspec import Struct
 
 from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader
-from sybline.state_machine.checkpoints.rows import Part, cut_window
-from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from
+from sybline.state_machine.checkpoints.rows import Part, select_window
+from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from_bytes
 
 CHUNK_RANGES: Final = 1024
 # Stands in for a list until its first item. Most lists of most queues stay empty, and would be a fifth of their memory.
@@ -197,8 +197,8 @@ class RangeChunk(Paged):
         for row_bytes in (8, 4, _ROW.size):
             ends.append(ends[-1] + spans * row_bytes)
         chunk = cls()
-        chunk.keys = column_from(KEYS, page[ends[0] : ends[1]])
-        chunk.counts = column_from(NUMBERS, page[ends[1] : ends[2]])
+        chunk.keys = column_from_bytes(KEYS, page[ends[0] : ends[1]])
+        chunk.counts = column_from_bytes(NUMBERS, page[ends[1] : ends[2]])
         chunk.rows = bytearray(page[ends[2] : ends[3]])
         starts = range(ends[3], ends[3] + histories * _HISTORY.size, _HISTORY.size)
         chunk.histories = [page[start : start + _HISTORY.size] for start in starts]
@@ -224,14 +224,14 @@ class RangeSet:
         """Add a range that overlaps none."""
         self.owner.changes()
         self.messages += span.count
-        number, at = self._place_for(span.key)
+        number, at = self._find_insert_position(span.key)
         chunk = self._chunks[number]
         chunk.changes()
         chunk.insert(at, span)
         if at == 0:
             self._firsts[number] = span.key
 
-    def _place_for(self, key: int) -> tuple[int, int]:
+    def _find_insert_position(self, key: int) -> tuple[int, int]:
         """Return the chunk number and index at which to insert a range with this key, making room if needed."""
         if not self._firsts:
             self._open_chunk(0, key, self._chunk_type())
@@ -247,7 +247,7 @@ class RangeSet:
                 self._open_chunk(number, key, self._chunk_type())
             return number, 0
         self._split_chunk(number)
-        return self._place_for(key)
+        return self._find_insert_position(key)
 
     def _split_chunk(self, number: int) -> None:
         chunk = self._chunks[number]
@@ -373,7 +373,7 @@ class RangeSet:
 
     def window(self, turn: int) -> list[Part]:
         """Return one window of rows for the state digest; see `LongList`."""
-        return cut_window(self._chunks, (len(each.keys) for each in self._chunks), self._chunk_type.span, turn)
+        return select_window(self._chunks, (len(each.keys) for each in self._chunks), self._chunk_type.span, turn)
 
     def capture(self, capture: Capture) -> bytes:
         """Add all ranges to a checkpoint, and return their page numbers."""
@@ -381,7 +381,7 @@ class RangeSet:
 
     def load_pages(self, pages: bytes, reader: PageReader) -> None:
         """Fill this empty object from checkpoint pages."""
-        for number in column_from(PAGE_NUMBERS, pages):
+        for number in column_from_bytes(PAGE_NUMBERS, pages):
             chunk = self._chunk_type.decode(reader.read(number))
             reader.adopt(chunk, number)
             self._open_chunk(len(self._chunks), chunk.keys[0], chunk)

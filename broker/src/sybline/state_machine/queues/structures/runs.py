@@ -13,10 +13,10 @@ from typing import Final
 from sybline import limits
 from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader
-from sybline.state_machine.checkpoints.rows import Part, cut_window
+from sybline.state_machine.checkpoints.rows import Part, select_window
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.versions import Stored
-from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from
+from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from_bytes
 
 CHUNK_RUNS: Final = 1024
 _COUNT_MAX: Final = (1 << 32) - 1  # of a 32-bit column
@@ -56,7 +56,7 @@ class _RunChunk(Paged):
         parts = [page[: 8 * runs]]
         parts += [page[at : at + 4 * runs] for at in (8 * runs, 12 * runs, 16 * runs)]
         codes = (KEYS, NUMBERS, NUMBERS, NUMBERS)
-        return cls(*map(column_from, codes, parts))
+        return cls(*map(column_from_bytes, codes, parts))
 
     def cut_out(self, at: int, key: int, count: int) -> None:
         """Remove messages from the run at `at`. If some are left before and after them, the run becomes two."""
@@ -257,7 +257,7 @@ class Runs:
 
     def window(self, turn: int) -> list[Part]:
         """Return one window of rows for the state digest; see `LongList`."""
-        return cut_window(self._chunks, (len(each.keys) for each in self._chunks), self._row, turn, gone=self._head)
+        return select_window(self._chunks, (len(each.keys) for each in self._chunks), self._row, turn, gone=self._head)
 
     def _row(self, chunk: _RunChunk, at: int) -> tuple[int, int, int, int]:
         taken = self._taken if at == self._head and chunk is self._chunks[0] else 0
@@ -270,7 +270,7 @@ class Runs:
 
     def load_pages(self, saved: RunsPages, reader: PageReader) -> None:
         """Fill this empty object from checkpoint pages."""
-        for number in column_from(PAGE_NUMBERS, saved.pages):
+        for number in column_from_bytes(PAGE_NUMBERS, saved.pages):
             chunk = _RunChunk.decode(reader.read(number))
             reader.adopt(chunk, number)
             self._chunks.append(chunk)

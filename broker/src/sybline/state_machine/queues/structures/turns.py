@@ -25,7 +25,7 @@ class Sweep(Stored, frozen=True):
 
 
 class TurnsPages(Stored, frozen=True):
-    """`GroupTurns` as it is stored."""
+    """`GroupRoundRobin` as it is stored."""
 
     issued: int
     lines: list[tuple[int, bytes]]
@@ -33,7 +33,7 @@ class TurnsPages(Stored, frozen=True):
     sweep: Sweep | None
 
 
-class GroupTurns:
+class GroupRoundRobin:
     """One FIFO of groups (a line) for each priority. A ticket is a position in it; the lowest is served next."""
 
     __slots__ = ("_issued", "_owner", "deliverable", "limit", "lines", "sweep", "ungrouped")
@@ -50,7 +50,7 @@ class GroupTurns:
         # has restarted, so no command may read it.
         self.deliverable = 0
 
-    def _issue(self, priority: int) -> int:
+    def _issue_ticket(self, priority: int) -> int:
         self._owner.changes()
         self._issued += 1
         return self._issued * _PRIORITIES + priority
@@ -60,21 +60,21 @@ class GroupTurns:
         if group.ticket and group.ticket % _PRIORITIES != priority:
             self.remove(group)
         if not group.ticket:
-            group.ticket = self._issue(priority)
-            self._line(priority).append(group.ticket, 1, number)
+            group.ticket = self._issue_ticket(priority)
+            self._fifo_for(priority).append(group.ticket, 1, number)
         self._count(group)
 
     def schedule_new_groups(self, groups: dict[int, MessageGroup], priority: int) -> None:
         """Like `schedule_group`, for many unscheduled groups that have one message each."""
-        first = self._issue(priority)
+        first = self._issue_ticket(priority)
         self._issued += len(groups) - 1
         tickets = range(first, first + len(groups) * _PRIORITIES, _PRIORITIES)
-        self._line(priority).extend(tickets, [1] * len(groups), list(groups))
+        self._fifo_for(priority).extend(tickets, [1] * len(groups), list(groups))
         for ticket, group in zip(tickets, groups.values(), strict=True):
             group.ticket, group.deliverable = ticket, 1
         self.deliverable += len(groups)
 
-    def _line(self, priority: int) -> KeyTable:
+    def _fifo_for(self, priority: int) -> KeyTable:
         if priority not in self.lines:
             self.lines[priority] = KeyTable(self._owner, KEYS)
         return self.lines[priority]
@@ -93,7 +93,7 @@ class GroupTurns:
 
     def end_ungrouped_turn(self, priority: int) -> None:
         """Move the ungrouped messages to the back of their priority's round-robin order."""
-        self.ungrouped[priority] = self._issue(priority)
+        self.ungrouped[priority] = self._issue_ticket(priority)
 
     def top_priority(self) -> int:
         """Return the highest priority that has a scheduled group, or -1 if there is none."""
