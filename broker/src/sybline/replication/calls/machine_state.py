@@ -62,7 +62,7 @@ class MachineState(ReplicatedState):
     def __init__(
         self, *, factory: type[StateMachine], replied: Replied, counters: Counters, read_page: ReadPage | None = None
     ) -> None:
-        """`replied`, which is `Engine._replied`, is called for every applied entry, in the order of the log.
+        """`replied`, which is `Engine._on_reply`, is called for every applied entry, in the order of the log.
 
         Without `read_page`, the indexes of streams stay in memory.
         """
