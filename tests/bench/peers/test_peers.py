@@ -145,7 +145,7 @@ def test_paired_ratios_compare_only_clusters_that_ran_at_the_same_time() -> None
     paired.write(Report(lines.append), {"gRPC": [run(100, 200, 400), run(200, 100, 200), run(300, 150, 300)]})
     assert (
         lines[2].replace("\N{EN DASH}", "-")
-        == "| gRPC | 200 | 150 | 300 | 2.00 (0.50-2.00) | 1.00 (0.25-1.00) | 0.70 |"
+        == "| gRPC | 200 | 150 | 300 | 2.000 (0.50-2.00) | 1.000 (0.25-1.00) | 0.70 |"
     )
 
 

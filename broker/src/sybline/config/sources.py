@@ -51,7 +51,7 @@ class RawSetting:
 
     @classmethod
     def read(cls, name: str, text: str) -> "RawSetting":
-        """Build a `Given` by trimming the text of the setting `name`. The value may be empty."""
+        """Build a `RawSetting` by trimming the text of the setting `name`. The value may be empty."""
         value = trim(text)
         return cls(name, value, "" if text == value else text)
 
