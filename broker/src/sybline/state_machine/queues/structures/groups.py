@@ -24,7 +24,9 @@ def group_number(name: str) -> int:
 class MessageGroup(Struct, gc=False):
     """The messages of one ordering group. The first `slots` may be delivered, and the rest are blocked."""
 
-    keys: bytearray  # Ascending. Unlike an array, a bytearray drops its front in constant time.
+    # Ascending. Unlike an array, a bytearray drops its front in constant time. Until the first change they are bytes,
+    # which saves 32 bytes for each group of a single message.
+    keys: bytes | bytearray
     slots: int = 0
     ticket: int = 0  # Its place in a line of `GroupRoundRobin`, or 0 if it is in none.
     deliverable: int = 0  # Its part of `GroupRoundRobin.deliverable`.
@@ -32,6 +34,12 @@ class MessageGroup(Struct, gc=False):
     @property
     def blocked(self) -> int:
         return len(self.keys) // _KEY_BYTES - self.slots
+
+    def mutable_keys(self) -> bytearray:
+        """Return the keys as a bytearray that the caller may change in place."""
+        if not isinstance(self.keys, bytearray):
+            self.keys = bytearray(self.keys)
+        return self.keys
 
     def key_at(self, index: int) -> int:
         """Return the key of one of its messages."""
@@ -54,9 +62,9 @@ class Groups(dict[int, MessageGroup]):
         added = _KEY.pack(key) if messages == 1 else array(KEYS, range(key, key + messages))
         if number in self:
             group = self[number]
-            group.keys += added
+            group.mutable_keys().extend(added)
         else:
-            group = self[number] = MessageGroup(bytearray(added))
+            group = self[number] = MessageGroup(bytes(added))
         return group
 
     def leave(self, number: int, key: int, messages: int) -> MessageGroup | None:
@@ -68,7 +76,7 @@ class Groups(dict[int, MessageGroup]):
         if messages > 1 or _KEY.unpack_from(group.keys)[0] != key:
             with memoryview(group.keys).cast(KEYS) as keys:
                 start, stop = bisect_left(keys, key), bisect_left(keys, key + messages)
-        del group.keys[start * _KEY_BYTES : stop * _KEY_BYTES]
+        del group.mutable_keys()[start * _KEY_BYTES : stop * _KEY_BYTES]
         if start < group.slots:
             group.slots -= (stop if stop < group.slots else group.slots) - start
         if not group.keys:
@@ -84,8 +92,8 @@ class Groups(dict[int, MessageGroup]):
             added = _KEY.pack(key) if count == 1 else array(KEYS, range(key, key + count))
             slots = 0 if first <= key else min(count, first - key)
             if (group := self.get(number)) is None:
-                self[number] = MessageGroup(bytearray(added), slots)
+                self[number] = MessageGroup(bytes(added), slots)
             else:
                 if slots and not group.blocked:
                     group.slots += slots
-                group.keys += added
+                group.mutable_keys().extend(added)
