@@ -95,7 +95,7 @@ def test_operator_waits_for_the_api_server_at_startup(kube: Kube, proxy: ApiProx
     kube.apply(cluster("orders"))
     operator.start()
     lines = operator.log_lines
-    wait_for("it waits", lambda: any(line.get("event") == "definition_not_there" for line in lines()), deadline_s=60.0)
+    wait_for("it waits", lambda: any(line.get("event") == "crd_not_found" for line in lines()), deadline_s=60.0)
     proxy.heal()
     wait_for("the objects are made", lambda: service_of(kube, "orders"), deadline_s=MENDED_S)
     assert operator.is_running

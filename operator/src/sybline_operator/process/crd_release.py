@@ -17,7 +17,7 @@ def are_crds_newer(api: KubernetesApi) -> bool | None:
     try:
         titles = [str(each.get("title", "")) for each in api.read_schemas(f"{GROUP}/{VERSION}")]
     except ApiError as error:
-        log.warning("definition_not_there", reason=str(error))
+        log.warning("crd_not_found", reason=str(error))
         # The CRDs may come later, and a cluster that hides its schemas must keep its operator.
         return False if error.status in (HTTPStatus.NOT_FOUND, HTTPStatus.FORBIDDEN) else None
     own = metadata.version("sybline")

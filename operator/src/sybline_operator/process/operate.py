@@ -162,7 +162,7 @@ class _Process:
                     await asyncio.to_thread(self.api.list, f"{GROUP}/{VERSION}", KIND, namespace, {})
                     return not stop.is_set()
                 except ApiError as error:
-                    log.warning("definition_not_there", reason=str(error))
+                    log.warning("crd_not_found", reason=str(error))
             try:
                 await asyncio.wait_for(stop.wait(), limits.DEFINITION_RETRY_S)
             except TimeoutError:
