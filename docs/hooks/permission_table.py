@@ -25,7 +25,7 @@ from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.permissions.privileges import IMPERSONATE, SEE_CLIENTS, SEE_CLUSTER
 from sybline.state_machine.permissions.questions import AccessQuery
 from sybline.state_machine.permissions.subject import GuardedOperation
-from sybline.state_machine.permissions.topology import DefineExchange, DefineQueue, change_policy
+from sybline.state_machine.permissions.topology import DefineExchange, DefineQueue, policy_change_check
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 
@@ -57,9 +57,9 @@ _OPERATIONS: Final[Mapping[str, Sequence[GuardedOperation]]] = {
     "Unbind": [AccessQuery(Action.DELETE_ROUTING_KEY, "EXCHANGE/KEY", "QUEUE")],
     "Add a routing key to a queue": [AccessQuery(Action.ADD_ROUTING_KEY, "KEY", "QUEUE")],
     "Remove a routing key": [AccessQuery(Action.DELETE_ROUTING_KEY, "KEY", "QUEUE")],
-    "Change policies": [change_policy(is_operator=False)],
+    "Change policies": [policy_change_check(is_operator=False)],
     "Change access lists": [PerformAction(Action.MANAGE_QUEUE_ACCESS)],
-    "Manage members, settings, virtual hosts and operator policies": [change_policy(is_operator=True)],
+    "Manage members, settings, virtual hosts and operator policies": [policy_change_check(is_operator=True)],
     "See the members": [SEE_CLUSTER],
     "See the connections of all users": [SEE_CLIENTS],
     "List users, roles and sessions": [PerformAction(Action.LIST_ACCOUNTS)],

@@ -168,7 +168,7 @@ def _queue_options() -> Iterator[str]:
 
 def _range_of(option: QueueField) -> str:
     if isinstance(option, Duration):
-        return f"{option.show(option.minimum)} to {option.show(option.maximum)}"
+        return f"{option.format_value(option.minimum)} to {option.format_value(option.maximum)}"
     return f"{option.minimum} to {option.maximum:,}" if isinstance(option, Number) else option.allowed
 
 
@@ -177,7 +177,7 @@ def _default_of(option: QueueField) -> str:
         return (
             f"the setting `{option.setting_name}`, initially {f'{option.default:,}' if option.default else 'no limit'}"
         )
-    return option.show(option.default) or "none"
+    return option.format_value(option.default) or "none"
 
 
 def _notes_on(option: QueueField) -> str:

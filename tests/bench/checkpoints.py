@@ -220,7 +220,7 @@ def checkpoint(store: CheckpointStore, filler: Filler) -> Cost:
     """Write a checkpoint as a member does, all in this thread."""
     cost = Cost()
     with Timed(cost):
-        capture = TimedCapture(filler.machine.begin_capture(store.next_page), cost)
+        capture = TimedCapture(filler.machine.begin_checkpoint(store.next_page), cost)
     job = store.begin(filler.index, 1, capture, configuration=b"", needed=())
     while not job.is_done:
         begun_s = time.perf_counter()

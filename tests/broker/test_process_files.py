@@ -11,21 +11,21 @@ from sybline.app import process
 PROGRAM = """
 import errno
 import resource
-from sybline.util.process import open_files, open_files_max, raise_open_files_limit
+from sybline.util.process import count_open_files, open_files_max, raise_open_files_limit
 
 resource.setrlimit(resource.RLIMIT_NOFILE, (64, 128))
 assert open_files_max() == 64
 assert raise_open_files_limit() == 128
 assert open_files_max() == 128
-before = open_files()
+before = count_open_files()
 kept = [open("/dev/null")]
-assert open_files() == before + 1
+assert count_open_files() == before + 1
 try:
     while True:
         kept.append(open("/dev/null"))
 except OSError as error:
     assert error.errno == errno.EMFILE
-assert open_files() == 128
+assert count_open_files() == 128
 """
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from sybline.util.process import cgroup_memory_limits, release_free_memory, resident_bytes, usable_bytes
+from sybline.util.process import cgroup_memory_limits, memory_limit_bytes, release_free_memory, resident_bytes
 
 PROGRAM = """
 import gc
@@ -40,7 +40,7 @@ def test_large_buffers_are_returned_to_the_os_and_gc_runs_rarely() -> None:
 
 def test_memory_usage_and_limit_are_read() -> None:
     release_free_memory()
-    assert 1 << 20 < resident_bytes() < usable_bytes()
+    assert 1 << 20 < resident_bytes() < memory_limit_bytes()
 
 
 def write(path: Path, text: str) -> None:

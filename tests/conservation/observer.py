@@ -108,7 +108,7 @@ class Observer:
             for each in machine.peek(stats.name, 0)
         )
         options = replace(_read_options(stats), is_from_amqp=stats.name in self._arguments)
-        if stats.name in self._arguments and stats.declared.own == stats.declared.first:
+        if stats.name in self._arguments and stats.declared.own == stats.declared.original_options:
             options = replace(options, **read_arguments(self._arguments[stats.name]))
         counters = stats.counters
         counted = Counter({(ACKED, ""): counters.settled, (REDRIVEN, ""): counters.redriven})
@@ -171,7 +171,7 @@ def _read_publish(command: Any, reply: Any, first: int, now_ms: int, machine: St
 
 
 def _headers_of(command: commands.Enqueue, number: int) -> bytes:
-    return next(HeaderRows(getattr(command, "headers", NO_HEADERS)).of(number, 1))[1]
+    return next(HeaderRows(getattr(command, "headers", NO_HEADERS)).header_runs(number, 1))[1]
 
 
 def _messages_of(command: commands.Enqueue) -> Iterator[tuple[int, int, commands.DeliveryOptions]]:

@@ -47,7 +47,7 @@ class Members(Replicas):
 
     def checkpoint_and_compact(self) -> None:
         """Keep only the pages that the checkpoint names, and check which bodies compaction would keep."""
-        capture = self._restored.begin_capture(self._next_page)
+        capture = self._restored.begin_checkpoint(self._next_page)
         while not capture.is_whole:
             self._pages.update(capture.collect(1 << 20))
         self._pages, self._next_page = {each: self._pages[each] for each in capture.pages()}, capture.next_page
@@ -101,7 +101,7 @@ class Sequence:
         assert [(each.position, each.state) for each in machine.peek("q", 0)] == expected
         ready = sum(state == READY for _, state in expected)
         assert machine.ready_messages("q") == ready
-        assert machine.has_work("q", b"", self.members.now_ms) == (ready > 0 and model.is_open())
+        assert machine.has_leasable_messages("q", b"", self.members.now_ms) == (ready > 0 and model.is_open())
 
     def publish(self) -> None:
         rng, members = self.rng, self.members

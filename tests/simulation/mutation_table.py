@@ -299,7 +299,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "a chunk of the state that changes is encoded first, if a checkpoint waits for it",
-        off(Paged, "changes", "if self.capture is not None:", "if False:"),
+        off(Paged, "mark_dirty", "if self.capture is not None:", "if False:"),
         ("product-state", "everything"),
     ),
     Mutation("a replaced file is synced before it gets its name", off(files, "replace_file", "file.sync()")),

@@ -262,7 +262,7 @@ def pages_durable() -> None:
     for index in range(1, 200):
         state.apply(index, 1, TAG.pack(index))
         if index % 40 == 0:
-            job = files.begin(index, 1, state.begin_capture(files.next_page), configuration=b"", needed=())
+            job = files.begin(index, 1, state.begin_checkpoint(files.next_page), configuration=b"", needed=())
             files.run(job)
             while not job.is_done:
                 job.collect()

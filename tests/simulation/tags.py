@@ -48,7 +48,7 @@ class Tags(ReplicatedState):
     def wants_checkpoint(self) -> bool:
         return False
 
-    def begin_capture(self, first_page: int) -> "TagsCapture":
+    def begin_checkpoint(self, first_page: int) -> "TagsCapture":
         return TagsCapture(self, first_page)
 
     def forget_pages(self, *, but: object) -> None:

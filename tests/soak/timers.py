@@ -80,7 +80,7 @@ _WATCHED: Final[dict[str, tuple[str, Callable[..., object]]]] = {
         lambda self: self._core.now_s() >= self._hot_checked_s + self.interval_s,
     ),
     "STREAM_SESSION_MS": (
-        "state_machine.accounts.login._end",
+        "state_machine.accounts.login._clean_up_session",
         lambda state, of, *_: of.tokens.get(of.consumer, state.now_ms) < state.now_ms and of.consumer.hex(),
     ),
     "TOKEN_DURATION_S_MAX": ("state_machine.accounts.outside.Revocations.expire", _expired_row),
@@ -94,7 +94,7 @@ _WATCHED: Final[dict[str, tuple[str, Callable[..., object]]]] = {
         ),
     ),
     "_SEGMENT_MS": (
-        "state_machine.streams.history._is_full",
+        "state_machine.streams.history._is_segment_full",
         lambda summary, now_ms, *_: now_ms - summary.first_ms >= VALUES["_SEGMENT_MS"] and summary.lowest,
     ),
     "ROUTINE_LOG_S": ("telemetry.losses.write_losses", lambda found, _: any(e.reason == "expired" for e in found)),

@@ -11,7 +11,7 @@ class Checkpoint:
     """The state of a machine as of now. The machine does not know that it was saved."""
 
     def __init__(self, machine: StateMachine) -> None:
-        capture = machine.begin_capture(1)
+        capture = machine.begin_checkpoint(1)
         self._pages: dict[int, bytes] = {}
         while not capture.is_whole:
             self._pages.update(capture.collect(1 << 20))

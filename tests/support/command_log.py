@@ -216,7 +216,7 @@ class CommandLog:
     def _use_stream(self) -> AnyCommand:
         """Its routing key is also a target of dead letters."""
         rng, caller = self._rng, self._caller()
-        if (stream := self._machine.stream(self._machine.queue_number(caller.key("s")))) is None:
+        if (stream := self._machine.stream(self._machine.queue_number(caller.queue_key("s")))) is None:
             return stream_declaration(caller, "s", "k2", retention_ms=60_000, retention_bytes=rng.choice((0, 20)))
         named, holder = (caller, "s", stream.number), rng.choice((b"1", b"2"))
         offset = rng.randint(stream.first_offset, stream.next_offset)
@@ -375,7 +375,7 @@ class CommandLog:
         login, queue = self._caller(), self._rng.choice("ab")
         former = self._stream_of(login).consumer
         held = [each.position for each in self._machine.peek(queue, 0, former)] if self._has(queue) else []
-        holder = Caller(login.user, lineage.successor(former, self._rng.randint(1, 3)) + PROCESS)
+        holder = Caller(login.user, lineage.resumed_id_prefix(former, self._rng.randint(1, 3)) + PROCESS)
         return ResumeConsumer(holder, queue, login.consumer, former, ranges_of(held[::2]), LEASE_MS)
 
     def _stream_of(self, login: Caller) -> Caller:
@@ -454,7 +454,7 @@ class CommandLog:
     def _define(self) -> AnyCommand:
         rng, caller, name = self._rng, self._caller(), self._rng.choice("ab")
         new = declaration_of(caller, name, random_definition(rng), rng.choice(KEYS))
-        if not self._has(caller.key(name)):
+        if not self._has(caller.queue_key(name)):
             return new
         change = ConfigureQueue(caller, name, new.size, new.retry_limit, new.max_bytes)
         return rng.choice(
@@ -540,7 +540,7 @@ class CommandLog:
             DeleteVhost(caller, "shop"),
             SetClaim(caller, "x", Owner(rng.choice(("", "one")), ""), rng.choice(("", "one"))),
             SetUserTags(caller, rng.choice(USERS), rng.choice(((), ("monitoring",)))),
-            AnnouncePriority(b"process1", caller.key(rng.choice(QUEUES)), 1, 1),
+            AnnouncePriority(b"process1", caller.queue_key(rng.choice(QUEUES)), 1, 1),
         )
         return rng.choices(commands, (6, 2, 1, 1, 1, 1, 1))[0]
 
@@ -629,7 +629,7 @@ class CommandLog:
     def _publish_from_outside(self) -> AnyCommand:
         """Return a publish of a new session that is kept outside the log; other commands of it follow."""
         if self._machine.version > versions.FIRST:
-            user, began_ms = self._rng.choice(USERS), self._machine.next_begin_ms()
+            user, began_ms = self._rng.choice(USERS), self._machine.next_session_start_ms()
             caller = Caller(user, external_consumer(self._rng.randbytes(RANDOM_BYTES), began_ms))
             self._callers = [caller, *self._callers][:8]
         return self._publish()

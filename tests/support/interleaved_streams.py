@@ -24,14 +24,14 @@ def build_streams(streams: int, messages: int) -> tuple[StateMachine, range]:
             index = first + at // PER_ENTRY
             run = Run(index * limits.BATCH_MESSAGES_MAX + at % PER_ENTRY, 1, 100, 100, 0, None)
             queue.history.append(run, index, 0, queue.options, (0, 0, 0))
-        queue.retain(len(own), 100 * len(own), 0)
+        queue.account_for_retained(len(own), 100 * len(own), 0)
         queue.last_key = end
     return machine, range(first * limits.BATCH_MESSAGES_MAX, end)
 
 
 def save(machine: StateMachine, read_page: ReadPage) -> dict[int, bytes]:
     """Return the pages of a checkpoint, which evicts the closed segments."""
-    capture, pages = machine.begin_capture(1, read_page), {}
+    capture, pages = machine.begin_checkpoint(1, read_page), {}
     while not capture.is_whole:
         pages.update(capture.collect(1 << 20))
     capture.end(saved=True)

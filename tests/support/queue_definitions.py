@@ -53,7 +53,7 @@ def random_definition(rng):
         with suppress(InvalidOption):
             options = QueueOptions.read(pick(rng, OPTIONS, 0.15))
             request = QueueRequest(type=kind, arguments=arguments, options=options, dead_letters=rng.random() < 0.2)
-            return request.define(DEFAULTS)
+            return request.to_definition(DEFAULTS)
 
 
 def declaration_of(caller, name, definition, key=""):
@@ -63,5 +63,5 @@ def declaration_of(caller, name, definition, key=""):
 
 def stream_declaration(caller, name, key="", **options):
     return declaration_of(
-        caller, name, QueueRequest(type="stream", options=QueueOptions(**options)).define(DEFAULTS), key
+        caller, name, QueueRequest(type="stream", options=QueueOptions(**options)).to_definition(DEFAULTS), key
     )

@@ -161,4 +161,4 @@ def test_member_with_1_gib_gets_the_maximum_buffer_sizes() -> None:
 def test_every_memory_budget_fits_the_largest_request(spare_mib: int, request_bytes: int) -> None:
     budget = MemoryBudget(spare_mib * limits.MIB, request_bytes)
     assert budget.pending_proposal_bytes > request_bytes + limits.MIB
-    assert budget.waiting_bytes >= request_bytes
+    assert budget.awaiting_replication_bytes >= request_bytes

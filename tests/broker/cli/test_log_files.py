@@ -26,7 +26,7 @@ def store(directory: Path) -> Path:
         journal.append([Entry(index, 3, COMMAND, rng.randbytes(700))])
         journal.sync()
     members = encode_configuration(static_configuration((1, 2, 3)))
-    job = journal.begin_checkpoint(70, StateMachine().begin_capture(1), live=lambda *_: True, configuration=members)
+    job = journal.begin_checkpoint(70, StateMachine().begin_checkpoint(1), live=lambda *_: True, configuration=members)
     journal.run_checkpoint(job)
     assert journal.end_checkpoint(job)
     remove_dead(journal)

@@ -79,7 +79,7 @@ def api(site: Site) -> Api:
 def options_of(api: Api, name: str) -> QueueOptions:
     queue = api.log.machine.queue(name)
     assert queue is not None, name
-    return QueueOptions(**queue.effective.by_name())
+    return QueueOptions(**queue.effective_options.by_name())
 
 
 def create_as_the_old_client(api: Api, name: str, *, dead_letters: bool = False) -> None:

@@ -9,7 +9,7 @@ from structlog.testing import capture_logs
 
 from sybline.config import check_tree, common
 from sybline.config.common import COMMON_KEYS, EffectiveSettings, check_value
-from sybline.queue_options.setting_names import documented_setting
+from sybline.queue_options.setting_names import documented_setting_name
 from sybline.service.context import InvalidSetting, SettingSource
 from sybline.state_machine import versions
 from sybline.state_machine.commands import AdoptSettings, ChooseSettings
@@ -127,7 +127,7 @@ def test_only_a_user_that_may_manage_the_cluster_sets_settings() -> None:
 def test_value_is_normalized_or_rejected_with_the_allowed_values(name: str, text: str, stored: str | None) -> None:
     assert name in COMMON_KEYS
     if stored is None:
-        with pytest.raises(InvalidSetting, match=f"{documented_setting(name)}: .* is not allowed; allowed: "):
+        with pytest.raises(InvalidSetting, match=f"{documented_setting_name(name)}: .* is not allowed; allowed: "):
             check_value(name, text)
     else:
         assert check_value(name, text) == stored

@@ -361,7 +361,7 @@ async def test_messages_reserved_for_a_closed_remote_consumer_go_to_local_consum
     scene = Scene(members=2)
     near, far = await scene.consume(100, acks=True), await scene.consume(1, member=1)
     await scene.publish()
-    await until(lambda: scene.log.machine.supply("q")[2], "the second member announces its consumer")
+    await until(lambda: scene.log.machine.lease_scheduling_info("q")[2], "the second member announces its consumer")
     scene.consumers[1].close(far.consumer, lambda _: None, is_broken=False)
     await asyncio.gather(*(scene.publish() for _ in range(50)))
     await until(lambda: len(near.received) == 51, "the first member has taken all")

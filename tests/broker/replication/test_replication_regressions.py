@@ -57,7 +57,7 @@ class NoState(ReplicatedState):
 
     wants_checkpoint = False
 
-    def begin_capture(self, _first_page: int) -> RootOnlyCapture:
+    def begin_checkpoint(self, _first_page: int) -> RootOnlyCapture:
         return RootOnlyCapture(b"")
 
     def restore(self, saved: SavedState) -> None: ...

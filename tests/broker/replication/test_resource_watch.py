@@ -74,7 +74,7 @@ def bench(monkeypatch: pytest.MonkeyPatch) -> Bench:
     monkeypatch.setattr(limits, "RESOURCES_INTERVAL_S", HANG_S)  # a slow machine is no disk that hangs
     monkeypatch.setattr(shutil, "disk_usage", machine.disk_usage)
     monkeypatch.setattr(resource_watch, "resident_bytes", lambda: _told(machine.resident_bytes))
-    monkeypatch.setattr(resource_watch, "open_files", lambda: _told(machine.open_files))
+    monkeypatch.setattr(resource_watch, "count_open_files", lambda: _told(machine.open_files))
     monkeypatch.setattr(resource_watch, "open_files_max", lambda: 100)
     monkeypatch.setattr(resource_watch, "release_free_memory", machine.give_back)
     return Bench(machine)

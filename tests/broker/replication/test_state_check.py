@@ -141,7 +141,7 @@ async def test_member_that_cannot_read_its_state_skips_the_comparison(
     def fail(_start: object) -> None:
         raise error
 
-    monkeypatch.setattr((await group.followers())[0].machine, "read_slice", fail)
+    monkeypatch.setattr((await group.followers())[0].machine, "read_digest_slice", fail)
     await check_all_serve(group, root)
     assert not any(group.deaths.values())
 

@@ -143,7 +143,7 @@ def test_the_messages_of_a_batch_are_read_with_their_own_keys_sizes_and_headers(
     messages = messages_of(EnqueueBatch((batch(root, ("a", b"1")), mixed, nothing, batch(root, ("a", b"4444")))))
     runs = [(messages.routing_keys[run.key_number], run.size_bytes) for run in uniform_size_runs(messages)]
     assert (runs, bytes(messages.bodies)) == ([("a", 1), ("b", 2), ("b", 3), ("a", 4)], b"1223334444")
-    assert list(HeaderRows(messages.headers).of(0, 4)) == [(1, b""), (1, b"x"), (1, b"y"), (1, b"")]
+    assert list(HeaderRows(messages.headers).header_runs(0, 4)) == [(1, b""), (1, b"x"), (1, b"y"), (1, b"")]
 
 
 @pytest.mark.parametrize(
@@ -152,7 +152,7 @@ def test_the_messages_of_a_batch_are_read_with_their_own_keys_sizes_and_headers(
 def test_a_publish_in_a_batch_does_not_get_the_headers_of_another(replicas, second, rows):
     first = frame(replicas.root, ("a", b"1"), headers=join_headers([(1, b"x")]))
     other = replace(first, headers=join_headers([(1, second)])) if second else batch(replicas.root, ("a", b"2"))
-    assert list(HeaderRows(messages_of(EnqueueBatch((first, other))).headers).of(0, 2)) == rows
+    assert list(HeaderRows(messages_of(EnqueueBatch((first, other))).headers).header_runs(0, 2)) == rows
 
 
 def test_publishes_of_a_batch_with_one_routing_key_follow_their_own_exchanges(replicas):

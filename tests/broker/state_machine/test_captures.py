@@ -60,7 +60,7 @@ class Disk:
 
 
 def capture_whole(machine: StateMachine, disk: Disk) -> None:
-    disk.finish(machine.begin_capture(disk.next_page), saved=True)
+    disk.finish(machine.begin_checkpoint(disk.next_page), saved=True)
 
 
 @pytest.mark.parametrize("seed", range(1, 7))
@@ -84,7 +84,7 @@ def test_checkpoint_capture_is_isolated_from_later_commands(seed: int) -> None:
     while at < len(log):
         at = run(machine, log, at, choices.randint(1, 20))
         expected = machine.dump()
-        capture = machine.begin_capture(disk.next_page)
+        capture = machine.begin_checkpoint(disk.next_page)
         while not capture.is_whole and choices.random() < 0.9:
             disk.collect(capture, choices.choice([1, 100, 1000]))
             at = run(machine, log, at, choices.randint(0, 5))

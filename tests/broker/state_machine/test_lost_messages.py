@@ -23,7 +23,7 @@ def test_a_stream_keeps_the_offsets_of_discarded_messages_and_counts_them_once()
     log = Replicas()
     log.apply(stream_declaration(log.root, "s"))
     sent, number = log.publish("s", 5), log.machine.queue_number("s")
-    assert log.machine.messages_with_bodies(number, (sent[1], sent[3])) == ([], [(1, 3)])
+    assert log.machine.find_messages_in_log_range(number, (sent[1], sent[3])) == ([], [(1, 3)])
     command = c.DiscardLost(log.root, number, ((sent[1], sent[3]),), (), 2)
     assert [log.apply(command), log.apply(command)] == [Moved(2), Moved(0)]
     assert live(restarted(log.machine)) == [sent[0], *sent[3:]]
@@ -42,7 +42,7 @@ def test_discard_releases_only_the_discarded_bodies(seed):
         bodies, state = tuple((each, each + 1) for each in lost), copy._state
         state.begin_entry(meta.index + 1, meta.now_ms)
         for number in [*copy.queue_names()] * 2:  # A discard can make room for a parked dead letter.
-            found = [copy.messages_with_bodies(number, each) for each in bodies]
+            found = [copy.find_messages_in_log_range(number, each) for each in bodies]
             ids, offsets = (sum(len(each[kind]) for each in found) for kind in (0, 1))
             command = c.DiscardLost(None, number, bodies, (), offsets)
             assert lost_messages._discard(state, state.numbers[number], command) == Moved(ids + offsets)

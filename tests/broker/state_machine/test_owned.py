@@ -55,7 +55,7 @@ def restore(replicas: Replicas) -> None:
 def passwords(replicas: Replicas) -> tuple[PasswordHash, PasswordHash | None]:
     credential = replicas.machine.credential("ann")
     assert credential is not None
-    return credential.password, credential.at(replicas.now_ms).previous
+    return credential.password, credential.without_expired_previous(replicas.now_ms).previous
 
 
 def test_a_queue_changes_its_owner_only_by_compare_and_set(replicas: Replicas) -> None:

@@ -16,7 +16,7 @@ from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
 from sybline.state_machine.streams.history import StreamHistory
-from sybline.state_machine.streams.segments import IndexSegment, Summary
+from sybline.state_machine.streams.segments import IndexSegment, SegmentSummary
 from tests.support.checkpoints import restarted
 from tests.support.cluster import ROOT
 from tests.support.command_log import build_log
@@ -39,7 +39,7 @@ sys.stdout.buffer.write(msgspec.msgpack.encode((saved._root, saved._pages)))
 def read_passes(machine: StateMachine, passes: int = 1, first: int = 0) -> list[list[bytes]]:
     found, cursor = [], Cursor(first)
     while cursor.turn < first + passes:
-        parts, cursor = machine.read_slice(cursor)
+        parts, cursor = machine.read_digest_slice(cursor)
         found.append(parts)
     return found
 
@@ -130,7 +130,7 @@ def test_digest_pass_reads_one_index_page_per_stream() -> None:
     machine, read = with_backlog(0), []
     history = machine._state.numbers[1].history = StreamHistory()
     for number in range(1, 101):
-        segment = IndexSegment(Summary(number, 0, 0, 0, 0))
+        segment = IndexSegment(SegmentSummary(number, 0, 0, 0, 0))
         page = segment.dump()
         segment.is_closed, segment.page = True, number
         segment.on_saved(lambda number, page=page: read.append(number) or page)

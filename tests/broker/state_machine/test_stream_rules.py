@@ -143,7 +143,7 @@ def test_the_lag_of_a_reader_is_measured_against_the_retention_by_bytes() -> Non
         log.publish("s", body=b"four")
     for offset in (0, 2, 4):
         log.apply(c.OpenReader(log.root, "s", view(log.machine).number, str(offset), b"holder", offset))
-    assert view(log.machine).measure_lags([*view(log.machine).readers()], log.now_ms) == [0.75, 0.25, 0]
+    assert view(log.machine).retention_used_by_readers([*view(log.machine).readers()], log.now_ms) == [0.75, 0.25, 0]
 
 
 def test_low_disk_hold_rejects_only_publishes_that_would_grow_a_stream() -> None:

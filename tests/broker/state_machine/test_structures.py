@@ -81,7 +81,7 @@ def test_table_behaves_like_an_ordered_dict_across_checkpoints(seed: int) -> Non
         assert (len(table), table.get(key), key in table) == (len(model), model.get(key), key in model)
         if step % 10 == 0:
             capture = pages.begin()
-            root = table.capture(capture)
+            root = table.add_to_checkpoint(capture)
             expected = list(model.items())
             for other in list(model)[:3]:  # before its page is encoded
                 table.put(other, -step)
@@ -137,7 +137,7 @@ def test_ranges_behave_like_a_sorted_list_across_checkpoints(seed: int) -> None:
         check_parts(held, model, start, end)
         if step % 20 == 0:
             capture = pages.begin()
-            root = held.capture(capture)
+            root = held.add_to_checkpoint(capture)
             loaded = RangeSet(Paged())
             loaded.load_pages(root, pages.finish(capture))
             same(loaded)
@@ -169,7 +169,7 @@ def check_parts(held: RangeSet, model: dict[int, MessageRange], start: int, end:
     covered = {key: piece for piece in model.values() for key in range(piece.key, piece.end)}
     was_gap = False
     while start < end:
-        stop, piece = held.part(start, end)
+        stop, piece = held.range_or_gap_at(start, end)
         assert start < stop <= end
         assert not (was_gap and piece is None)
         for key in range(start, stop):
@@ -198,12 +198,12 @@ def test_recent_ack_cache_keeps_the_newest_ids_without_false_positives(
         answered += [start + number for start, count in ranges for number in range(count)]
         known = {
             position
-            for part in memory.cut(CONSUMER, 1, 0, 9_000, now_ms)
+            for part in memory.split_off(CONSUMER, 1, 0, 9_000, now_ms)
             for position in range(part.position, part.position + part.messages)
             if part.recent
         }
         assert set(answered[-40:]) <= known <= set(answered)
-        assert [part.recent for part in memory.cut(CONSUMER, 2, 0, 9_000, now_ms)] == [False]
+        assert [part.recent for part in memory.split_off(CONSUMER, 2, 0, 9_000, now_ms)] == [False]
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -222,7 +222,7 @@ def test_moved_message_index_maps_keys_to_log_positions_and_back_across_checkpoi
             model.pop(gone + 1, None)
         if key % 20 == 0:
             capture = pages.begin()
-            root = records.capture(capture)
+            root = records.add_to_checkpoint(capture)
             loaded = MoveRecords(Paged())
             loaded.load_pages(root, pages.finish(capture))
             records = rng.choice([records, loaded])
@@ -262,13 +262,13 @@ def test_checkpoint_page_batch_is_bounded_by_bytes_and_page_count() -> None:
     for key in range(100):
         table.put(key, key)
     capture = Capture(1)
-    table.capture(capture)
+    table.add_to_checkpoint(capture)
     assert len(capture.collect(40_960)) == 10
     large: Table[int, bytes] = Table(1, lambda rows: b"".join(rows.values()))
     for key in range(10):
         large.put(key, bytes(20_000))
     capture = Capture(1)
-    large.capture(capture)
+    large.add_to_checkpoint(capture)
     assert len(capture.collect(40_960)) == 3
 
 

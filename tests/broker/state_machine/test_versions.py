@@ -14,7 +14,7 @@ from sybline.replication.calls import codec
 from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.counters import Counters
 from sybline.state_machine import versions
-from sybline.state_machine.checkpoints.checkpoint import UnknownCheckpoint
+from sybline.state_machine.checkpoints.checkpoint import UnreadableCheckpoint
 from sybline.state_machine.commands import Command, RaiseVersion, Tick
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
@@ -95,7 +95,7 @@ def test_unknown_state_version_stops_the_member_and_is_reported() -> None:
 def test_checkpoint_of_a_later_version_is_rejected_naming_both_versions(monkeypatch: pytest.MonkeyPatch) -> None:
     machine = StateMachine()
     machine.apply(Meta(1, 1, 1), RaiseVersion(AFTER_ALL))
-    with pytest.raises(UnknownCheckpoint, match=f"of version {AFTER_ALL}, and this program knows"):
+    with pytest.raises(UnreadableCheckpoint, match=f"of version {AFTER_ALL}, and this program knows"):
         Checkpoint(machine).load()
 
 
@@ -119,7 +119,7 @@ def test_version_only_increases_and_triggers_a_checkpoint_that_older_releases_re
     assert state.wants_checkpoint
     assert state.machine.apply(Meta(2, 1, 1), RaiseVersion(1)) == Done(changed=False)
     assert (state.machine.version, Checkpoint(state.machine).load().version) == (2, 2)
-    state.begin_capture(1)
+    state.begin_checkpoint(1)
     assert not state.wants_checkpoint
 
 

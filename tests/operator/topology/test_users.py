@@ -23,7 +23,7 @@ USER = "shop.app"
 
 
 async def accepts(world: World, password: str) -> bool:
-    credential = world.machine.credential(USER).at(world.api.log.now_ms())
+    credential = world.machine.credential(USER).without_expired_previous(world.api.log.now_ms())
     hashes = filter(None, (credential.password, credential.previous))
     return any([await world.api.hasher.verify(password, each, deadline_s=HANG_S) for each in hashes])
 

@@ -66,7 +66,9 @@ class Messages:
         targets = self._targets(queue, oldest)
         if not targets:
             return targets is None or oldest is None or queue.options.drop_unroutable_dead_letters
-        waited_for = [t for t in targets if t.options.overflow != "drop_oldest" and not t.options.may_miss_dead_letters]
+        waited_for = [
+            t for t in targets if t.options.overflow != "drop_oldest" and not t.options.skips_dead_letters_when_full
+        ]
         return all(target.has_room(leaving) for target in waited_for)
 
     def _takes(self, target: Queue, letter: Message) -> bool:
@@ -273,7 +275,7 @@ class Messages:
         since_rejection = [death[0] for death in takewhile(lambda death: death[1] not in _REJECTIONS, letter.deaths)]
         targets = [target for target in routed if target.name not in since_rejection or target is queue.own_dlq]
         takers = [target for target in targets if target is queue or self._takes(target, letter)]
-        may_miss = bool(takers) and all(each in takers or each.options.may_miss_dead_letters for each in targets)
+        may_miss = bool(takers) and all(each in takers or each.options.skips_dead_letters_when_full for each in targets)
         if targets and not may_miss:
             message.awaited = frozenset(each.name for each in targets if each not in takers)
             return None

@@ -26,7 +26,7 @@ _PROBE_S: Final = 1.0
 
 def is_renewal_overdue(api_context: ApiContext, process: bytes) -> bool:
     """Return whether a member process has failed to renew its connections on time."""
-    renewed_ms = api_context.machine().renewed_ms(process)
+    renewed_ms = api_context.machine().last_renewal_ms(process)
     return renewed_ms is not None and api_context.log.now_ms() - renewed_ms > _OVERDUE_MS
 
 

@@ -69,13 +69,13 @@ async def _wait_for_release(
     holders = await find()
     if not holders or any(each.process == client.context.gate.multiplexer.scheduler.process for each in holders):
         return
-    renewals = {each.process: client.machine().renewed_ms(each.process) for each in holders}
+    renewals = {each.process: client.machine().last_renewal_ms(each.process) for each in holders}
     if await _leader_reaches_any_holder(client, holders):
         return
     with suppress(TimeoutError):
         async with asyncio.timeout(_HOLD_S_MAX):
             while (holders := await find()) and all(each.process in renewals for each in holders):
-                if any(client.machine().renewed_ms(each) not in (None, last) for each, last in renewals.items()):
+                if any(client.machine().last_renewal_ms(each) not in (None, last) for each, last in renewals.items()):
                     return
                 if holder := client.machine().lock_holder(queue):
                     dead_members.release_if_exited(client.context, holder[-PROCESS_BYTES:])

@@ -28,7 +28,7 @@ from sybline.delivery.vhost_turns import WINDOW_BYTES, WINDOW_MESSAGES
 from sybline.errors import NotApplied, PublishBlocked, SyblineError
 from sybline.service.header_sets import read_properties
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, EnqueueMoved, EnqueueRun
-from sybline.state_machine.metadata.header_values import has_copies
+from sybline.state_machine.metadata.header_values import has_cc_keys
 from sybline.state_machine.queues.enqueue.publishing import WITHOUT_ROOM
 from sybline.state_machine.replies import Enqueued, KeyRejected, PartlyEnqueued, Reason, Rejected
 
@@ -87,7 +87,7 @@ class _Batch:
                 if target.moved_from:
                     break
                 key, exchange = target.destination
-                may_matter = stored and (has_header_routes or has_copies(stored))
+                may_matter = stored and (has_header_routes or has_cc_keys(stored))
                 destination = exchange, key, vhost.routing_headers(key, exchange, stored) if may_matter else b""
                 number = None
             if not budget.spend(destination, 1) and taken:
@@ -113,7 +113,7 @@ class _Batch:
             target, stored = waiting[0].target, waiting[0].headers
             if target.moved_from is None or target.destination != destination:
                 break
-            origin = *target.moved_from, stored if has_copies(stored) else b""
+            origin = *target.moved_from, stored if has_cc_keys(stored) else b""
             if origin not in origins[-1:]:
                 origins.append(origin)
             self.key_numbers.append(len(origins) - 1)

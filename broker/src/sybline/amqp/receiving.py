@@ -93,7 +93,7 @@ class ReceivingMethods:
         return ConsumeOptions(tag, self._channel, method.no_ack, method.exclusive, timeout_ms, listed)
 
     async def _open(self, queue: str, tag: str, method: methods.BasicConsume, timeout_ms: int | None) -> AmqpConsumer:
-        client, key = self._client, self._client.login.key(queue)
+        client, key = self._client, self._client.login.queue_key(queue)
         if not self._context.gate.consumers.counts.has_room(client.login.vhost, limits.AMQP_CONSUMERS_MAX):
             text = f"this member has reached its limit of {limits.AMQP_CONSUMERS_MAX} consumers; connect to another one"
             raise AmqpError(ReplyCode.RESOURCE_ERROR, text)
@@ -124,9 +124,9 @@ class ReceivingMethods:
         return owner
 
     def _new_consumer(self, queue: str, tag: str, *, no_ack: bool, timeout_ms: int | None = None) -> AmqpConsumer:
-        machine, key = self._client.machine(), self._client.login.key(queue)
+        machine, key = self._client.machine(), self._client.login.queue_key(queue)
         definition = machine.queue_definition(key)
-        declared = definition.table
+        declared = definition.decoded_arguments
         # A classic queue of RabbitMQ adds no header.
         counts = TYPES[definition.type].kind == "quorum" or declared.get("x-delivery-limit") is not None
         of_queue = arguments.consumer_timeout_ms(declared), machine.policy_definition(key).get(CONSUMER_TIMEOUT)
@@ -145,7 +145,7 @@ class ReceivingMethods:
         client, machine = self._client, self._client.machine()
         client.check(Consume(queue))
         client.check(PerformAction(Action.BATCH_ACK, (queue,)))
-        if not machine.queue_number(client.login.key(queue)):
+        if not machine.queue_number(client.login.queue_key(queue)):
             raise client.error(Rejected(Reason.QUEUE_NOT_FOUND, queue))
         client.check_exclusive_owner(queue)
 
@@ -174,11 +174,13 @@ class ReceivingMethods:
         await client.wire.writable.wait()
         await client.catch_up()
         self._check_access(queue)
-        if (rejected := client.machine().check_fetch(client.login.key(queue), client.login.consumer)) is not None:
+        if (rejected := client.machine().check_fetch(client.login.queue_key(queue), client.login.consumer)) is not None:
             raise client.error(rejected)
         if self._context.is_draining and not method.no_ack:
             return methods.BasicGetEmpty("")
-        while client.machine().has_work(client.login.key(queue), b"", self._context.api_context.log.now_ms()):
+        while client.machine().has_leasable_messages(
+            client.login.queue_key(queue), b"", self._context.api_context.log.now_ms()
+        ):
             owner = self._find_poller(queue)
             deliveries = await owner.consumer.fetch()
             if isinstance(deliveries, Rejected):

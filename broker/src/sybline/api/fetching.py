@@ -59,7 +59,7 @@ class Fetcher:
         """Lease up to `amount` ready messages. A retried call first gets those that the session already holds."""
         is_repeated = read_flag(call.headers, REPEATED_KEY)
         wait_ms = read_wait_ms(call.headers.get(WAIT_KEY, "0"))
-        caller, key = call.caller, call.caller.key(queue)
+        caller, key = call.caller, call.caller.queue_key(queue)
         await self._gate.admit_operation(call, Consume(queue))
         has_work = self._has_work(queue, caller, is_repeated=is_repeated)
         note = b"" if has_work is None else self._note_poll(queue, caller)
@@ -88,11 +88,13 @@ class Fetcher:
                 if has_work:
                     if response := await self._lease(call, queue, amount, is_repeated=False):
                         return response
-                elif self._machine().ready_messages(key := call.caller.key(queue)) and self._flow_allows_delivery(key):
+                elif self._machine().ready_messages(key := call.caller.queue_key(queue)) and self._flow_allows_delivery(
+                    key
+                ):
                     await asyncio.sleep(_WITHHELD_S)  # They are withheld from this consumer (N-6).
                 else:
                     wake.clear()
-                    within_s = min(left_s, self._report_interval_s(call.caller.key(queue)))
+                    within_s = min(left_s, self._report_interval_s(call.caller.queue_key(queue)))
                     if response := await self._wait_for_message(call, queue, amount, wake, within_s):
                         return response
                     if not wake.is_set() and (note := self._note_poll(queue, call.caller)):
@@ -102,7 +104,7 @@ class Fetcher:
 
     def _flow_allows_delivery(self, queue: QueueKey) -> bool:
         """Return whether the queue's flow control allows a delivery now."""
-        return self._machine().allowance(queue, self._log.now_ms())[0] > 0
+        return self._machine().allowed_deliveries(queue, self._log.now_ms())[0] > 0
 
     def _report_interval_s(self, queue: QueueKey) -> float:
         """Return how often a long poll reports to the leader, so that a queue in use does not expire (F-10)."""
@@ -146,7 +148,7 @@ class Fetcher:
             deliveries = await fetch.result()
             if isinstance(deliveries, Rejected):
                 raise rejection_error(deliveries)
-            rows = self._bodies.read_now(call.caller.key(queue), deliveries)
+            rows = self._bodies.read_now(call.caller.queue_key(queue), deliveries)
             response = await self._reserve_and_read(call, queue, deliveries) if rows is None else self._encode(rows)
             if len(response) > limits.MESSAGE_BYTES_MAX:
                 response, left_out = await self._fit_response(call, queue, deliveries, response)
@@ -178,7 +180,7 @@ class Fetcher:
     async def _read(
         self, call: Call, queue: str, deliveries: Sequence[Delivery], memory: MemoryRequest | None
     ) -> bytes:
-        read = self._bodies.read(call.caller.key(queue), deliveries, memory, within_s=call.remaining_s())
+        read = self._bodies.read(call.caller.queue_key(queue), deliveries, memory, within_s=call.remaining_s())
         return b"".join([self._encode(rows) async for rows in read])
 
     async def _fit_response(
@@ -201,7 +203,7 @@ class Fetcher:
 
     def _note_poll(self, queue: str, caller: Caller) -> bytes:
         """Record the poll locally, and return the encoded poll report for the leader, or b"" if none is due."""
-        key = caller.key(queue)
+        key = caller.queue_key(queue)
         self._polls.note(key, caller.consumer)
         status = self._log.status()
         if status.role == "leader":
@@ -212,7 +214,9 @@ class Fetcher:
 
     def _has_work(self, queue: str, caller: Caller, *, is_repeated: bool) -> bool | None:
         """Return whether the local state has something to lease or renew, or None for an unknown queue."""
-        return self._machine().has_work(caller.key(queue), caller.consumer, self._log.now_ms(), is_repeated=is_repeated)
+        return self._machine().has_leasable_messages(
+            caller.queue_key(queue), caller.consumer, self._log.now_ms(), is_repeated=is_repeated
+        )
 
     async def _has_current_work(self, call: Call, queue: str, note: bytes, *, is_repeated: bool) -> bool:
         """Return whether there is something to lease or renew, after the leader confirmed the state."""
@@ -222,6 +226,6 @@ class Fetcher:
         has_work = self._has_work(queue, caller, is_repeated=is_repeated)
         if has_work is None:
             raise queue_not_found(queue)
-        if (rejected := machine.check_fetch(caller.key(queue))) is not None:
+        if (rejected := machine.check_fetch(caller.queue_key(queue))) is not None:
             raise rejection_error(rejected)
         return has_work

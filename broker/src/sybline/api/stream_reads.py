@@ -134,7 +134,7 @@ class StreamFetch:
         end = max(cursor.offset, stream.first_offset) + sum([each.count for each in deliveries])
         self._held.close()  # The filter has left nothing of the messages that were read before.
         memory = MemoryRequest(self._services.api_context.holder(call.caller), call.wait_s(), self._held.callback)
-        key = call.caller.key(self._request.queue)
+        key = call.caller.queue_key(self._request.queue)
         async with aclosing(self._streams.bodies.read(key, deliveries, memory, within_s=call.remaining_s())) as parts:
             read = await anext(parts)
         return read, read.rows[-1].position + read.rows[-1].count if read.rows else end

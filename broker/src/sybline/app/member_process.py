@@ -162,7 +162,9 @@ class MemberProcess:
                 await self._administrator.create()
             await asyncio.sleep(BOOTSTRAP_POLL_S)
         self._check_pepper()
-        losses = log_losses(lambda: self._member.machine.take_losses(), lambda: self._member.machine.vhost_names())
+        losses = log_losses(
+            lambda: self._member.machine.pop_unacked_removal_counts(), lambda: self._member.machine.vhost_names()
+        )
         self._logging_losses = supervise(losses, name="messages without an ack", die=end_process)
         self._tasks += [
             supervise(self._report_health(), name="health", die=end_process),
@@ -232,7 +234,7 @@ class MemberProcess:
         if self._logging_losses is not None:
             self._logging_losses.cancel()
             # In a single-member cluster, no other member would log the last losses.
-            write_losses(self._member.machine.take_losses(), self._member.machine.vhost_names())
+            write_losses(self._member.machine.pop_unacked_removal_counts(), self._member.machine.vhost_names())
         await asyncio.gather(*(server.stop() for server in self._http.servers))
         if self._tls is not None:
             self._tls.stop()

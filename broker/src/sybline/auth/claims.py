@@ -9,7 +9,7 @@ from urllib.parse import quote, unquote
 from sybline import limits
 from sybline.auth.https import show
 from sybline.state_machine.accounts.expressions import EVERYTHING, escape_name
-from sybline.state_machine.accounts.scopes import NO_KEY, VHOST_VARIABLE, fill_in_vhost, list_widest_expressions
+from sybline.state_machine.accounts.scopes import NO_KEY, VHOST_VARIABLE, fill_in_vhost, worst_case_regexes
 from sybline.state_machine.commands import Expressions, Scope
 from sybline.state_machine.patterns.matcher import compile_pattern
 from sybline.state_machine.vhosts.names import TOKEN_ACCOUNT_PREFIX
@@ -164,7 +164,7 @@ def _check_scope_limits(scopes: Sequence[Scope]) -> None:
     if sum(len(each.vhost + each.name + each.key) for each in longest) > _SCOPE_CHARACTERS_MAX:
         raise LoginRejectedError(f"the scopes exceed {_SCOPE_CHARACTERS_MAX} characters after variable substitution")
     try:
-        names, keys = list_widest_expressions(scopes, vhost)
+        names, keys = worst_case_regexes(scopes, vhost)
         for each in names:
             compile_pattern(each)
         for each in keys:

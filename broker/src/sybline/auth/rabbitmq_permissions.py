@@ -24,7 +24,7 @@ from sybline.state_machine.accounts.grants import Grants
 from sybline.state_machine.accounts.roles import Role
 from sybline.state_machine.commands import Expressions, Permission
 from sybline.state_machine.permissions.actions import ANY, KEY_ACTIONS, Action
-from sybline.state_machine.permissions.subject import destination_entity
+from sybline.state_machine.permissions.subject import destination_resource_name
 
 _EVERYTHING: Final = NameSet(prefixes=frozenset({""}))
 _ALL_NAMES: Final = (".+", "^.+", "^.+$")
@@ -221,8 +221,8 @@ class RoleConverter:
         listed = (name for name in exchanges.names if name not in self._queues and name != BY_QUEUE_NAME)
         for exchange in (name for name in (*self._exchanges, *listed) if name in exchanges and "/" not in name):
             keys = restricted.get(exchange, _EVERYTHING)
-            names |= {destination_entity(exchange, key) for key in keys.names}
-            prefixes |= {destination_entity(exchange, key) for key in keys.prefixes}
+            names |= {destination_resource_name(exchange, key) for key in keys.names}
+            prefixes |= {destination_resource_name(exchange, key) for key in keys.prefixes}
         return NameSet(frozenset(names), frozenset(prefixes))
 
     @staticmethod

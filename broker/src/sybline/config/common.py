@@ -14,7 +14,7 @@ from pydantic import ValidationError
 from sybline.config.problems import not_allowed
 from sybline.config.settings import KEYS, Settings, show_setting, value_of, with_values
 from sybline.queue_options import LIMITS, QueueOptions
-from sybline.queue_options.setting_names import documented_setting
+from sybline.queue_options.setting_names import documented_setting_name
 from sybline.service.context import CommonSetting, InvalidSetting, SettingSource
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.settings.common_settings import CommonSettings
@@ -156,7 +156,7 @@ def _setting_text(settings: Settings, name: str) -> str:
 
 
 def _describe(setting: CommonSetting) -> str:
-    name, here, there = documented_setting(setting.name), setting.own or "none", setting.value or "none"
+    name, here, there = documented_setting_name(setting.name), setting.own or "none", setting.value or "none"
     if setting.source is SettingSource.ADMINISTRATOR:
         return (
             f"{name}: {here} here, {there} in the cluster, set by an administrator; `sybline settings reset {name}` "

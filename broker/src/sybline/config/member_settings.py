@@ -15,7 +15,7 @@ from sybline.replication.raft.checkpointing import CheckpointDistance
 from sybline.replication.raft.timing import Timing
 from sybline.storage.journal import JournalOptions
 from sybline.util.memory_budget import IDLE_BYTES, MAPPED_FILES_BYTES, MemoryBudget, largest_request_bytes
-from sybline.util.process import usable_bytes
+from sybline.util.process import memory_limit_bytes
 from sybline.util.text import trim
 
 if TYPE_CHECKING:
@@ -96,7 +96,7 @@ def resource_watermarks(chosen: LimitsSection) -> Watermarks:
     """Return the watermarks at which publishes are rejected. The memory ratio refers to this process's limit."""
     memory_bytes = chosen.memory_high_mark_bytes
     if memory_bytes is None:
-        memory_bytes = int(usable_bytes() * chosen.memory_high_mark_ratio)
+        memory_bytes = int(memory_limit_bytes() * chosen.memory_high_mark_ratio)
     counts_mapped_files = chosen.memory_high_mark_bytes is not None
     return Watermarks(chosen.disk_low_mark_bytes, chosen.disk_low_mark_ratio, memory_bytes, counts_mapped_files)
 

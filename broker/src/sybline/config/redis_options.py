@@ -40,16 +40,16 @@ class ReloadingSessionStore:
         self._pause = Pause()
         store_options(settings)  # Called for its errors, which name the setting.
         self._watched.load()
-        self.store = SessionStore(*self._watched.made)
+        self.store = SessionStore(*self._watched.current)
 
     async def watch_files(self) -> None:
         """Poll the files and the store until cancelled, and reconnect when the files change."""
         while True:
             await self._pause.wait(limits.SETTINGS_CHECK_S)
             await self.store.check_health()
-            if await asyncio.to_thread(self._watched.check):
+            if await asyncio.to_thread(self._watched.reload_if_changed):
                 log.info("redis_files_in_force")
-                await self.store.reconnect(*self._watched.made)
+                await self.store.reconnect(*self._watched.current)
 
     def check_now(self) -> None:
         """Make `watch_files` check the files at once."""

@@ -72,7 +72,7 @@ class LiveSettings:
     @property
     def sha256(self) -> str:
         """Return the hex digest of the last accepted file, or "" if there is no file."""
-        return self._watched.made.sha256
+        return self._watched.current.sha256
 
     @property
     def refusal(self) -> str:
@@ -105,8 +105,8 @@ class LiveSettings:
 
     async def check(self) -> None:
         """Apply the file if it has changed and is valid. Otherwise keep the effective settings."""
-        if self.has_file and await asyncio.to_thread(self._watched.check):
-            self._apply(self._watched.made.settings)
+        if self.has_file and await asyncio.to_thread(self._watched.reload_if_changed):
+            self._apply(self._watched.current.settings)
 
     def _apply(self, wanted: Settings) -> None:
         split = split_change(self.effective, wanted)

@@ -16,7 +16,7 @@ from pydantic.fields import FieldInfo
 from sybline import limits
 from sybline.addresses import default_amqp_port, default_management_port
 from sybline.config import values
-from sybline.queue_options.setting_names import documented_setting
+from sybline.queue_options.setting_names import documented_setting_name
 
 PREFIX: Final = "SYBLINE_"  # The prefix of every environment variable.
 
@@ -537,7 +537,7 @@ class Key:
     @property
     def name(self) -> str:
         """Return the documented name. It differs from `path` for the limits of queues, and both are accepted."""
-        return documented_setting(self.path)
+        return documented_setting_name(self.path)
 
     @property
     def environment_name(self) -> str:

@@ -15,7 +15,7 @@ from sybline.config.problems import ConfigError, show, unknown
 from sybline.config.settings import KEYS, PREFIX, SECTIONS, variable_of
 from sybline.documents.document import DocumentError, KeyPath, cut_unknown_key
 from sybline.documents.yaml_reader import read_json_or_yaml
-from sybline.queue_options.setting_names import STORED_SETTINGS, stored_setting
+from sybline.queue_options.setting_names import STORED_SETTINGS, stored_setting_name
 from sybline.util.text import explain_invisible_character, trim
 
 CONFIG_VARIABLE: Final = "SYBLINE_CONFIG"
@@ -131,7 +131,7 @@ def read_overrides(overrides: Mapping[str, str]) -> SourceValues:
     """Return the keys set on the command line. Secrets are rejected, because the process list shows them."""
     reading = SourceValues()
     for written, value in overrides.items():
-        name, path = f"--set {written}", stored_setting(written)
+        name, path = f"--set {written}", stored_setting_name(written)
         if path not in KEYS:
             reading.problems.append(unknown(name, path, _NAMES))
         elif KEYS[path].is_secret:
@@ -217,7 +217,7 @@ class _TreeReader:
 
     def _take(self, path: tuple[str, ...], value: object) -> None:
         written, given = ".".join(path), self._reading.given
-        key = stored_setting(written)
+        key = stored_setting_name(written)
         if key not in KEYS:
             known = _NAMES if "." in key else (*SECTIONS, *_NAMES)
             shown = cut_unknown_key(key)[:_SHOWN_KEY_CHARACTERS_MAX]

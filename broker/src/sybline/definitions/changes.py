@@ -31,7 +31,7 @@ from sybline.definitions.users import (
 from sybline.definitions.vhosts import change_policies, change_vhost, check_vhosts, delete_vhosts
 from sybline.queue_options import QueueOptions
 from sybline.queue_options.advice import find_warnings
-from sybline.queue_options.setting_names import documented_setting
+from sybline.queue_options.setting_names import documented_setting_name
 from sybline.state_machine.permissions.access import NOBODY
 from sybline.v1 import accounts_pb2, admin_pb2, queues_pb2
 
@@ -186,7 +186,7 @@ def _warn_of_queues(current: Definitions, wanted: Definitions) -> Iterator[str]:
 def _change_settings(current: Mapping[str, str], wanted: Mapping[str, str]) -> Iterator[Change]:
     for name, value in wanted.items():
         if current.get(name) != value:
-            text = f"set {documented_setting(name)} to {value or 'none'} (now {current.get(name) or 'none'})"
+            text = f"set {documented_setting_name(name)} to {value or 'none'} (now {current.get(name) or 'none'})"
             yield Change(text, "UpdateSettings", admin_pb2.UpdateSettingsRequest(values={name: value}))
 
 
@@ -246,5 +246,7 @@ def _reset_settings(current: Definitions, wanted: Definitions) -> Iterator[Chang
     for name in sorted(current.chosen - wanted.settings.keys()) if "settings" in wanted.sections else ():
         reset = admin_pb2.UpdateSettingsRequest(reset=[name])
         yield Change(
-            f"reset {documented_setting(name)}, so that the members' configuration applies", "UpdateSettings", reset
+            f"reset {documented_setting_name(name)}, so that the members' configuration applies",
+            "UpdateSettings",
+            reset,
         )

@@ -42,7 +42,7 @@ from sybline.queue_options import (
     split_rate,
 )
 from sybline.queue_options.rates import parse_rate
-from sybline.queue_options.setting_names import documented_setting, stored_setting
+from sybline.queue_options.setting_names import documented_setting_name, stored_setting_name
 from sybline.state_machine.declared.arguments import DEFAULT_TYPES, QUEUE_TYPES
 from sybline.state_machine.declared.flow_keys import FLOW_KEYS
 from sybline.state_machine.declared.policy_keys import APPLY_TO, CONSUMER_TIMEOUT, LIMIT_KEYS
@@ -283,7 +283,7 @@ def _read_option(field: QueueField, entry: _Entry) -> Any:
     elif isinstance(field, Number):
         value = entry.as_number(0 if field.zero else field.minimum, field.maximum, is_size=field.is_size)
     else:
-        value = entry.as_boolean() if isinstance(field, Flag) else field.read(entry.as_text())
+        value = entry.as_boolean() if isinstance(field, Flag) else field.normalize(entry.as_text())
     if not field.allows(value):
         raise entry.error(f"{quote_key(str(value))} is not allowed; allowed: {field.allowed}")
     return value
@@ -415,7 +415,7 @@ def _read_queue(entry: _Entry) -> Definition:
         )
     try:
         queue = split_rate(queue)
-        read_queue_request(queue).define(QueueOptions())
+        read_queue_request(queue).to_definition(QueueOptions())
     except InvalidOption as error:
         raise entry.error(str(error), at=error.option if error.option in queue else None) from error
     return queue
@@ -475,7 +475,7 @@ def _read_settings(section: _Entry) -> dict[str, str]:
     from sybline.service.context import InvalidSetting
 
     record = SETTINGS_PREFIX + EXPORTED
-    section.as_fields(sorted({record, *COMMON_KEYS, *map(documented_setting, COMMON_KEYS)}))
+    section.as_fields(sorted({record, *COMMON_KEYS, *map(documented_setting_name, COMMON_KEYS)}))
     settings = {}
     for name, entry in section.as_entries():
         if isinstance(entry.value, dict | list):
@@ -483,7 +483,7 @@ def _read_settings(section: _Entry) -> dict[str, str]:
         number = _parse_integer(entry.value)
         text = "" if entry.value is None else str(entry.value if number is None else number)
         try:
-            settings[name] = text if name == record else check_value(stored_setting(name), text)
+            settings[name] = text if name == record else check_value(stored_setting_name(name), text)
         except InvalidSetting as error:
             raise section.error(str(error), at=name) from error
     return _merge_limits(section, settings, SETTINGS_PREFIX)

@@ -22,7 +22,7 @@ from sybline.definitions.model import (
 from sybline.queue_options import FEATURE_FIELDS, LIMITS, InvalidOption, QueueOptions, check_dead_letter_queue
 from sybline.state_machine.declared.arguments import STREAM, list_misspellings
 from sybline.state_machine.declared.queue_definition import BUILT_IN, QueueDefinition, derive_options
-from sybline.state_machine.declared.queue_requests import show_definition
+from sybline.state_machine.declared.queue_requests import definition_to_proto_fields
 from sybline.state_machine.permissions.access import NOBODY
 from sybline.v1 import queues_pb2
 
@@ -65,7 +65,7 @@ def _desired_definition(name: str, given: Definition, has: Definition, defaults:
     policies and client redeclarations depend on them.
     """
     try:
-        wanted = read_queue_request(given).define(defaults)
+        wanted = read_queue_request(given).to_definition(defaults)
     except InvalidOption as error:
         raise InvalidDefinitions(f"queue {name}: {error}") from error
     if has and (wanted.type == STREAM) != (has.get("type") == STREAM):
@@ -75,9 +75,11 @@ def _desired_definition(name: str, given: Definition, has: Definition, defaults:
     if wanted.type or "type" not in has:
         return wanted
     kept: Definition = {key: has[key] for key in ("type", "durable", "arguments", "dead_letters") if key in has}
-    definition = read_queue_request(kept).define(defaults).with_defaults(dict(wanted.defaults))
+    definition = read_queue_request(kept).to_definition(defaults).with_defaults(dict(wanted.defaults))
     own = derive_options(wanted, {})
-    if "paused" not in given and "x-paused" in definition.table:  # The kept argument must not change the pause.
+    if (
+        "paused" not in given and "x-paused" in definition.decoded_arguments
+    ):  # The kept argument must not change the pause.
         own["paused"] = bool(has.get("paused"))
     return definition.with_options(dict(wanted.options)).matching(own)
 
@@ -100,7 +102,7 @@ def _build_definition(definition: QueueDefinition) -> queues_pb2.QueueDefinition
 
     A disabled limit is sent as an option, because the member would otherwise fill in the cluster's default.
     """
-    fields, own = show_definition(definition), derive_options(definition, {})
+    fields, own = definition_to_proto_fields(definition), derive_options(definition, {})
     fields["options"] |= {each.name: own[each.name] for each in LIMITS if own[each.name] == BUILT_IN[each.name]}
     if fields["options"].get("max_messages") == 0:  # It is valid only in this combination.
         fields["options"]["limits_exclude_unacked"] = True
@@ -181,7 +183,7 @@ def _change_queue(
 
 def _redefine(name: str, has: Definition, wanted: QueueDefinition, changes: list[Change]) -> Iterator[Change]:
     """Yield one call that replaces the queue's whole definition, so that old and new options are never mixed."""
-    current = read_queue_request(has).define(QueueOptions())
+    current = read_queue_request(has).to_definition(QueueOptions())
     if current == wanted:
         return
     old, new = (derive_options(each, {}) for each in (current, wanted))
@@ -201,7 +203,7 @@ def _show_option_sources(definition: QueueDefinition, options: set[str]) -> dict
     return {
         "type": definition.type or "none",
         "durable": str(definition.durable).lower(),
-        **{f"argument {name}": json.dumps(value) for name, value in definition.table.items()},
+        **{f"argument {name}": json.dumps(value) for name, value in definition.decoded_arguments.items()},
         **{name: "explicit" if name in explicit else "implied" for name in sorted(options)},
     }
 
@@ -222,11 +224,11 @@ def _change_features(name: str, has: Definition, queue: Definition) -> Iterator[
     changed = [each for each in FEATURE_FIELDS if old[each.name] != new[each.name]]
     for each in (each for each in changed if each.is_fixed):
         raise InvalidDefinitions(
-            f"queue {name}: {each.name} is {each.show(old[each.name])} and cannot change; make another queue, or "
-            "delete this one first"
+            f"queue {name}: {each.name} is {each.format_value(old[each.name])} and cannot change; make another queue, "
+            "or delete this one first"
         )
     if changed:
-        shown = ({each.name: each.show(side[each.name]) or "none" for each in changed} for side in (old, new))
+        shown = ({each.name: each.format_value(side[each.name]) or "none" for each in changed} for side in (old, new))
         request = queues_pb2.ConfigureQueueRequest(name=name, options={each.name: new[each.name] for each in changed})
         yield Change(f"options of queue {name}", "Queues.ConfigureQueue", request, show_differences(*shown))
 

@@ -32,7 +32,7 @@ from sybline.service.validation import (
     check_vhost_name,
     translate_expression_errors,
 )
-from sybline.state_machine.accounts.expressions import check_expressions, check_topic_expressions
+from sybline.state_machine.accounts.expressions import check_permission_regexes, check_topic_regexes
 from sybline.state_machine.commands import Expressions, Permission, TopicExpressions
 from sybline.state_machine.declared.policy_keys import read_definition
 from sybline.state_machine.patterns.matcher import compile_pattern
@@ -92,10 +92,10 @@ def _check_exchange(name: str, exchange: Definition) -> None:
 def _check_permissions(name: str, user: Definition) -> None:
     with translate_expression_errors(name):
         if "permissions" in user:
-            check_expressions(Expressions(**user["permissions"]))
+            check_permission_regexes(Expressions(**user["permissions"]))
         for exchange, topic in user.get("topic_permissions", {}).items():
             check_binding_key(exchange, field="exchange")
-            check_topic_expressions(TopicExpressions(**topic, vhost_name="vhost"), name)
+            check_topic_regexes(TopicExpressions(**topic, vhost_name="vhost"), name)
 
 
 def _check(wanted: Definitions) -> None:

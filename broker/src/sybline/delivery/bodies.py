@@ -107,9 +107,9 @@ class EntryBodies:
         delivery, first_id, messages, position = part
         number, bodies = position % _PER_ENTRY, memoryview(self.bodies)
         for first, count, offset, size in self.find(number, messages, delivery.size_bytes):
-            id_, label = first_id + first - number, self.labels.only or self.labels.of(first, size)
+            id_, label = first_id + first - number, self.labels.only or self.labels.label_of(first, size)
             assert label is not None
-            for here, headers in self.headers.of(first, count):
+            for here, headers in self.headers.header_runs(first, count):
                 end = offset + here * size
                 yield Row(id_, here, size, bodies[offset:end], headers, label, delivery, self.published_ms)
                 id_, offset = id_ + here, end
@@ -124,7 +124,11 @@ class EntryBodies:
             here = min(stop, end) - number
             # After compaction, an acked message keeps its position, but has an empty body and no label.
             size = self._sizes[run]
-            if (size == size_bytes or any_size) if size else (not size_bytes and self.labels.of(number, 0) is not None):
+            if (
+                (size == size_bytes or any_size)
+                if size
+                else (not size_bytes and self.labels.label_of(number, 0) is not None)
+            ):
                 yield number, here, self._offsets[run] + (number - self._firsts[run]) * size, size
             number += here
             run += 1
@@ -233,7 +237,7 @@ class BodyReader:
     def _with_dead_letter_info(
         self, queue: QueueKey, deliveries: Sequence[Delivery]
     ) -> tuple[Sequence[Delivery], Mapping[int, DeadLetterInfo]]:
-        return self._machine().dead_letters(queue, deliveries)
+        return self._machine().with_dead_letter_info(queue, deliveries)
 
     def _locate(self, queue: QueueKey, deliveries: Sequence[Delivery]) -> list[_Part]:
         """Map message ids to the log positions of their bodies. They differ only for duplicate dead letters (D-10)."""

@@ -114,7 +114,7 @@ class Consumer:
         self._machine = machine
         self._clock = clock
         self.queue, self.login, self.holder, self._has_session, self.subscription, self.is_poller = identity
-        self.key = self.login.key(self.queue)
+        self.key = self.login.queue_key(self.queue)
         self.priority = 0  # See `LeaseRequester`. The adapter sets it before it grants credit.
         self.is_subscribed = False  # The log has confirmed its subscription.
         self._on_change = on_change

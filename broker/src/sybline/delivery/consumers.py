@@ -89,11 +89,11 @@ class Consumers:
             return rejected
         if holder.consumer in self._open:  # The client has repeated the number of an attempt to resume.
             return Rejected(Reason.UNAUTHENTICATED)
-        subscribes = is_sole or self._machine().tracks_consumers(login.key(queue))
-        if not subscribes and (rejected := self._machine().check_fetch(login.key(queue))) is not None:
+        subscribes = is_sole or self._machine().tracks_consumers(login.queue_key(queue))
+        if not subscribes and (rejected := self._machine().check_fetch(login.queue_key(queue))) is not None:
             return rejected
         consumer = self._add(ConsumerIdentity(queue, login, holder, has_session, subscription), on_change)
-        self._multiplexer.scheduler.count_consumer(login.key(queue), 1)
+        self._multiplexer.scheduler.count_consumer(login.queue_key(queue), 1)
         self.counts.add(login.vhost, 1)
         if subscribes:
             return await self._subscribe(consumer, is_sole=is_sole) or consumer

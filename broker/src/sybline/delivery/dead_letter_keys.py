@@ -67,8 +67,8 @@ async def _read_keys(
         header_rows = HeaderRows(messages.headers if isinstance(messages, EnqueueFrame) else NO_HEADERS)
         for key, position in of_entry:
             number = position % limits.BATCH_MESSAGES_MAX
-            if (label := labels.of(number, size_bytes=1)) is not None:
-                _, headers = next(header_rows.of(number, 1))
+            if (label := labels.label_of(number, size_bytes=1)) is not None:
+                _, headers = next(header_rows.header_runs(number, 1))
                 headers = headers if version >= versions.COPIES_TRAVEL_TOGETHER else without_cc_routing(headers)
                 found.append((key, label.routing_key, headers))
                 if (header_bytes := header_bytes + len(headers)) > _HEADER_BYTES_MAX:

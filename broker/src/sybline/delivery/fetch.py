@@ -35,13 +35,13 @@ class Fetch:
     async def wait(self, wake: asyncio.Event, within_s: float) -> None:
         """Wait until the scheduler leases messages or `wake` is set. `has_asked` says whether a lease was requested."""
         scheduler, self._wake = self._multiplexer.scheduler, wake
-        scheduler.offer(self._command.caller.key(self._command.queue), self)
+        scheduler.offer(self._command.caller.queue_key(self._command.queue), self)
         try:
             with suppress(TimeoutError):
                 async with asyncio.timeout(within_s):
                     await wake.wait()
         finally:
-            scheduler.withdraw(self._command.caller.key(self._command.queue), self)
+            scheduler.withdraw(self._command.caller.queue_key(self._command.queue), self)
 
     async def result(self) -> Sequence[Delivery] | Rejected:
         """Return the messages. The log bounds the wait.

@@ -96,7 +96,7 @@ class ByteSemaphore:
         if reservation := self.try_reserve(session, size):
             return reservation
         own, total = self._waiting.get(session.vhost, 0) + size, sum(self._waiting.values()) + size
-        if not shares.fits(self._waiting_max, own=own, total=total):
+        if not shares.fits_limit_or_reserve(self._waiting_max, own=own, total=total):
             raise Overloaded(self._name)
         granted: asyncio.Future[Reservation] = asyncio.get_running_loop().create_future()
         sessions = self._waiters.setdefault(session.vhost, OrderedDict())
@@ -196,7 +196,10 @@ class InFlight:
             "memory for receiving publishes", receiving, per_session=receiving // 2, has_reserve=True
         )
         self.replicating = ByteSemaphore(
-            "memory for replicating publishes", replicating, per_session=replicating, waiting_max=budget.waiting_bytes
+            "memory for replicating publishes",
+            replicating,
+            per_session=replicating,
+            waiting_max=budget.awaiting_replication_bytes,
         )
         self.sending = ByteSemaphore("memory for sending messages", sending, per_session=sending // 2, has_reserve=True)
 

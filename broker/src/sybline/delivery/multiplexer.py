@@ -113,7 +113,7 @@ class Multiplexer:
                 if any(destination[1:]):
                     if steps > limits.FRAME_ROUTE_STEPS_MAX:
                         break  # Apply rejects the other keys without routing them.
-                    steps += routes.route_steps(*destination)
+                    steps += routes.routing_cost(*destination)
                 queues = routes.queues_of(*destination) or ()
                 cost = routes.run_cost(*destination, is_marked=False) if len(queues) > 1 else len(queues)
                 route = self._routes[vhost, destination] = queues, cost

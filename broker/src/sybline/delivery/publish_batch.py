@@ -39,9 +39,9 @@ class EntryBudget:
                 exchange or headers
             ) and self._steps > limits.FRAME_ROUTE_STEPS_MAX // 2:  # Bindings may be added meanwhile.
                 return False
-            self._steps += self._vhost.route_steps(key, exchange, headers)
+            self._steps += self._vhost.routing_cost(key, exchange, headers)
             if exchange and self._costs:  # Most entries have one destination, and the margin above covers it.
-                self._steps += self._vhost.permission_steps(self._caller, key, exchange, headers)
+                self._steps += self._vhost.permission_match_cost(self._caller, key, exchange, headers)
             cost = self._costs[destination] = self._vhost.run_cost(key, exchange, headers, is_marked=self._is_marked)
         self.cost += cost * runs
         return self.cost <= limits.PUBLISH_COST_MAX

@@ -182,7 +182,7 @@ class LeaseScheduler:
     def _demand_for(self, queue: QueueKey) -> _Demand:
         demand = self._demands.get(queue)
         if demand is None:
-            supply = self._machine().supply(queue)
+            supply = self._machine().lease_scheduling_info(queue)
             fair_share = FairShare(self.process, 0 if supply is None else supply[1])
             demand = self._demands[queue] = _Demand(queue, fair_share)
         return demand
@@ -227,7 +227,7 @@ class LeaseScheduler:
                 demand.takers[taker] = None
 
     def _check(self, demand: _Demand, machine: StateMachine) -> None:
-        supply = machine.supply(demand.queue)
+        supply = machine.lease_scheduling_info(demand.queue)
         if supply is None or (supply[0] > demand.requested and (not supply[3] or self._allowance(demand, machine) > 0)):
             self._due.setdefault(demand.queue, 0)
             self._request_flush()
@@ -240,7 +240,7 @@ class LeaseScheduler:
 
         A rate limit refills without a log entry, so a timer checks again.
         """
-        allowed, wait_ms = machine.allowance(demand.queue, self._log_time_ms())
+        allowed, wait_ms = machine.allowed_deliveries(demand.queue, self._log_time_ms())
         if wait_ms:
             loop = asyncio.get_running_loop()
             due_s = loop.time() + wait_ms / 1000
@@ -287,12 +287,12 @@ class LeaseScheduler:
                 for destination, messages in runs:
                     published[vhost, destination] = published.get((vhost, destination), 0) + messages
             elif type(each) is LeaseMessages:
-                self.expect((each.caller.key(each.queue),), -each.amount)
+                self.expect((each.caller.queue_key(each.queue),), -each.amount)
         machine, steps = self._machine(), 0
         for (vhost, destination), messages in published.items():
             if messages and steps <= limits.FRAME_ROUTE_STEPS_MAX:  # Apply routes no further keys either (R-7).
                 routes = machine.vhost(vhost)
-                steps += routes.route_steps(*destination) if destination[1] else 0
+                steps += routes.routing_cost(*destination) if destination[1] else 0
                 self.expect(routes.queues_of(*destination) or (), messages)
 
     # --- leasing ---
@@ -304,7 +304,7 @@ class LeaseScheduler:
             demand = self._demands.get(queue)
             if demand is None or not demand.takers:
                 continue
-            supply = machine.supply(queue)
+            supply = machine.lease_scheduling_info(queue)
             if supply is None:
                 while demand.takers:
                     demand.takers.popitem()[0].on_lease(0, Rejected(Reason.QUEUE_NOT_FOUND, name_of(queue)))
@@ -328,7 +328,7 @@ class LeaseScheduler:
         """Lease the messages that were reserved for other members, unless those have `taken` them."""
         demand.is_yielding = False
         machine = self._machine()
-        supply = machine.supply(demand.queue)
+        supply = machine.lease_scheduling_info(demand.queue)
         if supply is not None and supply[1] < taken:
             demand.fair_share.stop_yielding(machine.now_ms)
         if demand.takers:

@@ -30,4 +30,4 @@ class VhostCounts:
 
     def has_room(self, vhost: int, most: int) -> bool:
         """Return whether the virtual host may open one more, within the limit `most` or the reserve for light users."""
-        return shares.fits(most, own=self._counts[vhost] + 1, total=self._total + 1)
+        return shares.fits_limit_or_reserve(most, own=self._counts[vhost] + 1, total=self._total + 1)

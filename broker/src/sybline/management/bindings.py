@@ -22,7 +22,7 @@ from sybline.service.amqp_model.exchanges import bind_exchange, unbind_exchange
 from sybline.service.amqp_model.queues import QueueMethods
 from sybline.service.validation import check_queue_name
 from sybline.state_machine.declared.binding_arguments import read_arguments, write_arguments
-from sybline.state_machine.permissions.privileges import See
+from sybline.state_machine.permissions.privileges import SeeInListing
 from sybline.state_machine.queues.routing.exchanges import Binding
 
 _DIGEST_CHARACTERS: Final = 12
@@ -110,8 +110,8 @@ async def _find_bindings_to(request: ManagementRequest) -> list[BindingWithArgum
     if (queue := request.path.get("queue")) is None:
         bindings = names.bindings_to(read_name(request), to_exchange=True)
     else:
-        request.gate.check(request.call, See("queue", queue))
-        exists = request.machine.queue_number(names.key(queue))
+        request.gate.check(request.call, SeeInListing("queue", queue))
+        exists = request.machine.queue_number(names.queue_key(queue))
         implicit = [Binding("", queue, queue, to_exchange=False)] if exists else []
         bindings = [*implicit, *names.bindings_to(queue, to_exchange=False), *_find_key_bindings(request, queue)]
     if "source" in request.path:
@@ -122,7 +122,7 @@ async def _find_bindings_to(request: ManagementRequest) -> list[BindingWithArgum
 
 async def _select(request: ManagementRequest, bindings: Iterable[Binding]) -> list[BindingWithArguments]:
     """Return the bindings of the exchanges that the user manages, and of the queues that it sees."""
-    is_managed = cache(lambda name: name not in DEFAULTS and request.may(See("bindings", name)))
+    is_managed = cache(lambda name: name not in DEFAULTS and request.may(SeeInListing("bindings", name)))
     is_seen = cache(partial(is_listed, request))
 
     def is_wanted(variant: BindingWithArguments) -> bool:

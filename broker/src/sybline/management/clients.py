@@ -127,7 +127,7 @@ async def list_consumers(request: ManagementRequest) -> Response:
     found: list[tuple[ManagementRequest, str, ConsumerInfo]] = []
     async for batch in request.context.batches(queues):
         for scope, name in batch:
-            own = local.get(key := scope.call.caller.key(name), [])
+            own = local.get(key := scope.call.caller.queue_key(name), [])
             others = await directory.list_other_streams(request.new_call(), key) if count(key) > len(own) else []
             found += [(scope, name, each) for each in (*own, *others)]
 

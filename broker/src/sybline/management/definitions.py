@@ -106,7 +106,7 @@ async def _export_contents(scopes: Sequence[ManagementRequest], omitted: set[str
 
 async def _find_bindings(request: ManagementRequest) -> list[bindings.BindingWithArguments]:
     def is_kept(binding: Binding) -> bool:
-        key = request.call.caller.key(binding.destination)
+        key = request.call.caller.queue_key(binding.destination)
         return binding.to_exchange or not request.machine.queue_options(key).exclusive
 
     found = await bindings.find_bindings_from(request, filter(None, exchanges.list_all(request)))
@@ -121,7 +121,7 @@ def _export_binding(request: ManagementRequest, variant: bindings.BindingWithArg
 
 def _export_queues(names: Iterable[Scoped[str]], omitted: set[str]) -> Iterator[Json]:
     for scope, name in names:
-        if (queue := scope.machine.queue(scope.call.caller.key(name))) is None:
+        if (queue := scope.machine.queue(scope.call.caller.queue_key(name))) is None:
             continue
         if queue.options.exclusive:
             omitted.add("exclusive queues")
@@ -161,7 +161,7 @@ def _export_own_options(queue: QueueStats, arguments: Json) -> Json:
         values = derive_options_without_policy(definition).by_name()
         own |= {each.name: values[each.name] for each in LIMITS} | {"exported_arguments": arguments}
     elif queue.declared.is_stream and own:  # Likewise for its retention.
-        own |= {"arguments": definition.table, "exported_arguments": arguments}
+        own |= {"arguments": definition.decoded_arguments, "exported_arguments": arguments}
     if definition.defaults and not queue.source:
         own["defaults"] = dict(definition.defaults)
     if queue.dead_letters:

@@ -18,7 +18,7 @@ from sybline.service.error_mapping import forbidden
 from sybline.service.exchange_records import ExchangeRecord
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import PerformAction
-from sybline.state_machine.permissions.privileges import See
+from sybline.state_machine.permissions.privileges import SeeInListing
 from sybline.state_machine.queues.routing.exchanges import ExchangeTraits
 from sybline.state_machine.reads.vhost import DeclaredExchange
 
@@ -41,7 +41,7 @@ def read_name(request: ManagementRequest, parameter: str = "exchange") -> str:
 
 
 def _may_see(request: ManagementRequest, name: str) -> bool:
-    return name in BUILT_IN or request.may(See("exchange", name))
+    return name in BUILT_IN or request.may(SeeInListing("exchange", name))
 
 
 def list_all(request: ManagementRequest) -> list[str]:

@@ -162,9 +162,9 @@ def _encode_properties(given: dict[str, Any]) -> dict[str, bytes]:
 async def get_messages(request: ManagementRequest) -> Response:
     """Lease messages, and then ack, reject or requeue them. A requeue counts no failed attempt."""
     asked, queue = await read_body(request, _GetBody), request.path["queue"]
-    call, key = request.call, request.call.caller.key(queue)
+    call, key = request.call, request.call.caller.queue_key(queue)
     _check_access(request, queue)
-    if not asked.count or not request.machine.has_work(key, b"", request.log.now_ms()):
+    if not asked.count or not request.machine.has_leasable_messages(key, b"", request.log.now_ms()):
         return _respond_with_messages([])
     amount = min(asked.count, _GET_MESSAGES_MAX)
     lease = LeaseMessages(call.caller, queue, amount, LEASE_BYTES, request.api_context.settings.lease_ms())
@@ -197,7 +197,7 @@ def _list_ranges(positions: Iterable[int]) -> tuple[PositionRange, ...]:
 
 
 def _check_access(request: ManagementRequest, queue: str) -> None:
-    machine, actor, key = request.machine, RequestActor(request), request.call.caller.key(queue)
+    machine, actor, key = request.machine, RequestActor(request), request.call.caller.queue_key(queue)
     actor.check(Consume(queue))
     actor.check(PerformAction(Action.BATCH_ACK, (queue,)))
     if not machine.queue_number(key):
@@ -211,7 +211,7 @@ async def _read(
     request: ManagementRequest, queue: str, deliveries: Sequence[Delivery], asked: _GetBody
 ) -> dict[int, Json]:
     """Return the first messages of a lease that fit into a response, by position."""
-    call, key = request.call, request.call.caller.key(queue)
+    call, key = request.call, request.call.caller.queue_key(queue)
     left = (request.machine.ready_messages(key) or 0) + sum([each.count for each in deliveries])
     shown: dict[int, Json] = {}
     header_bytes = 0

@@ -18,7 +18,7 @@ from sybline.replication.interface import MemberView
 from sybline.replication.pressure import Resource
 from sybline.service.consumers import member_names
 from sybline.state_machine.permissions.privileges import CHECK_ALIVENESS, SEE_CLUSTER
-from sybline.util.process import open_files, open_files_max
+from sybline.util.process import count_open_files, open_files_max
 
 _PREFIX: Final = "rabbit@"  # Tools put this before the host name that they are given.
 _PROTOCOL_ALIASES: Final = {"amqp091": "amqp", "amqps": "amqp/ssl"}
@@ -88,7 +88,7 @@ def _show(request: ManagementRequest, name: str, member: MemberView) -> Json:
     context = request.context
     use = context.resources()
     with suppress(OSError):  # Counting needs a free descriptor.
-        shown["fd_used"] = open_files()
+        shown["fd_used"] = count_open_files()
     return shown | {
         "running": True,
         "os_pid": str(os.getpid()),

@@ -38,7 +38,7 @@ class OverviewRoutes:
         consumers = await context.services.directory.count_all_streams(request.call)
         counts, stats = await self._queues.sum_queues(request, queues)
         consumer_sums = [
-            sum([consumers(scope.call.caller.key(name)) for scope, name in batch])
+            sum([consumers(scope.call.caller.queue_key(name)) for scope, name in batch])
             async for batch in context.batches(queues)
         ]
         shown = {

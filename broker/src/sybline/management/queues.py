@@ -25,7 +25,7 @@ from sybline.state_machine.declared.queue_definition import TYPES, QueueDefiniti
 from sybline.state_machine.declared.stored_options import StoredOptions
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import PerformAction
-from sybline.state_machine.permissions.privileges import See
+from sybline.state_machine.permissions.privileges import SeeInListing
 from sybline.state_machine.reads.state import QueueStats, totals_of
 from sybline.state_machine.vhosts.names import QueueKey
 from sybline.state_machine.vhosts.policies import PolicyMatch
@@ -35,7 +35,7 @@ _HIDDEN_PREFIX: Final = limits.DIRECT_REPLY_TO + "."  # RabbitMQ has no queues f
 
 def is_listed(request: ManagementRequest, queue: str) -> bool:
     """Return whether a queue appears in a user's listings."""
-    return not queue.startswith(_HIDDEN_PREFIX) and request.may(See("queue", queue))
+    return not queue.startswith(_HIDDEN_PREFIX) and request.may(SeeInListing("queue", queue))
 
 
 async def list_queue_names(request: ManagementRequest) -> list[str]:
@@ -57,10 +57,10 @@ class QueueRoutes:
     async def get_queue(self, request: ManagementRequest) -> Response:
         name = request.path["queue"]
         await request.catch_up()
-        request.gate.check(request.call, See("queue", name))
-        if not request.machine.queue_number(request.names.key(name)):
+        request.gate.check(request.call, SeeInListing("queue", name))
+        if not request.machine.queue_number(request.names.queue_key(name)):
             raise not_found("queue", name)
-        consumers = await request.context.services.directory.count_streams(request.call, request.names.key(name))
+        consumers = await request.context.services.directory.count_streams(request.call, request.names.queue_key(name))
         if (shown := self._show(request, name, own_node(request), lambda _: consumers)) is None:
             raise not_found("queue", name)
         return respond(request, shown)
@@ -69,7 +69,7 @@ class QueueRoutes:
         self, request: ManagementRequest, name: str, node: str, consumers: Callable[[QueueKey], int]
     ) -> Json | None:
         machine = request.machine
-        if (queue := machine.queue(request.names.key(name))) is None:
+        if (queue := machine.queue(request.names.queue_key(name))) is None:
             return None
         return {
             "name": name,
@@ -77,7 +77,7 @@ class QueueRoutes:
             "node": node,  # Every member has every queue.
             "state": "running",
             **show_declaration(queue),
-            "delivery_limit": _show_delivery_limit(queue.effective),
+            "delivery_limit": _show_delivery_limit(queue.effective_options),
             **show_policies(queue.policies),
             "effective_policy_definition": queue.policies.definition(),
             "consumers": consumers(queue.key),
@@ -94,7 +94,9 @@ class QueueRoutes:
         totals = NO_MESSAGES
         rates: Rates | None = self._rates.of(0)  # No queue has this number.
         async for batch in request.context.batches(queues):
-            for queue in filter(None, (scope.machine.queue(scope.call.caller.key(name)) for scope, name in batch)):
+            for queue in filter(
+                None, (scope.machine.queue(scope.call.caller.queue_key(name)) for scope, name in batch)
+            ):
                 counts.update(_count_messages(queue))
                 totals = tuple(map(add, totals, totals_of(queue.counters)))
                 own = self._rates.of(queue.number)
@@ -121,7 +123,7 @@ def show_policies(matched: PolicyMatch) -> Json:
 
 def show_declaration(queue: QueueStats) -> Json:
     """Return what a queue was declared with. Terraform replaces a queue whose arguments read back differently."""
-    return _show_definition(queue.declared.definition, queue.effective)
+    return _show_definition(queue.declared.definition, queue.effective_options)
 
 
 @lru_cache(maxsize=1_000)
@@ -132,7 +134,7 @@ def _show_delivery_limit(effective: StoredOptions) -> int | str:
 
 @lru_cache(maxsize=1_000)  # Most queues are alike.
 def _show_definition(definition: QueueDefinition, effective: StoredOptions) -> Json:
-    kind, table = TYPES[definition.type].kind, definition.table
+    kind, table = TYPES[definition.type].kind, definition.decoded_arguments
     if not definition.type:  # Its options stand in for arguments, except for defaults that a policy has replaced.
         own, applied, explicit = (
             derive_options_without_policy(definition).by_name(),
@@ -153,7 +155,7 @@ def _show_definition(definition: QueueDefinition, effective: StoredOptions) -> J
 
 # --- changes ---
 def _exists(request: ManagementRequest, queue: str) -> bool:
-    return bool(request.machine.queue_number(request.call.caller.key(queue)))
+    return bool(request.machine.queue_number(request.call.caller.queue_key(queue)))
 
 
 async def declare_queue(request: ManagementRequest, name: str, declared: DeclarationBody) -> None:

@@ -34,7 +34,7 @@ def find_warnings(
     for name in ("rate_period_ms", "rate_burst"):
         if not options.rate_limit and getattr(options, name):
             yield f"{name} has no effect without a rate limit"
-    yield from warn_of_pause(options, expiring)
+    yield from pause_warnings(options, expiring)
     exchange, key = options.dead_letter_exchange or "", options.dead_letter_routing_key or ""
     fate = f"so dead letters are {'deleted' if options.drop_unroutable_dead_letters else 'parked'} until"
     if exchange and exchange != BY_QUEUE_NAME and exchange not in PREDECLARED and not has_exchange(exchange):
@@ -45,8 +45,8 @@ def find_warnings(
         yield "drop_unroutable_dead_letters has no effect without a dead-letter exchange or routing key"
 
 
-def warn_of_pause(options: QueueOptions, expiring: int) -> Iterator[str]:
-    """Yield the ways in which a paused queue can lose messages. `expiring` of its messages have a TTL."""
+def pause_warnings(options: QueueOptions, expiring: int) -> Iterator[str]:
+    """Yield the ways in which a paused queue can lose messages. `expiring` counts its messages with a TTL."""
     if not options.paused:
         return
     if options.message_ttl_ms:

@@ -51,7 +51,7 @@ def check_dead_letter_queue(options: QueueOptions) -> None:
     """Check the options for a queue's own dead-letter queue.
 
     Raises:
-        InvalidOption: one is set that has no meaning there.
+        InvalidOption: an option does not apply to a dead-letter queue.
     """
     if options.overflow == "skip":  # A dead letter has no other place, so it is parked instead.
         raise InvalidOption("overflow", "overflow must be reject or drop_oldest on a dead-letter queue, not skip")
@@ -67,7 +67,7 @@ def check_stream(options: QueueOptions, *, is_stream: bool) -> None:
     """Check that a stream has only the options of streams, and that no other queue has a retention.
 
     Raises:
-        InvalidOption: one is set that has no meaning there.
+        InvalidOption: an option is invalid for this queue type.
     """
     for name, value in options.specified().items():
         if value == getattr(DEFAULTS, name):

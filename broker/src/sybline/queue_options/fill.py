@@ -4,7 +4,7 @@ from typing import Any
 
 
 def count_messages(counts: Any) -> int:
-    """Return the messages in all states, given the proto message QueueCounts. Blocked ones are part of `ready`."""
+    """Return the total message count of a QueueCounts proto. Blocked messages are included in `ready`."""
     return int(counts.ready + counts.leased + counts.delayed + counts.waiting + counts.scheduled + counts.retained)
 
 

@@ -65,11 +65,11 @@ class QueueField(ABC):
             shown = ascii(value)[: limits.QUOTED_NAME_CHARACTERS_MAX]
             raise InvalidOption(self.name, f"{self.name} must be {self.allowed}, not {shown}")
 
-    def read(self, value: object) -> object:
+    def normalize(self, value: object) -> object:
         """Normalize an alternative spelling of a value. Other values are left to `check`."""
         return value
 
-    def show(self, value: Any) -> str:
+    def format_value(self, value: Any) -> str:
         """Return a value as text."""
         return str(value)
 
@@ -99,7 +99,7 @@ class Number(QueueField):
     def allows(self, value: object) -> bool:
         return isinstance(value, int) and not isinstance(value, bool) and self.minimum <= value <= self.maximum
 
-    def read(self, value: object) -> object:
+    def normalize(self, value: object) -> object:
         return to_bytes(value) if self.is_size else value
 
 
@@ -147,7 +147,9 @@ class Duration(Number):
     @property
     def allowed_text(self) -> str:
         """The texts that `parse` accepts, in words."""
-        in_range = f"a duration such as 30s or 5m, from {self.show(self.minimum)} to {self.show(self.maximum)}"
+        in_range = (
+            f"a duration such as 30s or 5m, from {self.format_value(self.minimum)} to {self.format_value(self.maximum)}"
+        )
         return f"0, or {in_range}" if self.zero and self.minimum else in_range
 
     def allows(self, value: object) -> bool:
@@ -158,13 +160,13 @@ class Duration(Number):
         milliseconds = parse_duration_ms(text, default_unit="s", is_age=self.is_age, warn=warn)
         return milliseconds if self.allows(milliseconds) else None
 
-    def read(self, value: object) -> object:
+    def normalize(self, value: object) -> object:
         if isinstance(value, timedelta):
             return -(-value // timedelta(milliseconds=1))
         milliseconds = parse_duration_ms(value, is_age=self.is_age) if isinstance(value, str) else None
         return value if milliseconds is None else milliseconds
 
-    def show(self, value: Any) -> str:
+    def format_value(self, value: Any) -> str:
         return write_duration(value)
 
 
@@ -206,7 +208,7 @@ class OneOf(QueueField):
     def allows(self, value: object) -> bool:
         return value in self.choices
 
-    def read(self, value: object) -> object:
+    def normalize(self, value: object) -> object:
         return to_choice(value, self.choices)
 
 
@@ -237,5 +239,5 @@ class Flag(QueueField):
     def allows(self, value: object) -> bool:
         return isinstance(value, bool)
 
-    def show(self, value: Any) -> str:
+    def format_value(self, value: Any) -> str:
         return str(value).lower()

@@ -309,11 +309,11 @@ class QueueOptions:
         """Return the options with these values, which may be spelled like `30s` or `drop-oldest`.
 
         Raises:
-            InvalidOption: one is out of range.
-            TypeError: one is unknown.
+            InvalidOption: a value is out of range.
+            TypeError: an option name is unknown.
         """
         given = split_rate(given)
-        values: dict[str, Any] = {**given, **{each.name: each.read(given.get(each.name)) for each in FIELDS}}
+        values: dict[str, Any] = {**given, **{each.name: each.normalize(given.get(each.name)) for each in FIELDS}}
         options = cls(**values)
         options.check()
         return options
@@ -335,7 +335,7 @@ class QueueOptions:
 
     @classmethod
     def from_keys(cls, values: Mapping[str, Any]) -> "QueueOptions":
-        """Return the options in the definition of a queue, where a limit has its `Limit.key`."""
+        """Parse the options of a queue in a definitions file, which names each limit by its `Limit.key`."""
         named: dict[str, Any] = {each.name: values.get(each.key) for each in LIMITS}
         return cls(**named | {each.name: values.get(each.name) for each in FEATURE_FIELDS})
 

@@ -12,11 +12,11 @@ STORED_SETTINGS: Final = {each.setting_name: each.setting for each in LIMITS}
 _DOCUMENTED: Final = {stored: name for name, stored in STORED_SETTINGS.items()}
 
 
-def stored_setting(name: str) -> str:
+def stored_setting_name(name: str) -> str:
     """Return the name under which members store a setting, given either name."""
     return STORED_SETTINGS.get(name, name)
 
 
-def documented_setting(name: str) -> str:
+def documented_setting_name(name: str) -> str:
     """Return the name to show for a setting, given either name."""
     return _DOCUMENTED.get(name, name)

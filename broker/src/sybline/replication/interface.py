@@ -293,7 +293,7 @@ class ReplicatedState(Protocol):
         """Like `apply`, but a large entry may take further calls, while `is_mid_entry`."""
         self.apply(index, term, payload)
 
-    def begin_capture(self, first_page: int) -> StateCapture:
+    def begin_checkpoint(self, first_page: int) -> StateCapture:
         """Return the state as of the last applied entry, to be collected while it goes on changing.
 
         New pages are numbered from `first_page` on. After this call, nothing may be collected of an earlier capture.

@@ -73,7 +73,7 @@ class Member(ReplicatedLog):
             FailStop: the stored state cannot be used by this version.
         """
         loop = asyncio.get_running_loop()
-        self._edge.watch(loop)
+        self._edge.install_exception_handler(loop)
         journal = await loop.run_in_executor(None, self._open_journal)
         with contextlib.ExitStack() as undo:
             undo.callback(journal.close)

@@ -19,7 +19,7 @@ import structlog
 
 from sybline import limits
 from sybline.replication.pressure import Pressure, Resource, Watermarks
-from sybline.util.process import anonymous_bytes, open_files, open_files_max, release_free_memory, resident_bytes
+from sybline.util.process import anonymous_bytes, count_open_files, open_files_max, release_free_memory, resident_bytes
 
 log = structlog.get_logger(__name__)
 
@@ -71,7 +71,7 @@ def measure(directory: Path, with_mapped_files: bool = True) -> ResourceMeasurem
         resident_bytes=_try_measure(
             Resource.MEMORY.value, resident_bytes if with_mapped_files else anonymous_bytes, errors
         ),
-        open_files=_try_measure(OPEN_FILES, open_files, errors),
+        open_files=_try_measure(OPEN_FILES, count_open_files, errors),
         errors=errors,
     )
 

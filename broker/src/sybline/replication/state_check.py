@@ -139,7 +139,7 @@ class StateCheck:
 
     def _read(self, start: Cursor) -> StateSlice | None:
         try:
-            return self._state.machine.read_slice(start)
+            return self._state.machine.read_digest_slice(start)
         except DataDamaged:
             return None  # An index page is damaged, which its repair reports.
         except Exception:  # the digest edge: a bug in this read would stop all members at once

@@ -14,7 +14,7 @@ from sybline.service.validation import (
 )
 from sybline.state_machine import commands
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
-from sybline.state_machine.accounts.roles import has_names
+from sybline.state_machine.accounts.roles import has_named_topology_permissions
 from sybline.state_machine.commands import PasswordHash, Permission
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import AnyReply, Moved, Reason, Rejected
@@ -82,7 +82,9 @@ class AccountOperations:
         """Create or replace a role, whose document is `raw` (A-6)."""
         check_role_document(raw)
         await self._gate.admit(call, Action.CREATE_ROLE)
-        command = commands.ReplaceRole(call.caller, name, raw, permissions, has_names(permissions), expressions)
+        command = commands.ReplaceRole(
+            call.caller, name, raw, permissions, has_named_topology_permissions(permissions), expressions
+        )
         await self._gate.execute(call, command)
 
     async def delete_role(self, call: Call, name: str) -> None:

@@ -95,7 +95,7 @@ _LOGGED_FIELDS: Final = (
 async def audit_batch(call: Call, batch: commands.ChangeBatch, reply: AnyReply, vhost: str) -> None:
     """Like `audit_change`, for each change of a batch."""
     made = batch.commands[: reply.count if isinstance(reply, Moved) else None]
-    for part in change_batches.split(commands.ChangeBatch(batch.caller, made)):
+    for part in change_batches.split_batch(commands.ChangeBatch(batch.caller, made)):
         for each in part.commands:
             audit_change(call, each, reply, vhost)
         await asyncio.sleep(0)
@@ -112,7 +112,7 @@ def audit_change(call: Call, command: commands.AnyCommand, reply: AnyReply, vhos
         and command.definition
         and command.definition.type
     ):
-        changed |= {"type": command.definition.type, "arguments": command.definition.table}
+        changed |= {"type": command.definition.type, "arguments": command.definition.decoded_arguments}
     if isinstance(command, commands.SetQueueOwner | commands.ApplyUser | commands.SetClaim):
         changed["owner"] = command.owner.name
     if isinstance(command, commands.PutVhost | commands.PutPolicy):

@@ -42,7 +42,7 @@ class Credentials:
     def of(self, username: str) -> Credential | None:
         """Return a user's credential, or None for an unknown user."""
         found = self._machine().credential(username)
-        return None if found is None else found.at(self._log.now_ms())
+        return None if found is None else found.without_expired_previous(self._log.now_ms())
 
     def pepper_ids(self) -> list[str]:
         """Return the ids of this member's peppers, as they appear in a password hash."""
@@ -54,7 +54,7 @@ class Credentials:
 
     def has_created(self, caller: Caller, username: str) -> bool:
         """Return whether the caller's session recently created this user (G-4)."""
-        return self._machine().has_created(caller, username)
+        return self._machine().recently_created_user(caller, username)
 
     def check_bootstrapped(self) -> None:
         """Check that the first administrator exists.

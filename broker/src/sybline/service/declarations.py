@@ -65,7 +65,7 @@ class QueueDeclarations:
         self._propose = propose
 
     def _find(self, name: str) -> QueueStats | None:
-        return self._machine().queue(self._caller.key(name))
+        return self._machine().queue(self._caller.queue_key(name))
 
     @property
     def _has_definitions(self) -> bool:
@@ -93,7 +93,7 @@ class QueueDeclarations:
         return await self._propose(self._build(name, key, StoredOptions(config, features), definition))
 
     def _define(self, request: QueueRequest) -> QueueDefinition:
-        definition, version = request.define(self._settings.queue_defaults()), self._machine().version
+        definition, version = request.to_definition(self._settings.queue_defaults()), self._machine().version
         features = derive_options_without_policy(definition).features
         check_dead_letter_target(features.dead_letter_exchange, features.dead_letter_routing_key)
         if version < versions.WIDER_OPTIONS and request.arguments.get("x-dead-letter-routing-key") == "":
@@ -117,7 +117,7 @@ class QueueDeclarations:
         declared, wanted = queue.declared, request.options.features()
         if request.queue_type and (difference := compare_arguments(queue, request)):
             return _queue_exists_reply(queue, difference)
-        candidates = ((declared.own, declared.definition), (declared.first, declared.original))
+        candidates = ((declared.own, declared.definition), (declared.original_options, declared.original))
         matching = [each for each in candidates if not any(_compare(wanted, each[0].by_name()))]
         if not matching:
             return _queue_exists_reply(queue, next(_compare(wanted, declared.own.by_name())))
@@ -145,7 +145,7 @@ class QueueDeclarations:
         """
         if queue.options.expires_ms and queue.keys:
             key = queue.name if queue.name in queue.keys else queue.keys[0]
-            await self._propose(self._build(queue.name, key, queue.declared.first, queue.declared.original))
+            await self._propose(self._build(queue.name, key, queue.declared.original_options, queue.declared.original))
 
     async def update(self, name: str, options: QueueOptions) -> None:
         """Change the specified options of a queue, and keep the others.
@@ -217,7 +217,7 @@ def _resolve_limits(queue: QueueStats, requested: Options) -> QueueConfig:
 
     Otherwise return the requested ones, so that the state machine reports the conflict.
     """
-    own, first = queue.declared.own, queue.declared.first
+    own, first = queue.declared.own, queue.declared.original_options
     matching = (each for each in (own, first) if not any(_compare(requested, each.by_name())))
     return (next(matching, None) or _apply_option_changes(own, requested)).config
 
@@ -261,5 +261,9 @@ def _compare_arguments(has: QueueDefinition, request: QueueRequest, translated: 
     flow = read_flow_keys(request.arguments, "x-")
     if any(_compare(flow, own)):
         received |= {name: request.arguments[name] for name in FLOW_ARGUMENTS if name in request.arguments}
-    current = has.table | {"durable": has.durable, "auto_delete": own["auto_delete"], arguments.QUEUE_TYPE: has.type}
+    current = has.decoded_arguments | {
+        "durable": has.durable,
+        "auto_delete": own["auto_delete"],
+        arguments.QUEUE_TYPE: has.type,
+    }
     return _compare(received | {arguments.QUEUE_TYPE: request.queue_type}, current)

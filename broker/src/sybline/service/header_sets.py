@@ -9,7 +9,7 @@ from typing import Final
 
 from sybline.amqp_codec.fields import decode_table, encode_table, split_table, to_json
 from sybline.amqp_codec.properties import NO_PROPERTIES, join_properties, split_properties
-from sybline.state_machine.metadata.header_values import AMQP_MARK, COPIES_MARK, has_copies, is_amqp_header_set
+from sybline.state_machine.metadata.header_values import AMQP_MARK, COPIES_MARK, has_cc_keys, is_amqp_header_set
 from sybline.v1 import streams_pb2 as pb
 
 _SHORT_STRING_BYTES_MAX: Final = 255
@@ -59,7 +59,7 @@ def _as_text(raw: bytes) -> str | bytes:
 
 def read_properties(stored: bytes) -> bytes:
     """Convert a stored header set to AMQP properties, without the header BCC."""
-    if has_copies(stored):
+    if has_cc_keys(stored):
         values = split_properties(stored[1:])
         entries = (entry for name, entry in split_table(values["headers"]).items() if name != "BCC")
         return join_properties(values | {"headers": b"".join(entries)})

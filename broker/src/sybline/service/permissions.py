@@ -18,7 +18,7 @@ from sybline.service.errors import CallError, call_error
 from sybline.service.gate import Gate
 from sybline.service.validation import check_binding_key, check_user_name, translate_expression_errors
 from sybline.state_machine import versions
-from sybline.state_machine.accounts.expressions import check_expressions, check_topic_expressions
+from sybline.state_machine.accounts.expressions import check_permission_regexes, check_topic_regexes
 from sybline.state_machine.accounts.listing import ListedRole, ListedUser
 from sybline.state_machine.accounts.permission_admin import list_needed_actions
 from sybline.state_machine.commands import Expressions, SetPermissions, SetTopicPermissions, TopicExpressions
@@ -69,7 +69,7 @@ class PermissionOperations:
         had_some = bool(roles) or user.permissions.expressions is not None
         if expressions is not None:
             with translate_expression_errors(name):
-                check_expressions(expressions)
+                check_permission_regexes(expressions)
             self._check_no_embedded_topic_permissions(call, user, roles)
         if roles:
             await self._gate.admit(call, Action.UNASSIGN_ROLE)
@@ -93,7 +93,7 @@ class PermissionOperations:
         current = (await self._find_user(call, command)).permissions.topics.get(exchange)
         if wanted is not None:
             with translate_expression_errors(name):
-                check_topic_expressions(wanted, name)
+                check_topic_regexes(wanted, name)
         if wanted != current:
             await self._accounts.change_user(call, command)
         return current is not None

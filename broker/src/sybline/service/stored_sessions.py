@@ -115,7 +115,7 @@ class StoredSessions:
     async def open(self, user: str, began_ms: int, token_hash: bytes, token_ms: int, older_hash: bytes) -> bool:
         """Store a new token. It resumes the session of the user's older token, if there is one (S-6).
 
-        `began_ms` is `StateMachine.next_begin_ms` from before the password was verified. Returns False if the user's
+        `began_ms` is `next_session_start_ms` from before the password was verified. Returns False if the user's
         sessions have been revoked since then.
 
         Raises:

@@ -57,7 +57,7 @@ class StreamOperations:
     def is_stream(self, caller: Caller, name: str) -> bool:
         """Return whether a queue exists and is a stream."""
         machine = self._machine()
-        return machine.stream(machine.queue_number(caller.key(name))) is not None
+        return machine.stream(machine.queue_number(caller.queue_key(name))) is not None
 
     def find(self, caller: Caller, name: str, action: Action, number: int = 0) -> StreamView:
         """Return a stream, or raise CallError unless it exists and the caller has the permission."""
@@ -125,7 +125,7 @@ class StreamOperations:
             raise
         reader = self._consumers.open_reader(caller, name, on_change, partial(OffsetStoringReader, start))
         reader.begin(command.holder, may_stand_by=may_stand_by)
-        if resumption is not None and command.replaces == lineage.of(command.holder):
+        if resumption is not None and command.replaces == lineage.prefix_of(command.holder):
             reader.resume(resumption)
         return reader
 
@@ -133,15 +133,17 @@ class StreamOperations:
         """Return the command that reconnects a resumable named reader, or raise CallError if it must stand by."""
         if (known := stream.reader(command.name)) is None or not command.is_reconnect:
             return command
-        command = structs.replace(command, is_reconnect=False, replaces=lineage.of(known.holder), offset=0)
+        command = structs.replace(command, is_reconnect=False, replaces=lineage.prefix_of(known.holder), offset=0)
         if known.instance != command.instance:
             if not stream.is_reader_vacant(known, self._log.now_ms()):
                 raise _reader_in_use_error(command)
-        elif resumption.former and command.replaces == lineage.of(resumption.former):  # Otherwise it was reset.
+        elif resumption.former and command.replaces == lineage.prefix_of(resumption.former):  # Otherwise it was reset.
             if resumption.next_offset > stream.next_offset:
                 raise invalid("resume", "next_offset {} is beyond the end of the stream", resumption.next_offset)
             offset = min(resumption.pending_offsets(), default=resumption.next_offset)
-            return structs.replace(command, holder=self._consumers.new_id(lineage.of(known.holder)), offset=offset)
+            return structs.replace(
+                command, holder=self._consumers.new_id(lineage.prefix_of(known.holder)), offset=offset
+            )
         return command
 
     async def limit_streams_on_low_disk(self) -> None:

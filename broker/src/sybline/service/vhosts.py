@@ -22,7 +22,7 @@ from sybline.state_machine.declared.arguments import DEFAULT_TYPES, read_max_age
 from sybline.state_machine.declared.policy_keys import ALTERNATE, MAX_AGE
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.privileges import SEE_POLICIES, Connect
-from sybline.state_machine.permissions.topology import change_policy
+from sybline.state_machine.permissions.topology import policy_change_check
 from sybline.state_machine.replies import AnyReply, Reason, Rejected
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 from sybline.state_machine.vhosts.policies import compile_policy
@@ -82,7 +82,7 @@ class VhostOperations:
         for field, value in (("pattern", policy.pattern), ("definition", policy.definition)):
             if (size := len(value.encode())) > limits.POLICY_BYTES_MAX:
                 raise invalid(field, f"{field} of {{}} bytes exceeds the limit of {{}}", size, limits.POLICY_BYTES_MAX)
-        await self._gate.admit_operation(call, change_policy(is_operator=policy.is_operator))
+        await self._gate.admit_operation(call, policy_change_check(is_operator=policy.is_operator))
         try:
             definition = compile_policy(policy, self._machine().version).definition
             read_max_age_ms(definition.get(MAX_AGE), MAX_AGE)
@@ -98,7 +98,7 @@ class VhostOperations:
     async def delete_policy(self, call: Call, name: str, *, is_operator: bool) -> AnyReply:
         """Delete a policy of the caller's virtual host, if it exists."""
         check_policy_name(name)
-        await self._gate.admit_operation(call, change_policy(is_operator=is_operator))
+        await self._gate.admit_operation(call, policy_change_check(is_operator=is_operator))
         reply = await self._gate.execute(call, DeletePolicy(call.caller, name, is_operator))
         await self.wait_until_policies_applied(call)
         return reply

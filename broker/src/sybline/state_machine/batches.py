@@ -41,7 +41,7 @@ def decide_enqueue_batch(state: State, meta: Meta, batch: EnqueueBatch, *, execu
     """Decide a batch of publishes. They are decided and applied one by one."""
     counts = [count_appendable(command) or -count_messages(command) for command in batch.commands]
     if sum(map(abs, counts)) > limits.BATCH_MESSAGES_MAX:
-        raise ValueError("too many messages")
+        raise ValueError(f"the batch has more than {limits.BATCH_MESSAGES_MAX} messages")
 
     def change() -> AnyReply:
         appender, stored = Appender(state), Enqueued(meta.index)
@@ -132,4 +132,4 @@ def _header_rows(publishes: Sequence[Enqueue]) -> Iterator[tuple[int, bytes]]:
             if len(headers.sets) == 1:
                 yield messages, headers.sets[0]
             else:
-                yield from HeaderRows(headers).of(0, messages)
+                yield from HeaderRows(headers).header_runs(0, messages)

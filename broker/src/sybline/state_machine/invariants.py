@@ -26,12 +26,12 @@ def check_invariants(state: State) -> None:
     state.retries.check_invariants()
     state.requests.check_invariants()
     for queue in state.queues.values():
-        _check_lists(queue)
-        _check_marks(queue)
+        _check_sorted_and_disjoint(queue)
+        _check_delivery_tables(queue)
         _check_groups(queue)
-        _check_sums(queue)
+        _check_counters(queue)
         _check_leases(state, queue)
-        _check_origins(queue)
+        _check_moved_messages(queue)
         _check_dead_letter_links(state, queue)
     for vhost in state.vhosts.values():
         _check_vhost(state, vhost)
@@ -42,7 +42,7 @@ def check_invariants(state: State) -> None:
     assert all(map(state.accounts.user, state.ownership.users)), "no owner outlives its user"
 
 
-def _check_lists(queue: Queue) -> None:
+def _check_sorted_and_disjoint(queue: Queue) -> None:
     """Check that each list is sorted, and no message is in two of them (L-3, P-6)."""
     for spans in queue.range_sets:
         found = _ranges(spans)
@@ -65,7 +65,7 @@ def _check_lists(queue: Queue) -> None:
     assert sorted(map(_key, queue.parked.spans)) == sorted(parked.span.key for parked in queue.parked)
 
 
-def _check_marks(queue: Queue) -> None:
+def _check_delivery_tables(queue: Queue) -> None:
     tables = queue.marked
     if tables is None:
         return
@@ -113,7 +113,7 @@ def _key(span: MessageRange) -> int:
     return span.key
 
 
-def _check_sums(queue: Queue) -> None:
+def _check_counters(queue: Queue) -> None:
     """Check that the counters and byte totals match the messages (B-3)."""
     body_bytes = sum(queue.body_bytes(span.key, span.count, span.size_bytes) for span in queue.ranges())
     assert body_bytes + queue.retained_bytes == queue.bytes, "bytes are exact"
@@ -124,7 +124,7 @@ def _check_sums(queue: Queue) -> None:
     assert sum(left for _, _, left in queue.own_sizes.dump()) == sum(
         messages for _, messages in queue.mixed_size_ranges()
     )
-    counters = queue.counted
+    counters = queue.read_only_counters
     came = counters.published + counters.moved_in
     left = counters.settled + counters.redriven + sum(counters.dead_lettered.values()) + sum(counters.removed.values())
     if (history := queue.history) is not None:
@@ -157,7 +157,7 @@ def _check_leases(state: State, queue: Queue) -> None:
     assert len(queue.holdings) <= limits.CONSUMERS_PER_QUEUE_MAX
 
 
-def _check_origins(queue: Queue) -> None:
+def _check_moved_messages(queue: Queue) -> None:
     dead_letters = 0
     for key in queue.moves:
         origin = queue.moves.get(key)
@@ -179,18 +179,18 @@ def _check_dead_letter_links(state: State, queue: Queue) -> None:
     assert state.numbers[queue.number] is queue
     assert queue.keys or queue.dead_letter_of, "an ordinary queue has a binding (R-4)"
     if state.version < versions.WAIT_LISTS:
-        assert queue.number in state.unparking or not dead_letters.needs_ticks(state, queue), "parked ones move (D-4)"
+        assert queue.number in state.unparking or not dead_letters.needs_polling(state, queue), "parked ones move (D-4)"
         return
-    causes = state.waits.causes(queue.number)
+    causes = state.waits.awaited_events(queue.number)
     assert bool(causes) == bool(queue.parked.messages), "exactly the queues with parked messages wait (D-4)"
     if dead_letters.can_unpark(state, queue):
         assert any(each in state.waits.woken for each in causes), "parked messages move as soon as they can (D-4)"
-    for route, awaited in () if queue.parked.lanes is None else queue.parked.lanes.leading():
+    for route, awaited in () if queue.parked.lanes is None else queue.parked.lanes.lanes_first_in_line():
         first = queue.parked.first(route)
         assert first is not None
         assert set(awaited) <= set(causes)
         is_woken = wait_lists.TICK in causes or any(each in state.waits.woken for each in awaited)
-        assert is_woken or moving.waits_for(state, queue, first), "no lane misses its event (D-11)"
+        assert is_woken or moving.blocking_events(state, queue, first), "no lane misses its event (D-11)"
 
 
 def _check_vhost(state: State, vhost: Vhost) -> None:
@@ -222,7 +222,7 @@ def _check_accounts(state: State) -> None:
     owners = {each.user for each in state.sessions if each.login is not None and each.login.permissions is not None}
     assert owners == set(state.accounts.token_user_names()), "a token user lasts as long as its session (J-2)"
     for session in state.sessions:
-        is_known = state.accounts.acting_user(session.user) is not None
+        is_known = state.accounts.stored_or_token_user(session.user) is not None
         assert is_known or not session.tokens, "no session that can be used outlives its user (U-3)"
     for consumer in state.holders:
         assert state.sessions.get(consumer) is not None, "no lease outlives its session (S-5)"

@@ -1,7 +1,8 @@
 """The state machine: applies one command and returns one reply, in two phases (C-9).
 
 The first phase decides and only reads; an exception there becomes the reply INTERNAL. The second phase changes the
-state; an exception there stops the member. A duplicate of a numbered command gets the cached reply.
+state; an exception there stops the member. A command whose proposer id and sequence number were already applied gets
+the cached reply.
 """
 
 from collections.abc import Callable, Container, Generator
@@ -69,7 +70,7 @@ _TRAFFIC = frozenset(
 
 
 def _execute(state: State, meta: Meta, command: commands.AnyCommand) -> AnyReply:
-    """Decide a command and carry it out. It may be one of a batch."""
+    """Validate a command, then apply it. Also called for each command of a batch."""
     try:
         decided = _HANDLERS[type(command)](state, meta, command)
     except (MemoryError, RecursionError):
@@ -87,7 +88,7 @@ def _execute(state: State, meta: Meta, command: commands.AnyCommand) -> AnyReply
                 state.waits.wake(wait_lists.ROUTES)
     caller: commands.Caller | None = getattr(command, "caller", None)
     if caller is not None and state.version >= versions.SESSION_EVICTION:
-        state.sessions.use(caller.consumer, state.now_ms)
+        state.sessions.mark_used(caller.consumer, state.now_ms)
     return reply
 
 
@@ -95,7 +96,7 @@ def _decide(state: State, meta: Meta, command: commands.AnyCommand) -> Decision:
     return _HANDLERS[type(command)](state, meta, command)
 
 
-def _finish(slices: Generator[None, None, AnyReply]) -> AnyReply:
+def _run_to_completion(slices: Generator[None, None, AnyReply]) -> AnyReply:
     try:
         while True:
             next(slices)
@@ -202,32 +203,32 @@ class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads, sus
             Exception: an effect failed. The state can no longer be trusted, so the member must stop.
         """
         if type(command) is commands.ChangeBatch:
-            return _finish(self.apply_in_slices(meta, command))
+            return _run_to_completion(self.apply_in_slices(meta, command))
         state = self._state
         state.begin_entry(meta.index, meta.now_ms)
         # A duplicate tick is harmless. If its reply were cached, an idle cluster would tick forever to expire it.
         is_numbered = meta.origin != 0 and type(command) is not commands.Tick
         if is_numbered:
-            first = state.requests.repeated(meta)
+            first = state.requests.reply_if_duplicate(meta)
             if first is not None:
                 return first
         reply = batches.append_unbatched(state, meta, command) or _execute(state, meta, command)
         if state.overflowed:
-            dead_letters.move_overflow(state, batches.count_published(command))
+            dead_letters.dead_letter_overflow(state, batches.count_published(command))
         if is_numbered:
             state.requests.remember(meta, reply, state.now_ms)
         return reply
 
     def apply_in_slices(self, meta: Meta, batch: commands.ChangeBatch) -> Generator[None, None, AnyReply]:
-        """Like `apply`, with pauses. In a pause the state may be read, but not changed, saved or compared."""
+        """Like `apply`, but yield between steps. Meanwhile the state may be read, not changed, saved or compared."""
         state = self._state
         state.begin_entry(meta.index, meta.now_ms)
-        if meta.origin and (first := state.requests.repeated(meta)) is not None:
+        if meta.origin and (first := state.requests.reply_if_duplicate(meta)) is not None:
             return first
         reply = yield from change_batches.apply_batch(state, meta, batch, _execute)
         state.permitted.clear()
         if state.overflowed:
-            dead_letters.move_overflow(state, 0)
+            dead_letters.dead_letter_overflow(state, 0)
         if meta.origin:
             state.requests.remember(meta, reply, state.now_ms)
         return reply
@@ -241,7 +242,7 @@ class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads, sus
         """Return the virtual host and the name of every queue, by its number."""
         return {number: (each.vhost, each.name) for number, each in self._state.numbers.items()}
 
-    def messages_with_bodies(self, number: int, bodies: Range) -> tuple[list[Range], list[Range]]:
+    def find_messages_in_log_range(self, number: int, bodies: Range) -> tuple[list[Range], list[Range]]:
         """Return the message ids and stream offsets in a queue whose bodies are in this range of log positions."""
         if (queue := self._state.numbers.get(number)) is None or not queue.total or queue.last_key < bodies[0]:
             return [], []
@@ -253,42 +254,42 @@ class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads, sus
         decided = _decide(self._state, Meta(self._state.index + 1, 0, now_ms, 0, 0, 0), part)
         return decided if isinstance(decided, Rejected) else None
 
-    def preview(self, batch: commands.ChangeBatch, now_ms: int) -> ChangePreview:
+    def preview_changes(self, batch: commands.ChangeBatch, now_ms: int) -> ChangePreview:
         """Preview the effect of a validated change batch at this log time, without applying it."""
         return ChangePreview(self._state, batch, now_ms)
 
-    def take_losses(self) -> dict[Loss, int]:
+    def pop_unacked_removal_counts(self) -> dict[Loss, int]:
         """Return how many messages left their queues without an ack since the last call, for logging."""
-        return self._state.losses.take()
+        return self._state.losses.pop_counts()
 
     def take_deleted_queues(self) -> dict[int, QueueCounters]:
         """Return the final counters of the queues that were deleted since the last call; see `DeletedQueues`."""
-        return self._state.deleted_queues.take(self._state.next_number)
+        return self._state.deleted_queues.pop_counters(self._state.next_number)
 
     def dump(self) -> bytes:
         """Return the state as of the last applied entry as bytes to compare: equal states give equal bytes."""
         return checkpoint.dump(self._state)
 
-    def read_slice(self, start: Cursor) -> StateSlice:
+    def read_digest_slice(self, start: Cursor) -> StateSlice:
         """Return a bounded part of what `dump` covers. It may read index pages of streams from disk."""
         return read_slice(self._state, start)
 
-    def begin_capture(
+    def begin_checkpoint(
         self, first_page: int, read_later: ReadPage | None = None, stored: Container[int] | None = None
     ) -> Capture:
-        """Return the state as of the last applied entry as pages, to be collected while the state goes on changing.
+        """Start an incremental, copy-on-write checkpoint at the last applied entry. Only one may be in progress.
 
-        New pages get numbers from `first_page` on. End a capture before the next one begins. With `read_later`,
-        the old indexes of streams leave memory once they are saved. With `stored`, only those old pages are reused.
+        New pages are numbered from `first_page`. `read_later` reloads the stream indexes that are evicted from memory
+        once saved. `stored`, if given, lists the intact old pages that may be reused.
         """
-        return checkpoint.begin_capture(self._state, Capture(first_page, read_later, stored))
+        return checkpoint.begin_checkpoint(self._state, Capture(first_page, read_later, stored))
 
     @classmethod
     def load_checkpoint(cls, root: bytes, reader: PageReader) -> "StateMachine":
         """Return the machine that a checkpoint contains.
 
         Raises:
-            checkpoint.UnknownCheckpoint: this program cannot read it.
+            checkpoint.UnreadableCheckpoint: this program cannot read it.
         """
         machine = cls()
         machine._state = checkpoint.load_checkpoint(root, reader)

@@ -40,7 +40,7 @@ _PERMITTED_MAX: Final = 1024
 class LeaseDeadlines:
     """Schedules lease expiry: a heap with one due time per consumer and queue, plus stale entries.
 
-    An entry counts only if its holding has the same `due_ms`, so the heap is not part of a checkpoint.
+    An entry is valid only if its lease record has the same `due_ms`. The heap is derived, and not checkpointed.
     """
 
     __slots__ = ("_heap",)
@@ -201,7 +201,7 @@ class State:
         """Return the queue with this name in an authenticated caller's virtual host."""
         return self.vhosts[split_principal(caller.principal)[1]].queues.get(name)
 
-    def remember_permitted(self, key: object, value: object) -> None:
+    def cache_permission_check(self, key: object, value: object) -> None:
         """Cache a successful permission check. No reply may depend on the content of this cache."""
         if len(self.permitted) >= _PERMITTED_MAX:
             self.permitted.clear()
@@ -256,9 +256,9 @@ class State:
             del self.subscribed_at[process]
         return self.subscribed.pop(consumer)
 
-    def drop_holding(self, queue: Queue, consumer: bytes) -> None:
+    def drop_lease_record(self, queue: Queue, consumer: bytes) -> None:
         """Remove a consumer's lease record that is empty, or whose queue is being deleted."""
-        queue.changes()
+        queue.mark_dirty()
         del queue.holdings[consumer]
         self.holdings -= 1
         queues = self.holders[consumer]
@@ -268,8 +268,8 @@ class State:
 
     def remove_queue(self, queue: Queue) -> None:
         """Remove a queue that has no bindings, lease records or messages left."""
-        self.deleted_queues.add(queue.number, queue.counted)
-        self.waits.put(queue.number, ())
+        self.deleted_queues.add(queue.number, queue.read_only_counters)
+        self.waits.set_awaited_events(queue.number, ())
         for timers in self.timers:
             timers.served.pop(queue.number, None)
         self.ownership.release_queue(queue.key)

@@ -120,7 +120,7 @@ class Stored(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, g
     since: ClassVar[int] = FIRST  # The state version from which this may be written.
     fields_since: ClassVar[Mapping[str, int]] = {}  # The same for fields that were added later.
 
-    def new_names(self) -> Iterable[str]:
+    def introduced_names(self) -> Iterable[str]:
         """Return the names and routing keys that this value introduces, to check whether they need FREE_NAMES."""
         return ()
 
@@ -133,13 +133,13 @@ def required_state_version(value: Stored) -> int:
     """Return the minimum state version that a cluster needs before `value` may be written."""
     used = (field.since for field in _later_fields(type(value)) if getattr(value, field.name) != field.default)
     needed = max(type(value).since, value.min_version_for_values(), *used)
-    for name in value.new_names():
+    for name in value.introduced_names():
         if "," in name or name == "*" or name != name.strip():
             return max(needed, FREE_NAMES)
     return needed
 
 
-def trimmed(value: Stored) -> Stored | list[object]:
+def without_trailing_defaults(value: Stored) -> Stored | list[object]:
     """Return a value ready for encoding, without the trailing fields that have their defaults."""
     unused = 0
     for field in reversed(_later_fields(type(value))):

@@ -17,7 +17,7 @@ from zlib_ng.zlib_ng import crc32
 
 from sybline.storage import copy_on_write
 from sybline.storage.errors import CorruptData, DirectoryInUse, check_format_version
-from sybline.util.operating_system import allocate, read_uncached, sync_data
+from sybline.util.operating_system import preallocate, read_uncached, sync_data
 
 BUFFERS_PER_WRITE = 1024  # the most that Linux takes in one call (IOV_MAX)
 # A full disk is the only error that a member survives.
@@ -162,7 +162,7 @@ class RealFile:
 
     def allocate(self, size: int) -> None:
         try:
-            allocate(self._descriptor, size)
+            preallocate(self._descriptor, size)
         except OSError as error:
             raise self._with_filename(error) from error
 

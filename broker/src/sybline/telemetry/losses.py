@@ -42,7 +42,7 @@ async def log_losses(take: Callable[[], Mapping[Loss, int]], vhosts: Callable[[]
                 else:
                     urgent[loss] = messages
             write_losses(urgent, vhosts())
-        write_losses(routine.take(), vhosts())
+        write_losses(routine.pop_counts(), vhosts())
 
 
 def write_losses(losses: Mapping[Loss, int], vhosts: Mapping[int, str]) -> None:

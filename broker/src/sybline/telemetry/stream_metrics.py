@@ -69,7 +69,7 @@ def write_streams(machine: MachineReads, queues: Iterable[QueueStats], counts: R
         pending, readers = stream.pending_deletion(now_ms), list(stream.readers())
         doomed = 0 if pending is None else pending.messages
         rows.append((labels, (queue.retained, stream.first_offset, int(queue.stream.is_held), *read, doomed)))
-        lags.append(zip(repeat(labels), readers, stream.measure_lags(readers, now_ms)))
+        lags.append(zip(repeat(labels), readers, stream.retention_used_by_readers(readers, now_ms)))
     shown = islice(filter(None, chain.from_iterable(zip_longest(*lags))), _READER_SERIES_MAX)
     samples = [
         (f"{labels},{label_text(reader=each.name)}", (each.lag, each.missed, round(share, 3)))

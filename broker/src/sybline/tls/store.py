@@ -32,7 +32,7 @@ class TlsStore:
     @property
     def material(self) -> Material:
         """Return the material for new handshakes."""
-        return self._watched.made
+        return self._watched.current
 
     @property
     def replaced(self) -> int:
@@ -67,7 +67,7 @@ class TlsStore:
 
     def check(self) -> None:
         """Reload the files if they changed and are valid. Otherwise keep the material, and log why."""
-        if self._watched.check():
+        if self._watched.reload_if_changed():
             self._warned_s = float("-inf")
             self._log("tls_material_replaced")
         self._warn_of_expiry()

@@ -25,7 +25,7 @@ def listen(host: str, port: int, *, purpose: str, backlog: int = LISTEN_BACKLOG)
     If `host` stands for every address of the machine, the socket listens on IPv4 and IPv6, as gRPC does.
 
     Raises:
-        OSError: it cannot listen there. The text names the `purpose` of the socket.
+        OSError: the address cannot be resolved or bound. The error message names the `purpose` of the socket.
     """
     try:
         if host in EVERY_ADDRESS and socket.has_dualstack_ipv6():
@@ -57,7 +57,7 @@ class Acceptor:
         """Start accepting. `accepted` receives each connection and must close it.
 
         `failed` is called with each error, after which accepting continues. While `has_room` returns False, new
-        connections wait in the backlog. They also wait there, where no timeout runs, for the earlier steps in `lane`.
+        connections wait in the backlog, where no timeout runs. With `lane`, accepts are queued behind its other work.
         """
         self._listener = listener
         self._accepted = accepted
@@ -66,7 +66,7 @@ class Acceptor:
         self._lane = lane
         self._loop = asyncio.get_running_loop()
         self._retry: asyncio.TimerHandle | None = None
-        self._watch()
+        self._resume_accepting()
 
     @property
     def port(self) -> int:
@@ -82,7 +82,7 @@ class Acceptor:
         self._loop.remove_reader(self._listener)
         self._listener.close()
 
-    def _watch(self) -> None:
+    def _resume_accepting(self) -> None:
         self._retry = None
         self._loop.add_reader(self._listener, self._on_readable)
 
@@ -91,16 +91,16 @@ class Acceptor:
             self._accept()
         else:
             self._loop.remove_reader(self._listener)
-            self._lane.run(self._take_turn)
+            self._lane.run(self._resume_and_accept)
 
-    def _take_turn(self) -> None:
+    def _resume_and_accept(self) -> None:
         if self._listener.fileno() >= 0:
-            self._watch()
+            self._resume_accepting()
             self._accept()
 
     def _pause(self, delay_s: float) -> None:
         self._loop.remove_reader(self._listener)
-        self._retry = self._loop.call_later(delay_s, self._watch)
+        self._retry = self._loop.call_later(delay_s, self._resume_accepting)
 
     def _accept(self) -> None:
         for _ in range(ACCEPTS_PER_TURN_MAX):

@@ -6,7 +6,7 @@ from typing import TypeVar
 _Value = TypeVar("_Value")
 
 
-def fold(word: str) -> str:
+def normalize_word(word: str) -> str:
     """Normalize a word for comparison, ignoring case and separators."""
     return word.strip().lower().replace("-", "").replace("_", "")
 
@@ -15,5 +15,5 @@ def to_choice(value: _Value, choices: Iterable[str]) -> _Value | str:
     """Return the choice that matches a string, ignoring case and separators, or else the value unchanged."""
     if not isinstance(value, str):
         return value
-    folded = fold(value)
-    return next((choice for choice in choices if fold(choice) == folded), value)
+    folded = normalize_word(value)
+    return next((choice for choice in choices if normalize_word(choice) == folded), value)

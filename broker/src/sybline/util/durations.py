@@ -38,8 +38,8 @@ def parse_duration_ms(
     Args:
         text: The duration.
         default_unit: The unit of a plain number. Without it, only 0 needs no unit.
-        is_age: It is a retention or a place in a stream, so it may have years, and `M` means months.
-        warn: It gets the warning that `M` was read as minutes. The default is Python's `warnings`.
+        is_age: The duration is a retention or a stream position, so it may have years, and `M` means months.
+        warn: Called with a warning if `M` was read as minutes. The default is `warnings.warn`.
     """
     if is_age:
         return _parse(_CAPITAL_M.sub("months", text), default_unit, _AGE_SPELLINGS_MS)

@@ -38,7 +38,7 @@ def end_process(reason: str) -> None:
 
 
 class FailStopEdge:
-    """`with edge:` ends the member if the block raises an error. `is_broken` is then true, which only tests see."""
+    """A context manager that ends the member if its block raises. Tests, where it survives, check `is_broken`."""
 
     def __init__(self, die: Die, *, describe: Callable[[], str] = str) -> None:
         """`describe` returns what the member was doing, for the log, or "" if there is nothing to add."""
@@ -64,7 +64,7 @@ class FailStopEdge:
         self.is_broken = True
         reason = type(error).__name__
         try:
-            reason = _one_line(error)
+            reason = _format_error_line(error)
             context = self._describe()
             reason += f" ({context})" if context else ""
         finally:  # Exit even if there is no memory to build the text.
@@ -73,15 +73,15 @@ class FailStopEdge:
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Start a task that runs until it is cancelled; an error in it ends the member."""
         task = asyncio.get_running_loop().create_task(work)
-        task.add_done_callback(self._ended)
+        task.add_done_callback(self._on_task_done)
         return task
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
         error = None if task.cancelled() else task.exception()
         if error is not None:
             self.fail(error)
 
-    def watch(self, loop: asyncio.AbstractEventLoop) -> None:
+    def install_exception_handler(self, loop: asyncio.AbstractEventLoop) -> None:
         """End the member for a FailStop from any callback of the loop. Other errors are handled as before."""
         before = loop.get_exception_handler()
 
@@ -97,7 +97,7 @@ class FailStopEdge:
         loop.set_exception_handler(handle)
 
 
-def _one_line(error: BaseException) -> str:
+def _format_error_line(error: BaseException) -> str:
     """Return the error, the line of code that raised it, and advice if the disk failed, without a line break."""
     where = ""
     trace = error.__traceback__
@@ -114,11 +114,11 @@ def _one_line(error: BaseException) -> str:
 def supervise(coroutine: Coroutine[Any, Any, None], *, name: str, die: Die) -> asyncio.Task[None]:
     """Run a coroutine in a task until it is cancelled; if it returns or raises before, call `die` with the reason."""
     task = asyncio.create_task(coroutine, name=name)
-    task.add_done_callback(partial(_ended, die))
+    task.add_done_callback(partial(_on_supervised_task_done, die))
     return task
 
 
-def _ended(die: Die, task: asyncio.Task[None]) -> None:
+def _on_supervised_task_done(die: Die, task: asyncio.Task[None]) -> None:
     if task.cancelled():
         return
     name, error = task.get_name(), task.exception()

@@ -19,7 +19,7 @@ _MAPPINGS: Final = Path("/proc/self/maps")
 
 
 def use_huge_pages() -> int:
-    """Return how many huge pages the system has granted. Without any, the process is only a little slower."""
+    """Move densely used heap ranges to huge pages, best effort, and return how many pages were granted."""
     try:
         if "[never]" in _MODE.read_text():  # MADV_COLLAPSE would override the administrator's choice.
             return 0

@@ -38,7 +38,7 @@ class MemoryBudget:
         return max(self.spare_bytes // 4, 4 * self.request_bytes_max)
 
     @property
-    def waiting_bytes(self) -> int:
+    def awaiting_replication_bytes(self) -> int:
         """Return the byte budget for large publishes that await replication. A frame's size is unknown until read."""
         return max(self.spare_bytes * 3 // 4, self.receiving_bytes)
 

@@ -36,7 +36,7 @@ def sync_data(descriptor: int) -> None:
         os.fsync(descriptor)
 
 
-def allocate(descriptor: int, size: int) -> None:
+def preallocate(descriptor: int, size: int) -> None:
     """Make a file at least `size` bytes long, and reserve the space on disk where the system can."""
     if hasattr(os, "posix_fallocate"):
         os.posix_fallocate(descriptor, 0, size)
@@ -75,7 +75,7 @@ def _cached_descriptor(path: Path, _thread: int) -> int:
     return os.open(path, os.O_RDONLY | os.O_CLOEXEC)
 
 
-def thread_work_s() -> float:
+def thread_busy_s() -> float:
     """Return this thread's busy time: its CPU time, plus on Linux its time in the run queue."""
     used_s = time.thread_time()
     try:

@@ -29,7 +29,7 @@ def open_files_max() -> int:
     return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
 
 
-def open_files() -> int:
+def count_open_files() -> int:
     """Return how many files this process has open.
 
     Raises:
@@ -65,10 +65,10 @@ def tune_memory(large_buffer_bytes: int = LARGE_BUFFER_BYTES) -> None:
     gc.freeze()
     gc.enable()
     gc.set_threshold(*GC_THRESHOLDS)
-    map_large_buffers(large_buffer_bytes)
+    set_mmap_threshold(large_buffer_bytes)
 
 
-def map_large_buffers(large_buffer_bytes: int = LARGE_BUFFER_BYTES) -> None:
+def set_mmap_threshold(large_buffer_bytes: int = LARGE_BUFFER_BYTES) -> None:
     """Make malloc return each large buffer to the system when it is freed."""
     mallopt = getattr(_C_LIBRARY, "mallopt", None)
     if mallopt is not None:
@@ -98,7 +98,7 @@ def anonymous_bytes() -> int:
     return (resident - mapped) * os.sysconf("SC_PAGE_SIZE")
 
 
-def usable_bytes() -> int:
+def memory_limit_bytes() -> int:
     """Return the memory limit of this process: the machine's memory, or a lower cgroup limit."""
     physical = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     return min([physical, *cgroup_memory_limits(_OWN_GROUPS, _GROUPS)])

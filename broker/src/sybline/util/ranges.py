@@ -1,4 +1,4 @@
-"""Sets of numbers as sorted, disjoint ranges. A range is its start and its end, which it does not include."""
+"""Sets of integers as sorted, disjoint, half-open (start, end) ranges."""
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence

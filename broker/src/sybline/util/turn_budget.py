@@ -76,14 +76,14 @@ class _TurnBudget:
         if self._waiting or self._is_spent:
             self._waiting.setdefault(lane, deque()).append((time.perf_counter(), step))
         else:
-            self._spend(step)
+            self._run_and_charge(step)
 
     @property
     def _is_spent(self) -> bool:
         allowed_s = min(max(TURN_S, self._others_s), _BUSY_FACTOR_MAX * TURN_S)
         return self._spent_s >= allowed_s or self._steps >= STEPS_PER_TURN_MAX
 
-    def _spend(self, step: Step) -> None:
+    def _run_and_charge(self, step: Step) -> None:
         began_s = time.perf_counter()
         if not self._steps:  # This precedes the step, so that the others still run if it raises.
             asyncio.get_running_loop().call_soon(self._begin_turn)
@@ -96,9 +96,9 @@ class _TurnBudget:
         self._others_s = time.perf_counter() - self._began_s - self._spent_s
         self._spent_s, self._steps = 0.0, 0
         while self._waiting and not self._is_spent:
-            self._serve(*next(iter(self._waiting.items())))
+            self._run_lane_steps(*next(iter(self._waiting.items())))
 
-    def _serve(self, lane: Lane, steps: deque[tuple[float, Step]]) -> None:
+    def _run_lane_steps(self, lane: Lane, steps: deque[tuple[float, Step]]) -> None:
         self._waiting.move_to_end(lane)
         until_s = self._spent_s + _SLICE_S
         while steps and self._spent_s < until_s and not self._is_spent:
@@ -106,7 +106,7 @@ class _TurnBudget:
             if not steps:
                 del self._waiting[lane]
             lane.record_delay(since_s)
-            self._spend(step)
+            self._run_and_charge(step)
 
 
 _BUDGETS: Final[WeakKeyDictionary[asyncio.AbstractEventLoop, _TurnBudget]] = WeakKeyDictionary()

@@ -1,7 +1,7 @@
 """Watches files that may be replaced while a member runs. The last valid content stays in use while they are invalid.
 
 Contents are compared, not timestamps, which also detects the symlink swap that Kubernetes uses for a ConfigMap or a
-Secret. `check` runs in a thread, one call at a time. `made` may be read from any thread. Nothing is logged here.
+Secret. `reload_if_changed` runs in a thread, one call at a time. Any thread may read `current`. Nothing is logged here.
 """
 
 from collections.abc import Callable
@@ -12,7 +12,7 @@ Made = TypeVar("Made")
 
 
 class InvalidContentError(Exception):
-    """The files cannot be used. The text names the file and the reason."""
+    """The watched files are unreadable or invalid. The error message names the file and the reason."""
 
 
 class WatchedFiles(Generic[Content, Made]):
@@ -38,7 +38,7 @@ class WatchedFiles(Generic[Content, Made]):
         self.refused = 0  # The number of distinct rejections.
 
     @property
-    def made(self) -> Made:
+    def current(self) -> Made:
         """Return the object that was built from the last valid content."""
         assert self._made is not None
         return self._made
@@ -56,7 +56,7 @@ class WatchedFiles(Generic[Content, Made]):
         """Use an object that the caller has built from this content."""
         self._made, self._used, self.refusal = made, content, None
 
-    def check(self) -> bool:
+    def reload_if_changed(self) -> bool:
         """Read the files, apply their content if it is new and valid, and return whether it was applied."""
         try:
             content = self._read()

@@ -263,7 +263,7 @@ def _read_option(option: QueueField, value: Any, where: str) -> Any:
             return value
     elif isinstance(option, Number) and isinstance(value, str):
         value = bytes_of(value)
-    value = option.read(value)
+    value = option.normalize(value)
     if not option.allows(value):
         raise ValueError(f"{where} must be {option.allowed}")
     return value

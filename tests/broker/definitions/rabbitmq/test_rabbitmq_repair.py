@@ -23,5 +23,5 @@ def test_repair_keeps_reject_overflow_and_unlimited_requeues(kind, options):
         "policies": [{"name": "cap", "pattern": "^q$", "definition": policy}],
     }
     entry = imported(export, replace(EMPTY, queues={"q": has}))[0].queues.get("q", has)
-    effective = derive_options(read_queue_request(entry).define(QueueOptions()), policy)
+    effective = derive_options(read_queue_request(entry).to_definition(QueueOptions()), policy)
     assert (effective["overflow"], effective["max_attempts"]) == ("reject", 0)

@@ -35,7 +35,7 @@ class ConsumedState(ReplicatedState):
 
     wants_checkpoint = False
 
-    def begin_capture(self, _first_page: int) -> RootOnlyCapture:
+    def begin_checkpoint(self, _first_page: int) -> RootOnlyCapture:
         return RootOnlyCapture(bytes(self._size))
 
     def live_bodies(self, _start: int, end: int, _runs_max: int) -> LiveRuns:

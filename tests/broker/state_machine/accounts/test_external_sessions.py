@@ -32,7 +32,7 @@ def replicas() -> Replicas:
 def external_caller(replicas: Replicas, user: str = "root") -> Caller:
     """Return the caller of a new external session, which is not in the log."""
     random = next(_numbers).to_bytes(RANDOM_BYTES)
-    return Caller(user, external_consumer(random, replicas.machine.next_begin_ms()))
+    return Caller(user, external_consumer(random, replicas.machine.next_session_start_ms()))
 
 
 def is_admitted(replicas: Replicas, caller: Caller) -> bool:

@@ -59,7 +59,7 @@ def test_upgraded_queue_keeps_its_options_and_never_drops_messages_sooner():
         old, new = legacy.options_under_policy(policy), derive_options(upgraded.definition, policy)
         assert new["max_messages"] >= old["max_messages"], (definition, policy)
         # Under a policy, release 0.4.0 may ignore an option that overrides the argument, and take "" for a choice.
-        named = definition.table.get("x-overflow")
+        named = definition.decoded_arguments.get("x-overflow")
         if named is None or (named and "overflow" not in dict(definition.options)):
             assert new["overflow"] != "drop_oldest" or old["overflow"] == "drop_oldest", (definition, policy)
         if "drop_unroutable_dead_letters" not in dict(definition.options):
@@ -82,19 +82,19 @@ def test_an_export_reads_back_as_the_same_definitions():
     created = [each.request for each in compare(empty, file, delete=False, caller="").changes]
     assert len(created) > 800
     for request in created[1:]:  # The first changes the setting.
-        assert read_request(request).define(DEFAULTS) == log.machine.queue_definition(request.name)
+        assert read_request(request).to_definition(DEFAULTS) == log.machine.queue_definition(request.name)
 
 
 def test_ticks_upgrade_the_queues_of_release_0_4_and_keep_their_messages():
     machine = replay_pinned()
     vhost = machine.vhost(machine.vhost_number("pinned"))
-    before = {name: machine.queue(vhost.key(name)) for name in vhost.queue_names()}
+    before = {name: machine.queue(vhost.queue_key(name)) for name in vhost.queue_names()}
     assert before["shop.0."].size == 100_000  # Its policy has a max-length of 1,000,000.
     for command in (RaiseVersion(versions.KNOWN), *[Tick()] * 10):
         machine.apply(Meta(machine.applied_index + 1, 99, machine.now_ms), command)
-    assert machine.queue(vhost.key("shop.0.")).size == 1_000_000
+    assert machine.queue(vhost.queue_key("shop.0.")).size == 1_000_000
     for name, old in before.items():
-        new = machine.queue(vhost.key(name))
+        new = machine.queue(vhost.queue_key(name))
         assert new.declared.definitions
         assert (new.declared.own, new.ready, new.parked) == (old.declared.own, old.ready, old.parked)
     assert Checkpoint(machine).load().dump() == machine.dump()

@@ -85,7 +85,7 @@ def by_message(machine: StateMachine) -> list[Any]:
     """Return what is known of each message and queue, however the messages are cut into runs."""
     state = machine._state
     return [state.vhosts[0].stored.bytes] + [
-        (queue.counted, queue.usage, [(each, queue.marks_of(each.key)) for each in machine.peek(key, 0)])
+        (queue.read_only_counters, queue.usage, [(each, queue.marks_of(each.key)) for each in machine.peek(key, 0)])
         for key, queue in state.queues.items()
     ]
 
@@ -168,8 +168,8 @@ def test_frame_that_overflows_a_queue_avoids_per_message_capacity_checks(
     sent = frame(root, *messages)
     if has_options:
         sent = replace(sent, runs=batch(root, *messages).runs, sizes=b"", delivery_options=OPTIONS[:2] * 250)
-    decisions, accepts = [], overflow.accepts
-    monkeypatch.setattr(overflow, "accepts", lambda *arguments: decisions.append(1) or accepts(*arguments))
+    decisions, accepts = [], overflow.can_accept
+    monkeypatch.setattr(overflow, "can_accept", lambda *arguments: decisions.append(1) or accepts(*arguments))
     reply = replicas.machine.apply(Meta(replicas.index + 1, 1, replicas.now_ms, 0, 0, 0), sent)
     assert [(each.refused.subject, each.stored) for each in reply.keys] == [("work", 490)]
     assert len(decisions) < 20

@@ -79,13 +79,13 @@ def test_messages_removed_without_an_ack_are_reported_once_with_queue_and_reason
     replicas.settle(replicas.root, "limited", replicas.publish("limited") and replicas.fetch(replicas.root, "limited"))
     replicas.apply(DeleteQueue(replicas.root, "q"))
     replicas.apply(DeleteQueue(replicas.root, "q-dlq"))
-    assert replicas.machine.take_losses() == {
+    assert replicas.machine.pop_unacked_removal_counts() == {
         Loss("limited", "delivery_limit"): 2,
         Loss("q", "delivery_limit", "q-dlq"): 3,
         Loss("q", "purged"): 4,
         Loss("q-dlq", "queue_deleted"): 3,
     }
-    assert replicas.machine.take_losses() == {}
+    assert replicas.machine.pop_unacked_removal_counts() == {}
 
 
 def test_poison_message_does_not_block_later_messages(replicas: Replicas) -> None:
@@ -210,7 +210,7 @@ def test_smaller_parked_message_does_not_overtake_a_larger_one(replicas: Replica
 def test_all_replicas_keep_a_message_parked_if_its_target_refills_before_the_tick(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """In version 3, only a member that was not restarted remembers that there was room; see `unparking.poll`."""
+    """In version 3, only a member that was not restarted remembers that there was room; see `unparking.poll_parked`."""
     replicas = Replicas(version=3)
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 2)
     root = replicas.root
@@ -265,7 +265,7 @@ def test_remaining_dead_letter_does_not_retain_metadata_of_removed_ones() -> Non
         if number:
             moves.forget(number + 1, 1)
     assert len(moves) == 1
-    assert moves.position(1) == 0
+    assert moves.message_id_of(1) == 0
     assert len(moves._chunks[0].dead_letter_info) < 100
 
 

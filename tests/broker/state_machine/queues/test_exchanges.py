@@ -211,7 +211,7 @@ def test_frame_stops_routing_when_its_step_budget_is_spent(replicas: Replicas, m
     replicas.declare("d", size=10)
     declare(replicas, "x", "topic")
     replicas.apply(AddBinding(replicas.root, "x", "#", "d", False))
-    monkeypatch.setattr(limits, "FRAME_ROUTE_STEPS_MAX", replicas.machine.vhost(0).route_steps("0", "x"))
+    monkeypatch.setattr(limits, "FRAME_ROUTE_STEPS_MAX", replicas.machine.vhost(0).routing_cost("0", "x"))
     messages = [(key, b"body") for key in "0123a"]  # Only one of the replicas has the first route in its cache.
     reply = replicas.apply(frame(replicas.root, *messages, exchanges=("x", "x", "x", "x", "")))
     assert isinstance(reply, PartlyEnqueued)

@@ -63,7 +63,7 @@ def test_expired_lease_frees_queue_capacity_but_keeps_its_group_slot() -> None:
 def test_a_paused_queue_does_not_expire_and_needs_no_tick() -> None:
     replicas = filled(expires_ms=1_000, paused=True)
     assert replicas.tick(100_000) == 0
-    assert not replicas.machine.has_work("q", b"", replicas.now_ms)
+    assert not replicas.machine.has_leasable_messages("q", b"", replicas.now_ms)
     configure(replicas, expires_ms=1_000)
     replicas.tick(999)
     assert replicas.machine.queue("q") is not None
@@ -80,7 +80,7 @@ def test_changed_group_max_unacked_is_enforced_while_it_is_applied_incrementally
     replicas.fetch(replicas.root, "q", 4)
     configure(replicas, group_max_unacked=limit)
     replicas.apply(c.Tick())
-    assert restarted(replicas.machine).read_slice(Cursor(0)) == replicas.machine.read_slice(Cursor(0))
+    assert restarted(replicas.machine).read_digest_slice(Cursor(0)) == replicas.machine.read_digest_slice(Cursor(0))
     replicas.fetch(replicas.root, "q")
     assert replicas.tick() == 5
     replicas.fetch(replicas.root, "q")
@@ -97,7 +97,7 @@ def test_argument_stored_by_an_earlier_release_stays_inactive() -> None:
 
 def test_flow_control_options_require_the_new_state_version() -> None:
     caller = c.Caller("root", b"")
-    definition = QueueRequest(type="quorum", arguments={"x-paused": False}).define(QueueOptions())
+    definition = QueueRequest(type="quorum", arguments={"x-paused": False}).to_definition(QueueOptions())
     for command in (
         c.DeclareQueue(caller, "q", "q", 10, -1, False, definition=definition),
         c.ConfigureQueue(caller, "q", 10, -1, 0, QueueFeatures(rate_burst=1)),

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.slow
 
 def reloaded(table, loaded):
     capture = Capture(1)
-    numbers = table.capture(capture)
+    numbers = table.add_to_checkpoint(capture)
     pages = dict(capture.collect(1 << 30))
     loaded.load_pages(numbers, PageReader(pages.__getitem__, is_kept=False))
     return loaded
@@ -75,7 +75,7 @@ def test_delayed_ranges_find_the_earliest_message_and_serialize_like_plain_range
     delayed, model = DelayedRanges(Paged()), {}
     for _ in range(800):
         choice, key = rng.random(), rng.randrange(400)
-        end, part = delayed.part(key, key + rng.choice((1, 2, 20)))
+        end, part = delayed.range_or_gap_at(key, key + rng.choice((1, 2, 20)))
         if choice < 0.03:
             delayed = reloaded(reloaded(delayed, RangeSet(Paged())), DelayedRanges(Paged()))
         elif part is None:

@@ -39,8 +39,8 @@ def test_session_holding_all_messages_polls_without_log_entries(replicas: Replic
     replicas.publish("q")
     replicas.fetch(replicas.root, "q")
     consumer = replicas.root.consumer
-    assert not replicas.machine.has_work("q", consumer)
-    assert replicas.machine.has_work("q", consumer, is_repeated=True)
+    assert not replicas.machine.has_leasable_messages("q", consumer)
+    assert replicas.machine.has_leasable_messages("q", consumer, is_repeated=True)
 
 
 def test_undelivered_messages_are_requeued_without_counting_a_failure(replicas: Replicas) -> None:
@@ -157,12 +157,12 @@ def test_queue_looks_empty_to_the_poller_that_nacked_all_its_messages(replicas: 
     replicas.fetch(root, "q")
     replicas.give_back(root, "q", sent, others_polling=True)
     until_ms = replicas.now_ms + limits.AVOID_NACKER_MS
-    assert not machine.has_work("q", root.consumer, until_ms - 1)
-    assert machine.has_work("q", root.consumer, until_ms)
-    assert machine.has_work("q", root.consumer), "a caller that cannot tell the time has to try"
-    assert machine.has_work("q", other.consumer, until_ms - 1)
+    assert not machine.has_leasable_messages("q", root.consumer, until_ms - 1)
+    assert machine.has_leasable_messages("q", root.consumer, until_ms)
+    assert machine.has_leasable_messages("q", root.consumer), "a caller that cannot tell the time has to try"
+    assert machine.has_leasable_messages("q", other.consumer, until_ms - 1)
     replicas.publish("q")
-    assert machine.has_work("q", root.consumer, until_ms - 1)
+    assert machine.has_leasable_messages("q", root.consumer, until_ms - 1)
 
 
 def test_messages_withheld_after_a_nack_are_bounded(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:

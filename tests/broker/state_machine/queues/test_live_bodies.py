@@ -25,7 +25,7 @@ def held_by(queue: Queue) -> Iterator[tuple[int, int]]:
         yield from ((run.position + run.shift + at, average_size(run.size_bytes)) for at in range(run.count))
     for span in queue.ranges():
         for key in range(span.key, span.end):
-            is_copy = queue.moves.position(key) >= COPY
+            is_copy = queue.moves.message_id_of(key) >= COPY
             size = queue.bytes // queue.total if is_copy else average_size(span.size_bytes)
             yield queue.moves.body_position(key), size
 

@@ -148,8 +148,8 @@ def test_route_retries_per_entry_are_bounded_and_fair(monkeypatch) -> None:
     delays = DelayQueue()
     ids = delays.send(*map(str, range(100)))
     delays.tick()
-    tried, waits_for = set[int](), moving.waits_for
-    monkeypatch.setattr(moving, "waits_for", lambda *given: tried.add(given[2].span.key) or waits_for(*given))
+    tried, waits_for = set[int](), moving.blocking_events
+    monkeypatch.setattr(moving, "blocking_events", lambda *given: tried.add(given[2].span.key) or waits_for(*given))
     delays.bind("99", "last")
     for number in range(11):
         delays.bind(f"unused {number}", "last")

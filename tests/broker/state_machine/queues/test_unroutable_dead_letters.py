@@ -48,7 +48,7 @@ def test_expensive_route_uses_more_of_the_move_budget(
     for pattern in ("#.z", *(f"#{'.*' * words}.z" for words in range(1, 30)), *(f"{'*.' * n}#.z" for n in range(30))):
         replicas.apply(AddBinding(replicas.root, "x", pattern, "other", False))
     key = "a." * 120 + "a"
-    assert 200 <= replicas.machine.vhost(0).route_steps(key, "x") < 300
+    assert 200 <= replicas.machine.vhost(0).routing_cost(key, "x") < 300
     options = {"dead_letter_exchange": "x", "dead_letter_routing_key": "" if is_own_key else key}
     declare(replicas, "q", drops=True, message_ttl_ms=TTL_MS, **options)
     replicas.apply(Bind(replicas.root, "q", key))
@@ -69,7 +69,7 @@ def test_a_dead_letter_without_a_route_is_dropped_counted_and_logged(
     counters = replicas.stats("q").counters
     assert replicas.counts("q") == (0, 0, 0)
     assert (counters.removed, counters.dead_lettered) == ({"unroutable": 1}, {})
-    assert replicas.machine.take_losses() == {Loss("q", "unroutable"): 1}
+    assert replicas.machine.pop_unacked_removal_counts() == {Loss("q", "unroutable"): 1}
 
 
 @pytest.mark.parametrize("drops", [True, False])

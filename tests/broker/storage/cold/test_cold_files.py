@@ -422,7 +422,7 @@ def test_a_file_whose_only_live_bodies_are_empty_is_kept_and_rewritten() -> None
     broker.restart()
     for position in empty:
         entry = broker.journal.stored(position // PER_ENTRY)
-        assert LabelRows(codec.decode_command(entry.payload)).of(0, 0) == Label(QUEUE, priority=7)
+        assert LabelRows(codec.decode_command(entry.payload)).label_of(0, 0) == Label(QUEUE, priority=7)
     assert len(broker.journal.stored(empty[0] // PER_ENTRY).payload) < 200
 
 

@@ -100,7 +100,7 @@ def headers_of(payload: bytes, numbers: Iterable[int]) -> list[bytes]:
     command = codec.decode_command(payload)
     assert isinstance(command, Enqueue)
     rows = EntryBodies(command).headers
-    return [headers for number in numbers for _, headers in rows.of(number, 1)]
+    return [headers for number in numbers for _, headers in rows.header_runs(number, 1)]
 
 
 @settings(deadline=None)
@@ -143,7 +143,7 @@ def read_back(payload: bytes, messages: list[Published]) -> dict[int, Published]
     assert command is not None
     stored = EntryBodies(command)
     return {
-        number: (stored.labels.of(number, len(body)), next(stored.headers.of(number, 1))[1], body)
+        number: (stored.labels.label_of(number, len(body)), next(stored.headers.header_runs(number, 1))[1], body)
         for number, (_, _, sent) in enumerate(messages)
         for body in found(stored, number, 1, len(sent))
     }

@@ -162,7 +162,7 @@ class AccountAdministration:
         if (owner := machine.user_owner(user.name)) and (credential := machine.credential(user.name)):
             shown.owner.name, shown.owner.data = owner.name, owner.data
             shown.password_version = credential.version
-            shown.previous_password_until_ms = credential.at(self._log.now_ms()).previous_until_ms
+            shown.previous_password_until_ms = credential.without_expired_previous(self._log.now_ms()).previous_until_ms
         return shown
 
     async def create_user(self, call: Call, request: pb.CreateUserRequest) -> bytes:

@@ -19,7 +19,7 @@ from sybline.service.vhosts import VhostOperations
 from sybline.state_machine import versions
 from sybline.state_machine.commands import BatchedChange, ChangeBatch, ConfigureQueue, DeletePolicy, Policy, PutPolicy
 from sybline.state_machine.declared import policy_keys
-from sybline.state_machine.permissions.privileges import See
+from sybline.state_machine.permissions.privileges import SeeInListing
 from sybline.state_machine.replies import Moved
 from sybline.state_machine.vhosts import change_batches, policy_admin
 from sybline.state_machine.vhosts.policies import compile_policy
@@ -67,11 +67,11 @@ class ChangeAdministration:
         _check_distinct(commands)
         if request.dry_run:
             batch, now_ms = ChangeBatch(call.caller, commands), self._context.log.now_ms()
-            for part in change_batches.split(batch):
+            for part in change_batches.split_batch(batch):
                 await asyncio.sleep(0)
                 if (rejected := self._context.machine().check_changes(part, now_ms)) is not None:
                     raise rejection_error(rejected)
-            preview = self._context.machine().preview(batch, now_ms)
+            preview = self._context.machine().preview_changes(batch, now_ms)
             return (await self._report(call, commands, preview)).SerializeToString()
         while commands:  # If a limit has stopped the batch, the rest is rejected with its error.
             reply = await self._gate.execute(call, ChangeBatch(call.caller, commands))
@@ -117,8 +117,8 @@ class ChangeAdministration:
                 raise rejection_error(rejected)
             vhost = self._context.machine().vhost(call.caller.vhost)
             for name in preview.queue_names[first : first + _QUEUES_PER_TURN]:
-                if vhost.may(call.caller.user, See("queue", name)):
-                    effect = preview.of(name)
+                if vhost.may(call.caller.user, SeeInListing("queue", name)):
+                    effect = preview.for_queue(name)
                     for policy in filter(None, effect.policies):
                         followers[policy].append(name)
                     losses += (self._show_loss(name, *each) for each in effect.losses.items())
@@ -160,7 +160,7 @@ def _check_distinct(commands: Sequence[BatchedChange]) -> None:
 
 def _show_queues(policy: Policy, queues: list[str]) -> pb.PolicyQueues:
     shown, named = queues[:_QUEUES_SHOWN], f"{'operator ' * policy.is_operator}policy {policy.name}"
-    kinds = {*policy_keys.list_kinds(policy.apply_to, policy_keys.parse_validated_definition(policy.definition))}
+    kinds = {*policy_keys.applicable_kinds(policy.apply_to, policy_keys.parse_validated_definition(policy.definition))}
     if queues:
         text = (
             f"{named} applies to {format_count(len(queues), 'queue')}: {', '.join(shown)}{', ...' * (shown != queues)}"

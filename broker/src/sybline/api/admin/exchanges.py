@@ -35,7 +35,7 @@ from sybline.state_machine.declared.binding_arguments import write_arguments
 from sybline.state_machine.declared.policy_keys import ALTERNATE
 from sybline.state_machine.metadata.header_values import list_cc_keys, read_cc_keys
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.privileges import See
+from sybline.state_machine.permissions.privileges import SeeInListing
 from sybline.state_machine.permissions.topology import ChangeBinding
 from sybline.state_machine.queues.routing.exchanges import Binding
 from sybline.state_machine.reads.vhost import VhostReads
@@ -58,7 +58,9 @@ class ExchangeAdministration:
         """Return a page of the exchanges that the caller may see."""
         vhost = await self._gate.read_vhost(call)
         names = [
-            name for name in vhost.exchange_names(request.prefix) if vhost.may(call.caller.user, See("exchange", name))
+            name
+            for name in vhost.exchange_names(request.prefix)
+            if vhost.may(call.caller.user, SeeInListing("exchange", name))
         ]
         page, following = paginate_names(names, request.page_size, request.page_token)
         shown = await self._describe_page(call, page)
@@ -86,7 +88,7 @@ class ExchangeAdministration:
     async def get_exchange(self, call: Call, request: pb.GetExchangeRequest) -> bytes:
         """Return one exchange. A caller that may not see it does not learn whether it exists (A-2)."""
         check_exchange_name(request.name, field="name")
-        vhost = await self._gate.catch_up_and_admit(call, See("exchange", request.name))
+        vhost = await self._gate.catch_up_and_admit(call, SeeInListing("exchange", request.name))
         shown = describe_exchange(vhost, request.name)
         if request.with_rates:
             await self._add_rates(call, [shown])
@@ -107,8 +109,8 @@ class ExchangeAdministration:
         size, after = read_page_size(request.page_size), _decode_page_token(request.page_token)
         vhost = await self._gate.read_vhost(call)
         user = call.caller.user
-        is_managed = cache(lambda name: vhost.may(user, See("bindings", name)))
-        is_seen = cache(lambda name: vhost.may(user, See("queue", name)))
+        is_managed = cache(lambda name: vhost.may(user, SeeInListing("bindings", name)))
+        is_seen = cache(lambda name: vhost.may(user, SeeInListing("queue", name)))
         visible = (
             each
             for each in vhost.bindings(after, exchange=request.exchange, queue=request.queue)
@@ -127,8 +129,8 @@ class ExchangeAdministration:
         check_binding_key(key, field="routing_key")
         headers = _read_headers(request.headers)
         await self._gate.catch_up(call)
-        queues = [See("queue", each) for each in (key, *read_cc_keys(headers))]
-        for each in queues if exchange in DEFAULT_EXCHANGES else [See("exchange", exchange)]:
+        queues = [SeeInListing("queue", each) for each in (key, *read_cc_keys(headers))]
+        for each in queues if exchange in DEFAULT_EXCHANGES else [SeeInListing("exchange", exchange)]:
             self._gate.check(call, each)
         return explain_route(self._machine(), call.caller, exchange, key, headers).SerializeToString()
 

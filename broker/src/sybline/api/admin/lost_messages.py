@@ -63,7 +63,7 @@ class LostMessageMethods:
             segments = [(each.summary.offset, each.summary.messages) for each in pages if each and each.summary.runs]
             found, bodies, retained = [(offset, offset + size) for offset, size in segments], [], 0
             for each in lost.bodies:
-                ids, offsets = self._machine().messages_with_bodies(number, each)
+                ids, offsets = self._machine().find_messages_in_log_range(number, each)
                 if ids or offsets:
                     found += ids + offsets
                     bodies.append(each)

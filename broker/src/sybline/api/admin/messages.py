@@ -66,7 +66,7 @@ class MessageAdministration:
             raise invalid("id", "id and after cannot be used together")
         holder = read_session_id(request.session, field="session") if request.session else b""
         await self._gate.catch_up_and_admit(call, PerformAction(Action.PEEK_QUEUE, (request.name,)))
-        key = call.caller.key(request.name)
+        key = call.caller.queue_key(request.name)
         if (queue := self._machine().queue(key)) is None:
             raise queue_not_found(request.name)
         if queue.stream is not None or request.start:
@@ -130,7 +130,7 @@ class MessageAdministration:
         await self._gate.admit(call, Action.PURGE_QUEUE, (request.name,))
         reply = await self._gate.execute(call, Purge(call.caller, request.name, request.leased, positions))
         assert isinstance(reply, Moved)
-        kept = self._api_context.machine().find_ids(call.caller.key(request.name), positions)
+        kept = self._api_context.machine().find_ids(call.caller.queue_key(request.name), positions)
         return pb.PurgeQueueResponse(purged=reply.count, kept_ids=kept).SerializeToString()
 
     async def redrive_messages(self, call: Call, request: pb.RedriveMessagesRequest) -> bytes:
@@ -162,16 +162,16 @@ class MessageAdministration:
         before = self._machine().count_already_moved(command)
         if isinstance(before, Rejected):
             raise rejection_error(before)
-        source = self._machine().queue(command.caller.key(command.queue))
+        source = self._machine().queue(command.caller.queue_key(command.queue))
         if source is not None and source.stream is not None:
             raise rejection_error(Rejected(Reason.NOT_FOR_STREAMS, command.queue, ("a redrive; replay it instead",)))
         there = before.count + (0 if source is None else source.ready)
         wanted, moved, after = min(count or there, there), before.count, 0
-        ends_s, by_id = call.remaining_s() / 2, self._machine().redrives_by_id(command.caller.key(command.queue))
+        ends_s, by_id = call.remaining_s() / 2, self._machine().redrives_by_id(command.caller.queue_key(command.queue))
         while moved < wanted and call.remaining_s() > ends_s:
             if reason or by_id:
                 positions, after = self._find(
-                    command.caller.key(command.queue), reason, after, min(wanted - moved, _IDS_MAX)
+                    command.caller.queue_key(command.queue), reason, after, min(wanted - moved, _IDS_MAX)
                 )
                 if positions:
                     moved = await self._redrive(call, replace(command, positions=positions), moved, wanted)

@@ -17,7 +17,7 @@ from sybline.api.admin.paging import paginate_names
 from sybline.api.admin.removals import encode_removal
 from sybline.api.admin.streams import show_retention_risks
 from sybline.queue_options import LIMITS, QueueOptions
-from sybline.queue_options.advice import find_warnings, warn_of_pause
+from sybline.queue_options.advice import find_warnings, pause_warnings
 from sybline.role_names import ROLE_PREFIX
 from sybline.service.call import Call
 from sybline.service.consumers import ConsumerDirectory
@@ -31,11 +31,11 @@ from sybline.service.validation import check_queue_name, check_routing_key, chec
 from sybline.state_machine import versions
 from sybline.state_machine.commands import Bind, ConfigureQueue, DeleteQueue, SetQueueAccess, Unbind
 from sybline.state_machine.declared.arguments import list_misspellings
-from sybline.state_machine.declared.queue_requests import QueueRequest, show_definition
+from sybline.state_machine.declared.queue_requests import QueueRequest, definition_to_proto_fields
 from sybline.state_machine.declared.stored_options import StoredOptions
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import DeclareReplyQueue
-from sybline.state_machine.permissions.privileges import LIST_EVERYTHING, See
+from sybline.state_machine.permissions.privileges import LIST_EVERYTHING, SeeInListing
 from sybline.state_machine.reads.flow import count_backlog, find_throttling_option
 from sybline.state_machine.reads.state import QueueStats
 from sybline.state_machine.replies import Rejected
@@ -60,7 +60,7 @@ class QueueAdministration:
         vhost, user = await self._gate.read_vhost(call), call.caller.user
         names = vhost.queue_names(request.prefix)
         if not vhost.may(user, LIST_EVERYTHING):
-            names = [name for name in names if vhost.may(user, See("queue", name))]
+            names = [name for name in names if vhost.may(user, SeeInListing("queue", name))]
         page, following = paginate_names(names, request.page_size, request.page_token)
         return pb.ListQueuesResponse(
             queues=(self._describe_queue(call, name) for name in page), next_page_token=following, total=len(names)
@@ -69,9 +69,9 @@ class QueueAdministration:
     async def get_queue(self, call: Call, request: pb.GetQueueRequest) -> bytes:
         """Return one queue. A caller that may not see it does not learn whether it exists (A-2)."""
         check_queue_name(request.name, field="name")
-        vhost = await self._gate.catch_up_and_admit(call, See("queue", request.name))
+        vhost = await self._gate.catch_up_and_admit(call, SeeInListing("queue", request.name))
         consumers = (
-            await self._consumers.list_consumers(call, vhost.key(request.name)) if request.with_consumers else []
+            await self._consumers.list_consumers(call, vhost.queue_key(request.name)) if request.with_consumers else []
         )
         queue = self._describe_queue(call, request.name)
         queue.consumers.extend(consumers)
@@ -83,7 +83,7 @@ class QueueAdministration:
         Raises:
             CallError: it does not exist.
         """
-        machine, key = self._machine(), call.caller.key(name)
+        machine, key = self._machine(), call.caller.queue_key(name)
         stats, access = machine.queue(key), machine.access_list(key)
         if stats is None or access is None:
             raise queue_not_found(name)
@@ -111,17 +111,17 @@ class QueueAdministration:
         vhost = machine.vhost(call.caller.vhost)
 
         def has_route(exchange: str, key: str) -> bool:
-            return bool(vhost.queues_of(key, exchange) or (not exchange and machine.queue_number(vhost.key(key))))
+            return bool(vhost.queues_of(key, exchange) or (not exchange and machine.queue_number(vhost.queue_key(key))))
 
-        options = QueueOptions.from_features(machine.queue_options(vhost.key(name)))
-        stats = machine.queue(vhost.key(name)) if options.paused else None
+        options = QueueOptions.from_features(machine.queue_options(vhost.queue_key(name)))
+        stats = machine.queue(vhost.queue_key(name)) if options.paused else None
         warnings = find_warnings(
             options,
             has_exchange=lambda each: bool(vhost.exchange(each)),
             has_route=has_route,
             expiring=0 if stats is None else stats.expiring,
         )
-        misspelled = list_misspellings(machine.queue_definition(vhost.key(name)).table)
+        misspelled = list_misspellings(machine.queue_definition(vhost.queue_key(name)).decoded_arguments)
         return [*warnings, *(f"the argument {each} has no effect; did you mean {meant}?" for each, meant in misspelled)]
 
     def _declarations(self, call: Call) -> QueueDeclarations:
@@ -158,7 +158,7 @@ class QueueAdministration:
         requested = read_definition(request)
         await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
         await self._gate.catch_up(call)
-        if (queue := self._machine().queue(call.caller.key(request.name))) is None:
+        if (queue := self._machine().queue(call.caller.queue_key(request.name))) is None:
             raise queue_not_found(request.name)
         with translate_option_errors():
             reply = await self._declarations(call).redefine(queue, requested)
@@ -248,7 +248,7 @@ class QueueAdministration:
         consumers = _check_entries(request.access.consumers, field="access.consumers")
         await self._gate.admit(call, Action.MANAGE_QUEUE_ACCESS)
         await self._gate.catch_up(call)
-        self._check_users_and_roles_exist(call.caller.key(request.name), (*producers, *consumers))
+        self._check_users_and_roles_exist(call.caller.queue_key(request.name), (*producers, *consumers))
         await self._gate.execute(call, SetQueueAccess(call.caller, request.name, producers, consumers))
         return b""
 
@@ -282,8 +282,8 @@ def show_queue(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]], n
         options=options,
         policy=policy.name if policy else None,
         operator_policy=operator_policy.name if operator_policy else None,
-        effective_options=_show_options(stats.effective)[1] if any(stats.policies) else None,
-        definition=show_definition(stats.declared.definition),
+        effective_options=_show_options(stats.effective_options)[1] if any(stats.policies) else None,
+        definition=definition_to_proto_fields(stats.declared.definition),
         dead_letter_queue=stats.dead_letters,
         dead_letters_of=stats.source,
         access={"producers": producers, "consumers": consumers},
@@ -326,7 +326,7 @@ def _show_flow(stats: QueueStats, now_ms: int) -> pb.FlowStatus | None:
         held_by=find_throttling_option(stats, now_ms),
         backlog=count_backlog(stats),
         paused_ms=_age_ms(stats.throttle.paused_at_ms, now_ms),
-        warnings=warn_of_pause(QueueOptions.from_features(stats.options), stats.expiring),
+        warnings=pause_warnings(QueueOptions.from_features(stats.options), stats.expiring),
     )
 
 

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from sybline.queue_options.setting_names import stored_setting
+from sybline.queue_options.setting_names import stored_setting_name
 from sybline.service.call import Call
 from sybline.service.context import ApiContext, CommonSetting, InvalidSetting, SettingSource
 from sybline.service.errors import TrustedText
@@ -45,7 +45,7 @@ class SettingsAdministration:
     def _read_name(self, name: str, *, field: str) -> str:
         """Return the name under which a setting is stored."""
         known = [each.name for each in self._settings.list_settings()]
-        if (stored := stored_setting(name)) not in known:
+        if (stored := stored_setting_name(name)) not in known:
             raise invalid(field, "the cluster has no setting {}; it has {}", name, TrustedText(", ".join(known)))
         return stored
 

@@ -17,10 +17,10 @@ from sybline.service.wall_time import wall_time
 from sybline.state_machine.commands import DeleteReader, OpenReader, Replay, ReplayedMessage, ResetReader, TrimStream
 from sybline.state_machine.declared.stream_starts import Start
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.privileges import See
+from sybline.state_machine.permissions.privileges import SeeInListing
 from sybline.state_machine.replies import Moved, Reason, Rejected
 from sybline.state_machine.streams.reads import ReaderStats, StreamView
-from sybline.state_machine.streams.segments import Retained
+from sybline.state_machine.streams.segments import RetainedRange
 from sybline.v1 import queues_pb2 as pb
 
 _READ_BYTES_MAX: Final = 16 * limits.MIB  # The bodies that one call reads, one response's worth at a time.
@@ -39,11 +39,13 @@ class StreamAdministration:
         await self._gate.catch_up(call)
         return self._streams.find(call.caller, name, action)
 
-    async def _read(self, call: Call, name: str, found: Sequence[Retained]) -> AsyncIterator[tuple[int, Row, Retained]]:
+    async def _read(
+        self, call: Call, name: str, found: Sequence[RetainedRange]
+    ) -> AsyncIterator[tuple[int, Row, RetainedRange]]:
         """Read stream messages, and yield (offset, row with the body, retained range) for each."""
-        async for read in self._streams.bodies.read(call.caller.key(name), found, within_s=call.remaining_s()):
+        async for read in self._streams.bodies.read(call.caller.queue_key(name), found, within_s=call.remaining_s()):
             for row in read.rows:
-                assert isinstance(row.delivery, Retained)
+                assert isinstance(row.delivery, RetainedRange)
                 for offset in range(row.position, row.position + row.count):
                     yield offset, row, row.delivery
 
@@ -67,7 +69,7 @@ class StreamAdministration:
             response.next = offset + 1 if offset + 1 < stream.next_offset and not request.id else 0
         return response.SerializeToString()
 
-    def _show(self, request: pb.PeekMessagesRequest, offset: int, row: Row, run: Retained) -> pb.StoredMessage:
+    def _show(self, request: pb.PeekMessagesRequest, offset: int, row: Row, run: RetainedRange) -> pb.StoredMessage:
         body, label = row.bodies[(offset - row.position) * row.size :][request.body_offset : row.size], row.label
         info = run.dead_letter_info
         return pb.StoredMessage(
@@ -118,8 +120,8 @@ class StreamAdministration:
     async def list_readers(self, call: Call, request: pb.ListReadersRequest) -> bytes:
         """Return the named readers of a stream."""
         check_queue_name(request.name, field="name")
-        vhost = await self._gate.catch_up_and_admit(call, See("queue", request.name))
-        if not (number := self._machine().queue_number(vhost.key(request.name))):
+        vhost = await self._gate.catch_up_and_admit(call, SeeInListing("queue", request.name))
+        if not (number := self._machine().queue_number(vhost.queue_key(request.name))):
             raise queue_not_found(request.name)
         if (stream := self._machine().stream(number)) is None:
             raise rejection_error(Rejected(Reason.NOT_A_STREAM, request.name))
@@ -170,7 +172,7 @@ def _show_readers(stream: StreamView, readers: list[ReaderStats], now_ms: int) -
             retention_percent=int(min(share, 1) * 100),
         )
         for (name, offset, lag, missed, updated_ms), share in zip(
-            readers, stream.measure_lags(readers, now_ms), strict=True
+            readers, stream.retention_used_by_readers(readers, now_ms), strict=True
         )
     ]
 

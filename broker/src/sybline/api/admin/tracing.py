@@ -7,7 +7,7 @@ from sybline import limits
 from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.permissions.privileges import See
+from sybline.state_machine.permissions.privileges import SeeInListing
 from sybline.state_machine.queues.routing.tracing import Hop, Remark, Via
 from sybline.state_machine.reads.vhost import VhostReads
 from sybline.state_machine.vhosts.names import name_of
@@ -52,7 +52,7 @@ def explain_route(
         problem = _REMARKS[hops[0].remark] if len(hops) == 1 else "no exchange on the route leads to a queue"
     response = pb.TraceRouteResponse(
         hops=[_show(machine, caller, hop) for hop in shown],
-        queues=[name for name in sorted(queues) if vhost.may(user, See("queue", name))],
+        queues=[name for name in sorted(queues) if vhost.may(user, SeeInListing("queue", name))],
         problem=problem,
         partial=not is_complete or len(shown) < len(hops),
     )
@@ -73,9 +73,9 @@ def _visible_hops(vhost: VhostReads, user: str, hops: Iterable[Hop]) -> Iterator
         if hop.depth > depth_max:
             continue
         if hop.is_queue:
-            is_visible = vhost.may(user, See("queue", hop.name))
+            is_visible = vhost.may(user, SeeInListing("queue", hop.name))
         else:
-            is_visible = hop.name in DEFAULT_EXCHANGES or vhost.may(user, See("exchange", hop.name))
+            is_visible = hop.name in DEFAULT_EXCHANGES or vhost.may(user, SeeInListing("exchange", hop.name))
         depth_max = hop.depth + is_visible
         if is_visible:
             yield hop
@@ -83,7 +83,7 @@ def _visible_hops(vhost: VhostReads, user: str, hops: Iterable[Hop]) -> Iterator
 
 def _show(machine: StateMachine, caller: Caller, hop: Hop) -> pb.RouteHop:
     if hop.remark == "full":
-        remark = f"is full, and {_OVERFLOWS[machine.queue_options(caller.key(hop.name)).overflow]}"
+        remark = f"is full, and {_OVERFLOWS[machine.queue_options(caller.queue_key(hop.name)).overflow]}"
     else:
         remark = _REMARKS[hop.remark]
     via = _VIAS[hop.via].format(hop.key)

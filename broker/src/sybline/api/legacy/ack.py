@@ -55,7 +55,7 @@ class AckMethods:
     async def _nack(self, call: Call, queue: str, ids: Sequence[bytes], action: Action) -> bytes:
         await self._gate.admit(call, action, (queue,))
         named, is_batch = RequestedIds(ids, self._ids), action is Action.BATCH_ACK
-        has_other_recent_poller = await self._has_other_pollers(call, call.caller.key(queue))
+        has_other_recent_poller = await self._has_other_pollers(call, call.caller.queue_key(queue))
         reply = await self._gate.execute(
             call, Nack(call.caller, queue, named.ranges, is_batch, has_other_recent_poller)
         )

@@ -46,7 +46,7 @@ class SessionMethods:
         await self._gate.catch_up(call)  # The password may have just changed.
         self._credentials.check_bootstrapped()
         for _ in range(limits.CREDENTIAL_LOOKS_MAX):
-            began_ms = self._machine().next_begin_ms()
+            began_ms = self._machine().next_session_start_ms()
             credential, password = await self._check_password(call, request)
             token = new_token()
             if await self._open(call, credential, began_ms, token, is_in_log=is_in_log):

@@ -28,7 +28,7 @@ class Queues:
         """Create a queue with its binding, and its dead-letter queue if asked (Q-1)."""
         check_new_queue(request)
         await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
-        if self._api_context.machine().queue_number(call.caller.key(request.name)):
+        if self._api_context.machine().queue_number(call.caller.queue_key(request.name)):
             await self._gate.catch_up(call)
         attempts = request.retryLimit or int(request.hasDLQueue)  # With dead letters, 0 means one attempt (N-4).
         requested = QueueRequest(

@@ -85,7 +85,7 @@ def _delays_ms(request: pb.ConsumeRequest, returned: Sequence[PositionRange]) ->
 
 def encode_session_id(first: pb.ConsumeRequest, caller: Caller, holder: bytes) -> bytes:
     """Encode the id with which a client resumes a session or named reader. It is bound to the user and subscription."""
-    return lineage.derive(caller.account, caller.key(first.queue), first.subscription) + holder
+    return lineage.derive_prefix(caller.account, caller.queue_key(first.queue), first.subscription) + holder
 
 
 def read_resumption(first: pb.ConsumeRequest, caller: Caller) -> Resumption:
@@ -107,7 +107,7 @@ def read_resumption(first: pb.ConsumeRequest, caller: Caller) -> Resumption:
     failed = {
         each.offset: FailedEvent(each.offset, min(each.failures, _FAILURES_MAX), each.delay_ms) for each in given.failed
     }
-    prefix = lineage.successor(former, given.attempt)
+    prefix = lineage.resumed_id_prefix(former, given.attempt)
     resumption = Resumption(prefix, former, held, given.next_offset, tuple(failed.values()))
     if not is_reader and (failed or given.next_offset):
         raise invalid("resume", "next_offset and failed are only for a named reader")

@@ -25,7 +25,7 @@ from sybline.cli.output import CommandResult, format_bytes, format_result, forma
 from sybline.cli.profiles import ProfileError
 from sybline.cli.runner import WRONG_ARGUMENTS_STATUS
 from sybline.cli.signals import Stopped, on_interrupt, run_until_stopped
-from sybline.util.process import map_large_buffers
+from sybline.util.process import set_mmap_threshold
 from sybline.util.text import escape_controls
 
 _PROGRESS_S: Final = 2.0
@@ -36,7 +36,7 @@ _REMAINING_MAX: Final = 120  # backups in the result of a backup, for the same r
 def run(arguments: Namespace) -> int:
     """Run a command, print its result or error, and return the exit status."""
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
-    map_large_buffers()  # Otherwise the heap of each thread retains several chunks.
+    set_mmap_threshold()  # Otherwise the heap of each thread retains several chunks.
     try:
         repository = _open_repository(arguments)
         with on_interrupt(arguments.store.stop_retrying):

@@ -35,7 +35,9 @@ def add_option_flags(parser: Any, fields: Iterable[QueueField], *, is_change: bo
 
 
 def _describe_default(field: QueueField) -> str:
-    return f"the setting {field.setting_name}" if isinstance(field, Limit) else field.show(field.default) or "none"
+    return (
+        f"the setting {field.setting_name}" if isinstance(field, Limit) else field.format_value(field.default) or "none"
+    )
 
 
 def _value_parsing_kwargs(field: QueueField) -> dict[str, Any]:

@@ -138,7 +138,7 @@ def _policy_rows(queue: pb.Queue, effective: QueueOptions) -> Iterator[tuple[str
 def _show_value(field: QueueField, value: object) -> str:
     if isinstance(field, Limit):
         return "no limit" if value == field.maximum or (field.zero and not value) else f"{value:,}"
-    return ("yes" if value else "no") if isinstance(value, bool) else field.show(value) if value else "none"
+    return ("yes" if value else "no") if isinstance(value, bool) else field.format_value(value) if value else "none"
 
 
 def _describe_options(options: QueueOptions) -> str:
@@ -147,7 +147,8 @@ def _describe_options(options: QueueOptions) -> str:
     if options.rate_limit:
         policy["rate_limit"] = Rate.of(options.rate_limit, policy.pop("rate_period_ms", 0))
     return ", ".join(
-        each.flags[0].removeprefix("--") + ("" if policy[each.name] is True else f" {each.show(policy[each.name])}")
+        each.flags[0].removeprefix("--")
+        + ("" if policy[each.name] is True else f" {each.format_value(policy[each.name])}")
         for each in FEATURE_FIELDS
         if each.name in policy
     )

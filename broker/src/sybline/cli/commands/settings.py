@@ -10,7 +10,7 @@ from sybline.cli.command_groups import CommandGroup, argument
 from sybline.cli.connection import UsageError
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, format_table
-from sybline.queue_options.setting_names import documented_setting, stored_setting
+from sybline.queue_options.setting_names import documented_setting_name, stored_setting_name
 from sybline.util.text import trim
 from sybline.v1 import admin_pb2 as pb
 
@@ -36,7 +36,7 @@ def _parse_value(text: str) -> tuple[str, str]:
     name, equals, value = parse_text(text).partition("=")
     if not (name and equals):
         raise ArgumentTypeError(f"{text!r} is not NAME=VALUE, such as queues.lease_s=60")
-    return stored_setting(trim(name)), trim(value)
+    return stored_setting_name(trim(name)), trim(value)
 
 
 @SETTINGS.command("list", "list the cluster-wide settings")
@@ -53,7 +53,7 @@ async def _list_settings(client: MemberClient, _: Namespace) -> CommandResult:
 async def _set_settings(client: MemberClient, arguments: Namespace) -> CommandResult:
     for name, count in Counter(name for name, _ in arguments.value).items():
         if count > 1:
-            raise UsageError(f"{documented_setting(name)} is given twice")
+            raise UsageError(f"{documented_setting_name(name)} is given twice")
     request = pb.UpdateSettingsRequest(values=dict(arguments.value))
     response = await client.call_with_retries("UpdateSettings", request)
     return CommandResult(response, _show(response.settings))
@@ -66,7 +66,7 @@ async def _set_settings(client: MemberClient, arguments: Namespace) -> CommandRe
 )
 async def _reset_settings(client: MemberClient, arguments: Namespace) -> CommandResult:
     response = await client.call_with_retries(
-        "UpdateSettings", pb.UpdateSettingsRequest(reset=map(stored_setting, arguments.name))
+        "UpdateSettings", pb.UpdateSettingsRequest(reset=map(stored_setting_name, arguments.name))
     )
     return CommandResult(response, _show(response.settings))
 
@@ -75,7 +75,7 @@ def _show(settings: Iterable[pb.Setting]) -> str:
     rows = [("SETTING", "VALUE", "FROM", "THIS MEMBER")]
     rows += [
         (
-            documented_setting(each.name),
+            documented_setting_name(each.name),
             each.value or "none",
             _SOURCES[each.source],
             "as the cluster" if each.own_value == each.value else each.own_value or "none",

@@ -32,7 +32,7 @@ def read_referenced_objects(machine: StateMachine, vhost: int, part: RabbitVhost
     changes_queues = part.queues or any(each.source == ROUTING_KEYS_ALIAS for each in part.bindings)
     bound = (each.destination for each in part.bindings if each.destination_type == "queue")
     for name in (*(each.name for each in part.queues), *bound):
-        key = names.key(name)
+        key = names.queue_key(name)
         if (queue := machine.queue(key)) is None or (access := machine.access_list(key)) is None:
             continue
         if queue.options.exclusive:  # Only its connection may use it.

@@ -76,7 +76,7 @@ class RabbitPolicies:
         except ValueError as error:
             yield Omission(item, f"its pattern is not usable: {error}; rewrite it in the export", fault="invalid")
             return
-        exported = _ExportedPolicy(policy, pattern, policy_keys.list_kinds(policy.apply_to, policy.definition))
+        exported = _ExportedPolicy(policy, pattern, policy_keys.applicable_kinds(policy.apply_to, policy.definition))
         self._exported[section].append(exported)
         try:
             if definition or not policy.definition:
@@ -153,7 +153,7 @@ class RabbitPolicies:
         Raises:
             ValueError: a policy that matches has a value which Sybline does not support.
         """
-        return policy_keys.combine(*(self._find(section, name, kind) for section in POLICY_SECTIONS))
+        return policy_keys.merge_with_operator_policy(*(self._find(section, name, kind) for section in POLICY_SECTIONS))
 
     def _find(self, section: str, name: str, kind: str) -> policy_keys.Definition:
         matching = [

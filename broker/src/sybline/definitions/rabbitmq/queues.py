@@ -29,7 +29,7 @@ _UPGRADE: Final = (
 
 
 def _effective_options(queue: Definition, policy: Mapping[str, Any] | None = None) -> dict[str, Any]:
-    return derive_options(read_queue_request(queue).define(QueueOptions()), policy or {})
+    return derive_options(read_queue_request(queue).to_definition(QueueOptions()), policy or {})
 
 
 def _to_entry(options: Mapping[str, Any]) -> Definition:

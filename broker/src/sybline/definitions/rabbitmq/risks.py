@@ -6,7 +6,7 @@ from typing import Any, Final, NamedTuple
 from sybline import limits
 from sybline.definitions.rabbitmq.export import RabbitPolicy, RabbitVhost
 from sybline.definitions.rabbitmq.management import RunningQueue
-from sybline.state_machine.declared.policy_keys import list_kinds
+from sybline.state_machine.declared.policy_keys import applicable_kinds
 from sybline.state_machine.patterns.matcher import NamePattern, compile_pattern
 from sybline.util.text import escape_controls
 
@@ -71,7 +71,7 @@ def _match(policies: Iterable[tuple[RabbitPolicy, NamePattern | None]], name: st
     keys: dict[str, Any] = {}
     decided = None
     for policy, pattern in policies:
-        may_apply = decided in (None, policy.priority) and kind in list_kinds(policy.apply_to, policy.definition)
+        may_apply = decided in (None, policy.priority) and kind in applicable_kinds(policy.apply_to, policy.definition)
         if may_apply and (pattern is None or pattern.matches(name)):
             keys = policy.definition | keys
             decided = decided if pattern is None else policy.priority

@@ -46,7 +46,7 @@ class _Names(Stored, frozen=True):
 
     names: tuple[str, ...]
 
-    def new_names(self) -> tuple[str, ...]:
+    def introduced_names(self) -> tuple[str, ...]:
         return self.names
 
 

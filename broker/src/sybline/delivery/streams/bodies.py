@@ -10,7 +10,7 @@ from sybline.state_machine.declared.stream_starts import FILTER_VALUE, ReadOptio
 from sybline.state_machine.metadata.header_values import read_values
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.replies import Delivery
-from sybline.state_machine.streams.segments import Retained
+from sybline.state_machine.streams.segments import RetainedRange
 from sybline.state_machine.vhosts.names import QueueKey
 
 
@@ -22,11 +22,11 @@ class StreamBodies(BodyReader):
     def _with_dead_letter_info(
         self, queue: QueueKey, deliveries: Sequence[Delivery]
     ) -> tuple[Sequence[Delivery], Mapping[int, DeadLetterInfo]]:
-        retained = cast("Sequence[Retained]", deliveries)
+        retained = cast("Sequence[RetainedRange]", deliveries)
         return deliveries, {each.position: each.dead_letter_info for each in retained if each.dead_letter_info}
 
     def _locate(self, queue: QueueKey, deliveries: Sequence[Delivery]) -> list[_Part]:
-        retained = cast("Sequence[Retained]", deliveries)
+        retained = cast("Sequence[RetainedRange]", deliveries)
         return [(each, each.position, each.count, each.position + each.shift) for each in retained]
 
     def _load(self, queue: QueueKey, part: _Part) -> EntryBodies | None:

@@ -22,7 +22,7 @@ from sybline.state_machine.commands import Discard, Nack, OpenReader, PositionRa
 from sybline.state_machine.replies import Done, Reason, Rejected
 from sybline.state_machine.streams.history import NamedReader
 from sybline.state_machine.streams.reads import StreamView
-from sybline.state_machine.streams.segments import Retained
+from sybline.state_machine.streams.segments import RetainedRange
 from sybline.util.tasks import ignore
 
 _RELEASE_RETRY_S: Final = 4.0
@@ -97,7 +97,7 @@ class OffsetStoringReader(StreamReader):
         if not self._is_claiming and stream.is_reader_vacant(known, self._turns.now_ms()):
             self._is_claiming = True
             named = self.login, self.queue, self.number, self._options.name
-            claim = OpenReader(*named, self.token, 0, is_renewed=True, replaces=lineage.of(known.holder))
+            claim = OpenReader(*named, self.token, 0, is_renewed=True, replaces=lineage.prefix_of(known.holder))
             self._multiplexer.begin(claim, self._on_claimed)
 
     def _on_claimed(self, outcome: Outcome) -> None:
@@ -116,7 +116,7 @@ class OffsetStoringReader(StreamReader):
             release_name(self._multiplexer, ReleaseReader(self.number, self._options.name, self.token, linger_ms))
 
     # --- deliveries ---
-    def _advance(self, stream: StreamView, messages: int, body_bytes: int) -> list[Retained]:
+    def _advance(self, stream: StreamView, messages: int, body_bytes: int) -> list[RetainedRange]:
         missed, deliveries = self.missed, self._take_nacked(stream)
         if not deliveries and len(self._nacked) < _NACKED_MAX:
             deliveries = super()._advance(stream, messages, body_bytes)
@@ -125,7 +125,7 @@ class OffsetStoringReader(StreamReader):
             self._schedule_offset_store()
         return deliveries
 
-    def _take_nacked(self, stream: StreamView) -> list[Retained]:
+    def _take_nacked(self, stream: StreamView) -> list[RetainedRange]:
         loop = asyncio.get_running_loop()
         while self._nacked and self._nacked[0][0] <= loop.time():
             found = stream.read(self._nacked[0][1], 1, 1)  # First, because it fails while the index is damaged.

@@ -19,7 +19,7 @@ from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import Delivery, Reason, Rejected
 from sybline.state_machine.streams.reads import StreamView
-from sybline.state_machine.streams.segments import Retained
+from sybline.state_machine.streams.segments import RetainedRange
 from sybline.state_machine.vhosts.names import QueueKey
 
 _TURN: Final = (1_000, LEASE_BYTES)  # The most messages and bytes of a turn.
@@ -93,7 +93,7 @@ class StreamReader(Consumer):
             self._on_change()
         return taken
 
-    def _track_lag(self, stream: StreamView, deliveries: Sequence[Retained]) -> None:
+    def _track_lag(self, stream: StreamView, deliveries: Sequence[RetainedRange]) -> None:
         """Track the lag. Only catching up is throttled, because publishers could otherwise outrun a reader forever."""
         now_ms = self._turns.now_ms() + self._machine().calendar.timer_offset_ms
         if deliveries and deliveries[-1].entered_ms < now_ms - _TAIL_MS:
@@ -102,7 +102,7 @@ class StreamReader(Consumer):
         else:
             self.is_catching_up, self._least_lag = False, inf
 
-    def _advance(self, stream: StreamView, messages: int, body_bytes: int) -> list[Retained]:
+    def _advance(self, stream: StreamView, messages: int, body_bytes: int) -> list[RetainedRange]:
         if self._cursor < stream.first_offset:
             self._count_missed(stream.first_offset - self._cursor)
             self._cursor = stream.first_offset

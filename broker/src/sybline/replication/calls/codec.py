@@ -27,7 +27,7 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.metadata.headers import HeaderRows, join_headers
 from sybline.state_machine.metadata.labels import REMOVED, Label, LabelRows, split_destinations
-from sybline.state_machine.versions import trimmed
+from sybline.state_machine.versions import without_trailing_defaults
 from sybline.util.ranges import parts_inside
 
 FORMAT_VERSION = 1
@@ -57,7 +57,7 @@ class Header(msgspec.Struct, frozen=True, gc=False):
 def encode_request(origin: int, sequence: int, answered_below: int, command: AnyCommand, now_ms: int = 0) -> bytes:
     """Return the payload of an entry. `now_ms` is the log time that the leader will probably stamp on it."""
     header = _HEADER.pack(FORMAT_VERSION, now_ms, origin, sequence, answered_below)
-    return header + _encoder.encode(trimmed(command))
+    return header + _encoder.encode(without_trailing_defaults(command))
 
 
 def stamp(payload: bytes, now_ms: int) -> bytes:
@@ -142,7 +142,7 @@ def thin(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
             exchanges=exchanges,
             delivery_options=tuple(delivery_options) if command.delivery_options else (),
         )
-    return payload[: _HEADER.size] + _encoder.encode(trimmed(kept))
+    return payload[: _HEADER.size] + _encoder.encode(without_trailing_defaults(kept))
 
 
 def lacking(payload: bytes, live: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
@@ -170,7 +170,7 @@ def _live_headers(rows: HeaderRows, runs: Iterable[EnqueueRun]) -> Iterator[tupl
         if run.key_number == REMOVED:
             yield run.count, b""
         else:
-            yield from rows.of(number, run.count)
+            yield from rows.header_runs(number, run.count)
         number += run.count
 
 
@@ -188,6 +188,6 @@ def _live_parts(command: Enqueue, live: Iterable[tuple[int, int]]) -> Iterator[t
                 run = next(runs, None)
                 continue
             part = min(end, first + run.count) - number
-            if (label := labels.of(number, run.size_bytes)) is not None:
+            if (label := labels.label_of(number, run.size_bytes)) is not None:
                 yield number, part, run.size_bytes, offset + (number - first) * run.size_bytes, label
             number += part

@@ -12,7 +12,7 @@ from sybline.replication.calls.codec import UnknownFormat, decode_command, decod
 from sybline.replication.counters import Counters
 from sybline.replication.interface import BodyRuns, ReplicatedState
 from sybline.state_machine import versions
-from sybline.state_machine.checkpoints.checkpoint import UnknownCheckpoint, check_readable
+from sybline.state_machine.checkpoints.checkpoint import UnreadableCheckpoint, check_readable
 from sybline.state_machine.checkpoints.pages import PageReader, ReadPage
 from sybline.state_machine.commands import ChangeBatch, RaiseVersion
 from sybline.state_machine.machine import StateMachine
@@ -30,7 +30,7 @@ def _stop_on_unknown_format() -> Iterator[None]:
     """Stop the member if this version cannot read a checkpoint."""
     try:
         yield
-    except UnknownCheckpoint as error:
+    except UnreadableCheckpoint as error:
         raise FailStop(f"the checkpoint cannot be read by this version: {error}") from error
 
 
@@ -133,11 +133,11 @@ class MachineState(ReplicatedState):
         """
         return self.machine.version > self._saved_version
 
-    def begin_capture(self, first_page: int) -> StateCapture:
+    def begin_checkpoint(self, first_page: int) -> StateCapture:
         """Return the state as of the last applied entry, as a capture for a checkpoint."""
         self._saved_version = self.machine.version
         stored, self._stored_pages = self._stored_pages, None
-        return self.machine.begin_capture(first_page, self._read_page, stored)
+        return self.machine.begin_checkpoint(first_page, self._read_page, stored)
 
     def restore(self, saved: SavedState) -> None:
         """Replace the state by the one in a checkpoint.

@@ -135,7 +135,7 @@ class Checkpointing:
         self._begun += 1
         if journal.checkpoints.intact:
             self._state.forget_pages(but=journal.checkpoints.stored_pages())
-        capture = self._state.begin_capture(journal.checkpoints.next_page)
+        capture = self._state.begin_checkpoint(journal.checkpoints.next_page)
         configuration = self._core.configuration_at(index)
         job = self._job = journal.begin_checkpoint(
             index,

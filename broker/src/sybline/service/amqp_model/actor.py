@@ -72,5 +72,5 @@ class Actor(ABC):
 
     def check_exclusive_owner(self, queue: str) -> None:
         """Check in the local state that a queue is not exclusive to another client."""
-        if self.machine().is_exclusive_to_another(self.login.key(queue), self.login):
+        if self.machine().is_exclusive_to_another(self.login.queue_key(queue), self.login):
             raise self.error(Rejected(Reason.QUEUE_LOCKED, queue))

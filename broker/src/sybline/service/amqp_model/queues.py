@@ -50,11 +50,11 @@ class QueueMethods:
         return queue or self._last_declared
 
     def _find(self, name: str) -> QueueStats | None:
-        return self._machine().queue(self._client.login.key(name))
+        return self._machine().queue(self._client.login.queue_key(name))
 
     async def _count_consumers(self, queue: str) -> int:
         """Catch up with the leader, and return the queue's consumer count."""
-        return await self._client.directory.count_streams(self._client.new_call(), self._client.login.key(queue))
+        return await self._client.directory.count_streams(self._client.new_call(), self._client.login.queue_key(queue))
 
     # --- declare ---
     async def declare(self, method: methods.QueueDeclare) -> methods.QueueDeclareOk:

@@ -20,7 +20,7 @@ from sybline.state_machine.checkpoints.rows import Expand, expand_rows
 from sybline.state_machine.commands import Caller, ClientIdentity, PasswordHash, Permission
 from sybline.state_machine.dedup.operations import Operations
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.versions import Stored, trimmed
+from sybline.state_machine.versions import Stored, without_trailing_defaults
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST, principal_of
 
 _USERS_PER_PAGE: Final = 64
@@ -74,7 +74,7 @@ _role_decoder = msgpack.Decoder(list[RoleRow])
 
 
 def _encode_users(rows: dict[str, User]) -> bytes:
-    return msgpack.encode([trimmed(_to_row(user)) for user in rows.values()])
+    return msgpack.encode([without_trailing_defaults(_to_row(user)) for user in rows.values()])
 
 
 def _to_row(user: User) -> UserRow:
@@ -86,7 +86,9 @@ def _to_row(user: User) -> UserRow:
 
 
 def _encode_roles(rows: dict[str, Role]) -> bytes:
-    return msgpack.encode([trimmed(RoleRow(r.name, r.raw, r.permissions, r.expressions)) for r in rows.values()])
+    return msgpack.encode(
+        [without_trailing_defaults(RoleRow(r.name, r.raw, r.permissions, r.expressions)) for r in rows.values()]
+    )
 
 
 def _decode_roles(page: bytes) -> Iterator[tuple[str, Role]]:
@@ -123,7 +125,7 @@ class Accounts:
         self._bound: dict[ClientIdentity, User] = {}
         self._token_users: dict[str, TokenUser] = {}
         self.scope_bytes = 0  # Of all token users.
-        self._scopes: dict[str, str] = {}  # The results of `scope_of`, by principal.
+        self._scopes: dict[str, str] = {}  # The results of `dedup_namespace_of`, by principal.
 
     # --- queries ---
     def __len__(self) -> int:
@@ -136,7 +138,7 @@ class Accounts:
         """Return a user, or None if it is unknown."""
         return self._users.get(name)
 
-    def acting_user(self, name: str) -> User | None:
+    def stored_or_token_user(self, name: str) -> User | None:
         """Like `user`, but also find a `TokenUser`, the temporary user that holds a token's permissions."""
         return self._users.get(name) or self._token_users.get(name)
 
@@ -161,11 +163,11 @@ class Accounts:
         """Return the names of all roles, the built-in ones first."""
         return self._roles.keys()
 
-    def created_roles(self) -> int:
+    def custom_role_count(self) -> int:
         """Return how many roles are not built in."""
         return len(self._created)
 
-    def scope_of(self, caller: Caller) -> str:
+    def dedup_namespace_of(self, caller: Caller) -> str:
         """Return the name under which the idempotency keys and producers of a caller are stored.
 
         It differs between virtual hosts, and between a deleted user and a new one of its name. So a deletion need not
@@ -173,7 +175,7 @@ class Accounts:
         """
         scope = self._scopes.get(caller.principal)
         if scope is None:
-            if (user := self.acting_user(caller.user)) is None:
+            if (user := self.stored_or_token_user(caller.user)) is None:
                 return principal_of(caller.account, caller.vhost)
             if len(self._scopes) >= limits.SESSIONS_MAX:
                 self._scopes.clear()
@@ -183,7 +185,7 @@ class Accounts:
 
     def has_role(self, user: str, role: str) -> bool:
         """Return whether the user exists and has the role in the default virtual host."""
-        found = self.acting_user(user)
+        found = self.stored_or_token_user(user)
         return found is not None and role in found.roles
 
     def is_last_root(self, user: User) -> bool:
@@ -216,33 +218,30 @@ class Accounts:
 
     def set_password(self, user: User, password: PasswordHash, epoch: int) -> None:
         """Give a user another password."""
-        self._users.changes(user.name)
+        self._users.get_for_update(user.name)
         user.password = password
         user.epoch, user.revision = epoch, 0
 
     def replace_hash(self, user: User, password: PasswordHash, revision: int) -> None:
-        """Replace a user's hash, possibly with that of another password.
-
-        The epoch is kept, so sessions and leases survive.
-        """
+        """Replace the password hash and record `revision`, keeping sessions and leases. The password may differ."""
         self.renew_hash(user, password)
         user.revision = revision
 
     def renew_hash(self, user: User, password: PasswordHash) -> None:
-        """Replace the user's password hash, and keep its epoch."""
-        self._users.changes(user.name)
+        """Store a rehash of the password without invalidating sessions."""
+        self._users.get_for_update(user.name)
         user.password = password
 
     def set_tags(self, user: User, tags: tuple[str, ...], *, are_active: bool) -> None:
         """Replace the tags of a user."""
-        self._users.changes(user.name).tags = tags
+        self._users.get_for_update(user.name).tags = tags
         user.has_active_tags = are_active
         user.is_provisioned |= are_active
         user.grants.clear()
 
     def set_permissions(self, user: User, vhost: int, permissions: VhostPermissions) -> None:
         """Replace a user's permission patterns and topic permissions in a virtual host."""
-        self._users.changes(user.name).is_provisioned = True
+        self._users.get_for_update(user.name).is_provisioned = True
         self.expression_bytes += permissions.size_bytes - user.permissions.pop(vhost, NO_PERMISSIONS).size_bytes
         if permissions != NO_PERMISSIONS:
             user.permissions[vhost] = permissions
@@ -253,7 +252,7 @@ class Accounts:
         """Replace the identities of a user. No other user may have any of the new ones."""
         for each in user.identities:
             del self._bound[each]
-        self._users.changes(user.name).identities = tuple(dict.fromkeys(identities))
+        self._users.get_for_update(user.name).identities = tuple(dict.fromkeys(identities))
         self._bound.update(dict.fromkeys(identities, user))
 
     def put_token_user(self, user: TokenUser) -> None:
@@ -279,14 +278,14 @@ class Accounts:
             if vhost in user.permissions:
                 self.set_permissions(user, vhost, NO_PERMISSIONS)
             for role in list(user.other_roles.get(vhost, {}).values()):
-                self.unassign(user, role, vhost, version)
+                self.unassign_role(user, role, vhost, version)
 
     def remove_user(self, user: User) -> None:
         """Remove a user whose sessions have all ended."""
         for assigned in user.assignments:
             for role in assigned.values():
                 role.user_count -= 1
-        self.expression_bytes -= user.expression_bytes
+        self.expression_bytes -= user.permission_regex_bytes
         self.set_identities(user, ())
         self._users.remove(user.name)
         self._scopes.clear()
@@ -315,16 +314,16 @@ class Accounts:
         self._created.remove(role.name)
         self._resolve_token_roles()
 
-    def assign(self, user: User, role: Role, vhost: int = DEFAULT_VHOST) -> None:
+    def assign_role(self, user: User, role: Role, vhost: int = DEFAULT_VHOST) -> None:
         """Give a user a role that it does not have in a virtual host."""
-        self._users.changes(user.name)
+        self._users.get_for_update(user.name)
         (user.other_roles.setdefault(vhost, {}) if vhost else user.roles)[role.name] = role
         role.user_count += 1
         user.grants.clear()
 
-    def unassign(self, user: User, role: Role, vhost: int, version: int) -> None:
+    def unassign_role(self, user: User, role: Role, vhost: int, version: int) -> None:
         """Take away a role that the user has in a virtual host."""
-        self._users.changes(user.name)
+        self._users.get_for_update(user.name)
         del (user.other_roles[vhost] if vhost else user.roles)[role.name]
         if vhost and not user.other_roles[vhost]:
             del user.other_roles[vhost]
@@ -343,7 +342,7 @@ class Accounts:
         user.tags, user.created = stored.tags, stored.created
         user.has_active_tags, user.is_provisioned = stored.has_active_tags, stored.is_provisioned
         user.permissions, user.revision = dict(stored.permissions), stored.revision
-        self.expression_bytes += user.expression_bytes
+        self.expression_bytes += user.permission_regex_bytes
         user.identities = stored.identities
         self._bound.update(dict.fromkeys(user.identities, user))
         user.roles = {name: self._roles[name] for name in stored.roles}
@@ -353,13 +352,13 @@ class Accounts:
                 role.user_count += 1
         return user
 
-    def capture(self, capture: Capture) -> AccountsPages:
+    def add_to_checkpoint(self, capture: Capture) -> AccountsPages:
         """Add all accounts to a checkpoint, and return their page references."""
         return AccountsPages(
             self.is_bootstrapped,
-            self._users.capture(capture),
-            self._created.capture(capture),
-            self.operations.capture(capture),
+            self._users.add_to_checkpoint(capture),
+            self._created.add_to_checkpoint(capture),
+            self.operations.add_to_checkpoint(capture),
         )
 
     @classmethod
@@ -388,10 +387,10 @@ class Accounts:
                 assert self._roles[role.name] is role, "no assignment outlives its role"
                 user_counts[role.name] += 1
         assert {name: role.user_count for name, role in self._roles.items()} == user_counts
-        assert self.expression_bytes == sum(user.expression_bytes for user in self)
+        assert self.expression_bytes == sum(user.permission_regex_bytes for user in self)
         assert self._bound == {each: user for user in self for each in user.identities}
         assert len(self._users) <= limits.USERS_MAX
-        assert self.created_roles() <= limits.ROLES_MAX * (100 + limits.RESERVE_PERCENT) // 100
+        assert self.custom_role_count() <= limits.ROLES_MAX * (100 + limits.RESERVE_PERCENT) // 100
         if self.is_bootstrapped:
             assert any(map(self._is_unrestricted_root, self)), "one user keeps the role ROOT (U-2)"
         else:

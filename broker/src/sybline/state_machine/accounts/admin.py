@@ -49,7 +49,7 @@ def decide_bootstrap_admin(state: State, meta: Meta, command: BootstrapAdmin) ->
     assert root is not None
 
     def change() -> AnyReply:
-        accounts.assign(accounts.add_user(command.username, command.password, meta.index, state.version), root)
+        accounts.assign_role(accounts.add_user(command.username, command.password, meta.index, state.version), root)
         accounts.is_bootstrapped = True
         return Done()
 
@@ -79,7 +79,7 @@ def decide_create_user(state: State, meta: Meta, command: CreateUser) -> Decisio
         state.accounts.add_user(command.username, command.password, meta.index, state.version)
         # An earlier user of this name may still have external sessions.
         if state.version >= versions.EXTERNAL_SESSIONS:
-            state.outside.cut(command.username, state.now_ms)
+            state.outside.split_off(command.username, state.now_ms)
         _record_operation(state, command.caller, operation)
         return Done()
 
@@ -105,7 +105,7 @@ def decide_delete_user(state: State, meta: Meta, command: DeleteUser) -> Decisio
         return Rejected(Reason.LAST_ROOT)
 
     def change() -> AnyReply:
-        login.end_all(state, user.name)
+        login.end_user_sessions(state, user.name)
         state.outside.forget_user(user.name)
         state.accounts.remove_user(user)
         state.ownership.release_user(user.name)
@@ -138,7 +138,7 @@ def decide_change_password(state: State, meta: Meta, command: ChangePassword) ->
 
     def change() -> AnyReply:
         state.accounts.set_password(user, command.password, meta.index)
-        login.end_all(state, user.name, spared=caller.consumer)
+        login.end_user_sessions(state, user.name, spared=caller.consumer)
         _record_operation(state, caller, operation)
         return Done()
 
@@ -160,7 +160,7 @@ def _authorise_credential_change(state: State, command: SetPassword | SetIdentit
 
 
 def decide_set_identities(state: State, _meta: Meta, command: SetIdentities) -> Decision:
-    """Decide which identities log in as a user (J-1)."""
+    """Decide SetIdentities, which sets the JWT and certificate identities that log in as a user (J-1)."""
     user = _authorise_credential_change(state, command)
     if isinstance(user, Rejected):
         return user
@@ -168,7 +168,7 @@ def decide_set_identities(state: State, _meta: Meta, command: SetIdentities) -> 
         return rejected
 
     def change() -> AnyReply:
-        identity_login.bind(state, user, command.identities)
+        identity_login.bind_identities(state, user, command.identities)
         return Done()
 
     return change
@@ -186,7 +186,7 @@ def decide_set_password(state: State, meta: Meta, command: SetPassword) -> Decis
             state.accounts.replace_hash(user, command.password, meta.index)
         else:
             state.accounts.set_password(user, command.password, meta.index)
-            login.end_all(state, user.name)
+            login.end_user_sessions(state, user.name)
         return Done()
 
     return change
@@ -219,7 +219,7 @@ def decide_create_role(state: State, meta: Meta, command: CreateRole | ReplaceRo
         if not existing.is_built_in and existing.raw == command.raw:
             return _ALREADY
         return Rejected(Reason.ROLE_EXISTS, command.name)
-    if state.accounts.created_roles() >= limits.ROLES_MAX:
+    if state.accounts.custom_role_count() >= limits.ROLES_MAX:
         return Rejected(Reason.LIMIT, "roles", (limits.ROLES_MAX,))
     role = _build_role(state, command)
 
@@ -319,8 +319,8 @@ def decide_assign_role(state: State, meta: Meta, command: AssignRole) -> Decisio
         if ends_hold:
             state.ownership.clear_disabled_by_restore(user.name)
         if is_new:
-            accounts.assign(user, role, vhost)
-            identity_login.end_if_disabled(state, user)
+            accounts.assign_role(user, role, vhost)
+            identity_login.end_identity_sessions_if_disabled(state, user)
         return Done()
 
     return change
@@ -347,7 +347,7 @@ def decide_unassign_role(state: State, meta: Meta, command: UnassignRole) -> Dec
         return Rejected(Reason.LAST_ROOT)
 
     def change() -> AnyReply:
-        accounts.unassign(user, role, vhost, state.version)
+        accounts.unassign_role(user, role, vhost, state.version)
         _record_operation(state, command.caller, operation)
         return Done()
 

@@ -77,7 +77,7 @@ def permissions_to_forward(source: str, exchange: str) -> tuple[Need, ...]:
 
 # --- matching ---
 def matches(expression: str, name: str) -> bool:
-    """Return whether a valid expression allows a name. No object can have a name above the length limit."""
+    """Return whether a valid permission regex matches a name. Only `.*` matches an overlong name."""
     return expression == EVERYTHING or (
         len(name) <= limits.QUEUE_NAME_BYTES_MAX and _search(expression or NOTHING, name)
     )
@@ -92,26 +92,26 @@ def escape_name(name: str) -> str:
     return "".join(f"\\{each}" if each.isascii() and not each.isalnum() else each for each in name)
 
 
-def expand(topic: TopicExpressions, user: str) -> TopicExpressions:
+def expand_topic_variables(topic: TopicExpressions, user: str) -> TopicExpressions:
     """Expand the variables in topic permissions. As in RabbitMQ, a dot in a name matches only a dot."""
     user, vhost = escape_name(user), escape_name(topic.vhost_name)
     write, read = (each.replace("{username}", user).replace("{vhost}", vhost) for each in (topic.write, topic.read))
     return TopicExpressions(write, read, topic.vhost_name)
 
 
-def check_expressions(expressions: Expressions) -> None:
+def check_permission_regexes(expressions: Expressions) -> None:
     """Raise a ValueError with the cause unless the configure, write and read patterns are all valid."""
     for access in Expressions.__struct_fields__:
-        _check(access, getattr(expressions, access), WEIGHT_MAX)
+        _check_regex(access, getattr(expressions, access), WEIGHT_MAX)
 
 
-def check_topic_expressions(topic: TopicExpressions, user: str) -> None:
-    """Like `check_expressions`, for the topic permissions of a user."""
+def check_topic_regexes(topic: TopicExpressions, user: str) -> None:
+    """Like `check_permission_regexes`, for the topic permissions of a user."""
     _check_size("write", topic.write)
     _check_size("read", topic.read)
-    expanded = expand(topic, user)
-    _check("write", expanded.write, limits.TOPIC_EXPRESSION_WEIGHT_MAX)
-    _check("read", expanded.read, limits.TOPIC_EXPRESSION_WEIGHT_MAX)
+    expanded = expand_topic_variables(topic, user)
+    _check_regex("write", expanded.write, limits.TOPIC_EXPRESSION_WEIGHT_MAX)
+    _check_regex("read", expanded.read, limits.TOPIC_EXPRESSION_WEIGHT_MAX)
 
 
 def _check_size(access: str, expression: str) -> None:
@@ -119,7 +119,7 @@ def _check_size(access: str, expression: str) -> None:
         raise ValueError(f"{access} of {size} bytes exceeds the limit of {limits.EXPRESSION_BYTES_MAX}")
 
 
-def _check(access: str, expression: str, weight_max: int) -> None:
+def _check_regex(access: str, expression: str, weight_max: int) -> None:
     _check_size(access, expression)
     try:
         compile_pattern(expression, weight_max)

@@ -6,7 +6,12 @@ They are built from plain values and know no stored user, so any source of ident
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from sybline.state_machine.accounts.expressions import EVERYTHING, NO_PERMISSIONS, VhostPermissions, expand
+from sybline.state_machine.accounts.expressions import (
+    EVERYTHING,
+    NO_PERMISSIONS,
+    VhostPermissions,
+    expand_topic_variables,
+)
 from sybline.state_machine.accounts.roles import Entities, Rule
 from sybline.state_machine.accounts.scopes import ScopedTopics
 from sybline.state_machine.commands import TopicExpressions
@@ -50,18 +55,18 @@ class Grant:
         """Return whether a deny names the entity, or has a pattern that matches it."""
         return any(entity in names for names in self._denied) or any(e.match(entity) for e in self._denied_patterns)
 
-    def covers(self, prefix: str) -> bool:
+    def allows_all_with_prefix(self, prefix: str) -> bool:
         """Return whether the action is allowed on every name that begins with the prefix (A-7)."""
         is_allowed = self._allows_any or any(each.match(prefix) for each in self._allowed_patterns)
-        return is_allowed and not _overlap(self._denied, self._denied_patterns, prefix)
+        return is_allowed and not _has_name_with_prefix(self._denied, self._denied_patterns, prefix)
 
     def allows_any_with_prefix(self, prefix: str) -> bool:
         """Return whether a name with the prefix is allowed, and no deny pattern includes all such names."""
-        is_allowed = self._allows_any or _overlap(self._allowed, self._allowed_patterns, prefix)
+        is_allowed = self._allows_any or _has_name_with_prefix(self._allowed, self._allowed_patterns, prefix)
         return is_allowed and not any(each.match(prefix) for each in self._denied_patterns)
 
 
-def _overlap(names: Iterable[frozenset[str]], patterns: Iterable[Entities], prefix: str) -> bool:
+def _has_name_with_prefix(names: Iterable[frozenset[str]], patterns: Iterable[Entities], prefix: str) -> bool:
     """Return whether the entities include any name that begins with the prefix."""
     is_longer = any(name.startswith(prefix) for each in names for name in each)
     return is_longer or any(each.match(prefix) for each in patterns)
@@ -86,7 +91,7 @@ class Grants(dict[str, Grant]):
         self.tags = frozenset(tags)
         self.expressions = permissions.expressions
         self.topics: dict[str, TopicExpressions] | ScopedTopics = {
-            exchange: expand(each, user) for exchange, each in permissions.topics.items()
+            exchange: expand_topic_variables(each, user) for exchange, each in permissions.topics.items()
         }
         self._costs: dict[str, SearchCost] = {}
         allows = {action.value: [_ALL] for action in ADMINISTRATOR_ACTIONS if ADMINISTRATOR in self.tags}
@@ -106,20 +111,20 @@ class Grants(dict[str, Grant]):
         super().__init__(
             (action, Grant(allowed, denies.get(action, [])))
             for action, allowed in allows.items()
-            if self.ceiling(action)
+            if self.grant_unless_denied(action)
         )
 
-    def ceiling(self, action: str) -> Grant | None:
+    def grant_unless_denied(self, action: str) -> Grant | None:
         """Return the upper bound that deny rules put on permission patterns, or None if the action is denied."""
         return self._ceilings.get(action, _UNLIMITED)
 
-    def publish_steps(self, exchange: str, routing_key: str) -> int:
-        """Return the worst-case cost of matching a publish against the expressions, in routing steps (R-7)."""
+    def publish_match_cost(self, exchange: str, routing_key: str) -> int:
+        """Return the worst-case cost of matching a publish against the permission regexes, in routing steps (R-7)."""
         own, topic = self.expressions, self.topics.get(exchange)
-        steps = 0 if own is None else self._count_steps(own.write, exchange)
-        return steps if topic is None else steps + self._count_steps(topic.write, routing_key)
+        steps = 0 if own is None else self._match_cost(own.write, exchange)
+        return steps if topic is None else steps + self._match_cost(topic.write, routing_key)
 
-    def _count_steps(self, expression: str, name: str) -> int:
+    def _match_cost(self, expression: str, name: str) -> int:
         if expression == EVERYTHING:
             return 0
         if (cost := self._costs.get(expression)) is None:

@@ -49,7 +49,7 @@ def decide_open_identity_session(state: State, meta: Meta, command: OpenIdentity
     if isinstance(user, TokenUser):
         user.name = token_user_name(user.name, meta.index) if resumed is None else resumed.user
     rejected = _check_new_session(state, command, user) if resumed is None else _check_renewal(state, resumed, user)
-    if (rejected := rejected or _check_size(state, user)) is not None:
+    if (rejected := rejected or _check_scope_size(state, user)) is not None:
         return rejected
     ended = login.choose_sessions_to_evict(state, user.name) if resumed is None else []
     if isinstance(ended, Rejected):
@@ -59,7 +59,7 @@ def decide_open_identity_session(state: State, meta: Meta, command: OpenIdentity
 
     def change() -> AnyReply:
         now_ms, verified = state.now_ms, command.login
-        login.end(state, ended)
+        login.end_sessions(state, ended)
         session = resumed or sessions.open(user.name, command.consumer, command.connection, vhost=command.vhost)
         if resumed is None and command.connection is not None:
             subscriptions.renew_process(state, command.consumer[-PROCESS_BYTES:])
@@ -69,8 +69,8 @@ def decide_open_identity_session(state: State, meta: Meta, command: OpenIdentity
             verified = structs.replace(verified, permissions=None)
         expires_ms = now_ms + min(command.token_ms, command.valid_ms)
         sessions.set_login(session, verified, now_ms + command.valid_ms)
-        sessions.accept(session, command.token_hash, expires_ms, now_ms)
-        sessions.use(session.consumer, now_ms)
+        sessions.add_token(session, command.token_hash, expires_ms, now_ms)
+        sessions.mark_used(session.consumer, now_ms)
         return SessionOpened(session.consumer, expires_ms, resumed is not None)
 
     return change
@@ -101,12 +101,12 @@ def _check_renewal(state: State, session: Session, user: User) -> Rejected | Non
     return decide(state, (user, state.vhosts[DEFAULT_VHOST]), Connect(session.vhost))
 
 
-def _check_size(state: State, user: User) -> Rejected | None:
+def _check_scope_size(state: State, user: User) -> Rejected | None:
     """Return a rejection if a token's scopes would exceed the per-subject or cluster-wide size limit.
 
     A renewal with no larger scopes is always accepted. All sessions of a subject are assumed to have the same size.
     """
-    before = state.accounts.acting_user(user.name)
+    before = state.accounts.stored_or_token_user(user.name)
     if not isinstance(user, TokenUser) or (isinstance(before, TokenUser) and user.size_bytes <= before.size_bytes):
         return None
     if user.size_bytes * state.sessions.count_of(user.name) > limits.SUBJECT_SCOPE_BYTES_MAX:
@@ -132,15 +132,15 @@ def check_identities_unbound(state: State, username: str, identities: tuple[Clie
     return None
 
 
-def bind(state: State, user: User, identities: tuple[ClientIdentity, ...]) -> None:
-    """Replace the identities of a user, and end the sessions of those that are added or removed (J-5)."""
+def bind_identities(state: State, user: User, identities: tuple[ClientIdentity, ...]) -> None:
+    """Replace the identities of a user, and end the sessions of added or removed identities (J-5)."""
     both = dict.fromkeys((*user.identities, *identities))
     if changed := [each for each in both if (each in identities) != (each in user.identities)]:
         state.accounts.set_identities(user, identities)
-        login.end(state, [session for each in changed for session in state.sessions.of_identity(each)])
+        login.end_sessions(state, [session for each in changed for session in state.sessions.of_identity(each)])
 
 
-def end_if_disabled(state: State, user: User) -> None:
+def end_identity_sessions_if_disabled(state: State, user: User) -> None:
     """End a user's JWT and certificate sessions if the user has the DENY role (J-5)."""
     if DENY in user.roles:
-        login.end(state, [each for each in state.sessions.of_user(user.name) if each.login is not None])
+        login.end_sessions(state, [each for each in state.sessions.of_user(user.name) if each.login is not None])

@@ -8,7 +8,7 @@ A consume stream likewise gets its session with its first lease, so an idle cons
 
 from sybline import limits
 from sybline.state_machine.accounts import lineage
-from sybline.state_machine.accounts.login import check_session_limits, choose_sessions_to_evict, end
+from sybline.state_machine.accounts.login import check_session_limits, choose_sessions_to_evict, end_sessions
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.commands import Caller, LeaseMessages, Renew, ResumeConsumer
 from sybline.state_machine.meta import Decision, Meta
@@ -51,8 +51,8 @@ def decide_resume(state: State, meta: Meta, command: ResumeConsumer) -> Decision
     kept = [span for span in named if span.holder in earlier]
 
     def change() -> AnyReply:
-        reply = leasing.transfer(state, queue, kept, caller.consumer, command.lease_ms) if kept else Leased(())
-        end(state, earlier.values())
+        reply = leasing.transfer_leases(state, queue, kept, caller.consumer, command.lease_ms) if kept else Leased(())
+        end_sessions(state, earlier.values())
         return reply
 
     return _with_new_session(state, caller, login, change) if kept else change
@@ -73,8 +73,8 @@ def _with_new_session(state: State, caller: Caller, login: Caller, decided: Deci
         return rejected
 
     def change() -> AnyReply:
-        end(state, evicted)
-        state.sessions.use(login.consumer, state.now_ms)
+        end_sessions(state, evicted)
+        state.sessions.mark_used(login.consumer, state.now_ms)
         parent = sessions.get(login.consumer)
         if parent is not None and parent.login is not None:  # It ends with that session, which may be renewed (J-3).
             session = sessions.open(caller.user, caller.consumer, parent=login.consumer)
@@ -84,7 +84,7 @@ def _with_new_session(state: State, caller: Caller, login: Caller, decided: Deci
         else:
             session, until_ms = sessions.open(caller.user, caller.consumer), state.now_ms + limits.STREAM_SESSION_MS
         # The consumer id acts as a token. It cannot collide with a token hash, which is longer.
-        sessions.accept(session, caller.consumer, until_ms, state.now_ms)
+        sessions.add_token(session, caller.consumer, until_ms, state.now_ms)
         return decided()
 
     return change
@@ -109,9 +109,9 @@ def _with_session_row(state: State, command: LeaseMessages | Renew, decided: Dec
         until_ms = state.now_ms + command.lease_ms
         # The consumer id acts as a token. It cannot collide with a token hash, which is longer.
         if caller.consumer in place.tokens:
-            sessions.extend(place, caller.consumer, until_ms)
+            sessions.extend_token(place, caller.consumer, until_ms)
         else:
-            sessions.accept(place, caller.consumer, until_ms, state.now_ms)
+            sessions.add_token(place, caller.consumer, until_ms, state.now_ms)
         return decided()
 
     return change

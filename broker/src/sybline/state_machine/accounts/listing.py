@@ -64,7 +64,7 @@ class ListedSession(Struct, frozen=True):
     connection: ListedConnection | None = None  # The connection that it is, or of which it is a consumer.
 
 
-def show_user(state: State, user: User, vhost: int) -> ListedUser:
+def describe_user(state: State, user: User, vhost: int) -> ListedUser:
     """Return a user with its roles in a virtual host."""
     vhosts = tuple(sorted({*((DEFAULT_VHOST,) if user.roles else ()), *user.other_roles, *user.permissions}))
     roles = tuple(sorted(user.roles_in(vhost)))
@@ -81,7 +81,7 @@ def show_user(state: State, user: User, vhost: int) -> ListedUser:
     )
 
 
-def roles(state: State) -> Iterator[ListedRole]:
+def list_roles(state: State) -> Iterator[ListedRole]:
     """Yield all roles, the built-in ones first."""
     for name in state.accounts.role_names():
         role = state.accounts.role(name)
@@ -89,7 +89,7 @@ def roles(state: State) -> Iterator[ListedRole]:
         yield ListedRole(role.name, role.is_built_in, role.permissions, role.user_count, role.expressions)
 
 
-def sessions(state: State, user: str) -> Iterator[ListedSession]:
+def list_sessions(state: State, user: str) -> Iterator[ListedSession]:
     """Yield the sessions that have not ended, of one user or of all (user "")."""
     found: Iterable[Session] = state.sessions.of_user(user) if user else state.sessions
     for session in found:
@@ -128,7 +128,7 @@ def _leases_in_queue(queue: Queue, consumer: bytes) -> QueueLeases | None:
 
 def merged_permissions(state: State, user: str, vhost: int) -> tuple[Permission, ...]:
     """Return the merged permissions of an existing user's roles and tags, one per action."""
-    found = state.accounts.acting_user(user)
+    found = state.accounts.stored_or_token_user(user)
     assert found is not None
     allowed: dict[str, dict[str, None]] = {}
     denied: dict[str, dict[str, None]] = {}

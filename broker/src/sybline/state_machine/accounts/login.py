@@ -42,14 +42,14 @@ def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decis
     _check_ids_unused(state, command)
     if command.connection is not None and (rejected := check_vhost(state, user, command.vhost)) is not None:
         return rejected
-    resumed = _resumable(state, command)
+    resumed = _find_resumable_session(state, command)
     evicted = choose_sessions_to_evict(state, command.username) if resumed is None else []
     if isinstance(evicted, Rejected):
         return evicted
 
     def change() -> AnyReply:
         sessions, now_ms = state.sessions, state.now_ms
-        end(state, evicted)
+        end_sessions(state, evicted)
         expires_ms = now_ms + command.token_ms
         if resumed is None:
             session = sessions.open(command.username, command.consumer, command.connection, vhost=command.vhost)
@@ -58,10 +58,10 @@ def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decis
         else:
             session = resumed
             grace_ms = now_ms + limits.OLD_TOKEN_GRACE_MS
-            sessions.extend(session, command.resume_token_hash, grace_ms)
-        sessions.accept(session, command.token_hash, expires_ms, now_ms)
+            sessions.extend_token(session, command.resume_token_hash, grace_ms)
+        sessions.add_token(session, command.token_hash, expires_ms, now_ms)
         if state.version >= versions.SESSION_EVICTION:
-            sessions.use(session.consumer, now_ms)
+            sessions.mark_used(session.consumer, now_ms)
         return SessionOpened(session.consumer, expires_ms, resumed is not None)
 
     return change
@@ -85,7 +85,7 @@ def _check_ids_unused(state: State, command: OpenSession) -> None:
         raise ValueError("token is empty or in use")
 
 
-def _resumable(state: State, command: OpenSession) -> Session | None:
+def _find_resumable_session(state: State, command: OpenSession) -> Session | None:
     session = state.sessions.of_token(command.resume_token_hash)
     if session is None or session.user != command.username or session.ends_ms <= state.now_ms:
         return None
@@ -131,7 +131,7 @@ def _has_leases(state: State, consumer: bytes) -> bool:
 
 
 def decide_close_session(state: State, meta: Meta, command: CloseSession) -> Decision:
-    """Decide LogOut: the session ends with all its tokens (S-5, S-7). Its virtual host may be gone."""
+    """Decide LogOut, which ends the session and all its tokens, even if its virtual host was deleted (S-5, S-7)."""
     rejected = authenticate(state, command.caller.in_vhost(DEFAULT_VHOST))
     if rejected is not None:
         return rejected
@@ -144,7 +144,7 @@ def decide_close_session(state: State, meta: Meta, command: CloseSession) -> Dec
         if is_external(consumer):
             _record_revocation(state, command.caller.user, consumer, command.tokens_ms)
         if session is not None:
-            end(state, (session,), counted=command.is_broken)
+            end_sessions(state, (session,), counted=command.is_broken)
         return Done()
 
     return change
@@ -155,17 +155,17 @@ def _can_record_revocation(state: State, user: str) -> bool:
 
     The reserve is shared per user rather than per virtual host, and serves users with few revocations (V-8).
     """
-    own, total = state.outside.count_ended(user)
+    own, total = state.outside.count_revoked(user)
     if state.version < versions.SHARES:
         return total < limits.ENDED_SESSIONS_MAX
-    return shares.fits(limits.ENDED_SESSIONS_MAX, own=own + 1, total=total + 1)
+    return shares.fits_limit_or_reserve(limits.ENDED_SESSIONS_MAX, own=own + 1, total=total + 1)
 
 
 def _record_revocation(state: State, user: str, consumer: bytes, tokens_ms: int = 0) -> None:
     """Record that an external session has ended, for as long as the store may hold one of its tokens."""
     longest_ms = round(limits.TOKEN_DURATION_S_MAX * 1000)
     until_ms = state.now_ms + (tokens_ms or longest_ms) + limits.RESUME_WINDOW_MS
-    state.outside.end(consumer, until_ms, user if state.version >= versions.SHARES else None)
+    state.outside.revoke_session(consumer, until_ms, user if state.version >= versions.SHARES else None)
 
 
 def decide_end_sessions(state: State, meta: Meta, command: EndSessions) -> Decision:
@@ -192,8 +192,8 @@ def decide_end_sessions(state: State, meta: Meta, command: EndSessions) -> Decis
         for consumer in singles:
             _record_revocation(state, command.username, consumer)
         if not (command.consumer or is_subject):
-            state.outside.cut(command.username, state.now_ms, spared=caller.consumer)
-        end(state, ended)
+            state.outside.split_off(command.username, state.now_ms, spared=caller.consumer)
+        end_sessions(state, ended)
         return Moved(len(ended))
 
     return change
@@ -210,20 +210,20 @@ def decide_renew_session(state: State, meta: Meta, command: RenewSession) -> Dec
 
     def change() -> AnyReply:
         until_ms = min(state.now_ms + command.token_ms, session.deadline_ms)
-        state.sessions.extend(session, command.token_hash, until_ms)
+        state.sessions.extend_token(session, command.token_hash, until_ms)
         return SessionOpened(session.consumer, session.tokens[command.token_hash], resumed=True)
 
     return change
 
 
-def end_all(state: State, user: str, *, spared: bytes = b"") -> None:
-    """End all sessions of a user, wherever they are kept, except that of one consumer."""
+def end_user_sessions(state: State, user: str, *, spared: bytes = b"") -> None:
+    """End all sessions of a user, including external ones, except the session `spared`."""
     if state.version >= versions.EXTERNAL_SESSIONS:
-        state.outside.cut(user, state.now_ms, spared=spared)
-    end(state, (session for session in state.sessions.of_user(user) if session.consumer != spared))
+        state.outside.split_off(user, state.now_ms, spared=spared)
+    end_sessions(state, (session for session in state.sessions.of_user(user) if session.consumer != spared))
 
 
-def end(state: State, ended: Iterable[Session], *, counted: bool = False) -> None:
+def end_sessions(state: State, ended: Iterable[Session], *, counted: bool = False) -> None:
     """End sessions and those of their consumers. Ticks requeue the leases beyond one command's budget (S-5).
 
     With `counted`, each lease counts as a failed attempt, except those left to ticks.
@@ -237,7 +237,7 @@ def end(state: State, ended: Iterable[Session], *, counted: bool = False) -> Non
         for each in (*state.sessions.children_of(session.consumer), session):
             if state.sessions.get(each.consumer) is not None:  # It may have gone with its connection already.
                 state.sessions.revoke(each)
-                left -= _end(state, each, left, counted=counted)
+                left -= _clean_up_session(state, each, left, counted=counted)
 
 
 def _revoke(state: State, session: Session) -> None:
@@ -260,10 +260,10 @@ def end_expired_connections(state: State) -> None:
         ended.append(session)
         owned = len(state.connection_queues.get(session.consumer, ()))
         left -= max(1, owned + len(state.sessions.children_of(session.consumer)))
-    end(state, ended, counted=True)  # Like the leases of their consumers, which expire at the same time (T-5).
+    end_sessions(state, ended, counted=True)  # Like the leases of their consumers, which expire at the same time (T-5).
 
 
-def expire(state: State, now_ms: int, budget: int) -> int:
+def expire_sessions(state: State, now_ms: int, budget: int) -> int:
     """Delete sessions whose resume window has passed, in expiry order (S-4, S-9), and return the work done."""
     sessions = state.sessions
     used = 0
@@ -275,14 +275,14 @@ def expire(state: State, now_ms: int, budget: int) -> int:
         if session.ends_ms <= now_ms:
             if session.login is not None:  # Its consumers end with it, and the expiry is no failed attempt (J-3).
                 _revoke(state, session)
-            used += _end(state, session, budget - used, counted=bool(session.tokens))
+            used += _clean_up_session(state, session, budget - used, counted=bool(session.tokens))
         else:
-            sessions.schedule(session, session.next_end_ms(now_ms))
+            sessions.schedule_expiry_check(session, session.next_expiry_ms(now_ms))
     sessions.compact_deadlines()
     return used
 
 
-def _end(state: State, session: Session, budget: int, *, counted: bool) -> int:
+def _clean_up_session(state: State, session: Session, budget: int, *, counted: bool) -> int:
     """Clean up an ended session's exclusive queues and leases, remove it when done, and return the budget used.
 
     With `counted`, each lease counts as a failed attempt.
@@ -294,10 +294,10 @@ def _end(state: State, session: Session, budget: int, *, counted: bool) -> int:
         else None
     )
     for number in sorted(owned)[:most]:
-        deletion.retire(state, owned[number])
-    used = leasing.release(state, session.consumer, counted=counted, budget=budget)
+        deletion.try_delete_temporary(state, owned[number])
+    used = leasing.release_leases(state, session.consumer, counted=counted, budget=budget)
     if session.consumer in state.connection_queues:  # The next tick goes on, after the other sessions that are due.
-        state.sessions.schedule(session, state.now_ms + 1)
+        state.sessions.schedule_expiry_check(session, state.now_ms + 1)
     elif session.consumer not in state.holders:
         state.sessions.remove(session)
         if session.login is not None:

@@ -71,11 +71,11 @@ class Revocations:
         self._dues: list[tuple[int, bytes]] = []  # heap of the same rows
 
     # --- queries ---
-    def next_begin_ms(self, now_ms: int) -> int:
+    def next_session_start_ms(self, now_ms: int) -> int:
         """Return the start time for a session whose password is checked against this state."""
         return max(now_ms, self._newest_cut_ms + 1)
 
-    def password_consumer(self, user: str, epoch: int) -> bytes | None:
+    def consumer_id_for_password_auth(self, user: str, epoch: int) -> bytes | None:
         """Return the consumer id that all members use for a user's password requests, or None if all are revoked.
 
         It begins right after the user's last cutoff, so the next cutoff revokes it. It depends on the password `epoch`,
@@ -89,21 +89,21 @@ class Revocations:
                 return consumer
         return None
 
-    def has_ended(self, caller: Caller) -> bool:
+    def is_revoked(self, caller: Caller) -> bool:
         """Return whether the session of a caller, whose user exists, was revoked."""
         if caller.consumer in self._ended:
             return True
         cut_ms, spared = self._cuts.get(caller.user) or (0, b"")
         return int.from_bytes(caller.consumer[:_BEGIN_BYTES]) <= cut_ms and caller.consumer != spared
 
-    def count_ended(self, user: str) -> tuple[int, int]:
+    def count_revoked(self, user: str) -> tuple[int, int]:
         """Return the number of individually revoked sessions as (this user's, total)."""
         return self._counts[user], len(self._ended)
 
     # --- mutations ---
-    def cut(self, user: str, now_ms: int, *, spared: bytes = b"") -> None:
+    def split_off(self, user: str, now_ms: int, *, spared: bytes = b"") -> None:
         """Revoke all of a user's external sessions that began before now, except `spared`."""
-        self._newest_cut_ms = self.next_begin_ms(now_ms)
+        self._newest_cut_ms = self.next_session_start_ms(now_ms)
         self._cuts.put(user, (self._newest_cut_ms, spared))
 
     def forget_user(self, user: str) -> None:
@@ -111,7 +111,7 @@ class Revocations:
         if user in self._cuts:
             self._cuts.remove(user)
 
-    def end(self, consumer: bytes, until_ms: int, user: str | None) -> None:
+    def revoke_session(self, consumer: bytes, until_ms: int, user: str | None) -> None:
         """Revoke one session, and keep the record until `until_ms`. It counts toward the limit of `user`, if given."""
         assert consumer not in self._ended
         self._ended.put(consumer, until_ms if user is None else (until_ms, user))
@@ -142,11 +142,13 @@ class Revocations:
         """Return the contents in a canonical form, for comparing states."""
         return msgpack.encode((self._newest_cut_ms, expand(self._cuts), expand(self._ended)))
 
-    def capture(self, capture: Capture) -> bytes:
+    def add_to_checkpoint(self, capture: Capture) -> bytes:
         """Add the tables to a checkpoint and return their page references, or b"" if nothing was revoked."""
         if not self._newest_cut_ms and not len(self._ended):
             return b""
-        return msgpack.encode((self._newest_cut_ms, self._cuts.capture(capture), self._ended.capture(capture)))
+        return msgpack.encode(
+            (self._newest_cut_ms, self._cuts.add_to_checkpoint(capture), self._ended.add_to_checkpoint(capture))
+        )
 
     def load(self, pages: bytes, reader: PageReader) -> None:
         """Fill this empty table from checkpoint pages."""

@@ -1,4 +1,4 @@
-"""The commands that set a user's tags, expressions and topic permissions (A-8 to A-11)."""
+"""The commands that set a user's tags, permission regexes and topic permissions (A-8 to A-11)."""
 
 from typing import Final
 
@@ -6,7 +6,7 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.accounts.expressions import VhostPermissions, check_expressions, check_topic_expressions
+from sybline.state_machine.accounts.expressions import VhostPermissions, check_permission_regexes, check_topic_regexes
 from sybline.state_machine.accounts.users import User
 from sybline.state_machine.commands import SetPermissions, SetTopicPermissions, SetUserTags
 from sybline.state_machine.meta import Decision, Meta
@@ -51,13 +51,15 @@ def decide_set_user_tags(state: State, _meta: Meta, command: SetUserTags) -> Dec
 
 
 def decide_set_permissions(state: State, _meta: Meta, command: SetPermissions) -> Decision:
-    """Decide SetPermissions, whose expressions the API has validated. Topic permissions stay, as in RabbitMQ."""
+    """Decide SetPermissions, whose regexes the API has validated. Topic permissions are kept, as in RabbitMQ."""
     user, vhost = _find_user(state, command), command.caller.vhost
     if isinstance(user, Rejected):
         return user
     if command.expressions is not None:
-        check_expressions(command.expressions)
-    return _decide(state, user, vhost, structs.replace(user.permissions_in(vhost), expressions=command.expressions))
+        check_permission_regexes(command.expressions)
+    return _decide_permission_change(
+        state, user, vhost, structs.replace(user.permissions_in(vhost), expressions=command.expressions)
+    )
 
 
 def decide_set_topic_permissions(state: State, _meta: Meta, command: SetTopicPermissions) -> Decision:
@@ -69,17 +71,17 @@ def decide_set_topic_permissions(state: State, _meta: Meta, command: SetTopicPer
     if command.expressions is None:
         topics.pop(command.exchange, None)
     else:
-        check_topic_expressions(command.expressions, user.name)
+        check_topic_regexes(command.expressions, user.name)
         topics[command.exchange] = command.expressions
-    return _decide(state, user, vhost, structs.replace(user.permissions_in(vhost), topics=topics))
+    return _decide_permission_change(state, user, vhost, structs.replace(user.permissions_in(vhost), topics=topics))
 
 
-def _decide(state: State, user: User, vhost: int, wanted: VhostPermissions) -> Decision:
+def _decide_permission_change(state: State, user: User, vhost: int, wanted: VhostPermissions) -> Decision:
     current = user.permissions_in(vhost)
     if wanted == current and user.is_provisioned:
         return _ALREADY
     added = wanted.size_bytes - current.size_bytes
-    if user.expression_bytes + added > limits.USER_EXPRESSION_BYTES_MAX:
+    if user.permission_regex_bytes + added > limits.USER_EXPRESSION_BYTES_MAX:
         return Rejected(Reason.LIMIT, "bytes in the expressions of a user", (limits.USER_EXPRESSION_BYTES_MAX,))
     if state.accounts.expression_bytes + added > limits.ALL_EXPRESSION_BYTES_MAX:
         return Rejected(Reason.LIMIT, "bytes in the expressions of all users", (limits.ALL_EXPRESSION_BYTES_MAX,))

@@ -17,8 +17,8 @@ def decide_reset_access(state: State, meta: Meta, command: ResetAccess) -> Decis
 
     def change() -> AnyReply:
         for user in state.accounts:
-            login.end_all(state, user.name)
-        login.end(state, [each for each in state.sessions if each.login is not None])
+            login.end_user_sessions(state, user.name)
+        login.end_sessions(state, [each for each in state.sessions if each.login is not None])
         if command.password is not None and state.accounts.is_bootstrapped:
             _make_administrator(state, command.username, command.password, meta.index)
         if state.version >= OwnedUser.fields_since["is_held"]:
@@ -37,8 +37,8 @@ def _disable_owned_users(state: State) -> None:
         if owned is None or roles.ROOT in user.roles or roles.DENY in user.roles:
             continue
         if len(user.roles) >= limits.ROLES_PER_USER_MAX:  # The owner assigns it again, unless it was added by hand.
-            accounts.unassign(user, next(reversed(user.roles.values())), DEFAULT_VHOST, state.version)
-        accounts.assign(user, deny)
+            accounts.unassign_role(user, next(reversed(user.roles.values())), DEFAULT_VHOST, state.version)
+        accounts.assign_role(user, deny)
         state.ownership.users.put(user.name, structs.replace(owned, is_held=True))
 
 
@@ -51,6 +51,6 @@ def _make_administrator(state: State, name: str, password: PasswordHash, epoch: 
         accounts.set_identities(user, ())
     elif len(accounts) < limits.USERS_MAX:
         user = accounts.add_user(name, password, epoch, state.version)
-        login.end_all(state, name)  # Redis may still have sessions of a deleted user with this name.
+        login.end_user_sessions(state, name)  # Redis may still have sessions of a deleted user with this name.
     if user is not None and roles.ROOT not in user.roles and len(user.roles) < limits.ROLES_PER_USER_MAX:
-        accounts.assign(user, root)
+        accounts.assign_role(user, root)

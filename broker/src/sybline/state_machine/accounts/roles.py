@@ -29,7 +29,7 @@ class Entities:
 
     @property
     def has_patterns(self) -> bool:
-        """Return whether one of them is a pattern."""
+        """Return whether any entity is a prefix pattern."""
         return bool(self._lengths)
 
     def match(self, name: str) -> bool:
@@ -73,7 +73,7 @@ class Role:
         return any(name == action and denied.names for name, _, denied in self.rules)
 
 
-def has_names(permissions: Iterable[Permission]) -> bool:
+def has_named_topology_permissions(permissions: Iterable[Permission]) -> bool:
     """Return whether one of NAMED_ACTIONS is allowed or denied by name, which needs versions.TOPOLOGY_PERMISSIONS."""
     return any(each.action in NAMED_ACTIONS and (*each.allow, *each.deny) != (ANY,) for each in permissions)
 
@@ -86,10 +86,10 @@ def check_permissions(permissions: tuple[Permission, ...], version: int) -> None
     for action, permission in zip(actions, permissions, strict=True):
         entities = (*permission.allow, *permission.deny)
         if not entities or not all(entities):
-            raise ValueError(f"permission {action} needs an entity")
+            raise ValueError(f"permission {action} needs at least one resource name, and none may be empty")
         takes_names = action in NAMED_ACTIONS and version >= versions.TOPOLOGY_PERMISSIONS
         if action in ADMIN_ACTIONS and not takes_names and entities != (ANY,):
-            raise ValueError(f"permission {action} takes no entity")
+            raise ValueError(f"permission {action} accepts only *, not resource names")
 
 
 # --- the built-in ones ---

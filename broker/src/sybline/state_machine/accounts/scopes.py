@@ -1,4 +1,4 @@
-"""Joins the scopes of a token into the expressions and topic permissions that `Grants` evaluates (J-2)."""
+"""Converts a token's scopes to the permission regexes and topic permissions that `Grants` evaluates (J-2)."""
 
 from collections.abc import Iterable, Sequence
 from typing import Final
@@ -12,7 +12,7 @@ NO_KEY: Final = "x^"  # It matches nothing. As in RabbitMQ, a scope without a ke
 _CACHED_EXCHANGES_MAX: Final = 16
 
 
-def _join(parts: Iterable[str]) -> str:
+def _union_regex(parts: Iterable[str]) -> str:
     unique = dict.fromkeys(parts)
     if EVERYTHING in unique:
         return EVERYTHING
@@ -35,29 +35,31 @@ def select_scopes(scopes: Iterable[Scope], vhost: str) -> list[Scope]:
     """
     if "/" in vhost:
         scopes = (each for each in scopes if VHOST_VARIABLE not in each.vhost + each.name + each.key)
-    return [each for each in fill_in_vhost(scopes, vhost) if matches(_join([each.vhost]), vhost)]
+    return [each for each in fill_in_vhost(scopes, vhost) if matches(_union_regex([each.vhost]), vhost)]
 
 
 def merge_scope_patterns(scopes: Sequence[Scope]) -> Expressions:
-    """Return the expressions that allow the union of the scopes."""
+    """Return the permission regexes that allow the union of the scopes."""
     return Expressions(
-        *(_join(each.name for each in scopes if each.access == a) for a in Expressions.__struct_fields__)
+        *(_union_regex(each.name for each in scopes if each.access == a) for a in Expressions.__struct_fields__)
     )
 
 
-def list_widest_expressions(scopes: Sequence[Scope], vhost: str) -> tuple[list[str], list[str]]:
+def worst_case_regexes(scopes: Sequence[Scope], vhost: str) -> tuple[list[str], list[str]]:
     """Return the worst-case name and routing key patterns that the scopes can yield for such a vhost name.
 
     Raises:
-        ValueError: one key alone is too complex.
+        ValueError: a single routing key pattern is too complex.
     """
     groups = [[each for each in scopes if each.access == access] for access in Expressions.__struct_fields__]
-    names = [_join(each.name for each in fill_in_vhost(group, vhost) if each.name != EVERYTHING) for group in groups]
-    vhosts = _join(each.vhost for each in fill_in_vhost(scopes, vhost) if each.vhost != EVERYTHING)
-    return [*names, vhosts], [_join(_find_heaviest_keys(group, vhost)) for group in groups]
+    names = [
+        _union_regex(each.name for each in fill_in_vhost(group, vhost) if each.name != EVERYTHING) for group in groups
+    ]
+    vhosts = _union_regex(each.vhost for each in fill_in_vhost(scopes, vhost) if each.vhost != EVERYTHING)
+    return [*names, vhosts], [_union_regex(_costliest_key_patterns(group, vhost)) for group in groups]
 
 
-def _find_heaviest_keys(scopes: Sequence[Scope], vhost: str) -> Iterable[str]:
+def _costliest_key_patterns(scopes: Sequence[Scope], vhost: str) -> Iterable[str]:
     """Return the costliest set of routing key patterns that could apply to one exchange.
 
     Two scopes share an exchange only if one's literal prefix starts with the other's.
@@ -88,7 +90,7 @@ class ScopedTopics:
         if exchange not in self._found:
             if len(self._found) >= _CACHED_EXCHANGES_MAX:
                 self._found.clear()
-            scopes = [each for each in self._scopes if matches(_join([each.name]), exchange)]
+            scopes = [each for each in self._scopes if matches(_union_regex([each.name]), exchange)]
             write, read = ([each.key for each in scopes if each.access == a] or [EVERYTHING] for a in ("write", "read"))
-            self._found[exchange] = TopicExpressions(_join(write), _join(read), "")
+            self._found[exchange] = TopicExpressions(_union_regex(write), _union_regex(read), "")
         return self._found[exchange]

@@ -18,7 +18,7 @@ from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
 from sybline.state_machine.checkpoints.rows import Expand, expand_rows
 from sybline.state_machine.commands import ClientIdentity, ConnectionInfo, VerifiedLogin
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
-from sybline.state_machine.versions import IDENTITY_LOGINS, Stored, trimmed
+from sybline.state_machine.versions import IDENTITY_LOGINS, Stored, without_trailing_defaults
 from sybline.state_machine.vhosts.names import account_of
 from sybline.util.binary import KEYS, column_bytes, column_from_bytes
 
@@ -83,7 +83,7 @@ class Session:
         """When the session is deleted unless a login resumes it (S-4). A session without tokens is due at once."""
         return min(self.live_until_ms + limits.RESUME_WINDOW_MS, self.deadline_ms) if self.tokens else 0
 
-    def next_end_ms(self, now_ms: int) -> int:
+    def next_expiry_ms(self, now_ms: int) -> int:
         """Return when the next token expires or, if none is left, when the session does."""
         return min((until_ms for until_ms in self.tokens.values() if until_ms > now_ms), default=self.ends_ms)
 
@@ -157,7 +157,7 @@ class Sessions:
     def open(
         self, user: str, consumer: bytes, connection: ConnectionInfo | None = None, parent: bytes = b"", vhost: int = 0
     ) -> Session:
-        """Add a session for a consumer id that is not in use. Call `accept` next, because it needs a token."""
+        """Add a session for a consumer id that is not in use. Call `add_token` next."""
         session = Session(user, consumer, connection, parent, vhost)
         self._rows.put(consumer, session)
         self._index(session)
@@ -174,42 +174,42 @@ class Sessions:
         if session.parent:
             self._children.setdefault(session.parent, {})[session.consumer] = session
 
-    def accept(self, session: Session, token_hash: bytes, until_ms: int, now_ms: int) -> None:
+    def add_token(self, session: Session, token_hash: bytes, until_ms: int, now_ms: int) -> None:
         """Add a token that is valid until `until_ms`. If there are too many, the oldest is revoked (S-7)."""
-        self._rows.changes(session.consumer)
+        self._rows.get_for_update(session.consumer)
         session.tokens[token_hash] = until_ms
         self._by_token[token_hash] = session
         if len(session.tokens) > limits.TOKENS_PER_SESSION_MAX:
             oldest = next(iter(session.tokens))
             del session.tokens[oldest], self._by_token[oldest]
         session.live_until_ms = max(session.tokens.values())
-        next_end_ms = session.next_end_ms(now_ms)
+        next_end_ms = session.next_expiry_ms(now_ms)
         if not session.due_ms or next_end_ms < session.due_ms:
-            self.schedule(session, next_end_ms)
+            self.schedule_expiry_check(session, next_end_ms)
 
     def set_login(self, session: Session, login: VerifiedLogin, deadline_ms: int) -> None:
-        """Give a session a newer JWT or certificate. Call `accept` next."""
-        self._rows.changes(session.consumer)
+        """Give a session a newer JWT or certificate. Call `add_token` next."""
+        self._rows.get_for_update(session.consumer)
         session.login, session.deadline_ms = login, deadline_ms
         self._by_identity.setdefault(login.identity, {})[session.consumer] = session
         session.tokens = {each: min(until_ms, deadline_ms) for each, until_ms in session.tokens.items()}
 
-    def use(self, consumer: bytes, now_ms: int) -> None:
+    def mark_used(self, consumer: bytes, now_ms: int) -> None:
         """Record that the consumer's session, if it has one, is not idle (S-8)."""
         session = self._by_consumer.get(consumer)
         if session is not None and now_ms - session.used_ms >= USE_GRAIN_MS:
-            self._rows.changes(consumer)
+            self._rows.get_for_update(consumer)
             session.used_ms = now_ms
 
-    def extend(self, session: Session, token_hash: bytes, until_ms: int) -> None:
+    def extend_token(self, session: Session, token_hash: bytes, until_ms: int) -> None:
         """Keep a token valid until at least `until_ms`, and make it the newest (S-7)."""
-        self._rows.changes(session.consumer)
+        self._rows.get_for_update(session.consumer)
         session.tokens[token_hash] = max(session.tokens.pop(token_hash), until_ms)
         session.live_until_ms = max(session.live_until_ms, until_ms)
 
     def revoke(self, session: Session) -> None:
         """Remove all tokens of a session: no call can use or resume it, and the next tick ends it."""
-        self.schedule(session, 0)
+        self.schedule_expiry_check(session, 0)
         self._forget_tokens(session)
         session.live_until_ms = 0
 
@@ -240,9 +240,9 @@ class Sessions:
         session = self.first_due()
         return None if session is None else session.due_ms
 
-    def schedule(self, session: Session, due_ms: int) -> None:
+    def schedule_expiry_check(self, session: Session, due_ms: int) -> None:
         """Schedule the session's next expiry check."""
-        self._rows.changes(session.consumer)
+        self._rows.get_for_update(session.consumer)
         session.due_ms = due_ms
         heappush(self._dues, (due_ms, session.consumer))
 
@@ -271,9 +271,9 @@ class Sessions:
         """Return all sessions, in order."""
         return expand(self._rows)
 
-    def capture(self, capture: Capture) -> bytes:
+    def add_to_checkpoint(self, capture: Capture) -> bytes:
         """Add all sessions to a checkpoint, and return their page numbers."""
-        return self._rows.capture(capture)
+        return self._rows.add_to_checkpoint(capture)
 
     @classmethod
     def load_pages(cls, pages: bytes, reader: PageReader) -> "Sessions":
@@ -336,7 +336,7 @@ def _encode(rows: dict[bytes, Session]) -> bytes:
         page.token_counts.append(len(session.tokens))
         page.token_hashes.extend(session.tokens)
         page.token_ends.extend(session.tokens.values())
-    return msgpack.encode(trimmed(page))
+    return msgpack.encode(without_trailing_defaults(page))
 
 
 def _decode(page: bytes) -> Iterator[tuple[bytes, Session]]:

@@ -66,7 +66,7 @@ class User:
         return self.permissions.get(vhost, NO_PERMISSIONS)
 
     @property
-    def expression_bytes(self) -> int:
+    def permission_regex_bytes(self) -> int:
         return sum([each.size_bytes for each in self.permissions.values()])
 
     @property

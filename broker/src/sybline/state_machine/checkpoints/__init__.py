@@ -1,1 +1,1 @@
-"""Encodes the state: as pages for checkpoints, and as slices that members compare."""
+"""Encodes the state as pages for checkpoints, and as digests for comparing replicas."""

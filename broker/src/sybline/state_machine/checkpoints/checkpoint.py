@@ -33,7 +33,7 @@ _VERSION_AT: Final = 13  # The index of `Root.version`, in every format from FOR
 _Turns: TypeAlias = tuple[tuple[tuple[int, int], ...], ...]
 
 
-class UnknownCheckpoint(Exception):
+class UnreadableCheckpoint(Exception):
     """This program cannot read the checkpoint. The member must not start with it."""
 
 
@@ -89,9 +89,9 @@ _encoder = msgspec.msgpack.Encoder(order="deterministic")
 _decoder = msgspec.msgpack.Decoder(Root)
 
 
-def begin_capture(state: State, capture: Capture) -> Capture:
-    """Fill a new capture with the state as of now, and return it. The state can go on changing."""
-    queues = [queue.include_in(capture) for queue in state.queues.values()]
+def begin_checkpoint(state: State, capture: Capture) -> Capture:
+    """Add the current state to a new copy-on-write checkpoint, and return that checkpoint."""
+    queues = [queue.add_to_checkpoint(capture) for queue in state.queues.values()]
     default = state.vhosts[DEFAULT_VHOST]
     root = Root(
         format_version=FORMAT_OF_FIRST if state.version == versions.FIRST else FORMAT,
@@ -101,30 +101,30 @@ def begin_capture(state: State, capture: Capture) -> Capture:
         deleted_messages=state.deleted_messages,
         internal_errors=state.internal_errors,
         queues=column_bytes(array(PAGE_NUMBERS, queues)),
-        routing=default.routing.capture(capture),
-        idempotency=state.idempotency.capture(capture),
-        retries=state.retries.capture(capture),
-        requests=state.requests.capture(capture),
-        accounts=state.accounts.capture(capture),
-        sessions=state.sessions.capture(capture),
+        routing=default.routing.add_to_checkpoint(capture),
+        idempotency=state.idempotency.add_to_checkpoint(capture),
+        retries=state.retries.add_to_checkpoint(capture),
+        requests=state.requests.add_to_checkpoint(capture),
+        accounts=state.accounts.add_to_checkpoint(capture),
+        sessions=state.sessions.add_to_checkpoint(capture),
         version=state.version,
-        producers=state.producers.capture(capture),
-        outside=state.outside.capture(capture),
+        producers=state.producers.add_to_checkpoint(capture),
+        outside=state.outside.add_to_checkpoint(capture),
         settings=state.settings.encode(),
-        ownership=state.ownership.capture(capture),
+        ownership=state.ownership.add_to_checkpoint(capture),
         calendar=state.calendar.encode(),
-        exchanges=default.exchanges.capture(capture),
+        exchanges=default.exchanges.add_to_checkpoint(capture),
         subscribing=tuple(state.subscribing.items()),
         waits=state.waits.encode(),
         turns=_round_robin_positions(state),
-        vhosts=tuple(each.capture(capture) for each in state.vhosts.values())
+        vhosts=tuple(each.add_to_checkpoint(capture) for each in state.vhosts.values())
         if state.version >= versions.VHOSTS
         else (),
         next_vhost=state.next_vhost,
         shares=_vhost_shares(state),
         is_expiry_suspended=state.is_expiry_suspended,
     )
-    capture.set_root(_encoder.encode(versions.trimmed(root)))
+    capture.set_root(_encoder.encode(versions.without_trailing_defaults(root)))
     return capture
 
 
@@ -138,30 +138,32 @@ def load_checkpoint(data: bytes, reader: PageReader) -> State:
     """Return the state of a checkpoint, from its root and its pages.
 
     Raises:
-        UnknownCheckpoint: this program cannot read it.
+        UnreadableCheckpoint: this program cannot read it.
     """
     check_readable(data)
     try:
         return _load_checkpoint(_decoder.decode(data), reader)
     except msgspec.DecodeError as error:
-        raise UnknownCheckpoint(str(error)) from error
+        raise UnreadableCheckpoint(str(error)) from error
 
 
 def check_readable(data: bytes) -> None:
     """Check the root of a checkpoint, to see whether this program can read it.
 
     Raises:
-        UnknownCheckpoint: the state is of a later version or of an unknown format.
+        UnreadableCheckpoint: the state is of a later version or of an unknown format.
     """
     try:
         fields = msgspec.msgpack.decode(data, type=list[Any])
     except msgspec.DecodeError as error:
-        raise UnknownCheckpoint(str(error)) from error
+        raise UnreadableCheckpoint(str(error)) from error
     version = fields[_VERSION_AT] if len(fields) > _VERSION_AT else versions.FIRST
     if version > versions.KNOWN:
-        raise UnknownCheckpoint(versions.unsupported_version_message(version))
+        raise UnreadableCheckpoint(versions.unsupported_version_message(version))
     if fields[0] not in (FORMAT_OF_FIRST, FORMAT):
-        raise UnknownCheckpoint(f"unsupported checkpoint format {fields[0]}; supported: {FORMAT_OF_FIRST} and {FORMAT}")
+        raise UnreadableCheckpoint(
+            f"unsupported checkpoint format {fields[0]}; supported: {FORMAT_OF_FIRST} and {FORMAT}"
+        )
 
 
 def _load_checkpoint(root: Root, reader: PageReader) -> State:
@@ -204,7 +206,7 @@ def _load_vhosts(state: State, root: Root, reader: PageReader) -> None:
         queue, owner = Queue.decode(reader.read(number), reader)
         state.index_queue(queue)
         owners[queue] = owner
-        reader.adopt(queue, number)
+        reader.record_source_page(queue, number)
     for letters, owner in owners.items():
         if owner:
             letters.source = state.vhosts[letters.vhost].queues[owner]
@@ -223,7 +225,7 @@ def _rebuild_derived(state: State) -> None:
         for consumer in queue.holdings:
             state.holders.setdefault(consumer, {})[queue.number] = queue
         if state.version < versions.WAIT_LISTS:
-            dead_letters.watch(state, queue)
+            dead_letters.register_waits(state, queue)
         if queue.subscribers is not None:
             for consumer in queue.subscribers.by_consumer:
                 state.add_subscription(consumer, queue)
@@ -240,7 +242,7 @@ def dump(state: State) -> bytes:
     return _encoder.encode(_dump(state, expand_rows, queues, vhosts))
 
 
-def dump_without_owners(state: State, expand: Expand) -> tuple[object, ...]:
+def dump_top_level(state: State, expand: Expand) -> tuple[object, ...]:
     """Dump the state for comparison, with queues and virtual hosts replaced by their counts."""
     return _dump(state, expand, len(state.queues), len(state.vhosts))
 

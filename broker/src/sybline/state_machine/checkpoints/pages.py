@@ -30,7 +30,7 @@ class Page(NamedTuple):
 
 
 class Paged:
-    """A part of the state with a page of its own. Call `changes` before every change of it."""
+    """A part of the state with its own checkpoint page. Call `mark_dirty` before every change."""
 
     __slots__ = ("capture", "page")
 
@@ -38,11 +38,11 @@ class Paged:
         self.page = 0  # The number of its current page, or 0 if the part is dirty.
         self.capture: Capture | None = None  # the capture that has numbered it and not encoded it yet
 
-    def changes(self) -> None:
+    def mark_dirty(self) -> None:
         """Mark the part as dirty before a change, saving it first if a capture still needs it."""
         if self.page:
             if self.capture is not None:
-                self.capture.save(self)
+                self.capture.encode_part(self)
             self.page = 0
 
     def encode(self, capture: "Capture") -> bytes:
@@ -58,13 +58,13 @@ class Paged:
         """Handle its page becoming durable. A part that apply never reads may then be evicted from memory."""
 
 
-def _cost(page: Page) -> int:
-    """Return the cost of a page in a slice. Even a small page takes time."""
+def _page_cost_bytes(page: Page) -> int:
+    """Return how much of the budget of `Capture.collect` a page uses. Small pages have a minimum cost."""
     return max(len(page.data), _PAGE_COST_BYTES)
 
 
 class Capture:
-    """The state as of one moment, while it is written to disk."""
+    """A checkpoint in progress: a copy-on-write view of the state that is being written to disk."""
 
     def __init__(
         self, first_page: int, read_later: ReadPage | None = None, stored: Container[int] | None = None
@@ -107,7 +107,7 @@ class Capture:
         """Set the root, which references all pages."""
         self._root = root
 
-    def save(self, part: Paged) -> None:
+    def encode_part(self, part: Paged) -> None:
         """Encode a part's current content as a page of this capture."""
         number = part.page
         part.capture = None
@@ -118,14 +118,14 @@ class Capture:
     def collect(self, bytes_max: int) -> list[Page]:
         """Return the next new pages, stopping once they reach `bytes_max`."""
         ready, self._ready = self._ready, []
-        left = bytes_max - sum(map(_cost, ready))
+        left = bytes_max - sum(map(_page_cost_bytes, ready))
         while left > 0 and self._waiting:
             part = self._waiting.popleft()
             if part.capture is not self:
                 continue
-            self.save(part)
+            self.encode_part(part)
             ready += self._ready
-            left -= sum(map(_cost, self._ready))
+            left -= sum(map(_page_cost_bytes, self._ready))
             self._ready = []
         return ready
 
@@ -162,7 +162,7 @@ class PageReader:
         self.read_later = read_later if is_kept else None  # Unlike `read`, it works after the load too.
         self._is_kept = is_kept
 
-    def adopt(self, part: Paged, number: int) -> None:
+    def record_source_page(self, part: Paged, number: int) -> None:
         """Record the page that a part was loaded from, so that the next checkpoint can reuse it."""
         part.page = number if self._is_kept else 0
         if self.read_later is not None:
@@ -191,7 +191,7 @@ class _Rows(Paged, Generic[K, V]):
 
 
 class Table(Generic[K, V]):
-    """A dict in insertion order that is stored as pages. Call `changes` before modifying a row in place."""
+    """A dict in insertion order that is stored as pages. Use `get_for_update` to modify a row in place."""
 
     __slots__ = ("_chunk_of", "_chunks", "_numbers", "_rows_max", "encode_rows")
 
@@ -237,10 +237,10 @@ class Table(Generic[K, V]):
         return next(self.items(), None)
 
     # --- mutations ---
-    def changes(self, key: K) -> V:
-        """Prepare for a change of this row's value, and return the value."""
+    def get_for_update(self, key: K) -> V:
+        """Mark the row's page as dirty, and return its value for an in-place change."""
         chunk = self._chunk_of[key]
-        chunk.changes()
+        chunk.mark_dirty()
         return chunk.rows[key]
 
     def put(self, key: K, value: V, *, alone: bool = False) -> None:
@@ -250,14 +250,14 @@ class Table(Generic[K, V]):
             last = self._last_chunk()
             is_open = last is not None and not last.is_full and not alone
             chunk = self._chunk_of[key] = last if last is not None and is_open else self._new_chunk()
-        chunk.changes()
+        chunk.mark_dirty()
         chunk.rows[key] = value
         chunk.is_full = chunk.is_full or alone or len(chunk.rows) >= self._rows_max
 
     def copy_before(self, key: K, new_key: K) -> None:
         """Insert a copy of the row `key` under `new_key`, directly before the original."""
         chunk = self._chunk_of[new_key] = self._chunk_of[key]
-        chunk.changes()
+        chunk.mark_dirty()
         rows = list(chunk.rows.items())
         rows.insert(list(chunk.rows).index(key), (new_key, chunk.rows[key]))
         if len(rows) > self._rows_max:
@@ -279,7 +279,7 @@ class Table(Generic[K, V]):
     def remove(self, key: K) -> V:
         """Remove a row and return its value."""
         chunk = self._chunk_of.pop(key)
-        chunk.changes()
+        chunk.mark_dirty()
         value = chunk.rows.pop(key)
         if not chunk.rows:
             del self._chunks[chunk.number]
@@ -294,10 +294,10 @@ class Table(Generic[K, V]):
         elif alone or chunk is not self._last_chunk() or next(reversed(chunk.rows)) != key:
             self.put(key, self.remove(key), alone=alone)
 
-    def renew(self, key: K, value: V) -> None:
+    def replace_and_move_to_end(self, key: K, value: V) -> None:
         """Replace a row's value and move it to the end. The row must be alone on its page."""
         chunk = self._chunk_of[key]
-        chunk.changes()
+        chunk.mark_dirty()
         chunk.rows[key] = value
         self._chunks.move_to_end(chunk.number)
 
@@ -310,8 +310,8 @@ class Table(Generic[K, V]):
         """Return all rows as one page, regardless of how they are chunked."""
         return self.encode_rows(dict(self.items()))
 
-    def window(self, turn: int) -> list[Part]:
-        """Return one window of rows for the state digest; see `LongList`."""
+    def digest_rows(self, turn: int) -> list[Part]:
+        """Return the rows to hash in round `turn` of the state comparison between replicas."""
         chunks = list(self._chunks.values())
         return select_window(chunks, [len(each.rows) for each in chunks], self._encode_row, turn, are_large=True)
 
@@ -319,7 +319,7 @@ class Table(Generic[K, V]):
         return self.encode_rows(dict(islice(chunk.rows.items(), at, at + 1)))
 
     # --- pages ---
-    def capture(self, capture: Capture) -> bytes:
+    def add_to_checkpoint(self, capture: Capture) -> bytes:
         """Add all rows to a checkpoint, and return their page numbers in order."""
         return column_bytes(array(NUMBERS, map(capture.include, self._chunks.values())))
 
@@ -330,4 +330,4 @@ class Table(Generic[K, V]):
             chunk.rows.update(decode(reader.read(number)))
             chunk.is_full = True  # rows that come later begin a new page
             self._chunk_of.update(dict.fromkeys(chunk.rows, chunk))
-            reader.adopt(chunk, number)
+            reader.record_source_page(chunk, number)

@@ -21,8 +21,8 @@ class LongList(Protocol):
     def dump(self) -> Any:
         """Return all rows in a canonical form, for comparing states."""
 
-    def window(self, turn: int) -> list[Part]:
-        """Return one window of rows. Consecutive values of `turn` cover the whole list."""
+    def digest_rows(self, turn: int) -> list[Part]:
+        """Return the rows to hash in round `turn` of the replica comparison. Consecutive rounds cover all rows."""
 
 
 Expand: TypeAlias = Callable[[LongList], Any]  # Returns what stands for a list in the dump of its owner.

@@ -43,7 +43,7 @@ def read_slice(state: State, start: Cursor) -> StateSlice:
     """Return the slice at a cursor. It may read index pages of streams from disk."""
     parts: list[bytes] = []
     left = SLICE_BYTES
-    for cursor, part in _walk(state, start):
+    for cursor, part in _iter_digest_parts(state, start):
         if cursor < start:
             continue
         if left <= 0:
@@ -53,13 +53,13 @@ def read_slice(state: State, start: Cursor) -> StateSlice:
     return StateSlice(parts, Cursor(start.turn + 1))
 
 
-def _walk(state: State, start: Cursor) -> Iterator[tuple[Cursor, Part]]:
-    for owner, dump in enumerate(_owners(state, start.owner), start.owner):
+def _iter_digest_parts(state: State, start: Cursor) -> Iterator[tuple[Cursor, Part]]:
+    for owner, dump in enumerate(_dump_functions(state, start.owner), start.owner):
         lists: list[LongList] = []
         yield Cursor(start.turn, owner), partial(_with_all_fields, dump(lists.append))
         for number, rows in enumerate(lists, 1):
             if (owner, number) >= (start.owner, start.rows):
-                for at, part in enumerate(rows.window(start.turn)):
+                for at, part in enumerate(rows.digest_rows(start.turn)):
                     yield Cursor(start.turn, owner, number, at), part
 
 
@@ -71,9 +71,9 @@ def _with_all_fields(value: object) -> object:
     return tuple(map(_with_all_fields, fields)) if isinstance(fields, tuple) else value
 
 
-def _owners(state: State, first: int) -> Iterator[Callable[[Expand], tuple[object, ...]]]:
+def _dump_functions(state: State, first: int) -> Iterator[Callable[[Expand], tuple[object, ...]]]:
     if not first:
-        yield partial(checkpoint.dump_without_owners, state)
+        yield partial(checkpoint.dump_top_level, state)
     owners: Iterator[Vhost | Queue] = chain(state.vhosts.values(), state.queues.values())
     for each in islice(owners, max(first - 1, 0), None):
         yield each.dump

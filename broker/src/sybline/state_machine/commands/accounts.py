@@ -74,10 +74,10 @@ class CreateRole(Command, frozen=True, tag=36):
     permissions: tuple["Permission", ...]
     # An entity is a pattern, which release 0.1.0 would read as a name. The field only requires state version 2.
     has_patterns: bool = False
-    has_names: bool = False  # See `roles.has_names`. The field only requires state version 3.
+    has_names: bool = False  # See `roles.has_named_topology_permissions`. The field only requires state version 3.
     fields_since = {"has_patterns": 2, "has_names": 3}
 
-    def new_names(self) -> tuple[str, ...]:
+    def introduced_names(self) -> tuple[str, ...]:
         return _named_entities(self.permissions)
 
 
@@ -93,7 +93,7 @@ class ReplaceRole(Command, frozen=True, tag=42):
     since = 2
     fields_since = {"has_names": 3, "expressions": 4}
 
-    def new_names(self) -> tuple[str, ...]:
+    def introduced_names(self) -> tuple[str, ...]:
         return _named_entities(self.permissions)
 
 
@@ -187,7 +187,7 @@ class ApplyUser(Command, frozen=True, tag=43):
     since = 3
     fields_since = {"identities": versions.IDENTITY_LOGINS}
 
-    def new_names(self) -> tuple[str, ...]:
+    def introduced_names(self) -> tuple[str, ...]:
         return _named_entities(self.permissions)
 
 

@@ -27,7 +27,7 @@ class Caller(Stored, frozen=True):
         """Return the same user and session in another virtual host."""
         return Caller(principal_of(self.user, vhost), self.consumer)
 
-    def key(self, queue: str) -> QueueKey:
+    def queue_key(self, queue: str) -> QueueKey:
         """Return the key of the queue with this name in the caller's virtual host."""
         return queue_key(self.vhost, queue)
 
@@ -47,7 +47,7 @@ class PasswordHash(Stored, frozen=True):
     def is_imported(self) -> bool:
         """Return whether the hash was imported from another broker.
 
-        Such a hash has neither costs nor a pepper (U-6).
+        Such a hash has neither scrypt cost parameters nor a pepper (U-6).
         """
         return self.scheme != "scrypt"
 

@@ -18,7 +18,7 @@ class DeclareExchange(Command, frozen=True, tag=80):
     declaration: bytes = b""  # As in `DeclareQueue`.
     since = 3
 
-    def new_names(self) -> tuple[str, ...]:
+    def introduced_names(self) -> tuple[str, ...]:
         return self.name, self.alternate
 
     def min_version_for_values(self) -> int:
@@ -31,7 +31,7 @@ class ConfigureExchange(Command, frozen=True, tag=81):
     alternate: str
     since = 3
 
-    def new_names(self) -> tuple[str, ...]:
+    def introduced_names(self) -> tuple[str, ...]:
         return (self.alternate,)
 
 
@@ -53,7 +53,7 @@ class AddBinding(Command, frozen=True, tag=83):
     since = 3
     fields_since: ClassVar = {"arguments": 4}
 
-    def new_names(self) -> tuple[str, ...]:
+    def introduced_names(self) -> tuple[str, ...]:
         return () if self.routing_key == "*" else (self.routing_key,)  # This pattern is as old as exchanges.
 
 

@@ -44,7 +44,7 @@ class DeclareQueue(Command, frozen=True, tag=16):
         config = QueueConfig(self.size, self.retry_limit, self.dead_letter, self.max_bytes)
         return Declared(StoredOptions(config, self.features or DEFAULT_FEATURES), declaration=self.declaration)
 
-    def new_names(self) -> tuple[str, ...]:
+    def introduced_names(self) -> tuple[str, ...]:
         return self.name, self.routing_key, *_dead_letter_names(self.features)
 
     def min_version_for_values(self) -> int:
@@ -87,7 +87,7 @@ class Bind(Command, frozen=True, tag=20):
     queue: str
     routing_key: str
 
-    def new_names(self) -> tuple[str, ...]:
+    def introduced_names(self) -> tuple[str, ...]:
         return (self.routing_key,)
 
 
@@ -122,7 +122,7 @@ class ConfigureQueue(Command, frozen=True, tag=23):
     since = 2
     fields_since: ClassVar = {"features": 3, "expected": 3, "explicit": 5, "definition": 5}
 
-    def new_names(self) -> tuple[str, ...]:
+    def introduced_names(self) -> tuple[str, ...]:
         return _dead_letter_names(self.features)
 
     def min_version_for_values(self) -> int:

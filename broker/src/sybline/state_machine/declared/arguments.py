@@ -69,7 +69,7 @@ def _read_number(arguments: Mapping[str, object], name: str, least: int, most: i
     return int(value)
 
 
-def _read(arguments: Mapping[str, object], name: str, kind: type[_T]) -> _T | None:
+def _read_argument(arguments: Mapping[str, object], name: str, kind: type[_T]) -> _T | None:
     value = arguments.get(name)
     if value is None or isinstance(value, kind):
         return value
@@ -93,7 +93,7 @@ def consumer_priority(arguments: Mapping[str, object]) -> int:
 
 
 def delay_ms(headers: Mapping[str, object]) -> int:
-    """Return the delay of a message. As in RabbitMQ's plugin, it is a positive number, also as a string, or else 0."""
+    """Return a message's `x-delay` if it is a positive number or numeric string, else 0, as RabbitMQ's plugin does."""
     value = headers.get(DELAY)
     if isinstance(value, bool) or not isinstance(value, int | float | str):
         return 0
@@ -113,11 +113,11 @@ def queue_options(arguments: Mapping[str, object]) -> QueueOptions:
     """Return the options that the arguments of a queue specify. Durations are raised to their minimum.
 
     Raises:
-        ValueError: an argument is invalid or not supported. The text names it.
+        ValueError: an argument is invalid or not supported. The error message names the argument.
     """
     _check_supported(arguments, _UNSUPPORTED_OF_DECLARATIONS)
     consumer_timeout_ms(arguments)
-    queue_type = _read(arguments, QUEUE_TYPE, str)
+    queue_type = _read_argument(arguments, QUEUE_TYPE, str)
     if queue_type not in (None, *QUEUE_TYPES):
         raise _invalid(QUEUE_TYPE, "it must be classic, quorum or stream")
     if queue_type == STREAM:
@@ -130,13 +130,13 @@ def queue_options(arguments: Mapping[str, object]) -> QueueOptions:
         expires_ms=None if expires_ms is None else max(expires_ms, limits.QUEUE_EXPIRY_MS_MIN),
         max_attempts=None if redeliveries is None else redeliveries + 1,
         max_priority=_read_number(arguments, "x-max-priority", 0, limits.QUEUE_PRIORITY_MAX),
-        single_active_consumer=_read(arguments, "x-single-active-consumer", bool),
+        single_active_consumer=_read_argument(arguments, "x-single-active-consumer", bool),
         **_read_limits(arguments),
         **_read_dead_letter_target(arguments),
     )
 
 
-def with_type(arguments: Mapping[str, object], queue_type: str) -> Mapping[str, object]:
+def with_queue_type(arguments: Mapping[str, object], queue_type: str) -> Mapping[str, object]:
     """Return the arguments to translate for a queue type, because streams interpret them differently."""
     return {**arguments, QUEUE_TYPE: STREAM} if queue_type == STREAM else arguments
 
@@ -172,7 +172,7 @@ def _stream_options(arguments: Mapping[str, object]) -> QueueOptions:
 def _read_limits(arguments: Mapping[str, object]) -> dict[str, Any]:
     messages = _read_number(arguments, "x-max-length", 0, limits.QUEUE_BYTES_MAX)
     body_bytes = _read_number(arguments, "x-max-length-bytes", 0, limits.QUEUE_BYTES_MAX)
-    overflow = _read(arguments, "x-overflow", str) or "drop-head"
+    overflow = _read_argument(arguments, "x-overflow", str) or "drop-head"
     if overflow not in OVERFLOWS:
         raise _invalid("x-overflow", f"{overflow!r} is not supported; use drop-head or reject-publish")
     if messages is None and body_bytes is None:
@@ -186,9 +186,9 @@ def _read_limits(arguments: Mapping[str, object]) -> dict[str, Any]:
 
 
 def _read_dead_letter_target(arguments: Mapping[str, object]) -> dict[str, Any]:
-    exchange = _read(arguments, "x-dead-letter-exchange", str)
-    routing_key = _read(arguments, "x-dead-letter-routing-key", str)
-    strategy = _read(arguments, "x-dead-letter-strategy", str)
+    exchange = _read_argument(arguments, "x-dead-letter-exchange", str)
+    routing_key = _read_argument(arguments, "x-dead-letter-routing-key", str)
+    strategy = _read_argument(arguments, "x-dead-letter-strategy", str)
     if strategy not in (None, "at-most-once", "at-least-once"):
         raise _invalid("x-dead-letter-strategy", f"it must be at-most-once or at-least-once, not {strategy!r}")
     if exchange is None:
@@ -233,14 +233,14 @@ def from_queue_options(options: QueueOptions) -> dict[str, object]:
 
 
 def exchange_kind(type_name: str, arguments: Mapping[str, object]) -> ExchangeKind:
-    """Return the kind of an exchange. Every exchange can delay, so a delayed one is only its `x-delayed-type`.
+    """Return the kind of an exchange. `x-delayed-message` maps to its `x-delayed-type`, as all exchanges can delay.
 
     Raises:
         ValueError: the type is unknown or not supported.
     """
     _check_supported(arguments, _UNSUPPORTED_OF_DECLARATIONS)
     if type_name == "x-delayed-message":
-        type_name = _read(arguments, "x-delayed-type", str) or ""
+        type_name = _read_argument(arguments, "x-delayed-type", str) or ""
         if not type_name:
             raise _invalid("x-delayed-type", "it is required for an x-delayed-message exchange")
     for kind, name in AMQP_TYPES.items():
@@ -252,7 +252,7 @@ def exchange_kind(type_name: str, arguments: Mapping[str, object]) -> ExchangeKi
 def hash_source_argument(kind: ExchangeKind, arguments: Mapping[str, object]) -> dict[str, str]:
     """Return the argument that names what a consistent-hash exchange hashes instead of the routing key, if any."""
     names = (HASH_HEADER, HASH_PROPERTY) if kind == "consistent_hash" else ()
-    found = {name: value for name in names if (value := _read(arguments, name, str))}
+    found = {name: value for name in names if (value := _read_argument(arguments, name, str))}
     if len(found) > 1:
         raise _invalid(HASH_PROPERTY, f"it cannot be combined with {HASH_HEADER}")
     if found.get(HASH_PROPERTY, HASH_PROPERTIES[0]) not in HASH_PROPERTIES:
@@ -262,7 +262,7 @@ def hash_source_argument(kind: ExchangeKind, arguments: Mapping[str, object]) ->
 
 def alternate_exchange(arguments: Mapping[str, object]) -> str:
     """Return the alternate exchange in the arguments of an exchange, or "" if there is none."""
-    name = _read(arguments, "alternate-exchange", str)
+    name = _read_argument(arguments, "alternate-exchange", str)
     if name in (ROUTING_KEYS_ALIAS, BY_QUEUE_NAME):
         raise _invalid("alternate-exchange", "a default exchange cannot be an alternate; name another exchange")
     return name or ""

@@ -51,7 +51,7 @@ class Declared:
         return self.definitions is not None and self.definition.type == arguments.STREAM
 
     @property
-    def first(self) -> StoredOptions:
+    def original_options(self) -> StoredOptions:
         """Return the options that the queue had at its creation, without policies."""
         if self.definitions:
             return derive_options_without_policy(self.original)
@@ -67,13 +67,13 @@ class Declared:
         """Return a copy with these option values. Those that differ become explicit."""
         if self.definitions:
             return Declared.of(self.definition.matching(own.by_name()), self.original)
-        config = self.first_config if own.config == self.own.config else self.first.config
-        features = self.first_features if own.features == self.own.features else self.first.features
+        config = self.first_config if own.config == self.own.config else self.original_options.config
+        features = self.first_features if own.features == self.own.features else self.original_options.features
         return Declared(own, None, self.declaration, config, features)
 
     def upgrade(self, settings: Mapping[str, str]) -> "Declared":
         """Convert a legacy declaration (state versions 1 to 4) to one with definitions, given the cluster settings."""
         return Declared.of(
             legacy_options.infer_definition(self.own, self.declaration, settings),
-            legacy_options.infer_definition(self.first, self.declaration, settings),
+            legacy_options.infer_definition(self.original_options, self.declaration, settings),
         )

@@ -14,7 +14,7 @@ def read_flow_keys(table: Mapping[str, object], prefix: str = "", *, is_stream: 
     """Return the options of flow control in a policy, or with the prefix `x-` in the arguments of a queue.
 
     Raises:
-        ValueError: one is invalid. The text names it.
+        ValueError: an option is invalid. The error message names its key.
     """
 
     def invalid(key: str, why: object) -> ValueError:
@@ -22,7 +22,7 @@ def read_flow_keys(table: Mapping[str, object], prefix: str = "", *, is_stream: 
 
     given = {key: each for key, each in FLOW_KEYS.items() if table.get(prefix + key) is not None}
     try:
-        options = split_rate({each.name: each.read(table[prefix + key]) for key, each in given.items()})
+        options = split_rate({each.name: each.normalize(table[prefix + key]) for key, each in given.items()})
     except InvalidOption as error:
         raise invalid("rate-period", error) from error
     for key, each in given.items():
@@ -37,11 +37,11 @@ def read_flow_keys(table: Mapping[str, object], prefix: str = "", *, is_stream: 
 
 def write_flow_keys(options: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
     """Convert the active flow-control options to policy keys or arguments; the inverse of `read_flow_keys`."""
-    effective = choose_stricter(options, {})
+    effective = merge_stricter_limits(options, {})
     return {prefix + key: effective[each.name] for key, each in FLOW_KEYS.items() if effective.get(each.name)}
 
 
-def choose_stricter(first: Mapping[str, Any], second: Mapping[str, Any]) -> dict[str, Any]:
+def merge_stricter_limits(first: Mapping[str, Any], second: Mapping[str, Any]) -> dict[str, Any]:
     """Merge two sets of flow-control options, taking the stricter value of each limit."""
     chosen: dict[str, Any] = choose_stricter_rate(first, second)
     for name in ("paused", "max_unacked", "group_max_unacked"):

@@ -39,7 +39,7 @@ def apply_policy(own: StoredOptions, declaration: bytes, policy: Definition) -> 
 def infer_definition(own: StoredOptions, declaration: bytes, settings: Mapping[str, str]) -> QueueDefinition:
     """Infer a QueueDefinition from a legacy queue's options. Values equal to the defaults count as not set."""
     defaults = tuple((name, settings.get(key) or unset) for name, (key, unset) in _SETTINGS.items())
-    return _infer(own, declaration, defaults)
+    return _infer_definition_cached(own, declaration, defaults)
 
 
 def read_type(declaration: bytes) -> str:
@@ -48,7 +48,9 @@ def read_type(declaration: bytes) -> str:
 
 
 @lru_cache(maxsize=256)
-def _infer(own: StoredOptions, declaration: bytes, defaults: tuple[tuple[str, str], ...]) -> QueueDefinition:
+def _infer_definition_cached(
+    own: StoredOptions, declaration: bytes, defaults: tuple[tuple[str, str], ...]
+) -> QueueDefinition:
     declared, values = read_declaration(declaration), own.by_name()
     table = {name: value for name, value in declared.items() if name.startswith("x-")}
     try:
@@ -76,7 +78,9 @@ def write_legacy_declaration(definition: QueueDefinition) -> bytes:
         "durable": definition.durable,
         "auto_delete": derive_options_without_policy(definition).features.auto_delete,
     }
-    table = {name: value for name, value in definition.table.items() if name in arguments.EFFECTIVE_ARGUMENTS}
+    table = {
+        name: value for name, value in definition.decoded_arguments.items() if name in arguments.EFFECTIVE_ARGUMENTS
+    }
     return write_declaration(flags | table | {arguments.QUEUE_TYPE: definition.type})
 
 

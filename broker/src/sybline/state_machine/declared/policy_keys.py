@@ -8,7 +8,7 @@ from typing import Any, Final, TypeAlias
 from sybline.state_machine.declared import arguments
 from sybline.state_machine.declared.flow_keys import (
     FLOW_KEYS,
-    choose_stricter,
+    merge_stricter_limits,
     read_flow_keys,
     write_flow_keys,
 )
@@ -55,7 +55,7 @@ def read_definition(text: str, *, is_operator: bool) -> Definition:
     """Parse and validate the definition of a policy.
 
     Raises:
-        ValueError: it is not a JSON object, is empty, or has an unknown key or an invalid value. The text names it.
+        ValueError: the definition is not a JSON object, is empty, or has an unknown key or an invalid value.
     """
     try:
         definition = json.loads(text)
@@ -95,7 +95,7 @@ def to_arguments(definition: Definition) -> dict[str, Any]:
     return {f"x-{key}": definition[key] for key in (*QUEUE_KEYS, CONSUMER_TIMEOUT) if key in definition}
 
 
-def list_kinds(apply_to: str, definition: Definition) -> tuple[str, ...]:
+def applicable_kinds(apply_to: str, definition: Definition) -> tuple[str, ...]:
     """Return the kinds of objects that a policy can apply to: EXCHANGE and queue types."""
     kinds = [kind for kind in APPLY_TO.get(apply_to, ()) if _FOREIGN_KEYS[kind].isdisjoint(definition)]
     # Flow control must neither displace the policy that has a stream's retention, nor take that policy off the stream.
@@ -103,11 +103,11 @@ def list_kinds(apply_to: str, definition: Definition) -> tuple[str, ...]:
     return tuple(kind for kind in kinds if not (skips_streams and kind == arguments.STREAM))
 
 
-def combine(definition: Definition, operators: Definition) -> dict[str, Any]:
+def merge_with_operator_policy(definition: Definition, operators: Definition) -> dict[str, Any]:
     """Return the effective definition of a policy and an operator policy. A negative limit is no limit."""
     both = {key: (definition[key], operators[key]) for key in LIMIT_KEYS if key in definition and key in operators}
     combined = {**definition, **operators}
     if not (FLOW_KEYS.keys().isdisjoint(definition) or FLOW_KEYS.keys().isdisjoint(operators)):
-        stricter = write_flow_keys(choose_stricter(read_flow_keys(definition), read_flow_keys(operators)))
+        stricter = write_flow_keys(merge_stricter_limits(read_flow_keys(definition), read_flow_keys(operators)))
         combined = {key: value for key, value in combined.items() if key not in FLOW_KEYS} | stricter
     return combined | {key: max(pair) if min(pair) < 0 else min(pair) for key, pair in both.items()}

@@ -1,7 +1,7 @@
 """What a queue was declared with, and the one function that derives its options from that (V-6, ADR-0025).
 
 Options have the names of `queue_options`. Arguments and policy keys have RabbitMQ's. The table of precedence is in
-`_list_sources`.
+`_option_sources_by_precedence`.
 """
 
 from collections.abc import Callable, Mapping
@@ -14,7 +14,7 @@ from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.declared import arguments, policy_keys
 from sybline.state_machine.declared.binding_arguments import read_arguments
 from sybline.state_machine.declared.flow_keys import (
-    choose_stricter,
+    merge_stricter_limits,
     read_flow_keys,
 )
 from sybline.state_machine.declared.policy_keys import Definition as PolicyKeys
@@ -70,24 +70,24 @@ class QueueDefinition(Struct, frozen=True, kw_only=True, omit_defaults=True, for
     has_flow_arguments: bool = False
 
     @property
-    def table(self) -> dict[str, Any]:
+    def decoded_arguments(self) -> dict[str, Any]:
         """Return the queue's arguments, decoded."""
         return read_arguments(self.arguments)
 
     @property
-    def translated(self) -> Options:
+    def options_from_arguments(self) -> Options:
         """Translate the arguments to options."""
         options = translate(self.arguments, self.type)
-        return {**options, **read_flow_keys(self.table, "x-")} if self.has_flow_arguments else options
+        return {**options, **read_flow_keys(self.decoded_arguments, "x-")} if self.has_flow_arguments else options
 
     @property
-    def stated(self) -> dict[str, Any]:
+    def declared_options(self) -> dict[str, Any]:
         """Return the options that the declaration states, explicitly or as arguments."""
-        return {**self.translated, **dict(self.options)}
+        return {**self.options_from_arguments, **dict(self.options)}
 
     def with_defaults(self, defaults: Options) -> "QueueDefinition":
         """Return a copy that uses `defaults` for the limits that were not declared."""
-        stated = self.stated
+        stated = self.declared_options
         kept = ((name, value) for name, value in defaults.items() if name not in stated and value != BUILT_IN[name])
         return structs.replace(self, defaults=tuple(sorted(kept)))
 
@@ -100,11 +100,11 @@ class QueueDefinition(Struct, frozen=True, kw_only=True, omit_defaults=True, for
         defaults = tuple((name, value) for name, value in self.defaults if name not in options)
         dependent = {name: options.pop(name) for name in _DEPENDENT if name in options}
 
-        implied = {**BUILT_IN, **self.translated}
+        implied = {**BUILT_IN, **self.options_from_arguments}
         kept = [(name, value) for name, value in options.items() if value != implied[name]]
 
         # A dependent option is also stored if it has the built-in value, because a policy could replace that.
-        implied = _combine(structs.replace(self, options=tuple(kept), defaults=defaults), {})
+        implied = _merge_option_sources(structs.replace(self, options=tuple(kept), defaults=defaults), {})
         kept += [
             (name, value) for name, value in dependent.items() if value != implied[name] or value == BUILT_IN[name]
         ]
@@ -125,36 +125,36 @@ class QueueDefinition(Struct, frozen=True, kw_only=True, omit_defaults=True, for
 _Source: TypeAlias = Callable[[QueueDefinition, PolicyKeys, Options], Options]
 
 
-def _list_sources(queue_type: str) -> tuple[_Source, ...]:
+def _option_sources_by_precedence(queue_type: str) -> tuple[_Source, ...]:
     """Return the table of precedence. An option gets its value from the first source that has one, or from BUILT_IN."""
     if queue_type == arguments.STREAM:
-        return _policy_retention, _explicit_options, _arguments, _default_limits
+        return _policy_retention, _explicit_options, _argument_options, _default_limits
     return (
-        # Source              Options                       It has a value if
-        _lower_limits,        # lengths, attempts, TTLs     the policy has that limit; a lower stated one is kept
-        _stricter_flow_limits,       # pause, rate, unacked limits the queue or the policy has that limit; both are kept
-        _policy_target,       # dead-letter exchange, key   the policy has a part that the queue does not state
-        _rejecting_policy,    # overflow                    the policy's `reject-publish` meets the option `drop_oldest`
-        _explicit_options,    # any                         the user has set the option
-        _rabbitmq_overflow,   # overflow, excluded unacked  the queue or the policy states a length limit
-        _rabbitmq_strategy,   # unroutable dead letters     an argument or the policy gives the dead-letter exchange
-        _arguments,           # any                         the queue has the `x-` argument
-        _unlimited_lengths,   # lengths                     a default limit would drop messages under the policy
-        _default_limits,      # lengths, attempts           the queue got a default when it was created
+        # Source                     Options                       It has a value if
+        _lower_limits,               # lengths, attempts, TTLs     the policy has that limit; the lower one applies
+        _stricter_flow_limits,       # pause, rate, unacked limits the queue or policy has that limit; both are kept
+        _policy_dead_letter_target,  # dead-letter exchange, key   the policy has a part that the queue omits
+        _reject_publish_override,    # overflow                    a policy's `reject-publish` meets `drop_oldest`
+        _explicit_options,           # any                         the user has set the option
+        _rabbitmq_overflow,          # overflow, excluded unacked  the queue or the policy states a length limit
+        _dead_letter_strategy,       # unroutable dead letters     an argument or the policy gives the exchange
+        _argument_options,           # any                         the queue has the `x-` argument
+        _unlimited_lengths,          # lengths                     a default limit would drop under the policy
+        _default_limits,             # lengths, attempts           the queue got a default when it was created
     )  # fmt: skip
 
 
 def derive_options(definition: QueueDefinition, policy: PolicyKeys) -> dict[str, Any]:
     """Return all effective options of a queue, given the combined keys of its policies."""
-    options = _combine(definition, policy)
+    options = _merge_option_sources(definition, policy)
     if options["overflow"] == "reject" and (options["exclusive"] or options["auto_delete"]):
         options["overflow"] = "skip"  # One subscriber's full queue must not block publishes to the others (F-11).
     return options
 
 
-def _combine(definition: QueueDefinition, policy: PolicyKeys) -> dict[str, Any]:
+def _merge_option_sources(definition: QueueDefinition, policy: PolicyKeys) -> dict[str, Any]:
     found: Options = {}
-    for source in _list_sources(definition.type):
+    for source in _option_sources_by_precedence(definition.type):
         found = {**source(definition, policy, found), **found}
     return {**BUILT_IN, **found}
 
@@ -170,16 +170,16 @@ def translate(stored: bytes, queue_type: str) -> Options:
     """Translate stored arguments to options.
 
     Raises:
-        ValueError: one is invalid.
+        ValueError: an argument is invalid.
     """
-    return arguments.queue_options(arguments.with_type(read_arguments(stored), queue_type)).specified()
+    return arguments.queue_options(arguments.with_queue_type(read_arguments(stored), queue_type)).specified()
 
 
 # --- the sources, in the order of the table ---
 def _policy_retention(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
     """Read a policy's retention, which overrides the stream's as in RabbitMQ.
 
-    Release 0.4.0 may have stored an invalid age.
+    An invalid `max-age`, which release 0.4.0 may have stored, is ignored.
     """
     age_ms, body_bytes = arguments.parse_age_ms(policy.get(policy_keys.MAX_AGE)), policy.get("max-length-bytes")
     found = {"retention_ms": age_ms, "retention_bytes": None if body_bytes is None else max(1, body_bytes)}
@@ -189,7 +189,7 @@ def _policy_retention(definition: QueueDefinition, policy: PolicyKeys, above: Op
 def _lower_limits(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
     """For each limit in the policy, return the lower of it and the declared one. The built-in value means no limit."""
     of_policy = arguments.queue_options({f"x-{key}": policy.get(key) for key in policy_keys.LIMIT_KEYS})
-    stated = definition.stated
+    stated = definition.declared_options
     return {
         name: min({value, stated.get(name, value)} - {BUILT_IN[name]}, default=value)
         for name in _LIMITS
@@ -199,12 +199,12 @@ def _lower_limits(definition: QueueDefinition, policy: PolicyKeys, above: Option
 
 def _stricter_flow_limits(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
     of_policy = read_flow_keys(policy)
-    return of_policy and choose_stricter(definition.stated, of_policy)
+    return of_policy and merge_stricter_limits(definition.declared_options, of_policy)
 
 
-def _policy_target(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
+def _policy_dead_letter_target(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
     """Return the policy's dead-letter target, or only its routing key if the queue states only an exchange."""
-    exchange, key, has_empty_key = map(definition.stated.get, _TARGET)
+    exchange, key, has_empty_key = map(definition.declared_options.get, _TARGET)
     if definition.dead_letters or key:
         return {}
     if not exchange and "dead-letter-exchange" in policy:
@@ -216,7 +216,7 @@ def _policy_target(definition: QueueDefinition, policy: PolicyKeys, above: Optio
     return {}
 
 
-def _rejecting_policy(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
+def _reject_publish_override(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
     """Let a policy that rejects publishes override a typed queue's overflow, as it did in release 0.4.0."""
     is_conflict = policy.get("overflow") == "reject-publish" and ("overflow", "drop_oldest") in definition.options
     if is_conflict and _rabbitmq_overflow(definition, policy, above).get("overflow") == "skip":
@@ -230,10 +230,10 @@ def _explicit_options(definition: QueueDefinition, policy: PolicyKeys, above: Op
 
 def _rabbitmq_overflow(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
     """Derive the overflow options from `x-overflow`, else the policy, else RabbitMQ's default for the queue type."""
-    if not _has_length_limit({**definition.stated, **above}):
+    if not _has_length_limit({**definition.declared_options, **above}):
         return {}
     queue_type, of_policy = TYPES[definition.type], policy.get("overflow", "")
-    named = definition.table.get("x-overflow") or of_policy
+    named = definition.decoded_arguments.get("x-overflow") or of_policy
     if queue_type.prefers_rejecting_policy and of_policy == "reject-publish":
         named = of_policy
     if not named and _has_length_limit(dict(definition.defaults + definition.options)):
@@ -243,22 +243,22 @@ def _rabbitmq_overflow(definition: QueueDefinition, policy: PolicyKeys, above: O
     return {"overflow": queue_type.overflows[named], "limits_exclude_unacked": queue_type.limits_exclude_unacked}
 
 
-def _rabbitmq_strategy(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
+def _dead_letter_strategy(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
     """Derive `drop_unroutable_dead_letters` from `x-dead-letter-strategy`, else the policy, else the queue type."""
-    stated = definition.stated
+    stated = definition.declared_options
     if stated.get("dead_letter_exchange") or stated.get("dead_letter_routing_key"):
-        applies = definition.table.get("x-dead-letter-exchange") is not None
+        applies = definition.decoded_arguments.get("x-dead-letter-exchange") is not None
     else:
         applies = "dead-letter-exchange" in policy
     if definition.dead_letters or not applies:
         return {}
-    strategy = definition.table.get("x-dead-letter-strategy") or policy.get("dead-letter-strategy")
+    strategy = definition.decoded_arguments.get("x-dead-letter-strategy") or policy.get("dead-letter-strategy")
     drops = TYPES[definition.type].drops_unroutable_dead_letters and strategy != "at-least-once"
     return {"drop_unroutable_dead_letters": drops}
 
 
-def _arguments(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
-    return definition.translated
+def _argument_options(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
+    return definition.options_from_arguments
 
 
 def _unlimited_lengths(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:

@@ -15,7 +15,7 @@ from sybline.state_machine.declared.arguments import (
     STREAM,
     parse_age_ms,
     queue_options,
-    with_type,
+    with_queue_type,
 )
 from sybline.state_machine.declared.binding_arguments import DIGEST, write_json
 from sybline.state_machine.declared.flow_keys import (
@@ -27,7 +27,7 @@ from sybline.state_machine.declared.queue_definition import TYPES, QueueDefiniti
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QueueRequest:
-    """A user's request for a QueueDefinition. An option that equals its default here does not count as explicit."""
+    """A request to declare a queue. An option that equals its value in `defaults` does not count as explicit."""
 
     type: str = ""
     durable: bool = True
@@ -48,7 +48,7 @@ class QueueRequest:
             InvalidOption: the type or an argument is invalid.
         """
         try:
-            translated = queue_options(with_type(self.arguments, self.type))
+            translated = queue_options(with_queue_type(self.arguments, self.type))
             flow = read_flow_keys(self.arguments, "x-", is_stream=self.queue_type == STREAM)
         except ValueError as error:
             raise InvalidOption("arguments", str(error)) from error
@@ -70,11 +70,11 @@ class QueueRequest:
         """Return whether the request specifies `paused`. If not, an existing queue keeps its value (F-14)."""
         return self.options.paused is not None or self.arguments.get("x-paused") is not None
 
-    def define(self, cluster_defaults: QueueOptions) -> QueueDefinition:
+    def to_definition(self, cluster_defaults: QueueOptions) -> QueueDefinition:
         """Return the definition of a new queue.
 
         Raises:
-            InvalidOption: something is invalid, or options conflict.
+            InvalidOption: the type, an argument or an option is invalid, or options conflict.
         """
         self.read_arguments()
         check_stream(self.options.with_defaults(self.defaults), is_stream=self.queue_type == STREAM)
@@ -110,7 +110,7 @@ def _write_arguments(arguments: Mapping[str, Any]) -> bytes:
     return write_json(effective | {DIGEST: hashlib.sha256(encoded).hexdigest()})
 
 
-def show_definition(definition: QueueDefinition) -> dict[str, Any]:
+def definition_to_proto_fields(definition: QueueDefinition) -> dict[str, Any]:
     """Return the fields of the proto message QueueDefinition."""
     return {
         "type": definition.type,

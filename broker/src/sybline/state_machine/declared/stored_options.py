@@ -77,7 +77,7 @@ class QueueFeatures(Struct, frozen=True, kw_only=True, omit_defaults=True, forbi
         )
 
     @property
-    def may_miss_dead_letters(self) -> bool:
+    def skips_dead_letters_when_full(self) -> bool:
         """Return whether a dead letter skips this queue when it is full, provided another target accepts it."""
         return self.overflow == "skip" and (self.exclusive or self.auto_delete)
 

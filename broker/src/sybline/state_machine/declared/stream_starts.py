@@ -71,7 +71,7 @@ def read_consumer_arguments(arguments: Mapping[str, object]) -> ReadOptions:
     """Return the options in the arguments of an AMQP consumer.
 
     Raises:
-        ValueError: one is invalid. The text names it.
+        ValueError: an argument is invalid. The error message names the argument.
     """
     if "x-priority" in arguments:
         raise ValueError("invalid arg 'x-priority': streams do not support consumer priority")

@@ -49,9 +49,9 @@ class ExpiringTable(Generic[K, V]):
         """Return all rows, in order."""
         return expand(self.rows)
 
-    def capture(self, capture: Capture) -> bytes:
+    def add_to_checkpoint(self, capture: Capture) -> bytes:
         """Add all rows to a checkpoint, and return their page numbers."""
-        return self.rows.capture(capture)
+        return self.rows.add_to_checkpoint(capture)
 
     def load(self, pages: bytes, reader: PageReader) -> None:
         """Fill this empty table from checkpoint pages."""

@@ -1,6 +1,6 @@
 """Idempotency keys (P-8, D-7): a retried publish stores nothing, and a retried redrive moves no extra messages.
 
-A key belongs to a user in a virtual host; see `Accounts.scope_of`.
+A key belongs to a user in a virtual host; see `Accounts.dedup_namespace_of`.
 """
 
 from collections import Counter

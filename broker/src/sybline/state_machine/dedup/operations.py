@@ -47,7 +47,7 @@ class Operations(ExpiringTable[bytes, _Done]):
             self.rows.move_to_end(consumer)
         else:
             self.rows.put(consumer, {})
-        done = self.rows.changes(consumer)
+        done = self.rows.get_for_update(consumer)
         done.pop(operation, None)
         done[operation] = now_ms
         if len(done) > limits.RETRY_OPERATIONS_MAX:

@@ -89,19 +89,19 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
 
     def _put(self, name: bytes, row: ProducerRow) -> None:
         if name in self.rows:
-            self.rows.renew(name, row)
+            self.rows.replace_and_move_to_end(name, row)
             return
         if len(self.rows) >= limits.PRODUCERS_MAX:
             self.rows.remove(next(iter(self.rows)))
         self.rows.put(name, row, alone=True)
 
-    def advance(self, user: str, producer: bytes, after: int, sequence: int, now_ms: int) -> bool:
+    def try_advance_sequence(self, user: str, producer: bytes, after: int, sequence: int, now_ms: int) -> bool:
         """Advance a producer's sequence for a fully stored frame. Return False if it is unknown or out of order."""
         name = _producer_key(user, producer)
         row = self.rows.get(name)
         if row is None or not sequence > after == row.sequence:
             return False
-        self.rows.renew(name, ProducerRow(sequence, now_ms, row.refused))
+        self.rows.replace_and_move_to_end(name, ProducerRow(sequence, now_ms, row.refused))
         return True
 
     def forget_user(self, user: str) -> None:

@@ -43,15 +43,15 @@ class _ProcessReplies:
         self.replies: dict[int, AnyReply] = {}
         self.weight = 0
 
-    def keep(self, sequence: int, reply: AnyReply) -> None:
+    def cache_reply(self, sequence: int, reply: AnyReply) -> None:
         if sequence < self.floor:
             return  # the caller no longer waits
         self.replies[sequence] = reply
-        self.weight += _weight(reply)
+        self.weight += _cache_weight(reply)
         while self.weight > limits.REPLY_WEIGHT_MAX:
-            self._drop_smallest()
+            self._evict_lowest_sequence()
 
-    def raise_floor(self, floor: int) -> None:
+    def evict_below(self, floor: int) -> None:
         if floor - self.floor > len(self.replies):
             for sequence in [sequence for sequence in self.replies if sequence < floor]:
                 self._drop(sequence)
@@ -60,7 +60,7 @@ class _ProcessReplies:
                 self._drop(sequence)
         self.floor = max(self.floor, floor)
 
-    def _drop_smallest(self) -> None:
+    def _evict_lowest_sequence(self) -> None:
         if self.floor not in self.replies:
             self.floor = min(self.replies)
         self._drop(self.floor)
@@ -69,10 +69,10 @@ class _ProcessReplies:
     def _drop(self, sequence: int) -> None:
         reply = self.replies.pop(sequence, None)
         if reply is not None:
-            self.weight -= _weight(reply)
+            self.weight -= _cache_weight(reply)
 
 
-def _weight(reply: AnyReply) -> int:
+def _cache_weight(reply: AnyReply) -> int:
     replies = reply.replies if type(reply) is Replies else (reply,)
     weight = len(replies)
     for each in replies:
@@ -97,7 +97,7 @@ def _decode(page: bytes) -> Iterator[tuple[int, _ProcessReplies]]:
         known = _ProcessReplies(stored.floor)
         known.last_ms = stored.last_ms
         known.replies = dict(stored.replies)
-        known.weight = sum(map(_weight, known.replies.values()))
+        known.weight = sum(map(_cache_weight, known.replies.values()))
         yield stored.origin, known
 
 
@@ -118,7 +118,7 @@ class ReplyCache(ExpiringTable[int, _ProcessReplies]):
         known = self.rows.get(origin)
         return {} if known is None else dict(known.replies)
 
-    def repeated(self, meta: Meta) -> AnyReply | None:
+    def reply_if_duplicate(self, meta: Meta) -> AnyReply | None:
         """Return the reply to a duplicate command, or None if the command is new.
 
         If the sequence number is below `floor`, the cached reply was evicted, and the reply reports an unknown outcome.
@@ -133,15 +133,15 @@ class ReplyCache(ExpiringTable[int, _ProcessReplies]):
     def remember(self, meta: Meta, reply: AnyReply, now_ms: int) -> None:
         """Cache the reply to a command."""
         if (known := self.rows.get(meta.origin)) is not None:
-            self.rows.renew(meta.origin, known)
+            self.rows.replace_and_move_to_end(meta.origin, known)
         else:
             self.rows.put(meta.origin, known := _ProcessReplies(meta.answered_below))
             if len(self.rows) > limits.REQUEST_ORIGINS_MAX:
                 self.rows.remove(next(iter(self.rows)))
         if meta.answered_below > known.floor:
-            known.raise_floor(meta.answered_below)
+            known.evict_below(meta.answered_below)
         known.last_ms = now_ms
-        known.keep(meta.sequence, reply)
+        known.cache_reply(meta.sequence, reply)
 
     def dump(self, expand: Expand = expand_rows) -> object:
         """Dump the cache for comparison.
@@ -154,6 +154,6 @@ class ReplyCache(ExpiringTable[int, _ProcessReplies]):
         """Raise AssertionError if the table is inconsistent."""
         assert len(self.rows) <= limits.REQUEST_ORIGINS_MAX
         for known in self.rows.values():
-            assert known.weight == sum(map(_weight, known.replies.values()))
+            assert known.weight == sum(map(_cache_weight, known.replies.values()))
             assert known.weight <= limits.REPLY_WEIGHT_MAX
             assert all(sequence >= known.floor for sequence in known.replies)

@@ -88,7 +88,7 @@ class _Ranges:
                 return
         self._insert(start, end, now_ms)
 
-    def recent(self, start: int, end: int, now_ms: int) -> Iterator[tuple[int, int]]:
+    def recent_overlaps(self, start: int, end: int, now_ms: int) -> Iterator[tuple[int, int]]:
         """Yield the parts of [start, end) that are remembered, in order."""
         for other in self._overlapping_starts(start, end):
             other_end, time_ms = self.by_start[other]
@@ -111,8 +111,8 @@ class _Ranges:
         self.ids -= end - start
         return end
 
-    def trim(self, now_ms: int) -> None:
-        """Drop ranges that are outdated or above the bound, oldest first. It costs a sort, so it runs seldom."""
+    def evict_old_ranges(self, now_ms: int) -> None:
+        """Evict expired ranges and those above RETRY_IDS_MAX, oldest first. It evicts in bulk, as it needs a sort."""
         oldest_ms = now_ms - limits.RETRY_WINDOW_MS
         if self.ids <= _ids_max() and self._first_ms() >= oldest_ms - _GRAIN_MS:
             return
@@ -129,7 +129,7 @@ class _Ranges:
         return next(iter(self.by_start.values()))[1]
 
 
-def scope_of(queue_number: int, outcome: Outcome) -> int:
+def outcome_key_prefix(queue_number: int, outcome: Outcome) -> int:
     """Return the key prefix for this outcome in this queue."""
     return queue_number << _SETTLEMENT_BITS | outcome
 
@@ -155,20 +155,20 @@ class RecentOutcomes(ExpiringTable[bytes, _Ranges]):
         """Record an outcome for ranges of (first position, count)."""
         if consumer not in self.rows:
             self.rows.put(consumer, _Ranges())
-        ranges = self.rows.changes(consumer)
+        ranges = self.rows.get_for_update(consumer)
         for position, count in messages:
             start = scope << _POSITION_BITS | position
             ranges.remember(start, start + count, now_ms)
-        ranges.trim(now_ms)
+        ranges.evict_old_ranges(now_ms)
         self.rows.move_to_end(consumer, alone=len(ranges.starts) > _RANGES_PER_PAGE)
 
-    def cut(self, consumer: bytes, scope: int, position: int, count: int, now_ms: int) -> Iterator[OutcomeRange]:
+    def split_off(self, consumer: bytes, scope: int, position: int, count: int, now_ms: int) -> Iterator[OutcomeRange]:
         """Split a range into the parts that recently got this outcome from the session, and the others."""
         ranges = self.rows.get(consumer)
         at, end = position, position + count
         if ranges is not None:
             start = scope << _POSITION_BITS | position
-            for known, known_end in ranges.recent(start, start + count, now_ms):
+            for known, known_end in ranges.recent_overlaps(start, start + count, now_ms):
                 known, known_end = known & _POSITION_MASK, known_end & _POSITION_MASK
                 if at < known:
                     yield OutcomeRange(at, known - at, recent=False)

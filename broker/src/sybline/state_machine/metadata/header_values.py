@@ -31,19 +31,19 @@ def is_amqp_header_set(stored: bytes) -> bool:
     return stored[:1] in (AMQP_MARK, COPIES_MARK)
 
 
-def has_copies(stored: bytes) -> bool:
+def has_cc_keys(stored: bytes) -> bool:
     """Return whether a stored header set has CC or BCC routing keys."""
     return stored[:1] == COPIES_MARK
 
 
 def without_cc_routing(stored: bytes) -> bytes:
     """Return the header set with CC and BCC turned into ordinary headers that do not affect routing."""
-    return AMQP_MARK + stored[1:] if has_copies(stored) else stored
+    return AMQP_MARK + stored[1:] if has_cc_keys(stored) else stored
 
 
 def read_cc_keys(stored: bytes) -> list[str]:
     """Return the routing keys in CC and BCC."""
-    return list_cc_keys(read_values(stored).headers) if has_copies(stored) else []
+    return list_cc_keys(read_values(stored).headers) if has_cc_keys(stored) else []
 
 
 def list_cc_keys(headers: Mapping[str, Any]) -> list[str]:
@@ -74,7 +74,7 @@ def read_values(stored: bytes) -> HeaderValues:
 
 
 def _read_fields(message: bytes) -> Iterator[tuple[int, bytes]]:
-    """Yield the length-delimited fields of a protobuf message. The state machine must not depend on the library."""
+    """Yield the length-delimited fields of a protobuf message, without depending on the protobuf library."""
     at = 0
     while at < len(message):
         tag, at = _read_varint(message, at)

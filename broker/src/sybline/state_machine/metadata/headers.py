@@ -59,7 +59,7 @@ class HeaderRows:
         self._firsts = column_from_bytes(NUMBERS, columns.firsts)
         self._numbers = column_from_bytes(NUMBERS, columns.numbers)
 
-    def of(self, number: int, messages: int) -> Iterator[tuple[int, bytes]]:
+    def header_runs(self, number: int, messages: int) -> Iterator[tuple[int, bytes]]:
         """Yield (message count, header set) pairs for the messages from `number` on."""
         if not self._sets:
             yield messages, b""

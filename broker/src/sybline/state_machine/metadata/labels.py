@@ -78,7 +78,7 @@ class LabelRows:
     def __len__(self) -> int:
         return len(self._labels)
 
-    def of(self, number: int, size_bytes: int) -> Label | None:
+    def label_of(self, number: int, size_bytes: int) -> Label | None:
         """Return the label of a message that has this size in the entry, or None if compaction has removed it."""
         if not (size_bytes or self.has_empty):
             return None

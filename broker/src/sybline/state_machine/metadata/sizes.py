@@ -36,11 +36,11 @@ def average_size(size_bytes: int) -> int:
     return size_bytes & (OWN_SIZES - 1)
 
 
-def join_sizes(runs: Iterable[tuple[int, int]]) -> "Iterator[tuple[int, int, array[int] | None]]":
+def merge_size_runs(runs: Iterable[tuple[int, int]]) -> "Iterator[tuple[int, int, array[int] | None]]":
     """Merge consecutive (count, size) runs, and yield (count, size field, per-message sizes or None) for each result.
 
     One run is far cheaper to lease and ack than one for each message. But memory is reserved by the average size of a
-    run, so large bodies stay apart. So do empty ones, which readers would take for removed messages.
+    run, so large bodies keep their own runs. So do empty bodies, which readers would mistake for removed messages.
     """
     equal: list[tuple[int, int]] = []
     for run in runs:
@@ -67,7 +67,7 @@ class _Chunk(Paged):
         self.left = array(NUMBERS)  # How many messages of each run are in the queue. It is not checkpointed.
 
     def append(self, key: int, sizes: "array[int]") -> None:
-        self.changes()
+        self.mark_dirty()
         self.keys.append(key)
         self.columns.append(sizes)
         self.left.append(len(sizes))
@@ -104,14 +104,14 @@ class PerMessageSizes:
         assert sizes or not messages, "the message has a size here"
         return chunk, at, sizes
 
-    def of(self, key: int, messages: int) -> "array[int]":
+    def sizes_of(self, key: int, messages: int) -> "array[int]":
         """Return the sizes of messages with consecutive keys."""
         found = self._find(key, messages)[2]
         while len(found) < messages:
             found += self._find(key + len(found), messages - len(found))[2]
         return found
 
-    def leave(self, key: int, messages: int) -> int:
+    def remove_messages(self, key: int, messages: int) -> int:
         """Remove messages and return their bytes. A run's column is dropped with its last message."""
         end, body_bytes = key + messages, 0
         while key < end:
@@ -123,7 +123,7 @@ class PerMessageSizes:
         return body_bytes
 
     def _drop(self, chunk: _Chunk, at: int) -> None:
-        chunk.changes()
+        chunk.mark_dirty()
         if len(chunk.keys) == 1:
             number = bisect_right(self._firsts, chunk.keys[0]) - 1
             del self._chunks[number], self._firsts[number]
@@ -145,7 +145,7 @@ class PerMessageSizes:
             while 0 in chunk.left:
                 self._drop(chunk, chunk.left.index(0))
 
-    def capture(self, capture: Capture) -> bytes:
+    def add_to_checkpoint(self, capture: Capture) -> bytes:
         """Add all columns to a checkpoint, and return their page numbers."""
         return column_bytes(array(PAGE_NUMBERS, map(capture.include, self._chunks)))
 
@@ -155,12 +155,12 @@ class PerMessageSizes:
             chunk = _Chunk()
             for key, sizes in _decoder.decode(reader.read(number)):
                 chunk.append(key, column_from_bytes(NUMBERS, sizes))
-            reader.adopt(chunk, number)
+            reader.record_source_page(chunk, number)
             self._chunks.append(chunk)
             self._firsts.append(chunk.keys[0])
 
-    def window(self, turn: int) -> list[Part]:
-        """Return one window of rows for the state digest; see `LongList`."""
+    def digest_rows(self, turn: int) -> list[Part]:
+        """Return the rows to hash in round `turn` of the state comparison between replicas."""
         return select_window(self._chunks, (len(each.keys) for each in self._chunks), _Chunk.row, turn, are_large=True)
 
     def dump(self) -> list[tuple[int, bytes, int]]:

@@ -96,7 +96,7 @@ def decide_delete_owned_queue(state: State, meta: Meta, command: DeleteOwnedQueu
 # --- users ---
 def decide_apply_user(state: State, meta: Meta, command: ApplyUser) -> Decision:
     """Decide ApplyUser, which creates or updates a user with this owner, roles and password (M-3, M-4)."""
-    rejected = _check_apply(state, command) or _check_roles(state, command)
+    rejected = _check_apply_user(state, command) or _check_roles(state, command)
     rejected = rejected or identity_login.check_identities_unbound(state, command.username, command.identities)
     if rejected is not None:
         return rejected
@@ -108,7 +108,7 @@ def decide_apply_user(state: State, meta: Meta, command: ApplyUser) -> Decision:
         if user is None:
             assert command.password is not None
             user = state.accounts.add_user(command.username, command.password, meta.index, state.version)
-            state.outside.cut(user.name, state.now_ms)  # An earlier user of this name may have external sessions.
+            state.outside.split_off(user.name, state.now_ms)  # An earlier user of this name may have external sessions.
         if command.password is not None and state.ownership.is_disabled_by_restore(user.name):
             _set_password(state, meta, user, structs.replace(command, grace_ms=0))
             _enable_restored_user(state, user)
@@ -116,14 +116,14 @@ def decide_apply_user(state: State, meta: Meta, command: ApplyUser) -> Decision:
             _set_password(state, meta, user, command)
         _set_roles(state, user, own, command.roles, command.caller.vhost)
         if command.password is not None:
-            identity_login.bind(state, user, command.identities)
-        identity_login.end_if_disabled(state, user)
+            identity_login.bind_identities(state, user, command.identities)
+        identity_login.end_identity_sessions_if_disabled(state, user)
         return Done()
 
     return change
 
 
-def _check_apply(state: State, command: ApplyUser) -> Rejected | None:
+def _check_apply_user(state: State, command: ApplyUser) -> Rejected | None:
     for action in APPLY_USER_NEEDS:
         rejected = authorise(state, command.caller, action, ())
         if rejected is not None:
@@ -194,9 +194,9 @@ def _set_password(state: State, meta: Meta, user: User, command: ApplyUser) -> N
 def _enable_restored_user(state: State, user: User) -> None:
     """Enable a restored user, and end the sessions that were opened with the password of the backup (M-6)."""
     state.ownership.clear_disabled_by_restore(user.name)
-    login.end_all(state, user.name)
+    login.end_user_sessions(state, user.name)
     if roles.DENY in user.roles:
-        state.accounts.unassign(user, user.roles[roles.DENY], DEFAULT_VHOST, state.version)
+        state.accounts.unassign_role(user, user.roles[roles.DENY], DEFAULT_VHOST, state.version)
 
 
 def _set_roles(state: State, user: User, own: Role, others: tuple[str, ...], vhost: int) -> None:
@@ -209,12 +209,12 @@ def _set_roles(state: State, user: User, own: Role, others: tuple[str, ...], vho
     wanted = (own.name, *others)
     for role in list(user.roles_in(vhost).values()):
         if role.name not in wanted and role.name != roles.DENY:
-            state.accounts.unassign(user, role, vhost, state.version)
+            state.accounts.unassign_role(user, role, vhost, state.version)
     for name in wanted:
         if name not in user.roles_in(vhost):
             found = state.accounts.role(name)
             assert found is not None
-            state.accounts.assign(user, found, vhost)
+            state.accounts.assign_role(user, found, vhost)
 
 
 def decide_release_user(state: State, meta: Meta, command: ReleaseUser) -> Decision:

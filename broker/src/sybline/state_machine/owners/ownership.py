@@ -10,7 +10,7 @@ from msgspec import msgpack, structs
 from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
 from sybline.state_machine.checkpoints.rows import Expand, expand_rows
 from sybline.state_machine.commands import Owner, PasswordHash
-from sybline.state_machine.versions import Stored, trimmed
+from sybline.state_machine.versions import Stored, without_trailing_defaults
 from sybline.state_machine.vhosts.names import QueueKey
 
 _ROWS_PER_PAGE: Final = 64
@@ -35,7 +35,7 @@ _pages_decoder = msgpack.Decoder(tuple[bytes, bytes])
 
 
 def _encode(rows: dict[QueueKey, Owner] | dict[str, OwnedUser]) -> bytes:
-    return msgpack.encode([(name, trimmed(row)) for name, row in rows.items()])
+    return msgpack.encode([(name, without_trailing_defaults(row)) for name, row in rows.items()])
 
 
 class Ownership:
@@ -70,11 +70,11 @@ class Ownership:
         """Return the contents in a canonical form, for comparing states."""
         return msgpack.encode((expand(self.queues), expand(self.users)))
 
-    def capture(self, capture: Capture) -> bytes:
+    def add_to_checkpoint(self, capture: Capture) -> bytes:
         """Add the tables to a checkpoint and return their page references, or b"" if nothing has an owner."""
         if not len(self.queues) and not len(self.users):
             return b""
-        return msgpack.encode((self.queues.capture(capture), self.users.capture(capture)))
+        return msgpack.encode((self.queues.add_to_checkpoint(capture), self.users.add_to_checkpoint(capture)))
 
     def load(self, pages: bytes, reader: PageReader) -> None:
         """Fill these empty tables from checkpoint pages."""

@@ -41,10 +41,10 @@ class SearchCost(NamedTuple):
 
 
 def compile_pattern(expression: str, weight_max: int = WEIGHT_MAX) -> NamePattern:
-    """Validate an expression. The result holds only its text, so any number of them fit into memory.
+    """Validate a regex and return its matcher. The compiled program is kept only in a bounded cache.
 
     Raises:
-        ValueError: it is malformed, not supported or too complex. The text says why.
+        ValueError: the regex is malformed, not supported or too complex.
     """
     weight = _programs[expression].weight
     _check_weight(weight, weight_max)
@@ -74,7 +74,7 @@ class _Subject:
         self.everywhere = (2 << len(text)) - 1
         self.known: dict[object, int] = {}  # The positions that were found for a table, a lookaround or a loop.
 
-    def before(self, table: bytes) -> int:
+    def positions_matching(self, table: bytes) -> int:
         """Return a bit mask of the positions whose next byte is in the character class `table`."""
         if (found := self.known.get(table)) is None:
             found = self.known[table] = int(self.text.translate(table)[::-1] or b"0", 2)
@@ -103,7 +103,7 @@ class _Programs(dict[str, _Program]):
             self.clear()
             self._weight = 0
         self._weight += weight
-        program = self[expression] = _Program(_build(tree, is_forward=True), weight)
+        program = self[expression] = _Program(_compile_node(tree, is_forward=True), weight)
         return program
 
 
@@ -131,87 +131,89 @@ def _estimate_cost(node: Node) -> tuple[int, int]:
 
 
 # --- steps ---
-def _build(node: Node, *, is_forward: bool) -> _Step:
+def _compile_node(node: Node, *, is_forward: bool) -> _Step:
     """Compile a node to a step. A backward step maps end positions to start positions, for lookaheads."""
     match node:
         case Byte(members):
-            return partial(_next_byte if is_forward else _previous_byte, _to_table(members))
+            return partial(_next_byte if is_forward else _previous_byte, _translation_table(members))
         case Anchor(kind):
             return _ANCHORS[kind]
         case Lookaround(body, is_ahead, is_negated):
-            return partial(_look_around, _build(body, is_forward=not is_ahead), is_negated)
+            return partial(_look_around, _compile_node(body, is_forward=not is_ahead), is_negated)
         case Repeat():
-            return _join(_match_sequence, list(_build_repeat(node, is_forward=is_forward)))
+            return _combine_steps(_match_sequence, list(_build_repeat(node, is_forward=is_forward)))
         case Group(branches):
             sequences = (_build_sequence(each, is_forward=is_forward) for each in branches)
-            return _join(_match_alternatives, [_join(_match_sequence, list(each)) for each in sequences])
+            return _combine_steps(
+                _match_alternatives, [_combine_steps(_match_sequence, list(each)) for each in sequences]
+            )
 
 
-def _join(combine: Callable[[Sequence[_Step], int, _Subject], int], steps: Sequence[_Step]) -> _Step:
+def _combine_steps(combine: Callable[[Sequence[_Step], int, _Subject], int], steps: Sequence[_Step]) -> _Step:
     return steps[0] if len(steps) == 1 else partial(combine, steps)
 
 
 def _build_sequence(nodes: Sequence[Node], *, is_forward: bool) -> Iterator[_Step]:
     if not is_forward:
-        yield from (_build(each, is_forward=False) for each in reversed(nodes))
+        yield from (_compile_node(each, is_forward=False) for each in reversed(nodes))
         return
-    for is_text, run in groupby(nodes, lambda each: bool(_to_text(each))):
+    for is_text, run in groupby(nodes, lambda each: bool(_literal_byte(each))):
         if is_text:
-            yield partial(_next_text, b"".join(map(_to_text, run)))
+            yield partial(_match_literal, b"".join(map(_literal_byte, run)))
         else:
-            yield from (_build(each, is_forward=True) for each in run)
+            yield from (_compile_node(each, is_forward=True) for each in run)
 
 
 def _build_repeat(node: Repeat, *, is_forward: bool) -> Iterator[_Step]:
     """Compile a quantifier. Each repetition gets its own steps, because a loop remembers visited positions."""
-    build = partial(_build, node.body, is_forward=is_forward)
+    build = partial(_compile_node, node.body, is_forward=is_forward)
     if isinstance(node.body, Byte):  # It remembers nothing, and thousands of repetitions would be slow to build.
         build = partial(next, repeat(build()))
     yield from (build() for _ in range(node.least))
     if node.most is not None:
-        yield partial(_match_any_prefix, [build() for _ in range(node.most - node.least)])
+        yield partial(_match_optional_repeats, [build() for _ in range(node.most - node.least)])
     elif isinstance(node.body, Byte):
-        yield partial(_next_bytes if is_forward else _previous_bytes, _to_table(node.body.members))
+        yield partial(_next_bytes if is_forward else _previous_bytes, _translation_table(node.body.members))
     else:
-        yield partial(_loop, build(), object())
+        yield partial(_match_unbounded_repeat, build(), object())
 
 
-def _to_text(node: Node) -> bytes:
+def _literal_byte(node: Node) -> bytes:
     return bytes([node.members.bit_length() - 1]) if isinstance(node, Byte) and node.members.bit_count() == 1 else b""
 
 
 @lru_cache(maxsize=1_024)
-def _to_table(members: int) -> bytes:
+def _translation_table(members: int) -> bytes:
     """Return the table that translates the bytes of a set to `1`, and all others to `0`."""
     return f"{members:0256b}"[::-1].encode()
 
 
 def _next_byte(table: bytes, at: int, subject: _Subject) -> int:
-    return (at & subject.before(table)) << 1
+    return (at & subject.positions_matching(table)) << 1
 
 
 def _previous_byte(table: bytes, at: int, subject: _Subject) -> int:
-    return at >> 1 & subject.before(table)
+    return at >> 1 & subject.positions_matching(table)
 
 
-def _next_text(text: bytes, at: int, subject: _Subject) -> int:
+def _match_literal(text: bytes, at: int, subject: _Subject) -> int:
     if at.bit_count() == 1:
         return at << len(text) if subject.text.startswith(text, at.bit_length() - 1) else 0
     if text not in subject.text:
         return 0
     for value in text:
-        at = _next_byte(_to_table(1 << value), at, subject)
+        at = _next_byte(_translation_table(1 << value), at, subject)
     return at
 
 
 def _next_bytes(table: bytes, at: int, subject: _Subject) -> int:
     """Advance over runs of matching bytes. An addition's carry propagates from each position to the end of its run."""
-    matching = subject.before(table)
+    matching = subject.positions_matching(table)
     return at | ((at & matching) + matching) ^ matching
 
 
 def _previous_bytes(table: bytes, at: int, subject: _Subject) -> int:
-    runs, length = subject.before(table), 1
+    runs, length = subject.positions_matching(table), 1
     while runs:
         at |= at >> length & runs
         runs &= runs >> length
@@ -226,7 +228,7 @@ def _match_sequence(steps: Sequence[_Step], at: int, subject: _Subject) -> int:
     return at
 
 
-def _match_any_prefix(steps: Sequence[_Step], at: int, subject: _Subject) -> int:
+def _match_optional_repeats(steps: Sequence[_Step], at: int, subject: _Subject) -> int:
     reached = at
     for step in steps:
         if not (at := step(at, subject)):
@@ -242,7 +244,7 @@ def _match_alternatives(steps: Sequence[_Step], at: int, subject: _Subject) -> i
     return reached
 
 
-def _loop(body: _Step, identity: object, at: int, subject: _Subject) -> int:
+def _match_unbounded_repeat(body: _Step, identity: object, at: int, subject: _Subject) -> int:
     """Match a repeated group. Only newly reached positions are returned, to bound the cost of nested loops."""
     reached = before = subject.known.get(identity, 0)
     while at := at & ~reached:
@@ -258,8 +260,8 @@ def _look_around(body: _Step, is_negated: bool, at: int, subject: _Subject) -> i
     return at & ~found if is_negated else at & found
 
 
-def _find_boundaries(subject: _Subject) -> int:
-    words = subject.before(_to_table(WORD))
+def _find_word_boundaries(subject: _Subject) -> int:
+    words = subject.positions_matching(_translation_table(WORD))
     return words ^ words << 1
 
 
@@ -272,6 +274,6 @@ _ANCHORS: Final[dict[str, _Step]] = {
     "start": lambda at, _: at & 1,
     "end": lambda at, subject: at & 1 << len(subject.text),
     "last_line_end": _at_last_line_end,
-    "boundary": lambda at, subject: at & _find_boundaries(subject),
-    "no_boundary": lambda at, subject: at & ~_find_boundaries(subject),
+    "boundary": lambda at, subject: at & _find_word_boundaries(subject),
+    "no_boundary": lambda at, subject: at & ~_find_word_boundaries(subject),
 }

@@ -1,6 +1,6 @@
 """Parses a regular expression as RabbitMQ does: as PCRE on bytes, with Erlang's Latin-1 character tables.
 
-An expression either means what it means there, or is rejected. Members replay what this accepts, so any change of it
+A regex either has the same meaning as in RabbitMQ, or is rejected. Accepted ones are replayed, so any syntax change
 needs a new state version.
 """
 
@@ -112,7 +112,7 @@ def parse(expression: str) -> Group:
     """Return the tree of an expression.
 
     Raises:
-        ValueError: it is malformed or not supported. The text says why, without quoting all of it.
+        ValueError: the regex is malformed or not supported.
     """
     return _Parser(expression).read_group(0, frozenset())
 
@@ -122,7 +122,7 @@ class _Parser:
         self._text = expression.encode().decode("latin-1")  # One character for each byte.
         self._at = 0
 
-    def _take(self, token: re.Pattern[str]) -> re.Match[str] | None:
+    def _consume_token(self, token: re.Pattern[str]) -> re.Match[str] | None:
         if found := token.match(self._text, self._at):
             self._at = found.end()
         return found
@@ -140,15 +140,15 @@ class _Parser:
         while not (is_closed := self._skip(")")) and self._at < len(self._text):
             if self._skip("|"):
                 branches.append([])
-            elif found := self._take(_FLAGS):
+            elif found := self._consume_token(_FLAGS):
                 changed = flags.union(found[1]).difference(found[2] or "")
                 if found[3] == ")":
                     flags = changed
                 else:
                     branches[-1].append(self._quantify(self.read_group(depth + 1, changed)))
-            elif found := self._take(_ANCHOR):
+            elif found := self._consume_token(_ANCHOR):
                 branches[-1].append(_ANCHORS[found[0]])
-            elif found := self._take(_PLAIN) or self._take(_QUOTED):
+            elif found := self._consume_token(_PLAIN) or self._consume_token(_QUOTED):
                 *first, last = (Byte(_fold_case(1 << ord(each), flags)) for each in found[found.lastindex or 0])
                 branches[-1] += *first, self._quantify(last)
             else:
@@ -158,19 +158,19 @@ class _Parser:
         return Group(tuple(map(tuple, branches)))
 
     def _read_atom(self, depth: int, flags: frozenset[str]) -> Node:
-        if found := self._take(_LOOKAROUND):
+        if found := self._consume_token(_LOOKAROUND):
             return Lookaround(self.read_group(depth + 1, flags), not found[1], found[2] == "!")
-        if self._take(_CAPTURE):
+        if self._consume_token(_CAPTURE):
             return self.read_group(depth + 1, flags)
         if self._skip("("):
             raise ValueError(
                 "atomic groups, conditions, recursion, comments and flags other than i and s are not supported"
             )
-        if self._take(_QUANTIFIER):
+        if self._consume_token(_QUANTIFIER):
             raise ValueError("it is malformed: a quantifier has nothing to repeat; `.*` matches any name")
-        if self._take(_AMBIGUOUS_COUNT):
+        if self._consume_token(_AMBIGUOUS_COUNT):
             raise ValueError("this quantifier syntax is not supported; write {2}, {2,} or {0,2}")
-        if self._take(_POSIX_CLASS):
+        if self._consume_token(_POSIX_CLASS):
             raise ValueError("it is malformed: a POSIX class must be inside brackets, as in [[:digit:]]")
         if self._skip("."):
             return Byte(_ALL if "s" in flags else _ALL ^ _NEWLINE)
@@ -178,7 +178,7 @@ class _Parser:
 
     def _quantify(self, body: Node) -> Node:
         """Apply the quantifier that follows, if any. A lazy one matches the same names as a greedy one."""
-        if not (found := self._take(_QUANTIFIER)):
+        if not (found := self._consume_token(_QUANTIFIER)):
             return body
         short, first, last, mode = found.groups()
         least, most = _SHORT_COUNTS.get(short) or (int(first), None if last == "" else int(last or first))
@@ -193,7 +193,7 @@ class _Parser:
 
     def _read_character(self) -> int:
         """Read a character or an escape, and return the set that it stands for."""
-        if not (found := self._take(_CHARACTER)):
+        if not (found := self._consume_token(_CHARACTER)):
             raise ValueError("it is malformed: it ends inside an escape or a character class")
         hexadecimal, letter, escaped, plain = found.groups()
         if letter is None:
@@ -206,7 +206,7 @@ class _Parser:
         is_negated, members = self._skip("^"), 0
         while not (members and self._skip("]")):  # A leading `]` is a member.
             item = self._read_class_item(flags)
-            if item.bit_count() == 1 and self._take(_RANGE_DASH):
+            if item.bit_count() == 1 and self._consume_token(_RANGE_DASH):
                 last = self._read_class_item(flags)
                 if last.bit_count() > 1 or last < item:
                     raise ValueError("it is malformed: a range in a character class is out of order")
@@ -215,7 +215,7 @@ class _Parser:
         return _ALL ^ members if is_negated else members
 
     def _read_class_item(self, flags: frozenset[str]) -> int:
-        if not (found := self._take(_POSIX_CLASS)):
+        if not (found := self._consume_token(_POSIX_CLASS)):
             return self._read_character()
         mark, negation, name = found.groups()
         if mark != ":" or name not in _POSIX_CLASSES:

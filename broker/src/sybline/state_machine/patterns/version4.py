@@ -32,7 +32,7 @@ def compile_pattern(expression: str) -> NamePattern:
     """Compile a pattern to a match function. A lookahead is supported only directly after a leading `^`.
 
     Raises:
-        ValueError: the expression is malformed or not supported. The text says why, without quoting it.
+        ValueError: the regex is malformed or not supported.
     """
     ignores_case = expression.startswith("(?i)")
     expression = expression.removeprefix("(?i)")
@@ -53,7 +53,7 @@ def _split_lookaheads(atoms: list[str]) -> list[tuple[list[str], bool]]:
     """Split leading lookaheads into separate patterns, and return (atoms, must match) pairs."""
     parts: list[tuple[list[str], bool]] = []
     while atoms[:1] == ["^"] and atoms[1:] and atoms[1] in _LOOKAHEADS:
-        depths = _find_depths(atoms)
+        depths = _nesting_depths(atoms)
         if any(atom == "|" and depth == 0 for atom, depth in zip(atoms, depths, strict=True)):
             raise ValueError("a lookahead must apply to the whole expression; put the alternatives into a group")
         if 0 not in depths[1:]:
@@ -64,7 +64,7 @@ def _split_lookaheads(atoms: list[str]) -> list[tuple[list[str], bool]]:
     return [*parts, (atoms, True)]
 
 
-def _find_depths(atoms: list[str]) -> list[int]:
+def _nesting_depths(atoms: list[str]) -> list[int]:
     """Return the number of groups and character classes that are open after each atom."""
     depths, groups, classes = [], 0, 0
     for atom in atoms:
@@ -89,8 +89,8 @@ def _compile(atoms: list[str], *, ignores_case: bool) -> Callable[[str], bool]:
 def _count_repetitions(atoms: list[str]) -> int:
     repetitions = 0
     for before, atom in zip(["", *atoms], atoms, strict=False):
-        if _is_count(atom):
-            if before in (")", "*", "+", "?") or _is_count(before):
+        if _is_counted_quantifier(atom):
+            if before in (")", "*", "+", "?") or _is_counted_quantifier(before):
                 raise ValueError("a {n,m} quantifier can repeat only one character or class")
             repetitions += max(map(int, filter(None, atom[1:-1].split(","))))
     if repetitions > _REPETITIONS_MAX:
@@ -98,7 +98,7 @@ def _count_repetitions(atoms: list[str]) -> int:
     return repetitions
 
 
-def _is_count(atom: str) -> bool:
+def _is_counted_quantifier(atom: str) -> bool:
     return atom.startswith("{") and atom.endswith("}")
 
 

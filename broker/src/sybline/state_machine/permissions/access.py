@@ -36,7 +36,7 @@ def decide(state: State, identity: Caller | tuple[User | None, Vhost], operation
         name, number = split_principal(identity.principal)
         if number not in state.vhosts or (vhost := state.vhosts[number]).is_deleted:
             return _VHOST_NOT_FOUND
-        user = state.accounts.acting_user(name) if has_session(state, identity, name) else None
+        user = state.accounts.stored_or_token_user(name) if has_session(state, identity, name) else None
     else:
         user, vhost = identity
     if user is None:
@@ -47,7 +47,7 @@ def decide(state: State, identity: Caller | tuple[User | None, Vhost], operation
 
 
 def authorise(state: State, caller: Caller, action: Action, names: Sequence[str]) -> Verdict:
-    """Check the permission for a plain action."""
+    """Return None if the caller may perform `action` on the named resources, else the rejection."""
     return decide(state, caller, PerformAction(action, names))
 
 
@@ -67,13 +67,13 @@ def has_session(state: State, caller: Caller, user: str) -> bool:
     """
     # `is_external`, without a call per message.
     if len(caller.consumer) == EXTERNAL_BYTES and state.version >= versions.EXTERNAL_SESSIONS:
-        return state.accounts.user(user) is not None and not state.outside.has_ended(caller)
+        return state.accounts.user(user) is not None and not state.outside.is_revoked(caller)
     session = state.sessions.get(caller.consumer)
     return session is not None and session.user == user and session.live_until_ms > state.now_ms
 
 
 # --- access lists of queues ---
-def list_entries(entries: frozenset[str] | None) -> tuple[str, ...]:
+def access_list_entries(entries: frozenset[str] | None) -> tuple[str, ...]:
     """Return an access list's producers or consumers, sorted and in the form that SetQueueAccess accepts."""
     return () if entries is None else tuple(sorted(entries)) or (NOBODY,)
 
@@ -81,7 +81,7 @@ def list_entries(entries: frozenset[str] | None) -> tuple[str, ...]:
 def remove_from_access_lists(state: State, entry: str) -> None:
     """Remove a deleted user or role from all access lists, so that a new one of that name inherits nothing (U-3)."""
     for queue in [q for q in state.queues.values() if entry in (q.producers or ()) or entry in (q.consumers or ())]:
-        queue.changes()
+        queue.mark_dirty()
         if queue.producers is not None:
             queue.producers -= {entry}
         if queue.consumers is not None:

@@ -1,4 +1,4 @@
-"""Permission checks for plain actions, publishing and consuming, including the reply queue exemption (F-12)."""
+"""Permission checks for role actions, publishing and consuming, including the reply queue exemption (F-12)."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -11,7 +11,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.accounts.expressions import matches, permissions_to_publish, required_permissions
 from sybline.state_machine.metadata.header_values import read_cc_keys
 from sybline.state_machine.permissions.actions import ANY, KEY_ACTIONS, Action
-from sybline.state_machine.permissions.subject import Subject, Verdict, destination_entity, forbidden
+from sybline.state_machine.permissions.subject import Subject, Verdict, destination_resource_name, forbidden
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.vhosts.names import account_of
@@ -85,7 +85,7 @@ class Publish(Struct, gc=False):
         return None
 
     def _check_key(self, who: Subject, key: str) -> Verdict:
-        action, exchange, entity = self.action, self.exchange, destination_entity(self.exchange, key)
+        action, exchange, entity = self.action, self.exchange, destination_resource_name(self.exchange, key)
         # A queue's name needs the permission on one of its keys, so it gets around no deny (R-9). A dead-letter queue
         # without keys is guarded like its owner, to which a redrive would move the message.
         guard = who.vhost.queues.get(key) if exchange == BY_QUEUE_NAME else None
@@ -107,7 +107,7 @@ class Publish(Struct, gc=False):
 
 
 class DeclareReplyQueue(Struct):
-    """Declare a reply queue. Any user who may send requests can do so, without a permission for its name."""
+    """The permission check for declaring a reply queue. A user who may publish needs no permission for its name."""
 
     name: str
 

@@ -18,7 +18,7 @@ from sybline.state_machine.permissions.actions import (
     POLICYMAKER,
     Action,
 )
-from sybline.state_machine.permissions.subject import Subject, Verdict, destination_entity, forbidden
+from sybline.state_machine.permissions.subject import Subject, Verdict, destination_resource_name, forbidden
 from sybline.state_machine.replies import Reason, Rejected
 
 _MANAGING: Final = (Action.CREATE_QUEUE, Action.DELETE_QUEUE, Action.MANAGE_QUEUE_ACCESS, Action.MANAGE_CLUSTER)
@@ -47,7 +47,7 @@ class Connect(Struct):
         return Rejected(Reason.VHOST_NOT_FOUND)
 
 
-class See(Struct):
+class SeeInListing(Struct):
     """The permission check for seeing a queue, an exchange, or an exchange's bindings in a listing."""
 
     kind: Literal["queue", "exchange", "bindings"]
@@ -59,7 +59,7 @@ class See(Struct):
         rejected = forbidden(Action.PEEK_QUEUE if self.kind == "queue" else Action.CREATE_QUEUE, self.name)
         if self.kind != "exchange":
             return rejected
-        grant, prefix = who.grants.get(Action.ADD_ROUTING_KEY), destination_entity(self.name, "")
+        grant, prefix = who.grants.get(Action.ADD_ROUTING_KEY), destination_resource_name(self.name, "")
         by_roles = None if grant and grant.allows_any_with_prefix(prefix) else rejected
         return who.check(Action.ADD_ROUTING_KEY, prefix, (("read", self.name),), by_roles) and rejected
 
@@ -72,13 +72,15 @@ class DeclarePassively(Struct):
 
     def check(self, who: Subject) -> Verdict:
         name, queue = self.name, who.vhost.queues.get(self.name)
-        if _has_expressions(who) or who.may(Action.CREATE_QUEUE, Action.ADD_ROUTING_KEY, on=name):
+        if _has_regex_permissions(who) or who.may(Action.CREATE_QUEUE, Action.ADD_ROUTING_KEY, on=name):
             return None
         if (self.kind == "exchange" or name.startswith(_UNGUESSABLE)) and who.may(*_MESSAGING):
             return None
         if self.kind == "queue":
             keys = (name,) if queue is None or not queue.keys else queue.keys
-            if not See("queue", name).check(who) or any(who.may(Action.SUBMIT_BATCHED_MESSAGES, on=k) for k in keys):
+            if not SeeInListing("queue", name).check(who) or any(
+                who.may(Action.SUBMIT_BATCHED_MESSAGES, on=k) for k in keys
+            ):
                 return None
         return forbidden(Action.CREATE_QUEUE, name)
 
@@ -102,15 +104,15 @@ def _is_monitor(who: Subject) -> bool:
     return MONITORING in who.grants.tags or ADMINISTRATOR in who.grants.tags
 
 
-def _has_expressions(who: Subject) -> bool:
+def _has_regex_permissions(who: Subject) -> bool:
     return who.grants.expressions is not None and DENY not in (*who.user.roles, *who.user.roles_in(who.vhost.number))
 
 
 def _may_list_all(who: Subject) -> bool:
-    return _is_monitor(who) or (_has_expressions(who) and not MANAGEMENT_TAGS.isdisjoint(who.grants.tags))
+    return _is_monitor(who) or (_has_regex_permissions(who) and not MANAGEMENT_TAGS.isdisjoint(who.grants.tags))
 
 
-def _may_use_route(who: Subject, *tags: str) -> bool:
+def _may_use_management_route(who: Subject, *tags: str) -> bool:
     """Return whether the user may use a management route. It needs RabbitMQ's tag for that route, or a role."""
     return who.has_role or not who.user.has_active_tags or not who.grants.tags.isdisjoint(tags)
 
@@ -130,12 +132,17 @@ ACT_AS_ROOT: Final = Privilege("ActAsRoot", lambda who: ROOT in who.user.roles)
 USE_MANAGEMENT: Final = Privilege(
     "UseManagement", lambda who: who.has_role or not who.user.is_provisioned or MANAGEMENT_TAGS & {*who.user.tags}
 )
-USE_VHOST_ROUTES: Final = Privilege("UseVhost", lambda who: _may_use_route(who, ADMINISTRATOR) or may_connect(who))
-USE_POLICY_ROUTES: Final = Privilege(POLICYMAKER, lambda who: _may_use_route(who, ADMINISTRATOR, POLICYMAKER))
-USE_ADMIN_ROUTES: Final = Privilege(ADMINISTRATOR, lambda who: _may_use_route(who, ADMINISTRATOR))
+USE_VHOST_ROUTES: Final = Privilege(
+    "UseVhost", lambda who: _may_use_management_route(who, ADMINISTRATOR) or may_connect(who)
+)
+USE_POLICY_ROUTES: Final = Privilege(
+    POLICYMAKER, lambda who: _may_use_management_route(who, ADMINISTRATOR, POLICYMAKER)
+)
+USE_ADMIN_ROUTES: Final = Privilege(ADMINISTRATOR, lambda who: _may_use_management_route(who, ADMINISTRATOR))
 CHECK_ALIVENESS: Final = Privilege(  # As in RabbitMQ, the tag `administrator` does not replace permissions here.
     "CheckAliveness",
     lambda who: (
-        may_connect(who) or (_may_use_route(who) if who.has_monotonic_denies else ADMINISTRATOR not in who.grants.tags)
+        may_connect(who)
+        or (_may_use_management_route(who) if who.has_monotonic_denies else ADMINISTRATOR not in who.grants.tags)
     ),
 )

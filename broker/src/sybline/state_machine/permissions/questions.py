@@ -13,7 +13,7 @@ from sybline.state_machine.permissions import privileges
 from sybline.state_machine.permissions.actions import KEY_ACTIONS, Action
 from sybline.state_machine.permissions.messages import AddToQueue, Consume, PerformAction, Publish
 from sybline.state_machine.permissions.subject import GuardedOperation, Subject, Verdict
-from sybline.state_machine.permissions.topology import ChangeBinding, DefineQueue, SendAmqpMethod, change_policy
+from sybline.state_machine.permissions.topology import ChangeBinding, DefineQueue, SendAmqpMethod, policy_change_check
 from sybline.state_machine.queues.routing.exchanges import Binding
 from sybline.state_machine.vhosts.vhost import Vhost
 
@@ -25,7 +25,7 @@ GENERAL_QUESTIONS: Final[Mapping[str, GuardedOperation]] = {
     "SeeCluster": privileges.SEE_CLUSTER,
     "SeeClients": privileges.SEE_CLIENTS,
     "UseManagement": privileges.USE_MANAGEMENT,
-    "ChangePolicies": change_policy(is_operator=False),
+    "ChangePolicies": policy_change_check(is_operator=False),
 }
 
 
@@ -48,10 +48,10 @@ class AccessQuery(Struct):
             yield GENERAL_QUESTIONS[self.action]
         elif (action := Action(self.action)) in KEY_ACTIONS:
             is_queue = self.amqp or (name in vhost.queues and name not in vhost.routing.keys)
-            exchange, key = self._split(vhost) or (BY_QUEUE_NAME if is_queue else "", name)
+            exchange, key = self._split_exchange_and_key(vhost) or (BY_QUEUE_NAME if is_queue else "", name)
             yield Publish(action, exchange, key, b"", vhost.route(exchange, key))
-        elif action in BINDING_ACTIONS and (self.target or self._split(vhost)):
-            yield from self._list_for_binding(vhost, action, *self._split(vhost) or ("", name))
+        elif action in BINDING_ACTIONS and (self.target or self._split_exchange_and_key(vhost)):
+            yield from self._binding_operations(vhost, action, *self._split_exchange_and_key(vhost) or ("", name))
         elif action is Action.GET_MESSAGES:
             yield Consume(name)
             if self.amqp:
@@ -68,7 +68,7 @@ class AccessQuery(Struct):
             if self.target in vhost.queues and name in vhost.queues and vhost.queues[name].history is not None:
                 yield from (Consume(name, action), AddToQueue(self.target, action))  # A replay.
 
-    def _list_for_binding(self, vhost: Vhost, action: Action, exchange: str, key: str) -> Iterator[GuardedOperation]:
+    def _binding_operations(self, vhost: Vhost, action: Action, exchange: str, key: str) -> Iterator[GuardedOperation]:
         target, queue = self.target, vhost.queues.get(self.target)
         if self.amqp and target and action is Action.ADD_ROUTING_KEY:
             yield _declare_passively(vhost, target)
@@ -79,7 +79,7 @@ class AccessQuery(Struct):
         yield GENERAL_QUESTIONS[action]
         yield ChangeBinding(action, exchange, key, target or None) if exchange else PerformAction(action, (target, key))
 
-    def _split(self, vhost: Vhost) -> tuple[str, str] | None:
+    def _split_exchange_and_key(self, vhost: Vhost) -> tuple[str, str] | None:
         """Split `exchange/key` into its parts, unless the slash is part of a queue's name or routing key."""
         splits = [(self.name[:at], self.name[at + 1 :]) for at, each in enumerate(self.name) if each == "/" and at]
         for exchange, key in reversed(splits):

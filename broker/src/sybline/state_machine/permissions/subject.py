@@ -31,7 +31,7 @@ def forbidden(action: Action, subject: str, *cause: str) -> Rejected:
     return Rejected(Reason.FORBIDDEN, subject, (action.value, *cause))
 
 
-def destination_entity(exchange: str, routing_key: str) -> str:
+def destination_resource_name(exchange: str, routing_key: str) -> str:
     """Return the name by which roles refer to a routing key of an exchange (A-7)."""
     return f"{exchange}/{routing_key}" if exchange and exchange != BY_QUEUE_NAME else routing_key
 
@@ -62,7 +62,7 @@ class Subject(Struct, gc=False):
         if expressions is None:
             # Members of earlier releases name no entity for NAMED_ACTIONS, and all members must reply alike.
             return by_roles or forbidden(action, "" if grant is None and action in NAMED_ACTIONS else name)
-        if (ceiling := self.grants.ceiling(action)) is None or not (
+        if (ceiling := self.grants.grant_unless_denied(action)) is None or not (
             needs := needs or required_permissions(action, name)
         ):
             return forbidden(action, name)
@@ -79,7 +79,7 @@ class Subject(Struct, gc=False):
         sides = [
             getattr(self.grants.expressions, access, "") or NOTHING for access, _ in required_permissions(action, "")
         ]
-        return action in self.grants or bool(sides and NOTHING not in sides and self.grants.ceiling(action))
+        return action in self.grants or bool(sides and NOTHING not in sides and self.grants.grant_unless_denied(action))
 
     @property
     def has_monotonic_denies(self) -> bool:
@@ -91,8 +91,8 @@ class Subject(Struct, gc=False):
         grant, with_patterns = self.grants.get(action), self.state.version >= versions.ROLE_PATTERNS
         return grant is not None and (not name or grant.permits(name, with_patterns=with_patterns))
 
-    def role_covers(self, action: Action, prefix: str) -> bool:
-        return action in self.grants and self.grants[action].covers(prefix)
+    def role_allows_prefix(self, action: Action, prefix: str) -> bool:
+        return action in self.grants and self.grants[action].allows_all_with_prefix(prefix)
 
     def role_denies(self, action: Action, name: str) -> bool:
         """Return whether a deny rule matches this name or a prefix of it. Here, `*` matches only the name `*`."""
@@ -117,7 +117,7 @@ class Subject(Struct, gc=False):
         access, topic = "write" if action in KEY_ACTIONS else "read", self.grants.topics.get(exchange)
         if topic is None or matches(getattr(topic, access), key):
             return None
-        found, entity = self.vhost.exchanges.find(exchange), destination_entity(exchange, key)
+        found, entity = self.vhost.exchanges.find(exchange), destination_resource_name(exchange, key)
         if found is None or found.kind != "topic":
             return None
         if isinstance(self.user, TokenUser):  # Scopes add to roles and tags, and do not restrict them.

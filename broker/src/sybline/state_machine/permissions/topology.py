@@ -1,4 +1,4 @@
-"""Creating and binding queues and exchanges, and changing policies (A-7, A-8).
+"""Permission checks for creating and binding queues and exchanges, and for changing policies (A-7, A-8).
 
 A binding lets its destination read messages, and an alternate exchange or a dead-letter target receives them. So each
 needs a permission on both ends.
@@ -25,7 +25,7 @@ from sybline.state_machine.declared.queue_definition import TYPES
 from sybline.state_machine.permissions.actions import ADMINISTRATOR, ANY, KEY_ACTIONS, POLICYMAKER, Action
 from sybline.state_machine.permissions.messages import DeclareReplyQueue, PerformAction, Publish
 from sybline.state_machine.permissions.privileges import may_connect
-from sybline.state_machine.permissions.subject import Subject, Verdict, destination_entity, forbidden
+from sybline.state_machine.permissions.subject import Subject, Verdict, destination_resource_name, forbidden
 from sybline.state_machine.queues.dead_lettering.dead_letter_routes import target_by_queue_name
 from sybline.state_machine.queues.routing import topics
 from sybline.state_machine.replies import Reason, Rejected
@@ -78,7 +78,7 @@ class DefineQueue(Struct):
             before = existing.declared.own.features
             if (before.dead_letter_exchange, before.dead_letter_routing_key) == (exchange, key):
                 return None
-        by_roles = _check_target(who, exchange, key)
+        by_roles = _check_forwarding_target(who, exchange, key)
         may_be_name = not exchange and who.state.version >= versions.DEAD_LETTERS_BY_NAME
         if may_be_name and target_by_queue_name(who.vhost, key, kind) is not None:
             may_publish = any(Publish(each, BY_QUEUE_NAME, key).check(who) is None for each in KEY_ACTIONS)
@@ -98,23 +98,26 @@ class DefineExchange(Struct):
     def check(self, who: Subject) -> Verdict:
         if (rejected := who.check(_CREATE, self.name)) or not self.alternate:
             return rejected
-        return _check_forwarding(who, self.name, self.alternate, _check_target(who, self.alternate, ""))
+        return _check_forwarding(who, self.name, self.alternate, _check_forwarding_target(who, self.alternate, ""))
 
 
 def _check_forwarding(who: Subject, source: str, exchange: str, by_roles: Verdict) -> Verdict:
     # Messages may keep any key, and a key of the default exchange may name any queue. So no deny may be in reach.
-    if not all(each and each.covers(destination_entity(exchange, "")) for each in map(who.grants.ceiling, KEY_ACTIONS)):
+    if not all(
+        each and each.allows_all_with_prefix(destination_resource_name(exchange, ""))
+        for each in map(who.grants.grant_unless_denied, KEY_ACTIONS)
+    ):
         return by_roles
     return who.check(_CREATE, source, permissions_to_forward(source, exchange), by_roles)
 
 
-def _check_target(who: Subject, exchange: str, key: str) -> Verdict:
+def _check_forwarding_target(who: Subject, exchange: str, key: str) -> Verdict:
     """Return a rejection unless roles allow forwarding to this target. An empty `key` needs all routing keys."""
     if exchange == BY_QUEUE_NAME:  # Any queue may get that name later, whatever its routing keys are.
-        key, may_create = "", who.role_covers(_CREATE, "")
+        key, may_create = "", who.role_allows_prefix(_CREATE, "")
     else:
         may_create = who.role_allows(_CREATE, exchange or key)
-    entity, allows = destination_entity(exchange, key), who.role_allows if key else who.role_covers
+    entity, allows = destination_resource_name(exchange, key), who.role_allows if key else who.role_allows_prefix
     if may_create or any(allows(action, entity) for action in KEY_ACTIONS):
         return None
     return forbidden(Action.SUBMIT_MESSAGE, entity if key else entity + ANY)
@@ -134,12 +137,12 @@ class ChangeBinding(Struct):
         return cls(action, command.exchange, command.routing_key, command.destination)
 
     def check(self, who: Subject) -> Verdict:
-        action, entity = self.action, destination_entity(self.exchange, self.key)
+        action, entity = self.action, destination_resource_name(self.exchange, self.key)
         names = (entity,) if self.destination is None else (self.destination, entity)
         needs = permissions_to_bind(self.exchange, names[0])[-len(names) :]
         return (
             who.check(action, names[0], needs, self._check_grant(who, who.grants.get(action), names))
-            or self._check_grant(who, who.grants.ceiling(action), names)
+            or self._check_grant(who, who.grants.grant_unless_denied(action), names)
             or who.check_topic(action, self.exchange, self.key)
         )
 
@@ -154,7 +157,7 @@ class ChangeBinding(Struct):
         if exchange is None or (exchange.matches_keys and not exchange.is_pattern(self.key)):
             return None
         prefix = topics.literal_prefix(self.key) if exchange.matches_keys else ""
-        if not grant.covers(entity := destination_entity(exchange.name, prefix)):
+        if not grant.allows_all_with_prefix(entity := destination_resource_name(exchange.name, prefix)):
             return forbidden(self.action, entity + ANY)
         stem = entity.removesuffix(".")  # `orders.#` also matches the key `orders`, which is shorter than its prefix.
         return forbidden(self.action, stem) if prefix and grant.denies(stem) else None
@@ -192,13 +195,13 @@ class ManageAllQueues(Struct):
     def check(self, who: Subject) -> Verdict:
         actions, tags = (_CREATE, Action.DELETE_QUEUE), who.grants.tags
         is_policymaker = self.by_policy and POLICYMAKER in tags and may_connect(who)
-        has_no_deny = all(each and each.is_unlimited for each in map(who.grants.ceiling, actions))
+        has_no_deny = all(each and each.is_unlimited for each in map(who.grants.grant_unless_denied, actions))
         if has_no_deny and (is_policymaker or ADMINISTRATOR in tags):
             return None
         advice = (POLICYMAKER,) if self.by_policy and who.grants.expressions is not None else ()
-        return next((forbidden(each, ANY, *advice) for each in actions if not who.role_covers(each, "")), None)
+        return next((forbidden(each, ANY, *advice) for each in actions if not who.role_allows_prefix(each, "")), None)
 
 
-def change_policy(*, is_operator: bool) -> PerformAction | ManageAllQueues:
+def policy_change_check(*, is_operator: bool) -> PerformAction | ManageAllQueues:
     """Return the permission check for a policy change. Operator policies need the permission to manage the cluster."""
     return PerformAction(Action.MANAGE_CLUSTER) if is_operator else ManageAllQueues(by_policy=True)

@@ -51,7 +51,7 @@ def decide_declare_queue(state: State, meta: Meta, command: DeclareQueue) -> Dec
         return rejected
     if state.version >= versions.VHOSTS:
         read_declaration(command.declaration)  # Policies read it in an effect, which must not fail.
-    declared = options.upgrade(state, command.declared)
+    declared = options.upgrade_declaration(state, command.declared)
     config = declared.own.config
     vhost = state.vhost_of(command.caller)
     existing = vhost.queues.get(command.name)
@@ -68,23 +68,25 @@ def decide_declare_queue(state: State, meta: Meta, command: DeclareQueue) -> Dec
     rejected = _check_binding_limits(state, command)
     if rejected is not None:
         return rejected
-    return lambda: _create(state, command, declared)
+    return lambda: _create_queue(state, command, declared)
 
 
 def _decide_redeclaration(state: State, queue: Queue, config: QueueConfig, command: DeclareQueue) -> Decision:
     """Decide a repeated declaration (Q-3). It counts as a use of a temporary queue (F-10)."""
     if subscriptions.is_locked_for(queue, command.caller):
         return Rejected(Reason.QUEUE_LOCKED, queue.name)
-    has = options.upgrade(state, queue.declared)
+    has = options.upgrade_declaration(state, queue.declared)
     if command.definition is not None and command.declared.is_stream != has.is_stream:
         return Rejected(Reason.QUEUE_EXISTS, queue.name, ("type", has.type.kind, command.declared.type.kind))
-    own = config if has.first.config == config else has.own.config
-    rejected = _compare(queue, own, config, command.routing_key) or _compare_features(queue, command.features)
+    own = config if has.original_options.config == config else has.own.config
+    rejected = _find_declaration_mismatch(queue, own, config, command.routing_key) or _compare_features(
+        queue, command.features
+    )
     if rejected is not None or not queue.options.is_temporary:
         return rejected or Done(changed=False)
 
     def change() -> AnyReply:
-        subscriptions.note_use(state, queue)
+        subscriptions.restart_idle_timer(state, queue)
         return Done(changed=False)
 
     return change
@@ -92,14 +94,16 @@ def _decide_redeclaration(state: State, queue: Queue, config: QueueConfig, comma
 
 def _compare_features(existing: Queue, features: QueueFeatures | None) -> Rejected | None:
     own = existing.declared.own.features
-    if features is None or features in (own, existing.declared.first.features):
+    if features is None or features in (own, existing.declared.original_options.features):
         return None
     pairs = ((field, getattr(own, field), getattr(features, field)) for field in features.__struct_fields__)
     field, old, new = next(each for each in pairs if each[1] != each[2])
     return Rejected(Reason.QUEUE_EXISTS, existing.name, (field, _format_value(old), _format_value(new)))
 
 
-def _compare(existing: Queue, has: QueueConfig, config: QueueConfig, routing_key: str) -> Rejected | None:
+def _find_declaration_mismatch(
+    existing: Queue, has: QueueConfig, config: QueueConfig, routing_key: str
+) -> Rejected | None:
     """Return the first difference between a queue and its declaration, or None if they match.
 
     Programs declare their queues at every start, so a declaration that matched before an administrator changed the
@@ -124,11 +128,11 @@ def _format_value(value: int | str) -> str | int:
     return str(value).lower() if isinstance(value, bool) else value
 
 
-def _create(state: State, command: DeclareQueue, declared: Declared) -> AnyReply:
+def _create_queue(state: State, command: DeclareQueue, declared: Declared) -> AnyReply:
     vhost = state.vhost_of(command.caller)
     queue = state.add_queue(vhost.number, command.name, declared, dead_letter_of="")
     flow_control.apply_flow_options(state, queue, DEFAULT_FEATURES)
-    subscriptions.track(state, queue, command.caller)
+    subscriptions.track_consumers(state, queue, command.caller)
     if command.dead_letter:
         _attach_dead_letter_queue(state, queue)
     vhost.routing.bind(command.routing_key, queue)
@@ -142,12 +146,12 @@ def _attach_dead_letter_queue(state: State, queue: Queue) -> None:
     name = queue.name + limits.DEAD_LETTER_SUFFIX
     letters = state.vhosts[queue.vhost].queues.get(name)
     if letters is None:
-        declared = options.upgrade(state, Declared(StoredOptions(config)))
+        declared = options.upgrade_declaration(state, Declared(StoredOptions(config)))
         letters = state.add_queue(queue.vhost, name, declared, dead_letter_of=queue.name)
     else:
         had, own = letters.declared, StoredOptions(config, letters.options)
         declared = had.with_own_options(own) if had.definitions else replace(had, own=own)
-    letters.changes()
+    letters.mark_dirty()
     letters.declared, letters.config, letters.source = declared, config, queue
     state.waits.wake(letters.number)
     queue.dead_letters = letters
@@ -181,7 +185,7 @@ def decide_configure_queue(state: State, meta: Meta, command: ConfigureQueue) ->
         return Done(changed=False)
 
     def change() -> AnyReply:
-        options.redefine(state, queue, declared, command.caller)
+        options.redefine_queue(state, queue, declared, command.caller)
         return Done()
 
     return change
@@ -199,7 +203,7 @@ def _read_options(queue: Queue, command: ConfigureQueue) -> StoredOptions:
 
 def reconfigure(state: State, queue: Queue, command: ConfigureQueue) -> Declared:
     """Return a queue's declaration after a ConfigureQueue command."""
-    has, own = options.upgrade(state, queue.declared), _read_options(queue, command)
+    has, own = options.upgrade_declaration(state, queue.declared), _read_options(queue, command)
     if command.definition is not None:
         has = Declared.of(command.definition, has.original)
     elif command.explicit:
@@ -229,7 +233,7 @@ def decide_delete_queue(state: State, meta: Meta, command: DeleteQueue) -> Decis
 
 
 def decide_purge(state: State, meta: Meta, command: Purge) -> Decision:
-    """Decide the removal of everything that is not leased, or of everything (Q-7)."""
+    """Decide Purge, which removes all messages or the listed ones. Leased ones stay unless `include_leased` (Q-7)."""
     rejected = authorise(state, command.caller, Action.PURGE_QUEUE, (command.queue,))
     if rejected is not None:
         return rejected
@@ -249,7 +253,7 @@ def decide_purge(state: State, meta: Meta, command: Purge) -> Decision:
     def change() -> AnyReply:
         removed = queue.total - stay
         removal.remove(state, queue, "all" if command.include_leased else "unleased", removal.PURGED)
-        dead_letters.watch(state, queue)
+        dead_letters.register_waits(state, queue)
         dead_letters.on_space_freed(state, queue)
         return Moved(removed)
 
@@ -271,8 +275,8 @@ def _purge_by_ids(state: State, queue: Queue, command: Purge) -> AnyReply:
 
 def _purge_positions(state: State, queue: Queue, positions: Sequence[PositionRange]) -> AnyReply:
     removed = 0
-    for span in peeking.waiting_at(queue, positions):
-        queue.take(span)
+    for span in peeking.pending_messages_at(queue, positions):
+        queue.detach_range(span)
         removal.remove(state, queue, span, removal.PURGED)
         removed += 1
     if state.version >= versions.PURGE_OF_PARKED:
@@ -351,7 +355,7 @@ def decide_set_queue_access(state: State, meta: Meta, command: SetQueueAccess) -
         return Done(changed=False)
 
     def change() -> AnyReply:
-        queue.changes()
+        queue.mark_dirty()
         queue.producers = producers
         queue.consumers = consumers
         return Done()

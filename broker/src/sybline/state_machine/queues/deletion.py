@@ -13,7 +13,7 @@ from sybline.state_machine.state import State
 RETIRED_PER_ENTRY_MAX: Final = 200  # Each takes up to 100 us.
 
 
-def retire(state: State, queue: Queue, reason: str = removal.QUEUE_DELETED) -> bool:
+def try_delete_temporary(state: State, queue: Queue, reason: str = removal.QUEUE_DELETED) -> bool:
     """Delete a temporary queue, or return False if a later log entry has to try again.
 
     From version 4 on, its movable dead letters are moved first, so that they are not lost when ticks fall behind.
@@ -25,7 +25,7 @@ def retire(state: State, queue: Queue, reason: str = removal.QUEUE_DELETED) -> b
         if queue.has_dead_letter_target:
             ttl.expire_in_queue(state, queue)
             dead_letters.unpark(state, queue, limits.MOVES_PER_COMMAND_MAX)
-            dead_letters.watch(state, queue)
+            dead_letters.register_waits(state, queue)
             has_work = queue.parked.messages or queue.surplus is not None or ttl.has_expired(state, queue)
             if has_work and not state.waits.is_fully_blocked(queue.number):
                 return False
@@ -38,7 +38,7 @@ def delete_with_empty_dead_letters(state: State, queue: Queue, reason: str = rem
     letters = queue.dead_letters
     delete(state, queue, reason)
     if letters is not None:
-        letters.changes()
+        letters.mark_dirty()
         letters.source = None
         if not letters.total:
             delete(state, letters)
@@ -50,7 +50,7 @@ def delete(state: State, queue: Queue, reason: str = removal.QUEUE_DELETED) -> N
     vhost.routing.unbind_all(queue)
     vhost.exchanges.unbind_queue(queue, state.now_ms)
     for consumer in list(queue.holdings):
-        state.drop_holding(queue, consumer)
+        state.drop_lease_record(queue, consumer)
     for consumer in () if queue.subscribers is None else queue.subscribers.by_consumer:
         state.drop_subscription(consumer)
     if queue.subscribers is not None and (connection := queue.subscribers.connection):

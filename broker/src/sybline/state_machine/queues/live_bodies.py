@@ -110,7 +110,7 @@ def _scan_queue(queue: Queue, start: int, found: _LiveRunCollector) -> None:
     if len(queue.moves) < queue.total:  # else all were moved in, as to most dead-letter queues
         for fresh, _ in queue.levels:
             if (first := fresh.first_key()) is not None and first < found.end:
-                found.add(_fresh_rows(fresh, start, found, is_moved))
+                found.add(_undelivered_rows(fresh, start, found, is_moved))
         for spans in queue.range_sets:
             if spans.messages:
                 found.add(_span_rows(spans.overlapping(start, found.end), found, is_moved))
@@ -172,7 +172,7 @@ def _estimate_retained(segments: list[IndexSegment], start: int, end: int) -> tu
     return runs, body_bytes
 
 
-def _fresh_rows(runs: Runs, start: int, found: _LiveRunCollector, is_moved: _IsMoved | None) -> list[_Row]:
+def _undelivered_rows(runs: Runs, start: int, found: _LiveRunCollector, is_moved: _IsMoved | None) -> list[_Row]:
     rows: list[_Row] = []
     for columns in runs.columns_between(start, found.end):
         rows += zip(*columns, strict=True)

@@ -5,7 +5,7 @@ They are not checkpointed, and no decision depends on them.
 
 from typing import Final, NamedTuple
 
-from sybline.state_machine.queues.queue import QueueCounters, count
+from sybline.state_machine.queues.queue import QueueCounters, add_count
 
 _ROWS_MAX: Final = 1_000  # Between two reports. Further queues are counted together.
 
@@ -28,12 +28,12 @@ class Losses:
         self._messages: dict[Loss, int] = {}
 
     def add(self, loss: Loss, messages: int) -> None:
-        """Count messages."""
+        """Add to the count of messages that left a queue for this reason."""
         if loss not in self._messages and len(self._messages) >= _ROWS_MAX:
             loss = Loss("", loss.reason)
         self._messages[loss] = self._messages.get(loss, 0) + messages
 
-    def take(self) -> dict[Loss, int]:
+    def pop_counts(self) -> dict[Loss, int]:
         """Return the counts and reset them."""
         taken, self._messages = self._messages, {}
         return taken
@@ -59,9 +59,9 @@ class DeletedQueues:
             unseen = self._counters.setdefault(0, QueueCounters())
             for total, own in (unseen.removed, counters.removed), (unseen.dead_lettered, counters.dead_lettered):
                 for reason, messages in own.items():
-                    count(total, reason, messages)
+                    add_count(total, reason, messages)
 
-    def take(self, next_number: int) -> dict[int, QueueCounters]:
+    def pop_counters(self, next_number: int) -> dict[int, QueueCounters]:
         """Return the counters and reset them. The caller sees all queues with a number below `next_number`."""
         taken, self._counters, self._first_unseen = self._counters, {}, next_number
         return taken

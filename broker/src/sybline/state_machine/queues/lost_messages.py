@@ -18,7 +18,7 @@ from sybline.state_machine.queues import removal
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.dead_lettering.wait_lists import ROUTES
 from sybline.state_machine.queues.losses import Loss
-from sybline.state_machine.queues.queue import Queue, count
+from sybline.state_machine.queues.queue import Queue, add_count
 from sybline.state_machine.replies import AnyReply, Moved
 from sybline.state_machine.state import State
 from sybline.state_machine.streams.history import StreamHistory
@@ -28,7 +28,7 @@ from sybline.util.ranges import Range, join_ranges, parts_outside
 
 def list_ids(queue: Queue, bodies: Range) -> list[Range]:
     """Return the id ranges of the messages with bodies in this range, excluding a stream's retained messages."""
-    return [(first := queue.moves.position(key), first + end - key) for key, end in _find_keys(queue, *bodies)]
+    return [(first := queue.moves.message_id_of(key), first + end - key) for key, end in _find_keys(queue, *bodies)]
 
 
 def list_offsets(history: StreamHistory, bodies: Range) -> list[Range]:
@@ -70,13 +70,13 @@ def _discard(state: State, queue: Queue, command: DiscardLost) -> AnyReply:
         removal.remove(state, queue, span, removal.LOST)
     if batch:
         queue.parked.wake(ROUTES)
-        dead_letters.watch(state, queue)
+        dead_letters.register_waits(state, queue)
         dead_letters.on_space_freed(state, queue)
     return Moved(len(batch) + (0 if queue.history is None else _discard_retained(state, queue, queue.history, command)))
 
 
 def _discard_retained(state: State, stream: Queue, history: StreamHistory, command: DiscardLost) -> int:
-    stream.changes()
+    stream.mark_dirty()
     messages = 0
     if command.retained and (joined := join_ranges((*history.discarded, *command.bodies))) != history.discarded:
         history.discarded, messages = joined, command.retained
@@ -86,6 +86,6 @@ def _discard_retained(state: State, stream: Queue, history: StreamHistory, comma
             segment.replace_runs(b"")
             segment.summary.runs, messages = 0, messages + size
     if messages:
-        count(stream.counters.removed, removal.LOST, messages)
+        add_count(stream.counters.removed, removal.LOST, messages)
         state.losses.add(Loss(stream.name, removal.LOST, vhost=stream.vhost), messages)
     return messages

@@ -23,14 +23,14 @@ _MATCH_STEPS: Final = 10  # Besides those of the patterns.
 _CHANGE_STEPS: Final = 300
 
 
-def upgrade(state: State, declared: Declared) -> Declared:
+def upgrade_declaration(state: State, declared: Declared) -> Declared:
     """Return a queue's declaration in the format of the current state version."""
     if not declared.definitions and state.version >= versions.QUEUE_DEFINITIONS:
         return declared.upgrade({**state.settings.adopted, **state.settings.chosen})
     return declared
 
 
-def redefine(state: State, queue: Queue, declared: Declared, caller: Caller) -> None:
+def redefine_queue(state: State, queue: Queue, declared: Declared, caller: Caller) -> None:
     """Replace the definition of a queue. With another type, it may match other policies."""
     matched = queue.policies
     if state.version >= versions.QUEUE_DEFINITIONS:
@@ -38,14 +38,14 @@ def redefine(state: State, queue: Queue, declared: Declared, caller: Caller) -> 
     _apply_options(state, queue, declared, matched, caller)
 
 
-def refresh(state: State, queue: Queue) -> None:
+def recompute_options(state: State, queue: Queue) -> None:
     """Derive the effective options again, from the same definition and policies."""
     _apply_options(state, queue, queue.declared, queue.policies, _NOBODY)
 
 
 def apply_matching_policies(state: State, queue: Queue, *, is_new: bool = False) -> int:
     """Apply the policies that currently match a queue, and return the cost in matching steps."""
-    declared = upgrade(state, queue.declared)
+    declared = upgrade_declaration(state, queue.declared)
     matched, steps = match_policies(state.vhosts[queue.vhost].policies, queue, declared)
     if matched == queue.policies and declared is queue.declared:
         return steps
@@ -63,7 +63,7 @@ def match_policies(policies: Policies, queue: Queue, declared: Declared) -> tupl
     if not (policies.weight or any(queue.policies)) or queue.dead_letter_of or name.startswith(limits.DIRECT_REPLY_TO):
         return NO_MATCH, 1
     kind = declared.type.kind
-    return policies.match(name, kind), _MATCH_STEPS + policies.match_steps(name, kind)
+    return policies.match(name, kind), _MATCH_STEPS + policies.match_cost(name, kind)
 
 
 def derive_effective(declared: Declared, matched: PolicyMatch) -> StoredOptions:
@@ -75,7 +75,7 @@ def derive_effective(declared: Declared, matched: PolicyMatch) -> StoredOptions:
     )
 
 
-def find_sources(queue: Queue) -> dict[str, str]:
+def policy_sources_by_option(queue: Queue) -> dict[str, str]:
     """Map each option that a policy has changed to its source: "policy" or "operator policy"."""
     stages = (NO_MATCH, PolicyMatch(queue.policies.policy), queue.policies)
     own, by_policy, effective = (queue.declared.options_under_policy(each.definition()) for each in stages)
@@ -92,11 +92,11 @@ def _apply_options(
     *,
     is_new: bool = False,
 ) -> None:
-    queue.changes()
+    queue.mark_dirty()
     queue.declared, queue.policies, (config, features) = declared, matched, derive_effective(declared, matched)
     # Consumers that are open already need some time to subscribe.
     grace_ms = 0 if queue.tracks_consumers or is_new else limits.SUBSCRIPTION_MS
-    queue.config = config if queue.history is None else queue.history.restrict(config)
+    queue.config = config if queue.history is None else queue.history.effective_limits(config)
     if features != queue.options or not config.size:
         if (
             state.version >= versions.ORIGINAL_ROUTING_KEYS
@@ -108,8 +108,8 @@ def _apply_options(
         before = queue.options
         queue.set_options(features)
         flow_control.apply_flow_options(state, queue, before)
-        subscriptions.track(state, queue, caller, grace_ms=grace_ms)
-        dead_letters.reroute(state, queue)
+        subscriptions.track_consumers(state, queue, caller, grace_ms=grace_ms)
+        dead_letters.schedule_parked_retry(state, queue)
     state.timers.trims.arm(queue)
     state.waits.wake(queue.number)
     dead_letters.on_space_freed(state, queue)

@@ -84,7 +84,7 @@ def messages_at(queue: Queue, positions: Iterable[PositionRange]) -> Iterator[Me
             yield span
 
 
-def waiting_at(queue: Queue, positions: Iterable[PositionRange]) -> Iterator[MessageRange]:
-    """Like `messages_at`, for those that are ready, blocked or scheduled."""
+def pending_messages_at(queue: Queue, positions: Iterable[PositionRange]) -> Iterator[MessageRange]:
+    """Like `messages_at`, for the messages that are ready, blocked or scheduled."""
     busy = (queue.leased, queue.delayed, queue.parked.spans)
     return (span for span in messages_at(queue, positions) if all(spans.at(span.key) is None for spans in busy))

@@ -1,6 +1,6 @@
-"""One queue: its settings, its counters and its page. `messages.py` has its messages.
+"""One queue: its settings, its counters and its checkpoint page. `messages.py` holds its messages.
 
-Call `changes` before modifying one of its fields directly.
+Call `mark_dirty` before modifying one of its fields directly.
 """
 
 from array import array
@@ -19,16 +19,16 @@ from sybline.state_machine.declared.declared_queue import Declared
 from sybline.state_machine.declared.queue_definition import QueueDefinition
 from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, QueueConfig, QueueFeatures, StoredOptions
 from sybline.state_machine.queues.structures.groups import Groups
-from sybline.state_machine.queues.structures.holding import Holding
+from sybline.state_machine.queues.structures.holding import ConsumerLeases
 from sybline.state_machine.queues.structures.lanes import LanesPages
 from sybline.state_machine.queues.structures.messages import QueueMessages
 from sybline.state_machine.queues.structures.parking import ParkingPages
 from sybline.state_machine.queues.structures.runs import RunsPages
 from sybline.state_machine.queues.structures.subscribers import Subscribers, SubscribersPage
 from sybline.state_machine.queues.structures.throttle import Throttle
-from sybline.state_machine.queues.structures.turns import GroupRoundRobin, TurnsPages
+from sybline.state_machine.queues.structures.turns import GroupRoundRobin, RoundRobinPages
 from sybline.state_machine.streams.history import GracePeriod, HistoryPages, StreamHistory
-from sybline.state_machine.versions import Stored, trimmed
+from sybline.state_machine.versions import Stored, without_trailing_defaults
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST, queue_key
 from sybline.state_machine.vhosts.policies import NO_MATCH, PolicyMatch
 from sybline.util.binary import column_from_bytes
@@ -59,7 +59,7 @@ class QueueCounters(Struct, array_like=True, forbid_unknown_fields=True):
         )
 
 
-def count(counters: dict[str, int], reason: str, messages: int) -> None:
+def add_count(counters: dict[str, int], reason: str, messages: int) -> None:
     """Add to a counter by reason."""
     counters[reason] = counters.get(reason, 0) + messages
 
@@ -120,7 +120,7 @@ class QueuePage(Stored, frozen=True):
     discarded: tuple[tuple[int, int], ...] = ()  # See `StreamHistory`.
     grace: GracePeriod | None = None
     throttle: Throttle | None = None
-    turns: TurnsPages | None = None
+    turns: RoundRobinPages | None = None
     fields_since: ClassVar = {
         **dict.fromkeys(("declared", "delayed", "own_sizes"), 2),
         **dict.fromkeys(("features", "declared_features", "levels", "marked", "subscribers", "declaration"), 3),
@@ -189,7 +189,7 @@ class Queue(QueueMessages):
         self.config = config  # Like `options`, it has the effective options, which are derived from those two.
         if declared.is_stream:
             self.history = StreamHistory()
-            self.config = self.history.restrict(config)
+            self.config = self.history.effective_limits(config)
         self.dead_letter_of = dead_letter_of  # The name of the queue it was created for, or "" for an ordinary queue.
         self.source: Queue | None = None  # For a dead-letter queue, its source queue while that exists.
         self.dead_letters: Queue | None = None  # its dead-letter queue
@@ -212,18 +212,18 @@ class Queue(QueueMessages):
 
     @property
     def counters(self) -> QueueCounters:
-        """Return the counters, for changing them."""
-        self.changes()
+        """Mark the queue as dirty, and return its counters for an update."""
+        self.mark_dirty()
         return self._counters
 
     @property
-    def counted(self) -> QueueCounters:
+    def read_only_counters(self) -> QueueCounters:
         """Return the counters, for reading them only."""
         return self._counters
 
     def set_options(self, options: QueueFeatures) -> None:
-        """Replace the effective options. The fixed ones must be unchanged."""
-        self.changes()
+        """Replace the effective options. Those in FIXED_FIELDS must be unchanged."""
+        self.mark_dirty()
         self.options = options
         # Unmarked messages need no rule but the limits.
         self.is_plain = options == DEFAULT_FEATURES and self.history is None
@@ -239,7 +239,7 @@ class Queue(QueueMessages):
         return self.options.single_active_consumer or self.options.is_temporary or not self.config.size
 
     # --- room ---
-    def room(self, size_bytes: int) -> int:
+    def free_capacity(self, size_bytes: int) -> int:
         """Return how many messages of this size fit."""
         config = self.config
         room = config.size - self.total + self.excluded
@@ -255,13 +255,13 @@ class Queue(QueueMessages):
         return config.max_bytes == 0 or self.bytes - self.excluded_bytes + size_bytes <= config.max_bytes
 
     @property
-    def is_held(self) -> bool:
+    def is_capped_by_low_disk(self) -> bool:
         """Return whether it is a stream whose limits are lowered while disk space is low."""
         return self.history is not None and self.history.held_at is not None
 
     def count_rejected(self, reason: str, messages: int, now_ms: int) -> None:
         """Count messages of a publish that found no room."""
-        count(self.counters.refused, reason, messages)
+        add_count(self.counters.refused, reason, messages)
         self.last_rejected_ms = now_ms
 
     def next_key(self, first: int, messages: int = 1) -> int | None:
@@ -283,20 +283,20 @@ class Queue(QueueMessages):
     def subscribers_due_ms(self) -> int | None:
         return None if self.subscribers is None else self.subscribers.next_due_ms()
 
-    def surplus_due_ms(self) -> int | None:
+    def deferred_drop_due_ms(self) -> int | None:
         return None if self.surplus is None else self.surplus.since_ms
 
-    def sweep_due_ms(self) -> int | None:
+    def group_limit_change_due_ms(self) -> int | None:
         return None if self.turns is None or self.turns.sweep is None else self.turns.sweep.due_ms
 
     def trim_due_ms(self) -> int | None:
         return None if self.history is None else self.history.trim_due_ms(self.options, self.retained_bytes)
 
     # --- checkpoints ---
-    def include_in(self, capture: Capture) -> int:
+    def add_to_checkpoint(self, capture: Capture) -> int:
         """Add the queue with all its messages to a checkpoint, and return its page number."""
         if capture.has_damaged_page(chain((self.page,), self._pages)):
-            self.changes()
+            self.mark_dirty()
         if self.page:
             capture.include_stored_pages(self._pages)
         return capture.include(self)
@@ -311,37 +311,38 @@ class Queue(QueueMessages):
             source=self.source.name if self.source is not None else "",
             producers=sorted_names(self.producers),
             consumers=sorted_names(self.consumers),
-            fresh=self.fresh.capture(capture),
-            returned=self.returned.capture(capture),
-            leased=self.leased.capture(capture),
-            parked=self.parked.capture(capture),
-            lanes=None if self.parked.lanes is None else self.parked.lanes.capture(capture),
-            history=None if self.history is None else self.history.capture(capture),
+            fresh=self.fresh.add_to_checkpoint(capture),
+            returned=self.returned.add_to_checkpoint(capture),
+            leased=self.leased.add_to_checkpoint(capture),
+            parked=self.parked.add_to_checkpoint(capture),
+            lanes=None if self.parked.lanes is None else self.parked.lanes.add_to_checkpoint(capture),
+            history=None if self.history is None else self.history.add_to_checkpoint(capture),
             discarded=() if self.history is None else self.history.discarded,
             grace=None if self.history is None else self.history.grace,
-            moves=self.moves.capture(capture),
+            moves=self.moves.add_to_checkpoint(capture),
             holdings=sorted((consumer, holding.due_ms) for consumer, holding in self.holdings.items()),
             body_bytes=self.bytes,
             last_key=self.last_key,
             counters=self._counters,
-            delayed=self.delayed.capture(capture),
-            own_sizes=self.own_sizes.capture(capture),
+            delayed=self.delayed.add_to_checkpoint(capture),
+            own_sizes=self.own_sizes.add_to_checkpoint(capture),
             features=self.options,
             levels=tuple(
-                (fresh.capture(capture), returned.capture(capture)) for fresh, returned in self.higher_levels()
+                (fresh.add_to_checkpoint(capture), returned.add_to_checkpoint(capture))
+                for fresh, returned in self.higher_levels()
             ),
-            marked=() if self.marked is None else self.marked.capture(capture),
+            marked=() if self.marked is None else self.marked.add_to_checkpoint(capture),
             subscribers=None if self.subscribers is None else self.subscribers.to_page(),
             keys_kept_from=self.keys_kept_from,
             found_keys=tuple(self.found_keys.items()),
             surplus=self.surplus,
             throttle=self.throttle,
-            turns=None if self.turns is None else self.turns.capture(capture),
+            turns=None if self.turns is None else self.turns.add_to_checkpoint(capture),
             vhost=self.vhost,
             **self._encode_options(),
         )
         self._pages = capture.pages()[below:]
-        return _encoder.encode(trimmed(page))
+        return _encoder.encode(without_trailing_defaults(page))
 
     def _encode_options(self) -> dict[str, Any]:
         """Return the checkpoint page fields for the queue's declaration and applied policies."""
@@ -406,14 +407,14 @@ class Queue(QueueMessages):
         queue.delayed.load_pages(saved.delayed, reader)
         queue.parked.load_pages(saved.parked, saved.lanes, reader)
         if saved.marked:
-            queue.mark_tables().load_pages(saved.marked, reader)
+            queue.ensure_mark_tables().load_pages(saved.marked, reader)
             queue.rebuild_groups()
         queue._load_flow_control(saved, reader)
         if saved.own_sizes:  # Skip the scan of all runs if there are no sizes.
             queue.own_sizes.load(saved.own_sizes, reader)
             queue.own_sizes.keep_only(queue.mixed_size_ranges())
         queue.moves.load_pages(saved.moves, reader)
-        queue.holdings = {consumer: Holding(due_ms) for consumer, due_ms in saved.holdings}
+        queue.holdings = {consumer: ConsumerLeases(due_ms) for consumer, due_ms in saved.holdings}
         for span in queue.leased:
             queue.holdings[span.holder].add(span)
         queue.exclude_leased(excludes=saved.features.limits_exclude_unacked)

@@ -8,7 +8,7 @@ from typing import Final, Literal
 
 from sybline.state_machine import versions
 from sybline.state_machine.queues.losses import Loss
-from sybline.state_machine.queues.queue import Queue, count
+from sybline.state_machine.queues.queue import Queue, add_count
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.state import State
 
@@ -31,14 +31,14 @@ def remove(
         messages = queue.clear(keeps_leased=which == "unleased")
     else:
         messages = which.count
-        queue.leave(which.key, messages, which.size_bytes)
+        queue.account_for_removed(which.key, messages, which.size_bytes)
     counters = queue.counters
     if reason == ACKED:
         counters.settled += messages
     elif reason == REDRIVEN:
         counters.redriven += messages
     elif messages:
-        count(counters.dead_lettered if moved_to else counters.removed, reason, messages)
+        add_count(counters.dead_lettered if moved_to else counters.removed, reason, messages)
         state.losses.add(Loss(queue.name, reason, moved_to, queue.vhost), messages)
     if state.waits.lists:
         state.waits.wake(queue.number)
@@ -46,13 +46,13 @@ def remove(
 
 def take_in_any_state(state: State, queue: Queue, span: MessageRange) -> None:
     """Remove part of a range, whatever its state. Parked messages must be retried afterwards."""
-    if (leased := queue.leased.part(span.key, span.end)[1]) is not None:
+    if (leased := queue.leased.range_or_gap_at(span.key, span.end)[1]) is not None:
         queue.end_lease(leased)
     elif queue.parked.spans.at(span.key) is not None:
         queue.parked.split(span.key)
         queue.take_parked(span.key, span.count)
     else:
-        queue.take(span)
+        queue.detach_range(span)
 
 
 def park(state: State, queue: Queue, span: MessageRange, reason: str) -> None:

@@ -57,10 +57,10 @@ class Timers:
         due_ms = self.next_due_ms()
         return None if due_ms is None or due_ms > now_ms else self._numbers[self._heap[0][1]]
 
-    def take_turns(self, now_ms: int, budget: int, work: Callable[[Queue, int], int]) -> int:
+    def serve_round_robin(self, now_ms: int, budget: int, work: Callable[[Queue, int], int]) -> int:
         """Share a budget between the queues that are due, and return how much of it was used.
 
-        `work` does up to so many units of a queue's work and returns how many it did. A queue that has more work goes
+        `work(queue, limit)` does up to `limit` units of work and returns how many. A queue that has more work goes
         behind all that are due now, so its backlog delays another queue by one round at most.
         """
         taken: list[Queue] = []
@@ -111,5 +111,5 @@ class QueueTimers(NamedTuple):
     def of(cls, numbers: Mapping[int, Queue]) -> "QueueTimers":
         """Return unarmed timers for the queues in a mapping, which may change."""
         kinds = (Queue.delay_due_ms, Queue.schedule_due_ms, Queue.expiry_due_ms, Queue.subscribers_due_ms)
-        later = (Queue.surplus_due_ms, Queue.trim_due_ms, Queue.sweep_due_ms)
+        later = (Queue.deferred_drop_due_ms, Queue.trim_due_ms, Queue.group_limit_change_due_ms)
         return cls(*(Timers(numbers, due_of) for due_of in (*kinds, *later)))

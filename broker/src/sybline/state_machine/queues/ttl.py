@@ -32,7 +32,7 @@ def expire_due(state: State) -> None:
         return
     timers = state.timers.expiries
     if state.version >= versions.QUEUES_TAKE_TURNS:
-        timers.take_turns(state.timer_ms, EXPIRED_PER_ENTRY_MAX - state.expired_units, partial(_expire, state))
+        timers.serve_round_robin(state.timer_ms, EXPIRED_PER_ENTRY_MAX - state.expired_units, partial(_expire, state))
         return
     while (left := EXPIRED_PER_ENTRY_MAX - state.expired_units) > 0 and (queue := timers.first_due(state.timer_ms)):
         _expire_first(state, queue, left)
@@ -51,7 +51,7 @@ def _expire(state: State, queue: Queue, budget: int) -> int:
 
 
 def _expire_first(state: State, queue: Queue, budget: int) -> int:
-    tables = queue.mark_tables()
+    tables = queue.ensure_mark_tables()
     row = tables.expiries.first_due(state.timer_ms)
     assert row is not None
     key = row[0]
@@ -68,9 +68,9 @@ def _expire_first(state: State, queue: Queue, budget: int) -> int:
         elif queue.parked.spans.at(first) is None:
             expired.append(span)
     for span in expired:  # All are taken first, so that none of them becomes the first of its group meanwhile.
-        queue.take(span)
+        queue.detach_range(span)
     for span in expired:
-        dead_letters.discard(state, queue, span, EXPIRED)
+        dead_letters.dead_letter_or_drop(state, queue, span, EXPIRED)
     dead_letters.on_space_freed(state, queue)
     return units
 
@@ -88,6 +88,6 @@ def _expiry_batch_size(state: State, queue: Queue, key: int, messages: int, budg
         return (min(messages, budget),) * 2 if is_costly else (messages, 1)
     ranges = sum(1 for _ in islice(queue.ranges(key, key + messages), budget + 1))
     if queue.turns is not None:  # A range may have many groups, and each takes work.
-        ranges = max(ranges, queue.mark_tables().count_groups(key, key + messages))
+        ranges = max(ranges, queue.ensure_mark_tables().count_groups(key, key + messages))
     is_costly = ranges > budget or queue.moves.is_moved(key)
     return (min(messages, budget),) * 2 if is_costly else (messages, ranges)

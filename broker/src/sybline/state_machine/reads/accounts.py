@@ -33,7 +33,7 @@ class Credential(Struct, frozen=True):
     previous: PasswordHash | None = None
     previous_until_ms: int = 0
 
-    def at(self, now_ms: int) -> "Credential":
+    def without_expired_previous(self, now_ms: int) -> "Credential":
         """Return the credential without its previous password, if that has expired at this log time."""
         if self.previous is None or now_ms < self.previous_until_ms:
             return self
@@ -111,16 +111,16 @@ class AccountReads:
             is_open = vhost is default or not access.decide(state, (found, default), Connect(vhost.number))
             questions = GENERAL_QUESTIONS.items() if is_open else ()
             allowed = [name for name, each in questions if not access.decide(state, (found, vhost), each)]
-            shown[vhost.number] = listing.show_user(state, found, vhost.number), allowed
+            shown[vhost.number] = listing.describe_user(state, found, vhost.number), allowed
         return shown
 
-    def next_begin_ms(self) -> int:
+    def next_session_start_ms(self) -> int:
         """Return the start time for an external session. Call this before the password is checked."""
-        return self._state.outside.next_begin_ms(self._state.now_ms)
+        return self._state.outside.next_session_start_ms(self._state.now_ms)
 
     def password_caller(self, credential: Credential) -> Caller | None:
         """Return the caller for requests with a password and no token, or None if all its ids are revoked."""
-        consumer = self._state.outside.password_consumer(credential.username, credential.epoch)
+        consumer = self._state.outside.consumer_id_for_password_auth(credential.username, credential.epoch)
         return None if consumer is None else Caller(credential.username, consumer)
 
     def has_session(self, caller: Caller) -> bool:
@@ -134,13 +134,13 @@ class AccountReads:
     def has_tag(self, user: str, tag: str) -> bool:
         """Return whether a user exists, and has a tag that is in effect."""
         accounts = self._state.accounts
-        return accounts.acting_user(user) is not None and tag in accounts.grants_of(user, DEFAULT_VHOST).tags
+        return accounts.stored_or_token_user(user) is not None and tag in accounts.grants_of(user, DEFAULT_VHOST).tags
 
     def decide(self, caller: Caller, operation: GuardedOperation) -> Verdict:
         """Return a rejection unless the caller currently has the permission. Apply checks again (A-3)."""
         return access.decide(self._state, caller, operation)
 
-    def has_created(self, caller: Caller, username: str) -> bool:
+    def recently_created_user(self, caller: Caller, username: str) -> bool:
         """Return whether the caller's session created this user within the retry window (G-4)."""
         operation = (Action.CREATE_USER.value, username)
         operations = self._state.accounts.operations
@@ -148,11 +148,11 @@ class AccountReads:
 
     def roles(self) -> Iterator[ListedRole]:
         """Yield all roles, the built-in ones first."""
-        return listing.roles(self._state)
+        return listing.list_roles(self._state)
 
     def sessions(self, user: str = "") -> Iterator[ListedSession]:
         """Yield the sessions that have not ended, of one user or of all."""
-        return listing.sessions(self._state, user)
+        return listing.list_sessions(self._state, user)
 
     def token_until_ms(self, token_hash: bytes) -> int:
         """Return the log time at which a valid token expires."""

@@ -22,7 +22,7 @@ from sybline.state_machine.queues.dead_lettering import dead_letter_routes, redr
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.queues.enqueue import publishing
 from sybline.state_machine.queues.leases import leasing, subscriptions
-from sybline.state_machine.queues.leases.upcoming import upcoming
+from sybline.state_machine.queues.leases.upcoming import predict_next_deliveries
 from sybline.state_machine.queues.live_bodies import LiveRuns
 from sybline.state_machine.queues.peeking import PeekedMessage
 from sybline.state_machine.queues.queue import Queue, QueueCounters
@@ -41,7 +41,7 @@ from sybline.state_machine.vhosts.policies import NO_MATCH, PolicyMatch
 
 
 class StreamStats(Struct, frozen=True):
-    """Stream-specific statistics. Retention has deleted `first_offset` messages."""
+    """Stream-specific statistics. `first_offset` is also the number of messages that retention has deleted."""
 
     first_offset: int
     next_offset: int
@@ -91,7 +91,7 @@ class QueueStats(Struct, frozen=True):
         return queue_key(self.vhost, self.name)
 
     @property
-    def effective(self) -> StoredOptions:
+    def effective_options(self) -> StoredOptions:
         return StoredOptions(
             QueueConfig(self.size, self.retry_limit, bool(self.dead_letters), self.max_bytes), self.options
         )
@@ -144,7 +144,7 @@ class StateReads:
 
     @property
     def deleted_messages(self) -> int:
-        """Return how many messages vanished with their queues."""
+        """Return how many messages were deleted together with their queues."""
         return self._state.deleted_messages
 
     def replies_of(self, origin: int) -> dict[int, AnyReply]:
@@ -163,7 +163,7 @@ class StateReads:
         """Return whether the body of any message with a position in [start, end) is needed."""
         return live_bodies.needs_body(self._state, start, end)
 
-    def has_work(
+    def has_leasable_messages(
         self, queue: QueueKey, consumer: bytes, now_ms: int | None = None, *, is_repeated: bool = False
     ) -> bool | None:
         """Return whether a lease command could lease or renew anything (Q-8), or None if the queue is unknown.
@@ -178,7 +178,7 @@ class StateReads:
         can_renew = is_repeated or self._state.version < versions.FETCH_RETURNS_NEW
         renews = can_renew and holding is not None and holding.messages > 0
         at_ms, throttle = self._state.now_ms if now_ms is None else now_ms, found.throttle
-        if throttle is not None and not throttle.allowance(found.options, found.leased.messages, at_ms):
+        if throttle is not None and not throttle.allowed_deliveries(found.options, found.leased.messages, at_ms):
             return renews or subscriptions.must_log_fetch(found, at_ms)
         if renews or found.fresh.messages > 0 or (found.turns is not None and found.turns.deliverable):
             return True
@@ -222,14 +222,16 @@ class StateReads:
     def upcoming_bodies(self, queue: QueueKey, index: int, cache_bytes: int) -> list[int]:
         """Return the numbers of the messages of an entry that a queue will deliver next; see `upcoming.py`."""
         found = self._state.queues.get(queue)
-        return [] if found is None else upcoming(found, index, cache_bytes)
+        return [] if found is None else predict_next_deliveries(found, index, cache_bytes)
 
     def ready_messages(self, queue: QueueKey) -> int | None:
         """Return how many messages could be leased without the queue's throttle, or None if the queue is unknown."""
         found = self._state.queues.get(queue)
         return None if found is None else found.ready if found.turns is None else found.deliverable
 
-    def supply(self, queue: QueueKey) -> tuple[int, int, Mapping[bytes, tuple[int, int, int]], bool] | None:
+    def lease_scheduling_info(
+        self, queue: QueueKey
+    ) -> tuple[int, int, Mapping[bytes, tuple[int, int, int]], bool] | None:
         """Return (ready count, total deliveries, announced consumers, has flow control) for the lease scheduler.
 
         Return None if the queue is unknown.
@@ -238,9 +240,9 @@ class StateReads:
         if found is None:
             return None
         ready = found.ready if found.turns is None else found.deliverable
-        return ready, found.counted.delivered, found.announced, found.throttle is not None
+        return ready, found.read_only_counters.delivered, found.announced, found.throttle is not None
 
-    def allowance(self, queue: QueueKey, now_ms: int) -> tuple[int, int]:
+    def allowed_deliveries(self, queue: QueueKey, now_ms: int) -> tuple[int, int]:
         """Return (messages that flow control allows now, milliseconds until the next check) for an existing queue.
 
         The delay is 0 unless the rate limit is exhausted.
@@ -250,9 +252,9 @@ class StateReads:
             return limits.QUEUE_NUMBER_MAX, 0
         if (rate := found.options.rate) is not None and (wait_ms := throttle.next_batch_ms(rate) - now_ms) > 0:
             return 0, wait_ms
-        return throttle.allowance(found.options, found.leased.messages, now_ms), 0
+        return throttle.allowed_deliveries(found.options, found.leased.messages, now_ms), 0
 
-    def dead_letters(
+    def with_dead_letter_info(
         self, queue: QueueKey, deliveries: Sequence[Delivery]
     ) -> tuple[Sequence[Delivery], Mapping[int, DeadLetterInfo]]:
         """Return the deliveries, and the dead-letter metadata by delivery position.
@@ -260,7 +262,7 @@ class StateReads:
         Deliveries are split so that all messages of one have the same metadata.
         """
         found = self._state.queues.get(queue)
-        if found is None or not found.counted.moved_in or not len(found.moves):
+        if found is None or not found.read_only_counters.moved_in or not len(found.moves):
             return deliveries, {}
         cut: list[Delivery] = []
         reasons: dict[int, DeadLetterInfo] = {}
@@ -279,7 +281,7 @@ class StateReads:
 
     def last_sequence(self, caller: Caller, producer: bytes) -> int:
         """Return the sequence number of a producer's newest stored message, or 0 if it is unknown (T-2)."""
-        return self._state.producers.last_sequence(self._state.accounts.scope_of(caller), producer)
+        return self._state.producers.last_sequence(self._state.accounts.dedup_namespace_of(caller), producer)
 
     def redrives_by_id(self, queue: QueueKey) -> bool:
         """Return whether a queue can be redriven, but only by the ids of its dead letters (D-7)."""
@@ -307,12 +309,14 @@ class StateReads:
         """Return an activity counter (publishes and acks) per virtual host, or nothing if there is only one."""
         used = [each for each in self._state.vhosts.values() if each.queues]
         return {
-            vhost.number: sum([queue.last_key + 1 + queue.counted.settled for queue in vhost.queues.values()])
+            vhost.number: sum(
+                [queue.last_key + 1 + queue.read_only_counters.settled for queue in vhost.queues.values()]
+            )
             for vhost in (used if len(used) > 1 else ())
         }
 
     def may_route_by_headers(self, vhost: int, sets: Sequence[bytes]) -> bool:
-        """Return False if no route of messages with these header sets depends on them. This is cheap."""
+        """Cheaply return whether routing could depend on any of these header sets."""
         found = self._state.vhosts.get(vhost)
         return found is not None and destinations.may_route_by_headers(found, sets)
 
@@ -330,14 +334,14 @@ class StateReads:
 
     def option_sources(self, queue: QueueKey) -> dict[str, str]:
         """Map each option of a queue that a policy has changed to its source: "policy" or "operator policy"."""
-        return options.find_sources(self._state.queues[queue])
+        return options.policy_sources_by_option(self._state.queues[queue])
 
     def access_list(self, queue: QueueKey) -> tuple[tuple[str, ...], tuple[str, ...]] | None:
         """Return producers and consumers of a queue's access list, sorted, or None if the queue is unknown."""
         found = self._state.queues.get(queue)
         if found is None:
             return None
-        return access.list_entries(found.producers), access.list_entries(found.consumers)
+        return access.access_list_entries(found.producers), access.access_list_entries(found.consumers)
 
     def queue_owner(self, queue: QueueKey) -> Owner | None:
         """Return the controller that manages a queue. A dead-letter queue has the controller of its source queue."""
@@ -354,7 +358,7 @@ class StateReads:
 
     def message_totals(self) -> dict[int, MessageTotals]:
         """Return the totals of all queues at one moment, by their numbers. It is much faster than `queue_stats`."""
-        return {queue.number: totals_of(queue.counted) for queue in self._state.queues.values()}
+        return {queue.number: totals_of(queue.read_only_counters) for queue in self._state.queues.values()}
 
     def body_bytes(self) -> int:
         """Return the bytes of all bodies that queues hold; one in several queues counts in each."""
@@ -398,7 +402,7 @@ class StateReads:
         """Return those of the given message ids that are in a queue."""
         found = self._state.queues.get(queue)
         return (
-            [found.moves.position(each.key) for each in peeking.messages_at(found, positions)]
+            [found.moves.message_id_of(each.key) for each in peeking.messages_at(found, positions)]
             if found is not None
             else []
         )
@@ -411,7 +415,7 @@ class StateReads:
 
 
 def _stats(queue: Queue) -> QueueStats:
-    config, counters = queue.config, queue.counted
+    config, counters = queue.config, queue.read_only_counters
     return QueueStats(
         name=queue.name,
         size=config.size,

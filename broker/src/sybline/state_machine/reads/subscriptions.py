@@ -66,7 +66,7 @@ class SubscriptionReads:
         owner = self.owning_connection(queue)
         return bool(owner) and self._state.sessions.has_ended(owner)
 
-    def renewed_ms(self, process: bytes) -> int | None:
+    def last_renewal_ms(self, process: bytes) -> int | None:
         """Return when a member process last renewed its connections and subscriptions, or None if it has none."""
         until_ms = self._state.subscribing.get(process)
         return None if until_ms is None else until_ms - limits.SUBSCRIPTION_MS

@@ -110,7 +110,7 @@ class VhostReads:
 
     def exchange_policy_steps(self, exchange: str) -> int:
         """Return the worst-case cost of `exchange_policy`, in routing steps."""
-        return self._vhost.policies.match_steps(exchange, EXCHANGE)
+        return self._vhost.policies.match_cost(exchange, EXCHANGE)
 
     @property
     def has_stale_queues(self) -> bool:
@@ -120,26 +120,26 @@ class VhostReads:
     # --- users ---
     def decide(self, user: str, operation: GuardedOperation) -> Verdict:
         """Return why a user may not perform an operation here, whether or not it has a session."""
-        return access.decide(self._state, (self._state.accounts.acting_user(user), self._vhost), operation)
+        return access.decide(self._state, (self._state.accounts.stored_or_token_user(user), self._vhost), operation)
 
     def may(self, user: str, operation: GuardedOperation) -> bool:
         return self.decide(user, operation) is None
 
     def user(self, name: str) -> listing.ListedUser | None:
         """Return a user with its roles here, or None if it is unknown."""
-        found = self._state.accounts.acting_user(name)
-        return None if found is None else listing.show_user(self._state, found, self.number)
+        found = self._state.accounts.stored_or_token_user(name)
+        return None if found is None else listing.describe_user(self._state, found, self.number)
 
     def users(self) -> Iterator[listing.ListedUser]:
         """Yield all users in the order of their creation, with their roles here."""
-        return (listing.show_user(self._state, user, self.number) for user in self._state.accounts)
+        return (listing.describe_user(self._state, user, self.number) for user in self._state.accounts)
 
     def permissions_of(self, user: str) -> tuple[Permission, ...]:
         """Return the merged permissions of an existing user's roles, one per action."""
         return listing.merged_permissions(self._state, user, self.number)
 
     # --- queues and routes ---
-    def key(self, queue: str) -> QueueKey:
+    def queue_key(self, queue: str) -> QueueKey:
         """Return the key of a queue, for the queries of `StateMachine`."""
         return queue_key(self.number, queue)
 
@@ -160,14 +160,14 @@ class VhostReads:
         """Estimate the work of storing one run with this destination; see `limits.PUBLISH_COST_MAX`."""
         return publishing.run_cost(self._vhost.route(exchange, routing_key, headers) or (), is_marked=is_marked)
 
-    def route_steps(self, routing_key: str, exchange: str, headers: bytes = b"") -> int:
+    def routing_cost(self, routing_key: str, exchange: str, headers: bytes = b"") -> int:
         """Return the cost of routing a key in routing steps, which is 0 for the default exchange (R-7)."""
-        return self._vhost.route_steps(exchange, routing_key, headers)
+        return self._vhost.routing_cost(exchange, routing_key, headers)
 
-    def permission_steps(self, caller: Caller, routing_key: str, exchange: str, headers: bytes) -> int:
-        """Like `route_steps`, for matching the destination with the caller's expressions."""
-        is_known = self._state.accounts.acting_user(caller.user) is not None
-        return publishing.permission_steps(self._state, caller, exchange, routing_key, headers) if is_known else 0
+    def permission_match_cost(self, caller: Caller, routing_key: str, exchange: str, headers: bytes) -> int:
+        """Return the cost, in routing steps, of matching the destination against the caller's permission regexes."""
+        is_known = self._state.accounts.stored_or_token_user(caller.user) is not None
+        return publishing.permission_match_cost(self._state, caller, exchange, routing_key, headers) if is_known else 0
 
     @property
     def has_header_routes(self) -> bool:

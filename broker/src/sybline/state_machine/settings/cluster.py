@@ -15,7 +15,7 @@ from sybline.state_machine.vhosts import policy_admin
 
 def decide_adopt_settings(state: State, _meta: Meta, command: AdoptSettings) -> Decision:
     """Decide the settings that a leader adopts from its own configuration."""
-    return _replace(state, state.settings.adopt(command.values))
+    return _decide_settings_change(state, state.settings.with_adopted(command.values))
 
 
 def decide_choose_settings(state: State, _meta: Meta, command: ChooseSettings) -> Decision:
@@ -23,7 +23,7 @@ def decide_choose_settings(state: State, _meta: Meta, command: ChooseSettings) -
     rejected = authorise(state, command.caller, Action.MANAGE_CLUSTER, ())
     if rejected is not None:
         return rejected
-    return _replace(state, state.settings.choose(command.values, command.reset))
+    return _decide_settings_change(state, state.settings.with_overrides(command.values, command.reset))
 
 
 def decide_set_clock(state: State, _meta: Meta, command: SetClock) -> Decision:
@@ -32,7 +32,7 @@ def decide_set_clock(state: State, _meta: Meta, command: SetClock) -> Decision:
         return Done(changed=False)
 
     def change() -> AnyReply:
-        state.calendar.correct(state.now_ms, command.offset_ms)
+        state.calendar.set_offset(state.now_ms, command.offset_ms)
         for timers in state.timers:
             timers.reset_round_robin()
         return Done()
@@ -40,7 +40,7 @@ def decide_set_clock(state: State, _meta: Meta, command: SetClock) -> Decision:
     return change
 
 
-def _replace(state: State, settings: CommonSettings) -> Decision:
+def _decide_settings_change(state: State, settings: CommonSettings) -> Decision:
     if settings == state.settings:
         return Done(changed=False)
 

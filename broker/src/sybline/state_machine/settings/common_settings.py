@@ -18,11 +18,11 @@ class CommonSettings(Struct, frozen=True):
     adopted: Mapping[str, str] = {}  # Adopted by a leader from its own configuration.
     chosen: Mapping[str, str] = {}  # Set by an administrator. They override the adopted values.
 
-    def adopt(self, values: Pairs) -> "CommonSettings":
+    def with_adopted(self, values: Pairs) -> "CommonSettings":
         """Return the settings after a leader adopted these values."""
         return CommonSettings(_sorted({**self.adopted, **dict(values)}), self.chosen)
 
-    def choose(self, values: Pairs, reset: Collection[str]) -> "CommonSettings":
+    def with_overrides(self, values: Pairs, reset: Collection[str]) -> "CommonSettings":
         """Return the settings after an administrator set `values` and removed the overrides named in `reset`."""
         kept = {name: value for name, value in self.chosen.items() if name not in reset}
         return CommonSettings(self.adopted, _sorted({**kept, **dict(values)}))

@@ -14,7 +14,14 @@ from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
 from sybline.state_machine.checkpoints.rows import Expand, Part, expand_rows
 from sybline.state_machine.declared.stored_options import QueueConfig, QueueFeatures
-from sybline.state_machine.streams.segments import IndexPage, IndexSegment, ReadAhead, Retained, Run, Summary
+from sybline.state_machine.streams.segments import (
+    IndexPage,
+    IndexSegment,
+    ReadAhead,
+    RetainedRange,
+    Run,
+    SegmentSummary,
+)
 from sybline.state_machine.versions import Stored
 from sybline.util.binary import column_bytes, column_from_bytes
 
@@ -53,7 +60,7 @@ class Retention(Stored, frozen=True):
         age_ms, size_bytes = (min(pair) and max(pair) for pair in pairs)
         return Retention(age_ms, size_bytes, self.counts_headers and other.counts_headers)
 
-    def size_of(self, summary: Summary) -> int:
+    def size_of(self, summary: SegmentSummary) -> int:
         return summary.body_bytes + summary.header_bytes * self.counts_headers
 
 
@@ -68,7 +75,7 @@ class GracePeriod(Stored, frozen=True):
 class HistoryPages(Stored, frozen=True):
     """The stream-specific part of a queue's checkpoint record."""
 
-    summaries: list[Summary]
+    summaries: list[SegmentSummary]
     segments: bytes
     readers: bytes
     next_offset: int
@@ -88,12 +95,12 @@ class _SegmentRows:
     def dump(self) -> list[object]:
         return [(each.summary, each.dump()) for each in self._segments]
 
-    def window(self, turn: int) -> list[Part]:
+    def digest_rows(self, turn: int) -> list[Part]:
         return [_SegmentRows([self._segments[turn % len(self._segments)]]).dump] if self._segments else []
 
 
 class StreamHistory:
-    """The segments of a stream, oldest first. Call `changes` of the stream before any change."""
+    """The segments of a stream, oldest first. Call the stream's `mark_dirty` before any change."""
 
     __slots__ = (
         "counts_headers",
@@ -131,7 +138,7 @@ class StreamHistory:
     def retention_of(self, options: QueueFeatures) -> Retention:
         return Retention(options.retention_ms, options.retention_bytes, self.counts_headers)
 
-    def restrict(self, config: QueueConfig) -> QueueConfig:
+    def effective_limits(self, config: QueueConfig) -> QueueConfig:
         """Return the effective limits of the stream."""
         messages, body_bytes = self.held_at or (limits.STREAM_MESSAGES_MAX, 0)
         max_bytes = min(filter(None, (config.max_bytes, body_bytes)), default=0)
@@ -147,7 +154,7 @@ class StreamHistory:
             last = self.segments[-1].summary
             now_ms = max(now_ms, last.last_ms)  # The clock may have been set back.
             if last.runs >= SEGMENT_RUNS or (
-                is_new_batch and _is_full(last, now_ms, self.retention_of(options), capacity)
+                is_new_batch and _is_segment_full(last, now_ms, self.retention_of(options), capacity)
             ):
                 self.segments[-1].close()
                 self._open_segment(run, now_ms, last.ceiling)
@@ -155,7 +162,7 @@ class StreamHistory:
         self.next_offset += run.messages
 
     def _open_segment(self, run: Run, now_ms: int, ceiling: int) -> None:
-        self.segments.append(IndexSegment(Summary(self.next_offset, now_ms, now_ms, run.position, ceiling)))
+        self.segments.append(IndexSegment(SegmentSummary(self.next_offset, now_ms, now_ms, run.position, ceiling)))
 
     def trim_due_ms(self, options: QueueFeatures, body_bytes: int) -> int | None:
         """Return when, in timer time, the oldest segment exceeds the retention. `body_bytes` is the retained size."""
@@ -168,7 +175,7 @@ class StreamHistory:
             return first.last_ms + _TAIL_MS if size < retention.size_bytes + _TAIL_BYTES else 0
         return first.last_ms + retention.age_ms if retention.age_ms else None
 
-    def measure(self, retention: Retention, now_ms: int, offsets: list[int]) -> list[float]:
+    def retention_used_fractions(self, retention: Retention, now_ms: int, offsets: list[int]) -> list[float]:
         """Return the fraction of the retention that the message at each offset has used.
 
         At 1, it is due for deletion.
@@ -196,7 +203,7 @@ class StreamHistory:
         return 0
 
     # --- queries, which may read the disk ---
-    def read(self, offset: int) -> Iterator[Retained]:
+    def read(self, offset: int) -> Iterator[RetainedRange]:
         """Yield the retained messages from an offset on. Do not change the stream meanwhile."""
         if offset < self.next_offset:
             for at in range(max(0, bisect_right(self.segments, offset, key=_offset) - 1), len(self.segments)):
@@ -219,10 +226,10 @@ class StreamHistory:
         return (each for each in later if each.summary.lowest < end)
 
     # --- checkpoints ---
-    def capture(self, capture: Capture) -> HistoryPages:
+    def add_to_checkpoint(self, capture: Capture) -> HistoryPages:
         """Add the stream to a checkpoint. Encode the result at once, because it shares the mutable summaries."""
         numbers = column_bytes(array(PAGE_NUMBERS, map(capture.include, self.segments)))
-        summaries, readers = [each.summary for each in self.segments], self.readers.capture(capture)
+        summaries, readers = [each.summary for each in self.segments], self.readers.add_to_checkpoint(capture)
         return HistoryPages(summaries, numbers, readers, self.next_offset, self.last_batch, self.held_at)
 
     def load_pages(self, saved: HistoryPages, reader: PageReader) -> None:
@@ -233,7 +240,7 @@ class StreamHistory:
             is_closed = summary is not saved.summaries[-1]
             segment = IndexSegment(summary, b"" if is_closed and reader.read_later else reader.read(number))
             segment.is_closed = is_closed
-            reader.adopt(segment, number)
+            reader.record_source_page(segment, number)
             self.segments.append(segment)
         self.header_bytes = self.count_header_bytes()
 
@@ -258,7 +265,7 @@ class StreamHistory:
         assert all(each.offset <= offset for each in self.readers.values())
 
 
-def _is_full(summary: Summary, now_ms: int, retention: Retention, capacity: Capacity) -> bool:
+def _is_segment_full(summary: SegmentSummary, now_ms: int, retention: Retention, capacity: Capacity) -> bool:
     span_ms = now_ms - summary.first_ms
     max_messages, max_bytes, vhost_max_bytes = capacity
     return (

@@ -17,7 +17,7 @@ from sybline.state_machine.replies import Rejected
 from sybline.state_machine.state import State
 from sybline.state_machine.streams import rules
 from sybline.state_machine.streams.history import NamedReader, Retention, StreamHistory
-from sybline.state_machine.streams.segments import IndexPage, IndexSegment, Retained
+from sybline.state_machine.streams.segments import IndexPage, IndexSegment, RetainedRange
 
 _FULL_WITHIN_MS: Final = 10_000  # An older rejection says nothing about the present.
 
@@ -63,13 +63,13 @@ class StreamView:
         offsets = {"first": 0, "last": history.last_batch[1], "next": self.next_offset, "offset": start.value}
         return min(max(offsets[start.kind], self.first_offset), self.next_offset)
 
-    def read(self, offset: int, messages: int, body_bytes: int) -> list[Retained]:
+    def read(self, offset: int, messages: int, body_bytes: int) -> list[RetainedRange]:
         """Return retained messages from an offset on, up to a count and a soft byte limit.
 
         Raises:
-            DataDamaged: the index of the first one waits for its repair.
+            DataDamaged: the index page of the first message is damaged and not yet repaired.
         """
-        found: list[Retained] = []
+        found: list[RetainedRange] = []
         try:
             for each in self._history.read(offset):
                 size = average_size(each.size_bytes) or 1
@@ -103,10 +103,10 @@ class StreamView:
     def _retention(self) -> Retention:
         return self._history.retention_of(self._state.streams[self.number].options)
 
-    def measure_lags(self, readers: list[ReaderStats], now_ms: int) -> list[float]:
+    def retention_used_by_readers(self, readers: list[ReaderStats], now_ms: int) -> list[float]:
         """Return the share of the retention that the oldest unread message of each reader has used."""
         timer_ms = now_ms + self._state.calendar.timer_offset_ms
-        return self._history.measure(self._retention, timer_ms, [each.offset for each in readers])
+        return self._history.retention_used_fractions(self._retention, timer_ms, [each.offset for each in readers])
 
     def pending_deletion(self, now_ms: int) -> PendingDeletion | None:
         """Return what a lowered retention is about to delete, or None if there is no grace period."""
@@ -191,5 +191,5 @@ class StreamReads:
     def restore_index_page(self, page: IndexPage, data: bytes) -> None:
         """Bring a segment back into memory from a peer's copy. The replicated state stays the same."""
         if (segment := self.index_segment(page)) is not None and segment.is_evicted:
-            self._state.streams[page.stream].changes()
+            self._state.streams[page.stream].mark_dirty()
             segment.replace_runs(data)

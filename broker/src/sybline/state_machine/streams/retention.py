@@ -15,7 +15,7 @@ from sybline.state_machine.streams.segments import Run
 TRIMMED_PER_TICK_MAX: Final = 500  # Segments.
 
 
-def append(
+def append_to_stream(
     state: State,
     stream: Queue,
     span: MessageRange,
@@ -23,21 +23,25 @@ def append(
     header_bytes: int,
     dead_letter_info: DeadLetterInfo | None = None,
 ) -> None:
-    """Append messages. The key of `span` is the position of the first body, and `header_bytes` is per message."""
+    """Append messages to a stream.
+
+    `span.key` is the first body's log position, `own_sizes` has the body sizes if they differ, and `header_bytes` is
+    per message.
+    """
     assert stream.history is not None
     body_bytes = span.count * span.size_bytes if own_sizes is None else sum(own_sizes)
     run = Run(span.key, span.count, span.size_bytes, body_bytes, header_bytes * span.count, dead_letter_info)
     capacity = stream.config.size, stream.config.max_bytes, state.vhosts[stream.vhost].settings.max_bytes or 0
-    stream.changes()
+    stream.mark_dirty()
     stream.history.append(run, state.index, state.timer_ms, stream.options, capacity)
-    stream.retain(span.count, body_bytes, run.header_bytes)
+    stream.account_for_retained(span.count, body_bytes, run.header_bytes)
     state.stream_appends += 1
     state.grown_streams.append(stream.number)
     stream.last_key = max(stream.last_key, span.key + span.count - 1)
     state.timers.trims.arm(stream)
 
 
-def trim_due(state: State) -> None:
+def enforce_retention(state: State) -> None:
     """Delete segments that exceed their stream's retention, most overdue first, up to the per-tick limit."""
     if state.is_expiry_suspended:
         return
@@ -45,9 +49,9 @@ def trim_due(state: State) -> None:
         if (stream := state.timers.trims.first_due(state.timer_ms)) is None:
             return
         assert stream.history is not None
-        stream.changes()
+        stream.mark_dirty()
         first = stream.history.segments.pop(0).summary
-        stream.retain(-first.messages, -first.body_bytes, -first.header_bytes)
+        stream.account_for_retained(-first.messages, -first.body_bytes, -first.header_bytes)
         if (grace := stream.history.grace) is not None and grace.end_offset <= stream.history.first_offset:
             end_grace_period(state, stream)
         state.waits.wake(stream.number)
@@ -57,7 +61,9 @@ def may_grow(state: State, stream: Queue) -> bool:
     """Return whether a stream can grow: neither a low-disk hold nor its size retention caps it."""
     assert stream.history is not None
     size = stream.retained_bytes + stream.history.header_bytes * stream.history.counts_headers
-    return not stream.is_held and (state.is_expiry_suspended or not 0 < stream.options.retention_bytes <= size)
+    return not stream.is_capped_by_low_disk and (
+        state.is_expiry_suspended or not 0 < stream.options.retention_bytes <= size
+    )
 
 
 # --- grace periods ---
@@ -83,7 +89,7 @@ def begin_counting_headers(state: State) -> None:
         history = stream.history
         assert history is not None
         if history.header_bytes and 0 < stream.options.retention_bytes <= stream.retained_bytes + history.header_bytes:
-            stream.changes()
+            stream.mark_dirty()
             history.grace = GracePeriod(history.retention_of(stream.options), history.next_offset, None)
         history.counts_headers = True
 
@@ -91,6 +97,6 @@ def begin_counting_headers(state: State) -> None:
 def end_grace_period(state: State, stream: Queue) -> None:
     """Apply the effective retention to all messages."""
     assert stream.history is not None
-    stream.changes()
+    stream.mark_dirty()
     stream.history.grace = None
     state.timers.trims.arm(stream)

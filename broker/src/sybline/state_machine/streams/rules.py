@@ -74,10 +74,12 @@ def decide_open_reader(state: State, meta: Meta, command: OpenReader) -> Decisio
         return Rejected(Reason.READER_FENCED, command.queue, (command.name,))
     offset = (known or command).offset
     if command.replaces is not None:
-        if known is None or lineage.of(known.holder) != command.replaces:
+        if known is None or lineage.prefix_of(known.holder) != command.replaces:
             return Rejected(Reason.READER_FENCED, command.queue, (command.name,))
         offset = max(offset, command.offset)
-    put = _decide_put(state, command, history, NamedReader(offset, state.now_ms, command.holder, command.instance))
+    put = _decide_put_reader(
+        state, command, history, NamedReader(offset, state.now_ms, command.holder, command.instance)
+    )
     if isinstance(put, Reply) or not command.is_renewed:
         return put
 
@@ -95,10 +97,10 @@ def decide_release_reader(state: State, meta: Meta, command: ReleaseReader) -> D
         return Done(changed=False)
     if (known := history.readers.get(command.name)) is None or known.holder != command.holder:
         return Done(changed=False)
-    released = lineage.of(known.holder) + (state.now_ms + command.linger_ms).to_bytes(_VACANT_FROM_BYTES)
+    released = lineage.prefix_of(known.holder) + (state.now_ms + command.linger_ms).to_bytes(_VACANT_FROM_BYTES)
 
     def change() -> AnyReply:
-        stream.changes()
+        stream.mark_dirty()
         history.readers.put(command.name, structs.replace(known, holder=released))
         return Done()
 
@@ -108,9 +110,9 @@ def decide_release_reader(state: State, meta: Meta, command: ReleaseReader) -> D
 def is_reader_vacant(state: State, reader: NamedReader, now_ms: int) -> bool:
     """Return whether a standby may take over a named reader.
 
-    The active one or its member has stopped (T-13).
+    This is so once the active instance or its member has stopped (T-13).
     """
-    vacant_from = reader.holder.removeprefix(lineage.of(reader.holder))
+    vacant_from = reader.holder.removeprefix(lineage.prefix_of(reader.holder))
     if len(vacant_from) == _VACANT_FROM_BYTES:
         return int.from_bytes(vacant_from) <= now_ms
     # No member renews a reader that polls, or one that was reset.
@@ -127,7 +129,9 @@ def decide_store_offset(state: State, meta: Meta, command: StoreOffset) -> Decis
         return Rejected(Reason.READER_FENCED, command.queue, (command.name,))
     if command.offset <= known.offset:
         return Done(changed=False)
-    return _decide_put(state, command, history, structs.replace(known, offset=command.offset, updated_ms=state.now_ms))
+    return _decide_put_reader(
+        state, command, history, structs.replace(known, offset=command.offset, updated_ms=state.now_ms)
+    )
 
 
 def decide_reset_reader(state: State, meta: Meta, command: ResetReader) -> Decision:
@@ -136,10 +140,10 @@ def decide_reset_reader(state: State, meta: Meta, command: ResetReader) -> Decis
         return history
     if (known := history.readers.get(command.name)) is None:
         return Rejected(Reason.READER_NOT_FOUND, command.queue, (command.name,))
-    return _decide_put(state, command, history, NamedReader(command.offset, state.now_ms, b"", known.instance))
+    return _decide_put_reader(state, command, history, NamedReader(command.offset, state.now_ms, b"", known.instance))
 
 
-def _decide_put(
+def _decide_put_reader(
     state: State, command: OpenReader | StoreOffset | ResetReader, history: StreamHistory, reader: NamedReader
 ) -> Decision:
     if not 0 <= reader.offset <= history.next_offset:
@@ -151,7 +155,7 @@ def _decide_put(
             return rejected
 
     def change() -> AnyReply:
-        state.numbers[command.number].changes()
+        state.numbers[command.number].mark_dirty()
         history.readers.put(command.name, reader)
         return Done()
 
@@ -166,7 +170,7 @@ def decide_delete_reader(state: State, meta: Meta, command: DeleteReader) -> Dec
         return Done(changed=False)
 
     def change() -> AnyReply:
-        state.numbers[command.number].changes()
+        state.numbers[command.number].mark_dirty()
         history.readers.remove(command.name)
         return Done()
 
@@ -189,7 +193,7 @@ def decide_replay(state: State, meta: Meta, command: Replay) -> Decision:
     if target.history is not None:
         return Rejected(Reason.NOT_FOR_STREAMS, target.name, ("being the target of a replay",))
     if len(command.messages) > limits.MOVES_PER_COMMAND_MAX:
-        raise ValueError("too many messages")
+        raise ValueError(f"the replay command has more than {limits.MOVES_PER_COMMAND_MAX} messages")
     if command.offset < history.first_offset or not command.messages:  # A dead body must never become live again.
         return Moved(0)
     return _check_room(state, target, command.messages[0]) or partial(_replay, state, target, command)
@@ -217,7 +221,7 @@ def _replay(state: State, target: Queue, command: Replay) -> AnyReply:
             target.counters.merged += 1
             continue
         marks = MessageMarks(0, each.priority, group_number(each.group), None, each.header_bytes)
-        moving.enter(state, target, each.position, each.size_bytes, marks, None)
+        moving.append_moved_message(state, target, each.position, each.size_bytes, marks, None)
         if target.options.keeps_routing_keys:
             target.keys_kept_from = max(target.keys_kept_from, each.position + 1)
     return Moved(len(command.messages))
@@ -265,7 +269,7 @@ def list_streams_to_hold(state: State, *, is_held: bool) -> list[Queue]:
     """Return the streams that `HoldStreams` would change."""
     if is_held:
         return [each for each in state.streams.values() if may_grow(state, each)]
-    return [each for each in state.streams.values() if each.is_held]
+    return [each for each in state.streams.values() if each.is_capped_by_low_disk]
 
 
 def decide_hold_streams(state: State, meta: Meta, command: HoldStreams) -> Decision:
@@ -275,10 +279,10 @@ def decide_hold_streams(state: State, meta: Meta, command: HoldStreams) -> Decis
     def change() -> AnyReply:
         for stream in streams:
             assert stream.history is not None
-            stream.changes()
+            stream.mark_dirty()
             # A limit of 0 would mean something else.
             stream.history.held_at = (max(1, stream.total), max(1, stream.bytes)) if command.is_held else None
-            options.refresh(state, stream)
+            options.recompute_options(state, stream)
         return Done(changed=bool(streams))
 
     return change

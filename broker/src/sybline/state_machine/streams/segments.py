@@ -26,7 +26,7 @@ _decoder = msgpack.Decoder(tuple[list[bytes], dict[int, bytes]])
 _info_decoder = msgpack.Decoder(DeadLetterInfo)
 
 
-class Retained(Delivery, frozen=True):
+class RetainedRange(Delivery, frozen=True):
     """Consecutive messages of a stream. Here `position` is the stream offset, which also serves as the message id."""
 
     shift: int  # What to add to an offset to get the position of its body. It stays valid if the range is split.
@@ -45,7 +45,7 @@ class Run(Struct, gc=False):
     dead_letter_info: DeadLetterInfo | None
 
 
-class Summary(Struct, array_like=True, forbid_unknown_fields=True, gc=False):
+class SegmentSummary(Struct, array_like=True, forbid_unknown_fields=True, gc=False):
     """The in-memory summary of a segment. Times are in timer time, and never decrease."""
 
     offset: int  # Of its first message.
@@ -92,7 +92,7 @@ class ReadAhead:
         self.columns: _Columns = ()
 
 
-def _first_after(columns: _Columns, position: int) -> int:
+def _first_run_ending_after(columns: _Columns, position: int) -> int:
     at = bisect_right(columns[0], position)
     return at - 1 if at and columns[0][at - 1] + columns[1][at - 1] > position else at
 
@@ -109,7 +109,7 @@ class IndexSegment(Paged):
 
     __slots__ = ("_read_page", "_runs", "is_closed", "summary")
 
-    def __init__(self, summary: Summary, page: bytes = b"") -> None:
+    def __init__(self, summary: SegmentSummary, page: bytes = b"") -> None:
         super().__init__()
         self.summary = summary
         self.is_closed = False
@@ -118,7 +118,7 @@ class IndexSegment(Paged):
 
     def append(self, run: Run, now_ms: int) -> None:
         """Add a run to the open segment."""
-        self.changes()
+        self.mark_dirty()
         summary, runs = self.summary, self._runs
         assert runs is not None
         runs.firsts.append(summary.messages)
@@ -139,12 +139,12 @@ class IndexSegment(Paged):
 
     def close(self) -> None:
         """Close the segment to appends. The next checkpoint writes it and evicts it from memory."""
-        self.changes()
+        self.mark_dirty()
         self.is_closed = True
 
     def replace_runs(self, page: bytes) -> None:
         """Replace the runs with a peer's copy of the page. With b"", the offsets remain, but their bodies are lost."""
-        self.changes()
+        self.mark_dirty()
         self._runs = _Runs.decode(page)
 
     @property
@@ -158,18 +158,20 @@ class IndexSegment(Paged):
         assert self._read_page is not None
         return _Runs.decode(self._read_page(self.page))
 
-    def read(self, offset: int) -> Iterator[Retained]:
+    def read(self, offset: int) -> Iterator[RetainedRange]:
         """Yield the segment's messages from `offset` on."""
         firsts, positions, counts, sizes, times_ms, dead_letters = self._load()
         base = self.summary.offset
         if not firsts:  # No entry has the index 0, so readers find these bodies missing.
-            yield Retained(offset, base + self.summary.messages - offset, 0, 0, 1, -offset, self.summary.last_ms, None)
+            yield RetainedRange(
+                offset, base + self.summary.messages - offset, 0, 0, 1, -offset, self.summary.last_ms, None
+            )
             return
         for at in range(bisect_right(firsts, offset - base) - 1, len(firsts)):
             first = base + firsts[at]
             end = first + counts[at]
             info = _info_decoder.decode(dead_letters[at]) if at in dead_letters else None
-            yield Retained(offset, end - offset, sizes[at], 0, 1, positions[at] - first, times_ms[at], info)
+            yield RetainedRange(offset, end - offset, sizes[at], 0, 1, positions[at] - first, times_ms[at], info)
             offset = end
 
     def offset_at(self, time_ms: int) -> int:
@@ -186,11 +188,11 @@ class IndexSegment(Paged):
             yield from ((at, (at,), (count,), (size,)) for at, count, size in rows)
             return
         if self._runs is None and ahead.page == self.page and ahead.start <= start < (end := ahead.end):
-            yield from _parts_from(ahead.columns, _first_after(ahead.columns, start))
+            yield from _parts_from(ahead.columns, _first_run_ending_after(ahead.columns, start))
             start = end
         if start < self.summary.ceiling:
             columns = self._load()[1:4]
-            at = _first_after(columns, start)
+            at = _first_run_ending_after(columns, start)
             if self._runs is None and at < len(columns[0]):
                 ahead.columns = kept = tuple([each[at : at + _AHEAD_RUNS] for each in columns])
                 ahead.page, ahead.start, ahead.end = self.page, start, kept[0][-1] + kept[1][-1]

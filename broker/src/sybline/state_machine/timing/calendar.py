@@ -33,7 +33,7 @@ class Calendar:
         """Return wall time minus log time, or None before the first correction."""
         return self._steps[-1][1] if self._steps else None
 
-    def correct(self, now_ms: int, offset_ms: int) -> None:
+    def set_offset(self, now_ms: int, offset_ms: int) -> None:
         """Use this offset from log time `now_ms` on."""
         if not self._steps:
             self._first_offset_ms = offset_ms

@@ -31,38 +31,38 @@ def decide_tick(state: State, meta: Meta, command: Tick) -> Decision:
         now_ms = state.now_ms
         left = limits.EXPIRIES_PER_TICK_MAX
         steps: tuple[Callable[[int, int], int], ...] = (
-            lambda now_ms, budget: leasing.expire(state, now_ms, budget),
+            lambda now_ms, budget: leasing.expire_leases(state, now_ms, budget),
             lambda now_ms, budget: requeuing.end_delays(state, budget),
-            lambda now_ms, budget: login.expire(state, now_ms, budget),
+            lambda now_ms, budget: login.expire_sessions(state, now_ms, budget),
             state.outside.expire,
             state.accounts.operations.expire,
             state.idempotency.expire,
             state.producers.expire,
             state.retries.expire,
             state.requests.expire,
-            lambda now_ms, budget: unparking.poll(state, budget),
+            lambda now_ms, budget: unparking.poll_parked(state, budget),
         )
         if state.version >= versions.DELIVERY_FEATURES:
             login.end_expired_connections(state)
             if state.version >= versions.QUEUE_EXPIRY_WAITS:  # Messages expire before their queue does.
                 ttl.expire_due(state)
-                subscriptions.expire(state)
+                subscriptions.expire_subscriptions_and_queues(state)
             else:
-                subscriptions.expire(state)
+                subscriptions.expire_subscriptions_and_queues(state)
                 ttl.expire_due(state)
             storing.release_due(state)
-            retention.trim_due(state)
+            retention.enforce_retention(state)
         for step in steps:
             if left <= 0:
                 break
             used = step(now_ms, left)
             left -= used if state.version < versions.SEPARATE_TICK_BUDGETS else 0
         if state.version >= versions.QUEUES_TAKE_TURNS:
-            overflow.drop_surplus(state)
-            unparking.take_turns(state)
-            vhosts.clear_deleted(state)
+            overflow.drop_deferred_overflow(state)
+            unparking.retry_woken_queues(state)
+            vhosts.clean_up_deleted_vhost(state)
             policy_admin.match_stale_queues(state)
-            flow_control.sweep_groups(state)
+            flow_control.apply_changed_group_limits(state)
         return Done()
 
     return change
@@ -77,7 +77,7 @@ def _due_times(state: State) -> Iterator[int]:
     lease = state.dues.first(state.numbers)
     if lease is not None:
         yield lease[0]
-    if unparking.is_due(state) or state.busy_vhosts:
+    if unparking.has_parked_work(state) or state.busy_vhosts:
         yield state.now_ms
     deleting = () if state.is_expiry_suspended else (state.timers.expiries, state.timers.trims)
     for timers in (state.timers.delays, state.timers.schedules, *deleting):

@@ -26,16 +26,18 @@ class Expiring(NamedTuple):
 
 
 def decide_suspend_expiry(state: State, _meta: Meta, _command: SuspendExpiry) -> Decision:
-    """Decide the suspension with which a restored cluster begins."""
-    return partial(_set, state, is_suspended=True)
+    """Decide SuspendExpiry, which suspends TTLs, queue expiry and retention in a restored cluster."""
+    return partial(_set_suspended, state, is_suspended=True)
 
 
 def decide_resume_expiry(state: State, _meta: Meta, command: ResumeExpiry) -> Decision:
-    """Decide the end of the suspension."""
-    return authorise(state, command.caller, Action.MANAGE_CLUSTER, ()) or partial(_set, state, is_suspended=False)
+    """Decide ResumeExpiry, which lets TTLs, queue expiry and retention delete messages again."""
+    return authorise(state, command.caller, Action.MANAGE_CLUSTER, ()) or partial(
+        _set_suspended, state, is_suspended=False
+    )
 
 
-def _set(state: State, *, is_suspended: bool) -> AnyReply:
+def _set_suspended(state: State, *, is_suspended: bool) -> AnyReply:
     before, state.is_expiry_suspended = state.is_expiry_suspended, is_suspended
     return Done(changed=before != is_suspended)
 

@@ -58,7 +58,7 @@ def decide_delete_vhost(state: State, _meta: Meta, command: DeleteVhost) -> Deci
     return change
 
 
-def clear_deleted(state: State) -> None:
+def clean_up_deleted_vhost(state: State) -> None:
     """Delete some queues of a deleted virtual host, and remove it after the last one. This is a part of a tick."""
     vhost = next((state.vhosts[each] for each in sorted(state.busy_vhosts) if state.vhosts[each].is_deleted), None)
     if vhost is None:

@@ -20,7 +20,7 @@ CHANGES_PER_SLICE: Final = 100
 _POLICY_SLICES_MAX: Final = 200  # Enough for QUEUES_MAX queues, unless the patterns are unusually expensive.
 
 
-def split(batch: ChangeBatch) -> Iterator[ChangeBatch]:
+def split_batch(batch: ChangeBatch) -> Iterator[ChangeBatch]:
     """Yield the slices of a batch."""
     for first in range(0, len(batch.commands), CHANGES_PER_SLICE):
         yield ChangeBatch(batch.caller, batch.commands[first : first + CHANGES_PER_SLICE])
@@ -45,13 +45,13 @@ def check_slice(
 
 def apply_batch(state: State, meta: Meta, batch: ChangeBatch, execute: Execute) -> Generator[None, None, AnyReply]:
     """Check all changes, and then make them. If they exceed a limit only together, the batch stops there."""
-    for part in split(batch):
+    for part in split_batch(batch):
         if isinstance(checked := execute(state, meta, part), Rejected):
             return checked
         if len(batch.commands) > CHANGES_PER_SLICE:
             yield
     made = 0
-    for part in split(batch):
+    for part in split_batch(batch):
         if made:
             yield
         made += (count := _apply_changes(state, meta, part.commands, execute))

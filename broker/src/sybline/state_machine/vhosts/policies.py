@@ -40,7 +40,7 @@ def compile_policy(policy: Policy, version: int = versions.KNOWN) -> CompiledPol
     """Validate a policy that is set in this state version.
 
     Raises:
-        ValueError: it is invalid. The text names the field and the cause.
+        ValueError: the policy is invalid. The error message names the field and the cause.
     """
     if policy.apply_to not in policy_keys.APPLY_TO:
         raise ValueError(f"apply-to must be one of {', '.join(policy_keys.APPLY_TO)}, not {policy.apply_to!r}")
@@ -51,7 +51,9 @@ def compile_policy(policy: Policy, version: int = versions.KNOWN) -> CompiledPol
         pattern = _COMPILERS[syntax](policy.pattern)
     except ValueError as error:
         raise ValueError(f"the pattern is not a valid regular expression: {error}") from error
-    return CompiledPolicy(policy, pattern, definition, policy_keys.list_kinds(policy.apply_to, definition), syntax)
+    return CompiledPolicy(
+        policy, pattern, definition, policy_keys.applicable_kinds(policy.apply_to, definition), syntax
+    )
 
 
 class PolicyMatch(NamedTuple):
@@ -62,7 +64,7 @@ class PolicyMatch(NamedTuple):
 
     def definition(self) -> dict[str, Any]:
         """Return the effective definition."""
-        return policy_keys.combine(
+        return policy_keys.merge_with_operator_policy(
             *(policy_keys.parse_validated_definition(each.definition) if each else {} for each in self)
         )
 
@@ -73,7 +75,7 @@ _decoder = msgpack.Decoder(list[_PolicyRow])
 
 def _encode(rows: dict[_Key, CompiledPolicy]) -> bytes:
     stored = (_PolicyRow(**structs.asdict(each.stored), syntax=each.syntax) for each in rows.values())
-    return msgpack.encode(list(map(versions.trimmed, stored)))
+    return msgpack.encode(list(map(versions.without_trailing_defaults, stored)))
 
 
 def _decode(page: bytes) -> Iterator[tuple[_Key, CompiledPolicy]]:
@@ -101,7 +103,7 @@ class Policies:
         levels = (self._ranked.get((kind, is_operator), ()) for is_operator in (False, True))
         return PolicyMatch(*(next((p.stored for p in level if p.pattern.matches(name)), None) for level in levels))
 
-    def match_steps(self, name: str, kind: str) -> int:
+    def match_cost(self, name: str, kind: str) -> int:
         """Return the worst-case cost of `match`, in routing steps."""
         return self._costs.get(kind, SearchCost()).steps(name)
 
@@ -110,8 +112,8 @@ class Policies:
         definition = next((each.definition for each in self._alternates if each.pattern.matches(exchange)), {})
         return str(definition.get(policy_keys.ALTERNATE, ""))
 
-    def alternate_steps(self, exchange: str) -> int:
-        """Like `match_steps`, for `find_alternate`."""
+    def alternate_match_cost(self, exchange: str) -> int:
+        """Return the worst-case cost of `find_alternate`, in routing steps."""
         return self.alternates_cost.steps(exchange)
 
     def put(self, policy: CompiledPolicy, *, is_deferred: bool = False) -> None:
@@ -142,7 +144,7 @@ class Policies:
         return table
 
     def build_index(self) -> None:
-        """Rank the policies. A batch does this once for many changes, because it reads all of them."""
+        """Index all policies by kind and priority. A change batch calls this once for many changes."""
         self._ranked, self._costs, self.weight = {}, {}, 0
         for each in sorted(self.rows.values(), key=lambda each: (-each.stored.priority, each.stored.name)):
             self.weight += each.pattern.weight
@@ -154,9 +156,9 @@ class Policies:
             self._alternates.pop()
         self.alternates_cost = reduce(SearchCost.plus, [each.pattern for each in self._alternates], SearchCost())
 
-    def capture(self, capture: Capture) -> bytes:
+    def add_to_checkpoint(self, capture: Capture) -> bytes:
         """Add all policies to a checkpoint, and return their page numbers."""
-        return self.rows.capture(capture)
+        return self.rows.add_to_checkpoint(capture)
 
     def load(self, pages: bytes, reader: PageReader) -> None:
         """Fill this empty table from checkpoint pages."""

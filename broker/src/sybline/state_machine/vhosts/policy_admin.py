@@ -8,7 +8,7 @@ from sybline import limits
 from sybline.state_machine.commands import DeletePolicy, PutPolicy
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.access import decide
-from sybline.state_machine.permissions.topology import change_policy
+from sybline.state_machine.permissions.topology import policy_change_check
 from sybline.state_machine.queues import options
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 from sybline.state_machine.state import State
@@ -23,7 +23,7 @@ STEPS_PER_ENTRY_MAX: Final = 30_000  # Each takes at most about 1 us.
 def decide_put_policy(state: State, _meta: Meta, command: PutPolicy) -> Decision:
     """Decide a new or changed policy, which the API has validated."""
     policy = command.policy
-    rejected = decide(state, command.caller, change_policy(is_operator=policy.is_operator))
+    rejected = decide(state, command.caller, policy_change_check(is_operator=policy.is_operator))
     if rejected is not None:
         return rejected
     vhost = state.vhost_of(command.caller)
@@ -36,7 +36,7 @@ def decide_put_policy(state: State, _meta: Meta, command: PutPolicy) -> Decision
     weight = vhost.policies.weight + compiled.pattern.weight - (0 if existing is None else existing.pattern.weight)
     if weight > limits.POLICY_PATTERNS_WEIGHT_MAX:
         return reject_pattern_weight()
-    return _change(state, vhost, partial(vhost.policies.put, compiled))
+    return _policy_change_effect(state, vhost, partial(vhost.policies.put, compiled))
 
 
 def reject_pattern_weight() -> Rejected:
@@ -46,16 +46,18 @@ def reject_pattern_weight() -> Rejected:
 
 def decide_delete_policy(state: State, _meta: Meta, command: DeletePolicy) -> Decision:
     """Decide the deletion of a policy. Its queues return to their own options, or follow another policy."""
-    rejected = decide(state, command.caller, change_policy(is_operator=command.is_operator))
+    rejected = decide(state, command.caller, policy_change_check(is_operator=command.is_operator))
     if rejected is not None:
         return rejected
     vhost = state.vhost_of(command.caller)
     if (command.is_operator, command.name) not in vhost.policies.rows:
         return _ALREADY
-    return _change(state, vhost, partial(vhost.policies.remove, command.name, is_operator=command.is_operator))
+    return _policy_change_effect(
+        state, vhost, partial(vhost.policies.remove, command.name, is_operator=command.is_operator)
+    )
 
 
-def _change(state: State, vhost: Vhost, mutation: Callable[..., None]) -> Decision:
+def _policy_change_effect(state: State, vhost: Vhost, mutation: Callable[..., None]) -> Decision:
     def change() -> AnyReply:
         mutation(is_deferred=state.defers_policies)
         vhost.exchanges.clear_cache()

@@ -36,7 +36,7 @@ class ChangePreview:
         has_policies = any(isinstance(each, PutPolicy | DeletePolicy) for each in batch.commands)
         self.queue_names = sorted(self._vhost.queues if has_policies else self._configured)  # Those that may change.
 
-    def of(self, name: str) -> QueuePreview:
+    def for_queue(self, name: str) -> QueuePreview:
         """Return the effect on one queue."""
         if (queue := self._vhost.queues.get(name)) is None:
             return QueuePreview(NO_MATCH, {})

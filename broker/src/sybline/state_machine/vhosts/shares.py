@@ -27,7 +27,7 @@ def fits_reserve(most: int, *, own: int, total: int) -> bool:
     return own <= reserve and total <= most + reserve
 
 
-def fits(most: int, *, own: int, total: int) -> bool:
+def fits_limit_or_reserve(most: int, *, own: int, total: int) -> bool:
     """Return whether a virtual host's usage may grow to `own`, bringing that of all virtual hosts to `total`."""
     return total <= most or fits_reserve(most, own=own, total=total)
 
@@ -39,7 +39,7 @@ def check_share(what: str, most: int, max_share: int | None, own: int) -> Reject
     return Rejected(Reason.LIMIT, f"{what} of the virtual host (max_share)", (percent_of(most, max_share),))
 
 
-class SharedCount(NamedTuple):
+class SharedLimit(NamedTuple):
     """A resource with a cluster-wide maximum that virtual hosts share."""
 
     what: str
@@ -66,32 +66,32 @@ def _count_owned_roles(state: State, vhost: Vhost) -> int:
     return sum([own_role(user.name) in user.roles_in(vhost.number) for user in users])
 
 
-QUEUES: Final = SharedCount(
+QUEUES: Final = SharedLimit(
     "queues", lambda: limits.QUEUES_MAX, lambda _, vhost: len(vhost.queues), lambda state: len(state.queues)
 )
-EXCHANGES: Final = SharedCount("exchanges", lambda: limits.EXCHANGES_MAX, lambda _, vhost: len(vhost.exchanges.named))
-BINDINGS: Final = SharedCount(
+EXCHANGES: Final = SharedLimit("exchanges", lambda: limits.EXCHANGES_MAX, lambda _, vhost: len(vhost.exchanges.named))
+BINDINGS: Final = SharedLimit(
     "bindings", lambda: limits.BINDINGS_MAX, lambda _, vhost: vhost.routing.bindings + vhost.exchanges.variants
 )
-PATTERNS: Final = SharedCount(
+PATTERNS: Final = SharedLimit(
     "wildcard patterns", lambda: limits.ALL_TOPIC_PATTERNS_MAX, lambda _, vhost: vhost.exchanges.patterns
 )
-POLICIES: Final = SharedCount("policies", lambda: limits.POLICIES_MAX, lambda _, vhost: len(vhost.policies.rows))
+POLICIES: Final = SharedLimit("policies", lambda: limits.POLICIES_MAX, lambda _, vhost: len(vhost.policies.rows))
 # The word "claims" is part of a replicated reply.
-OWNERSHIP_RECORDS: Final = SharedCount("claims", lambda: limits.CLAIMS_MAX, lambda _, vhost: len(vhost.owners))
-IDEMPOTENCY_KEYS: Final = SharedCount(
+OWNERSHIP_RECORDS: Final = SharedLimit("claims", lambda: limits.CLAIMS_MAX, lambda _, vhost: len(vhost.owners))
+IDEMPOTENCY_KEYS: Final = SharedLimit(
     "idempotency keys",
     lambda: limits.IDEMPOTENCY_KEYS_MAX,
     lambda state, vhost: state.idempotency.counts[vhost.number],
     lambda state: len(state.idempotency.rows),
 )
-NAMED_READERS: Final = SharedCount(
+NAMED_READERS: Final = SharedLimit(
     "named readers",
     lambda: limits.NAMED_READERS_MAX,
     lambda _, vhost: sum([len(each.history.readers) for each in vhost.queues.values() if each.history is not None]),
 )
-OWNED_ROLES: Final = SharedCount(
-    "roles", lambda: limits.ROLES_MAX, _count_owned_roles, lambda state: state.accounts.created_roles()
+OWNED_ROLES: Final = SharedLimit(
+    "roles", lambda: limits.ROLES_MAX, _count_owned_roles, lambda state: state.accounts.custom_role_count()
 )
 # Without OWNED_ROLES, because counting them for each virtual host would visit all users each time.
 ALL: Final = (QUEUES, EXCHANGES, BINDINGS, PATTERNS, POLICIES, OWNERSHIP_RECORDS, IDEMPOTENCY_KEYS, NAMED_READERS)

@@ -78,7 +78,7 @@ class Vhost:
 
         `headers` is the result of `routing_headers`.
         """
-        if headers and header_values.has_copies(headers):
+        if headers and header_values.has_cc_keys(headers):
             return self._route_with_cc(exchange, routing_key, headers)
         return self._route_key(exchange, routing_key, headers)
 
@@ -89,7 +89,7 @@ class Vhost:
         return self.exchanges.route(exchange, routing_key, headers) if exchange else self.routing.keys.get(routing_key)
 
     def _route_with_cc(self, exchange: str, routing_key: str, headers: bytes) -> tuple[Queue, ...] | None:
-        if self.route_steps(exchange, routing_key, headers) > limits.ROUTE_STEPS_MAX:
+        if self.routing_cost(exchange, routing_key, headers) > limits.ROUTE_STEPS_MAX:
             return ()
         routes = [
             self._route_key(exchange, key, headers)
@@ -101,33 +101,35 @@ class Vhost:
     def separately_routed_cc_keys(self, exchange: str, headers: bytes) -> list[str]:
         """Return the CC and BCC keys that need separate route lookups.
 
-        A named exchange matches all in one pass (R-13).
+        There are none where a named exchange matches all keys in one pass (R-13).
         """
         is_named = exchange not in ("", BY_QUEUE_NAME)
         return [] if is_named and self.exchanges.matches_copies else header_values.read_cc_keys(headers)
 
-    def route_steps(self, exchange: str, routing_key: str, headers: bytes = b"") -> int:
+    def routing_cost(self, exchange: str, routing_key: str, headers: bytes = b"") -> int:
         """Return the cost of a route in routing steps, which is 0 for one key of a default exchange (R-7)."""
-        steps = self.exchanges.route_steps(exchange, routing_key, headers)
+        steps = self.exchanges.routing_cost(exchange, routing_key, headers)
         if headers:
             steps += header_values.header_decode_steps(headers)
             for key in self.separately_routed_cc_keys(exchange, headers):
                 if steps > limits.ROUTE_STEPS_MAX:
                     break
-                steps += 1 + self.exchanges.route_steps(exchange, key, headers)
+                steps += 1 + self.exchanges.routing_cost(exchange, key, headers)
                 steps += 0 if exchange else len(self.routing.keys.get(key) or ())
         return steps
 
     def routing_headers(self, exchange: str, routing_key: str, stored: bytes) -> bytes:
         """Return the header set of a message if its route depends on it, or else b""."""
-        is_needed = header_values.has_copies(stored) or self.exchanges.reads_headers(exchange, routing_key)
+        is_needed = header_values.has_cc_keys(stored) or self.exchanges.reads_headers(exchange, routing_key)
         return stored if is_needed else b""
 
     # --- checkpoints ---
-    def capture(self, capture: Capture) -> VhostPages:
+    def add_to_checkpoint(self, capture: Capture) -> VhostPages:
         """Add the tables to a checkpoint, and return their page references."""
-        bindings = (self.routing.capture(capture), self.exchanges.capture(capture)) if self.number else ()
-        tables = self.policies.capture(capture), self.owners.capture(capture), *bindings
+        bindings = (
+            (self.routing.add_to_checkpoint(capture), self.exchanges.add_to_checkpoint(capture)) if self.number else ()
+        )
+        tables = self.policies.add_to_checkpoint(capture), self.owners.add_to_checkpoint(capture), *bindings
         return VhostPages(self.number, self.name, self.settings, self.is_deleted, self.stale_queues, *tables)
 
     def load(self, saved: VhostPages, reader: PageReader) -> None:

@@ -6,7 +6,7 @@ from typing import Final
 
 from sybline.state_machine import versions
 from sybline.state_machine.declared.queue_definition import QueueType
-from sybline.state_machine.metadata.header_values import has_copies, without_cc_routing
+from sybline.state_machine.metadata.header_values import has_cc_keys, without_cc_routing
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.key_table import END
 from sybline.state_machine.queues.structures.lanes import LaneRoute
@@ -24,9 +24,9 @@ def _routing_data_from_log(queue: Queue, key: int) -> tuple[str | None, bytes | 
 def is_routed_by_cc(queue: Queue, key: int) -> bool:
     """Return whether a dead letter is also routed by its CC and BCC.
 
-    It is not once its routing key was replaced (R-13).
+    They no longer apply once its routing key has been replaced (R-13).
     """
-    if not (has_copies(_routing_data_from_log(queue, key)[1] or b"") and queue.options.keeps_routing_keys):
+    if not (has_cc_keys(_routing_data_from_log(queue, key)[1] or b"") and queue.options.keeps_routing_keys):
         return False
     record = queue.moves.get(key)
     return (
@@ -37,7 +37,7 @@ def is_routed_by_cc(queue: Queue, key: int) -> bool:
     )
 
 
-def routing_key(state: State, queue: Queue, key: int) -> str | None:
+def dead_letter_routing_key(state: State, queue: Queue, key: int) -> str | None:
     """Return a message's dead-letter routing key, or None if it must first be read from the log."""
     if queue.options.dead_letter_routing_key or queue.options.empty_dead_letter_routing_key:
         return queue.options.dead_letter_routing_key
@@ -59,7 +59,7 @@ def routing_key(state: State, queue: Queue, key: int) -> str | None:
 
 def destination(state: State, queue: Queue, key: int) -> tuple[str, str, bytes] | None:
     """Return a dead letter's (exchange, routing key, headers), or None if they must first be read from the log."""
-    exchange, name = queue.options.dead_letter_exchange, routing_key(state, queue, key)
+    exchange, name = queue.options.dead_letter_exchange, dead_letter_routing_key(state, queue, key)
     if name is None:
         return None
     _, headers = _routing_data_from_log(queue, key)
@@ -81,13 +81,13 @@ def lane_route(state: State, queue: Queue, key: int) -> LaneRoute | None:
     return LaneRoute(name if queue.options.keeps_routing_keys else None, headers if needs_headers else None)
 
 
-def route_steps(state: State, queue: Queue, key: int) -> int:
+def routing_cost(state: State, queue: Queue, key: int) -> int:
     """Return the cost of routing a dead letter."""
     found = destination(state, queue, key) or (queue.options.dead_letter_exchange, "", b"")
-    return state.vhosts[queue.vhost].route_steps(*found)
+    return state.vhosts[queue.vhost].routing_cost(*found)
 
 
-def targets(state: State, queue: Queue, key: int) -> Sequence[Queue] | None:
+def target_queues(state: State, queue: Queue, key: int) -> Sequence[Queue] | None:
     """Return the queues that a dead letter would be routed to now, or None if that needs data from the log."""
     if queue.dead_letters is not None:
         return (queue.dead_letters,)
@@ -118,6 +118,6 @@ def target_by_queue_name(vhost: Vhost, name: str, source: QueueType) -> Queue | 
 
 def parked_without_routing_data(state: State, queue: Queue, most: int) -> list[tuple[int, int]]:
     """Return the order key and body position of the next parked messages whose routing data is only in the log."""
-    keys = islice((key for parked in queue.parked.line() for key in range(parked.span.key, parked.span.end)), most)
+    keys = islice((key for parked in queue.parked.main_fifo() for key in range(parked.span.key, parked.span.end)), most)
     lacking = (key for key in keys if key in queue.found_keys or destination(state, queue, key) is None)
     return [(key, queue.moves.body_position(key)) for key in lacking]

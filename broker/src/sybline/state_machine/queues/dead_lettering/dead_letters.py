@@ -11,14 +11,19 @@ from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.queues import removal
 from sybline.state_machine.queues.dead_lettering import passing
-from sybline.state_machine.queues.dead_lettering.moving import move, moves_left, planning_cost, waits_for
+from sybline.state_machine.queues.dead_lettering.moving import (
+    blocking_events,
+    move_dead_letters,
+    moves_left,
+    planning_cost,
+)
 from sybline.state_machine.queues.dead_lettering.wait_lists import ROUTES, TICK, Causes
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.state import State
 
 
-def discard(state: State, queue: Queue, span: MessageRange, reason: str) -> None:
+def dead_letter_or_drop(state: State, queue: Queue, span: MessageRange, reason: str) -> None:
     """Dead-letter messages without counting a failed attempt, or drop them if the queue has no target (N-8, F-4)."""
     if state.version >= versions.REJECT_RECORDS_TIME:
         span.last_failed_ms = state.now_ms
@@ -30,16 +35,16 @@ def discard(state: State, queue: Queue, span: MessageRange, reason: str) -> None
 
 def dead_letter(state: State, queue: Queue, span: MessageRange, reason: str) -> None:
     """Move messages to the queue's dead-letter target, or park them behind those that wait for room."""
-    is_first = not queue.parked.has_unassigned
-    moved = move(state, queue, span, reason, min(span.count, moves_left(state, queue))) if is_first else 0
+    is_first = not queue.parked.has_main_fifo_messages
+    moved = move_dead_letters(state, queue, span, reason, min(span.count, moves_left(state, queue))) if is_first else 0
     if moved == span.count:
         return
-    span.drop(moved)
+    span.drop_first(moved)
     removal.park(state, queue, span, reason)
     if is_first and state.version >= versions.DEAD_LETTER_LANES:
         _advance_fifo(state, queue, moves_left(state, queue))
     if is_first or (state.version < versions.WAIT_LISTS and queue.number not in state.unparking):
-        watch(state, queue)
+        register_waits(state, queue)
 
 
 # --- parked messages ---
@@ -48,44 +53,44 @@ def on_space_freed(state: State, queue: Queue) -> None:
     source = queue.source
     if source is not None and source.parked.messages:
         unpark(state, source, limits.MOVES_PER_COMMAND_MAX)
-        watch(state, source)
+        register_waits(state, source)
 
 
-def watch(state: State, queue: Queue) -> None:
-    """Record what the parked messages of a queue wait for, so that ticks move them when they can."""
+def register_waits(state: State, queue: Queue) -> None:
+    """Register the events that can unblock a queue's parked dead letters, so that a tick then retries them."""
     if state.version < versions.WAIT_LISTS:
-        if needs_ticks(state, queue):
+        if needs_polling(state, queue):
             state.unparking[queue.number] = queue
         return
     causes: Causes = ()
     if (first := queue.parked.first()) is not None:
-        causes = (moves_left(state, queue) and waits_for(state, queue, first)) or (TICK,)
+        causes = (moves_left(state, queue) and blocking_events(state, queue, first)) or (TICK,)
         if ROUTES in causes:
             state.moved_dead_letters += planning_cost(state, queue, first.span.key)
             causes += () if passing.find_lane(state, queue, first.span.key) is None else (TICK,)
     elif queue.found_keys:
-        queue.changes()
+        queue.mark_dirty()
         queue.found_keys = {}
-    was_stuck = state.waits.is_stuck(queue.number)
-    state.waits.put(queue.number, causes + passing.awaited_by_lanes(state, queue))
-    if was_stuck and not state.waits.is_stuck(queue.number):
+    was_stuck = state.waits.has_blocked_dead_letters(queue.number)
+    state.waits.set_awaited_events(queue.number, causes + passing.awaited_by_lanes(state, queue))
+    if was_stuck and not state.waits.has_blocked_dead_letters(queue.number):
         state.waits.wake(queue.number)  # It can drop its oldest messages again.
 
 
-def reroute(state: State, queue: Queue) -> None:
+def schedule_parked_retry(state: State, queue: Queue) -> None:
     """Schedule a retry of all parked messages of a queue whose options have changed."""
     queue.parked.wake(ROUTES)
-    watch(state, queue)
+    register_waits(state, queue)
 
 
-def needs_ticks(state: State, queue: Queue) -> bool:
+def needs_polling(state: State, queue: Queue) -> bool:
     """Return whether ticks must poll a queue's parked dead letters. Used only before state version 4."""
     return queue.parked.messages > 0 and (queue.options.routes_dead_letters or can_unpark(state, queue))
 
 
 def can_unpark(state: State, queue: Queue) -> bool:
     """Return whether the first parked message of the main FIFO could move."""
-    return (first := queue.parked.first()) is not None and not waits_for(state, queue, first)
+    return (first := queue.parked.first()) is not None and not blocking_events(state, queue, first)
 
 
 def unpark(state: State, queue: Queue, budget: int) -> int:
@@ -94,19 +99,21 @@ def unpark(state: State, queue: Queue, budget: int) -> int:
     budget = budget if state.version < versions.SHARED_MOVE_BUDGET else min(budget, moves_left(state, queue))
     used = 0
     if queue.parked.lanes is not None:
-        for cause in queue.parked.lanes.causes():
+        for cause in queue.parked.lanes.awaited_events():
             if cause in state.waits.woken:  # The queue's turn is still to come, or it may be deleted before that.
                 queue.parked.wake(cause)
         # Many lanes must not keep the line waiting.
-        used = passing.retry(state, queue, (budget + 1) // 2 if queue.parked.has_unassigned else budget)
+        used = passing.retry_woken_lanes(
+            state, queue, (budget + 1) // 2 if queue.parked.has_main_fifo_messages else budget
+        )
     return used + _advance_fifo(state, queue, budget - used)
 
 
 def _advance_fifo(state: State, queue: Queue, budget: int) -> int:
     left = budget
     while left > 0 and (first := queue.parked.first()) is not None:
-        moved = move(state, queue, first.span, first.reason, min(left, first.span.count), is_parked=True)
-        if not (used := moved or passing.set_aside(state, queue, first, left)):
+        moved = move_dead_letters(state, queue, first.span, first.reason, min(left, first.span.count), is_parked=True)
+        if not (used := moved or passing.move_to_lane_if_blocked(state, queue, first, left)):
             break
         left -= used
     return budget - left
@@ -117,7 +124,9 @@ def purge_parked_heads(state: State, queue: Queue, positions: Collection[int]) -
     routes = filter(None, (queue.parked.route_of(queue.moves.key_of(each)) for each in sorted(positions)))
     removed = 0
     for route in (*dict.fromkeys(routes), None):
-        while (first := queue.parked.first(route)) is not None and queue.moves.position(first.span.key) in positions:
+        while (first := queue.parked.first(route)) is not None and queue.moves.message_id_of(
+            first.span.key
+        ) in positions:
             queue.take_parked(first.span.key, 1)
             first.span.count = 1
             removal.remove(state, queue, first.span, removal.PURGED)
@@ -131,14 +140,14 @@ def retry_parked(state: State, queue: Queue) -> None:
     """Retry the parked dead letters that a removed one was blocking."""
     queue.parked.wake(ROUTES)
     unpark(state, queue, limits.MOVES_PER_COMMAND_MAX)
-    watch(state, queue)
+    register_waits(state, queue)
 
 
-def move_overflow(state: State, published: int) -> None:
+def dead_letter_overflow(state: State, published: int) -> None:
     """Dead-letter the messages that overflowed in this log entry, and those that then overflow a target (F-7)."""
     left = limits.MOVES_PER_COMMAND_MAX if published + 1 < limits.BATCH_MESSAGES_MAX else 0
     state.first_free_key += published + 1  # The gap keeps published and moved messages in separate runs.
     while state.overflowed:
         queue = next(iter(state.overflowed))
         left -= unpark(state, queue, left)
-        watch(state, queue)
+        register_waits(state, queue)

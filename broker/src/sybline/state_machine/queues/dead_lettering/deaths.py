@@ -1,4 +1,4 @@
-"""Why a message became a dead letter, and its history of such deaths (D-2, D-9)."""
+"""Why a message was dead-lettered, and its dead-letter history, like RabbitMQ's `x-death` (D-2, D-9)."""
 
 from typing import ClassVar, Final, TypeAlias
 
@@ -25,7 +25,10 @@ class Death(Stored, frozen=True):
 
 
 class DeadLetterInfo(Stored, frozen=True):
-    """The dead-letter metadata of a message: where it came from and why (D-2). Write it with `trimmed`."""
+    """The dead-letter metadata of a message: where it came from and why (D-2).
+
+    Encode it with `without_trailing_defaults`.
+    """
 
     queue: str  # the queue it came from
     reason: str
@@ -41,7 +44,7 @@ class DeadLetterInfo(Stored, frozen=True):
         **dict.fromkeys(("has_copies", "copied_to"), versions.COPIES_TRAVEL_TOGETHER),
     }
 
-    def copied_through(self, queue: str) -> tuple[str, ...]:
+    def copied_to_including(self, queue: str) -> tuple[str, ...]:
         """Return `copied_to`, with this queue added if the dead letter has CC or BCC keys."""
         is_new = self.has_copies and queue not in self.copied_to
         return (queue, *self.copied_to)[: limits.DEATHS_MAX] if is_new else self.copied_to

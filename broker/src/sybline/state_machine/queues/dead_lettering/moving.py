@@ -12,9 +12,9 @@ from sybline.state_machine.queues.dead_lettering import dead_letter_routes
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo, add_death
 from sybline.state_machine.queues.dead_lettering.wait_lists import ROUTES, ROUTING_KEYS, TICK, Causes
 from sybline.state_machine.queues.enqueue import overflow
-from sybline.state_machine.queues.queue import Queue, count
+from sybline.state_machine.queues.queue import Queue, add_count
 from sybline.state_machine.queues.structures.marks import UNMARKED, MessageMarks
-from sybline.state_machine.queues.structures.parking import Parked
+from sybline.state_machine.queues.structures.parking import ParkedRange
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.state import State
 from sybline.state_machine.streams import retention
@@ -45,7 +45,7 @@ def moves_left(state: State, queue: Queue) -> int:
     return max(0, limits.MOVES_PER_COMMAND_MAX - moved)
 
 
-def waits_for(state: State, queue: Queue, first: Parked) -> Causes:
+def blocking_events(state: State, queue: Queue, first: ParkedRange) -> Causes:
     """Return the events, such as room in a target, that the first parked message awaits, or () if it can move."""
     span = first.span
     size_bytes = queue.body_bytes(span.key, 1, span.size_bytes)
@@ -53,15 +53,15 @@ def waits_for(state: State, queue: Queue, first: Parked) -> Causes:
         return (
             () if overflow.accepts_dead_letter(state, queue.dead_letters, size_bytes) else (queue.dead_letters.number,)
         )
-    return _plan(
+    return _plan_move(
         state, queue, span.key, size_bytes, _dead_letter_info(state, queue, span, span.key, first.reason)
     ).waits_for
 
 
 def planning_cost(state: State, queue: Queue, key: int) -> int:
     """Return the work budget used by routing a dead letter that turns out to be blocked."""
-    steps = dead_letter_routes.route_steps(state, queue, key)
-    return (steps + len(dead_letter_routes.targets(state, queue, key) or ())) // PLANNED_PER_MOVE
+    steps = dead_letter_routes.routing_cost(state, queue, key)
+    return (steps + len(dead_letter_routes.target_queues(state, queue, key) or ())) // PLANNED_PER_MOVE
 
 
 def _dead_letter_info(state: State, queue: Queue, span: MessageRange, key: int, reason: str) -> DeadLetterInfo:
@@ -70,20 +70,24 @@ def _dead_letter_info(state: State, queue: Queue, span: MessageRange, key: int, 
     deaths = () if earlier is None else add_death(earlier, queue.name, reason, span.last_failed_ms)
     route, has_copies = (None, False) if earlier is None else (earlier.route, earlier.has_copies)
     if queue.options.routes_dead_letters:
-        route = queue.options.dead_letter_exchange, dead_letter_routes.routing_key(state, queue, key) or ""
+        route = queue.options.dead_letter_exchange, dead_letter_routes.dead_letter_routing_key(state, queue, key) or ""
         has_copies = dead_letter_routes.is_routed_by_cc(queue, key)
     failures = span.failures, span.first_failed_ms, span.last_failed_ms
-    copied_to = () if earlier is None else earlier.copied_through(queue.name)
+    copied_to = () if earlier is None else earlier.copied_to_including(queue.name)
     return DeadLetterInfo(queue.name, reason, *failures, deaths, route, has_copies, copied_to)
 
 
-def move(state: State, queue: Queue, span: MessageRange, reason: str, messages: int, *, is_parked: bool = False) -> int:
+def move_dead_letters(
+    state: State, queue: Queue, span: MessageRange, reason: str, messages: int, *, is_parked: bool = False
+) -> int:
     """Dead-letter up to `messages` from the front of a range, and return how many have left the queue."""
     target = queue.dead_letters
     moved = 0
     if target is None:
         for key in range(span.key, span.key + messages):
-            if not (moves_left(state, queue) and _route(state, queue, span, key, reason, is_parked=is_parked)):
+            if not (
+                moves_left(state, queue) and _route_dead_letter(state, queue, span, key, reason, is_parked=is_parked)
+            ):
                 break
             moved += 1
         return moved
@@ -101,16 +105,18 @@ def move(state: State, queue: Queue, span: MessageRange, reason: str, messages: 
     return moved
 
 
-def _route(state: State, queue: Queue, span: MessageRange, key: int, reason: str, *, is_parked: bool) -> bool:
+def _route_dead_letter(
+    state: State, queue: Queue, span: MessageRange, key: int, reason: str, *, is_parked: bool
+) -> bool:
     """Dead-letter one message to all queues of its route or to none, and return whether it has left the queue."""
     dead_letter_info, size_bytes = (
         _dead_letter_info(state, queue, span, key, reason),
         queue.body_bytes(key, 1, span.size_bytes),
     )
-    plan = _plan(state, queue, key, size_bytes, dead_letter_info)
+    plan = _plan_move(state, queue, key, size_bytes, dead_letter_info)
     if plan.waits_for or any(each.next_key(state.first_free_key) is None for each in plan.takers):
         return False
-    steps, (_, routing_key) = dead_letter_routes.route_steps(state, queue, key), dead_letter_info.route or ("", "")
+    steps, (_, routing_key) = dead_letter_routes.routing_cost(state, queue, key), dead_letter_info.route or ("", "")
     position = queue.moves.body_position(key)
     marks = queue.marks_of(key)._replace(routing_key=None if dead_letter_info.has_copies else routing_key)
     if is_parked:
@@ -127,16 +133,16 @@ def _route(state: State, queue: Queue, span: MessageRange, key: int, reason: str
             and target.options.overflow == "skip"
             and not target.has_room(size_bytes)
         ):
-            count(target.counters.refused, overflow.SKIPPED, 1)
+            add_count(target.counters.refused, overflow.SKIPPED, 1)
         else:
-            enter(state, target, position, size_bytes, marks, dead_letter_info)
+            append_moved_message(state, target, position, size_bytes, marks, dead_letter_info)
     for target in plan.skippers:
-        count(target.counters.refused, overflow.SKIPPED, 1)
+        add_count(target.counters.refused, overflow.SKIPPED, 1)
     return True
 
 
-def _plan(state: State, queue: Queue, key: int, size_bytes: int, dead_letter_info: DeadLetterInfo) -> _Plan:
-    routed = dead_letter_routes.targets(state, queue, key)
+def _plan_move(state: State, queue: Queue, key: int, size_bytes: int, dead_letter_info: DeadLetterInfo) -> _Plan:
+    routed = dead_letter_routes.target_queues(state, queue, key)
     if routed is None:
         return _Plan((ROUTING_KEYS,))
     if not routed:
@@ -148,7 +154,7 @@ def _plan(state: State, queue: Queue, key: int, size_bytes: int, dead_letter_inf
             continue
         if each is queue or _accepts(state, each, size_bytes):
             takers.append(each)
-        elif each.options.may_miss_dead_letters:
+        elif each.options.skips_dead_letters_when_full:
             skippers.append(each)
         else:
             return _Plan((ROUTES, each.number))
@@ -171,12 +177,12 @@ def _events_to_await_for_order(state: State, queue: Queue, key: int, takers: lis
         return ROUTES, awaited
     # Only a retry shows whether a lane with other headers, or with a key that is now replaced, leads the same way.
     may_share = route.headers is not None or route.routing_key is None
-    return (ROUTES, TICK) if may_share and (lanes.is_sweeping or ROUTES in state.waits.woken) else ()
+    return (ROUTES, TICK) if may_share and (lanes.is_retrying_all or ROUTES in state.waits.woken) else ()
 
 
 def _accepts(state: State, target: Queue, size_bytes: int) -> bool:
     if state.version < versions.SKIPPING_TARGETS_PARK:  # A full queue that skips accepts the dead letter, and loses it.
-        return overflow.accepts(state, target, overflow.Load(1, size_bytes, size_bytes))
+        return overflow.can_accept(state, target, overflow.Load(1, size_bytes, size_bytes))
     return overflow.accepts_dead_letter(state, target, size_bytes)
 
 
@@ -185,11 +191,11 @@ def move_to_target(
 ) -> bool:
     """Add a message of the source to the target's tail, or return False if it has no room. The source is unchanged.
 
-    A redriven message has no metadata, and never makes the target drop another one (D-7). A message that is already in
+    A redriven message has no `dead_letter_info`, and never makes the target drop another (D-7). A message already in
     the target is not duplicated (P-6).
     """
     position = source.moves.body_position(key)
-    if target.holds_position(position) and source.moves.position(key) == position:
+    if target.holds_position(position) and source.moves.message_id_of(key) == position:
         target.counters.merged += 1
         return True
     size_bytes, is_redrive = (
@@ -199,13 +205,13 @@ def move_to_target(
     fits = target.has_room(size_bytes) if is_redrive else overflow.accepts_dead_letter(state, target, size_bytes)
     if not fits or target.next_key(state.first_free_key) is None:
         return False
-    enter(state, target, position, size_bytes, source.marks_of(key), dead_letter_info)
+    append_moved_message(state, target, position, size_bytes, source.marks_of(key), dead_letter_info)
     if is_redrive and target.options.keeps_routing_keys:  # Its dead-letter queue has not kept the key.
         target.keys_kept_from = max(target.keys_kept_from, position + 1)
     return True
 
 
-def enter(
+def append_moved_message(
     state: State,
     target: Queue,
     position: int,
@@ -213,17 +219,17 @@ def enter(
     marks: MessageMarks,
     dead_letter_info: DeadLetterInfo | None,
 ) -> None:
-    """Append a message with a live body to a queue that has room for it."""
+    """Append a message whose body is already in the log to a queue that has room for it."""
     target.counters.moved_in += 1
     if target.history is not None:
         span = MessageRange(position, 1, size_bytes, 0)
-        retention.append(state, target, span, None, marks.header_bytes, dead_letter_info)
+        retention.append_to_stream(state, target, span, None, marks.header_bytes, dead_letter_info)
         return
     key = target.next_key(state.first_free_key)
     assert key is not None
     # The record comes first, because a full target may drop this very message, and then removes its record too.
     target.moves.add(key, position, dead_letter_info, is_copy=target.holds_position(position))
     if marks is UNMARKED and target.is_plain:
-        target.enter(key, 1, size_bytes, state.now_ms)
+        target.append_plain(key, 1, size_bytes, state.now_ms)
     else:
-        overflow.store(state, target, MessageRange(key, 1, size_bytes, 0), None, marks)
+        overflow.store_and_drop_excess(state, target, MessageRange(key, 1, size_bytes, 0), None, marks)

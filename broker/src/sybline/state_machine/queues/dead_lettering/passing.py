@@ -12,7 +12,7 @@ from sybline.state_machine.queues.dead_lettering.dead_letter_routes import lane_
 from sybline.state_machine.queues.dead_lettering.wait_lists import ROUTES, ROUTING_KEYS, TICK, Causes
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.lanes import LaneRoute
-from sybline.state_machine.queues.structures.parking import Parked
+from sybline.state_machine.queues.structures.parking import ParkedRange
 from sybline.state_machine.state import State
 
 _LISTS_PER_MOVE: Final = 100  # Putting a queue on this many wait lists takes as long as one move.
@@ -27,41 +27,43 @@ def find_lane(state: State, queue: Queue, key: int) -> LaneRoute | None:
     return route if lanes.has_room(route) else None
 
 
-def set_aside(state: State, queue: Queue, first: Parked, budget: int) -> int:
+def move_to_lane_if_blocked(state: State, queue: Queue, first: ParkedRange, budget: int) -> int:
     """Move the first parked range to its per-route lane if it is blocked, and return the budget used."""
     span = first.span
     route = find_lane(state, queue, span.key) if moving.moves_left(state, queue) else None
-    if route is None or ROUTES not in (causes := moving.waits_for(state, queue, first)):
+    if route is None or ROUTES not in (causes := moving.blocking_events(state, queue, first)):
         return 0
     most = min(span.count, budget * moving.PLANNED_PER_MOVE)
     messages = next((at for at in range(1, most) if lane_route(state, queue, span.key + at) != route), most)
-    queue.parked.set_aside(first, messages, route, tuple(each for each in causes if each != TICK))
-    if TICK in causes and queue.parked.lanes is not None and not queue.parked.lanes.is_sweeping:
+    queue.parked.move_to_lane(first, messages, route, tuple(each for each in causes if each != TICK))
+    if TICK in causes and queue.parked.lanes is not None and not queue.parked.lanes.is_retrying_all:
         queue.parked.wake(ROUTES)
     return _charge_move_budget(
         state, 1 + (messages - 1) // moving.PLANNED_PER_MOVE + moving.planning_cost(state, queue, span.key)
     )
 
 
-def retry(state: State, queue: Queue, budget: int) -> int:
+def retry_woken_lanes(state: State, queue: Queue, budget: int) -> int:
     """Retry the lanes that an event has woken, and return the budget used."""
     used = 0
     while used < budget and moving.moves_left(state, queue) and (lanes := queue.parked.lanes) is not None:
         if (route := lanes.next_due()) is None or (first := queue.parked.first(route)) is None:
             break
-        span, causes = first.span, moving.waits_for(state, queue, first)
+        span, causes = first.span, moving.blocking_events(state, queue, first)
         if not causes:
             if not (
-                moved := moving.move(state, queue, span, first.reason, min(budget - used, span.count), is_parked=True)
+                moved := moving.move_dead_letters(
+                    state, queue, span, first.reason, min(budget - used, span.count), is_parked=True
+                )
             ):
                 break  # This entry has no keys left.
             used += moved
             continue
         if ROUTING_KEYS in causes or (route.routing_key is None and queue.options.keeps_routing_keys):
             # Routes now depend on more than the lane was formed by, so the line sorts its messages again.
-            queue.parked.add(Parked(queue.parked.take(span.key, span.count), first.reason))
+            queue.parked.add(ParkedRange(queue.parked.take(span.key, span.count), first.reason))
         else:
-            lanes.keep(route, tuple(dict.fromkeys((ROUTES, *causes))))
+            lanes.mark_still_blocked(route, tuple(dict.fromkeys((ROUTES, *causes))))
         used += _charge_move_budget(state, 1 + moving.planning_cost(state, queue, span.key))
     return used
 
@@ -70,7 +72,7 @@ def awaited_by_lanes(state: State, queue: Queue) -> Causes:
     """Return the wait lists that a queue must be on for its lanes."""
     if (lanes := queue.parked.lanes) is None:
         return ()
-    causes = lanes.causes()
+    causes = lanes.awaited_events()
     _charge_move_budget(state, len(causes) // _LISTS_PER_MOVE)
     return (*causes, TICK) if lanes.is_due else causes
 

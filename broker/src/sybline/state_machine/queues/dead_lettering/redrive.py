@@ -55,7 +55,7 @@ def decide_redrive(state: State, meta: Meta, command: Redrive) -> Decision:
         on_space_freed(state, source)
         total = before.count + moved
         if command.idempotency_key and moved:
-            user, key = state.accounts.scope_of(command.caller), command.idempotency_key
+            user, key = state.accounts.dedup_namespace_of(command.caller), command.idempotency_key
             state.idempotency.store(user, key, _digest(command), total, state.now_ms)
         return Moved(total)
 
@@ -76,7 +76,7 @@ def count_already_moved(state: State, command: Redrive) -> Moved | Rejected:
     """Return how many messages earlier commands with the same idempotency key have moved."""
     if not command.idempotency_key:
         return Moved(0)
-    scope = state.accounts.scope_of(command.caller)
+    scope = state.accounts.dedup_namespace_of(command.caller)
     found = state.idempotency.find(scope, command.idempotency_key, _digest(command), state.now_ms)
     if found is None:
         found = shares.IDEMPOTENCY_KEYS.check(state, command.caller)
@@ -91,7 +91,7 @@ def _digest(command: Redrive) -> bytes:
 def _redrive_by_ids(state: State, source: Queue, command: Redrive, amount: int) -> int:
     """Redrive up to `amount` of the selected dead letters, provided their targets exist and have room."""
     moved = 0
-    for span in peeking.waiting_at(source, command.positions):
+    for span in peeking.pending_messages_at(source, command.positions):
         if moved == amount:
             break
         if not source.dead_letter_of and (
@@ -117,7 +117,7 @@ def _transfer(state: State, source: Queue, target: Queue, span: MessageRange) ->
         moved += 1
     if moved:
         span.count = moved
-        source.take(span)
+        source.detach_range(span)
         removal.remove(state, source, span, removal.REDRIVEN)
     return moved
 

@@ -15,14 +15,14 @@ MOVES_PER_TICK_MAX: Final = 500  # Each takes up to 60 us.
 TURNS_PER_TICK_MAX: Final = 100  # A turn in which nothing moves takes about as long as a move.
 
 
-def is_due(state: State) -> bool:
+def has_parked_work(state: State) -> bool:
     """Return whether a tick has parked messages to process."""
     if state.version >= versions.WAIT_LISTS:
         return bool(state.waits.woken)
     return any(dead_letters.can_unpark(state, queue) for queue in state.unparking.values())
 
 
-def take_turns(state: State) -> None:
+def retry_woken_queues(state: State) -> None:
     """Process the queues on woken wait lists, within the budget of a tick."""
     waits = state.waits
     share = max(MOVES_PER_TICK_MAX // TURNS_PER_TICK_MAX, MOVES_PER_TICK_MAX // max(1, sum(waits.woken.values())))
@@ -36,10 +36,10 @@ def take_turns(state: State) -> None:
             continue
         if not moving.moves_left(state, state.numbers[next(iter(waits.lists[cause]))]):
             return
-        queue, moved_before = state.numbers[waits.take_turn(cause)], state.moved_dead_letters
+        queue, moved_before = state.numbers[waits.next_woken_queue(cause)], state.moved_dead_letters
         queue.parked.wake(cause)
         dead_letters.unpark(state, queue, min(share, left))
-        dead_letters.watch(state, queue)
+        dead_letters.register_waits(state, queue)
         left -= state.moved_dead_letters - moved_before
 
 
@@ -47,7 +47,7 @@ def _accepts_nothing(target: Queue) -> bool:
     return target.options.overflow != "drop_oldest" and not target.has_room(0)
 
 
-def poll(state: State, budget: int) -> int:
+def poll_parked(state: State, budget: int) -> int:
     """Before version 4: try every queue whose parked messages might move, and return how many did."""
     used = 0
     for number in sorted(state.unparking):
@@ -55,7 +55,7 @@ def poll(state: State, budget: int) -> int:
         # The room may have been taken again, and a member that restarted since does not list this queue as due.
         if dead_letters.can_unpark(state, owner):
             used += dead_letters.unpark(state, owner, budget - used)
-        if not dead_letters.needs_ticks(state, owner):
+        if not dead_letters.needs_polling(state, owner):
             del state.unparking[number]
     return used
 
@@ -66,23 +66,23 @@ def migrate_to_version_4(state: State) -> None:
     for queue in state.queues.values():
         is_changed = queue.declared.first_features is not None
         if queue.options.keeps_routing_keys and is_changed:
-            queue.changes()
+            queue.mark_dirty()
             queue.keys_kept_from = state.first_free_key
         if queue.parked.messages:
-            state.waits.put(queue.number, (TICK,))
+            state.waits.set_awaited_events(queue.number, (TICK,))
 
 
 def decide_route_dead_letters(state: State, meta: Meta, command: RouteDeadLetters) -> Decision:
     """Decide RouteDeadLetters, which stores the routing keys of parked messages so that ticks can move them."""
     queue = state.numbers.get(command.queue)
-    if queue is None or ROUTING_KEYS not in state.waits.causes(queue.number):
+    if queue is None or ROUTING_KEYS not in state.waits.awaited_events(queue.number):
         return Done(changed=False)
 
     def change() -> AnyReply:
-        queue.changes()
+        queue.mark_dirty()
         queue.found_keys = {key: (routing_key, headers) for key, routing_key, headers in command.routing_keys}
         # Other queues that lack keys come first now.
-        state.waits.put(queue.number, (TICK, *passing.awaited_by_lanes(state, queue)))
+        state.waits.set_awaited_events(queue.number, (TICK, *passing.awaited_by_lanes(state, queue)))
         return Done()
 
     return change

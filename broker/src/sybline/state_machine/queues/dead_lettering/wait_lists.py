@@ -1,7 +1,7 @@
 """Wait lists: the queues with parked dead letters, by the event that they await. Since state version 4 (D-4).
 
 Each such queue is on the list of every event that could let one of its dead letters move. The event wakes the list,
-and ticks then give each queue on it a turn. So a queue that cannot move costs nothing. The order of the lists decides
+and ticks then retry each queue on it. So a blocked queue costs nothing. The order of the lists decides
 which queue gets scarce room, so it is part of a checkpoint.
 """
 
@@ -28,19 +28,19 @@ class WaitLists:
         self.woken: dict[int, int] = {}  # How many queues at the front of a list are still owed a turn.
         self._causes: dict[int, Causes] = {}
 
-    def causes(self, queue: int) -> Causes:
+    def awaited_events(self, queue: int) -> Causes:
         """Return the events that a queue is waiting for."""
         return self._causes.get(queue, ())
 
-    def is_stuck(self, queue: int) -> bool:
+    def has_blocked_dead_letters(self, queue: int) -> bool:
         """Return whether some dead letters of a queue lack a route or room."""
         return self._causes.get(queue, ()) not in ((), (TICK,), (ROUTING_KEYS,))
 
     def is_fully_blocked(self, queue: int) -> bool:
         """Return whether a queue has parked messages, and none of them is about to move."""
-        return self.is_stuck(queue) and {TICK, ROUTING_KEYS}.isdisjoint(self._causes[queue])
+        return self.has_blocked_dead_letters(queue) and {TICK, ROUTING_KEYS}.isdisjoint(self._causes[queue])
 
-    def put(self, queue: int, causes: Causes) -> None:
+    def set_awaited_events(self, queue: int, causes: Causes) -> None:
         """Set the events that a queue waits for. It keeps its position in the wait lists that it is already on."""
         wanted = dict.fromkeys(causes)
         for cause in self._causes.pop(queue, ()):
@@ -61,7 +61,7 @@ class WaitLists:
         if cause in self.lists:
             self.woken[cause] = len(self.lists[cause])
 
-    def take_turn(self, cause: int) -> int:
+    def next_woken_queue(self, cause: int) -> int:
         """Return the next queue of a woken list. Lists and their queues are served round-robin."""
         waiting = self.lists[cause]
         if owed := min(self.woken.pop(cause), len(waiting)) - 1:
@@ -82,4 +82,4 @@ class WaitLists:
         for cause, waiting in lists:
             self.lists[cause] = dict.fromkeys(waiting)
             for queue in waiting:
-                self._causes[queue] = (*self.causes(queue), cause)
+                self._causes[queue] = (*self.awaited_events(queue), cause)

@@ -13,10 +13,10 @@ from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, Enqueue, EnqueueFrame
 from sybline.state_machine.metadata.header_values import COPIES_MARK
-from sybline.state_machine.metadata.sizes import join_sizes
+from sybline.state_machine.metadata.sizes import merge_size_runs
 from sybline.state_machine.permissions.access import authenticate, has_session
 from sybline.state_machine.queues.enqueue import storing
-from sybline.state_machine.queues.enqueue.parts import are_options_valid, counts_all_headers, uncounted_header_bytes
+from sybline.state_machine.queues.enqueue.parts import are_options_valid, counts_all_headers, header_counting_threshold
 from sybline.state_machine.queues.enqueue.publishing import action_of, find_queues
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.groups import group_number
@@ -47,7 +47,7 @@ def count_appendable(command: Enqueue) -> int:
             ):
                 return 0
         for stored in command.headers.sets:
-            if stored and stored[0] == _COPIES_BYTE:  # `has_copies`, without a call per message.
+            if stored and stored[0] == _COPIES_BYTE:  # `has_cc_keys`, without a call per message.
                 return 0
     elif type(command) is not Enqueue:
         return 0
@@ -76,9 +76,9 @@ def _find_route(state: State, command: Enqueue) -> _Route | None:
     vhost = state.vhost_of(caller)
     if vhost.exchanges.reads_headers(exchange, key):
         return None
-    scope = state.accounts.scope_of(caller)
+    scope = state.accounts.dedup_namespace_of(caller)
     takes_turns = all(queue.turns is not None for queue in queues)
-    uncounted = 0 if state.streams and any(map(counts_all_headers, queues)) else uncounted_header_bytes(state, vhost)
+    uncounted = 0 if state.streams and any(map(counts_all_headers, queues)) else header_counting_threshold(state, vhost)
     return _Route(caller.user, scope, vhost, key, queues, takes_turns, uncounted)
 
 
@@ -108,7 +108,7 @@ class Appender:
         self._route: _Route | None = None
         self._options = NO_DELIVERY_OPTIONS
         self._position = self._header_bytes = 0
-        self._room = 0, 0, 0  # What is left of `_find_room`.
+        self._room = 0, 0, 0  # What is left of `_free_capacity`.
 
     def add(self, command: Enqueue, position: int) -> bool:
         """Add a publish that passed `count_appendable`, or return False if the fast path cannot take it."""
@@ -137,7 +137,7 @@ class Appender:
             if self._runs:
                 self.flush()
             self._route, self._options, self._header_bytes = route, options, header_bytes
-            self._position, self._room, self._mixes_groups = position, _find_room(route), group > 0
+            self._position, self._room, self._mixes_groups = position, _free_capacity(route), group > 0
         count, size, (messages, body_bytes, quota_bytes) = run.count, run.size_bytes, self._room
         room = messages - count, body_bytes - count * size, quota_bytes - count * (size + header_bytes)
         if room[0] < 0 or room[1] < 0 or room[2] < 0:
@@ -145,20 +145,22 @@ class Appender:
         if (
             frame is not None
             and frame.producer
-            and not state.producers.advance(route.scope, frame.producer, frame.after, frame.sequence, state.now_ms)
+            and not state.producers.try_advance_sequence(
+                route.scope, frame.producer, frame.after, frame.sequence, state.now_ms
+            )
         ):
             return False
         self._room = room
         self._runs.append((count, size))
         if group:
             self._groups.append(group)
-        state.sessions.use(caller.consumer, state.now_ms)
+        state.sessions.mark_used(caller.consumer, state.now_ms)
         return True
 
     def _add_route(self, key: _RouteKey, command: Enqueue) -> _Route | None:
         if key in self._routes or authenticate(self._state, command.caller) is not None:
             return None
-        self._state.remember_permitted(key, route := _find_route(self._state, command))
+        self._state.cache_permission_check(key, route := _find_route(self._state, command))
         return route
 
     def flush(self) -> None:
@@ -174,25 +176,25 @@ class Appender:
             groups = []
         marks = measured = MessageMarks(options.ttl_ms, options.priority, group, route.routing_key, self._header_bytes)
         if self._header_bytes:
-            uncounted = uncounted_header_bytes(state, route.vhost)
+            uncounted = header_counting_threshold(state, route.vhost)
             if uncounted is None or self._header_bytes <= uncounted:  # Only a stream counts them.
                 marks = marks._replace(header_bytes=0)
         is_unmarked = options is NO_DELIVERY_OPTIONS and not marks.header_bytes
         joins = state.version >= versions.JOINED_PUBLISHES and len(runs) > 1
-        for count, size_bytes, own_sizes in join_sizes(runs) if joins else [(*run, None) for run in runs]:
+        for count, size_bytes, own_sizes in merge_size_runs(runs) if joins else [(*run, None) for run in runs]:
             own_groups, groups = groups[:count], groups[count:]
             for queue in route.queues:
                 if queue.is_plain and is_unmarked:
-                    queue.enter(position, count, size_bytes, state.now_ms, own_sizes)
+                    queue.append_plain(position, count, size_bytes, state.now_ms, own_sizes)
                 else:
                     kept = measured if measured is marks or counts_all_headers(queue) else marks
                     span = MessageRange(position, count, size_bytes, 0)
-                    storing.store(state, queue, span, own_sizes, kept, 0, own_groups)
+                    storing.store_messages(state, queue, span, own_sizes, kept, 0, own_groups)
                 queue.counters.published += count
             position += count
 
 
-def _find_room(route: _Route) -> tuple[int, int, int]:
+def _free_capacity(route: _Route) -> tuple[int, int, int]:
     """Return the messages and bytes that fit into all queues of a route, and the vhost's free bytes per queue."""
     messages = body_bytes = _NO_LIMIT
     for queue in route.queues:

@@ -13,13 +13,13 @@ from sybline.state_machine.replies import KeyRejected, Reason, Rejected
 from sybline.state_machine.state import State
 
 
-def fill(state: State, parts: Sequence[Part], loads: dict[Queue, Load]) -> KeyRejected | None:
+def accept_what_fits(state: State, parts: Sequence[Part], loads: dict[Queue, Load]) -> KeyRejected | None:
     """Accept the longest prefix of a routing key's messages that fits into all its queues, and reject the rest.
 
     The accepted messages are added to `loads`.
     """
     if state.version < versions.BISECTED_OVERFLOW:
-        return _fill_by_size(state, parts, loads)
+        return _accept_by_size_runs(state, parts, loads)
     prefixes = _PrefixSums(parts)
     stored, full = _find_accepted_prefix(state, prefixes, loads)
     if full is None:
@@ -51,7 +51,7 @@ def _find_accepted_prefix(state: State, prefixes: _PrefixSums, loads: dict[Queue
 
     def max_accepted_by(queue: Queue, too_many: int) -> int:
         def rejects(messages: int) -> bool:
-            return not overflow.accepts(state, queue, loads[queue] + prefixes.load(messages))
+            return not overflow.can_accept(state, queue, loads[queue] + prefixes.load(messages))
 
         return bisect_left(range(1, too_many), True, key=rejects)
 
@@ -60,20 +60,20 @@ def _find_accepted_prefix(state: State, prefixes: _PrefixSums, loads: dict[Queue
     while stored != checked:  # A queue that drops may reject fewer messages than it has accepted, so all check again.
         checked = stored
         for queue, load in loads.items():
-            if stored and not overflow.accepts(state, queue, load + added):
+            if stored and not overflow.can_accept(state, queue, load + added):
                 stored, full = max_accepted_by(queue, stored), queue
                 added = prefixes.load(stored)
     return stored, full
 
 
-def _fill_by_size(state: State, parts: Iterable[Part], loads: dict[Queue, Load]) -> KeyRejected | None:
-    """The variant of `fill` before state version 5, which checks the room for each run of equally sized messages."""
+def _accept_by_size_runs(state: State, parts: Iterable[Part], loads: dict[Queue, Load]) -> KeyRejected | None:
+    """Like `accept_what_fits` for state versions before 5, which check each run of equally sized messages."""
     stored = 0
     for part in parts:
         is_scheduled = part.due_ms > 0
         for messages, size_bytes in part.sizes():
             room = {
-                queue: overflow.fitting(state, queue, load, messages, size_bytes, is_scheduled=is_scheduled)
+                queue: overflow.count_acceptable(state, queue, load, messages, size_bytes, is_scheduled=is_scheduled)
                 for queue, load in loads.items()
             }
             fits = min(room.values())
@@ -88,7 +88,7 @@ def _fill_by_size(state: State, parts: Iterable[Part], loads: dict[Queue, Load])
 
 def _explain_full(queue: Queue, load: Load, size_bytes: int) -> Rejected:
     """Return why the queue cannot accept one more message on top of the pending `load`."""
-    if queue.is_held:
+    if queue.is_capped_by_low_disk:
         return Rejected(Reason.QUEUE_FULL, queue.name)
     config, (used, used_bytes) = queue.config, queue.usage
     if used + load.messages >= config.size:

@@ -37,7 +37,7 @@ _key = attrgetter("key")
 
 
 class Load(Struct, frozen=True, gc=False):
-    """Messages that are about to enter one queue."""
+    """The count and size of messages that are about to be added to one queue."""
 
     messages: int = 0
     body_bytes: int = 0
@@ -71,7 +71,11 @@ def _outgoing_parked(state: State, queue: Queue) -> tuple[int, int]:
     """Return the parked messages and bytes that overflow ignores, because they are about to leave the queue."""
     if state.version < versions.DEFERRED_DROPS:
         return state.overflowed.get(queue, (0, 0))
-    if not queue.parked.messages or queue.options.overflow != "drop_oldest" or state.waits.is_stuck(queue.number):
+    if (
+        not queue.parked.messages
+        or queue.options.overflow != "drop_oldest"
+        or state.waits.has_blocked_dead_letters(queue.number)
+    ):
         return 0, 0
     return queue.parked.messages, queue.parked_bytes
 
@@ -88,7 +92,7 @@ def _excess(state: State, queue: Queue, load: Load) -> tuple[int, int]:
     return load.messages - max(0, config.size - queue.total + queue.excluded + leaving), over_bytes
 
 
-def accepts(state: State, queue: Queue, load: Load, *, is_move: bool = False) -> bool:
+def can_accept(state: State, queue: Queue, load: Load, *, is_move: bool = False) -> bool:
     """Return whether the incoming messages fit, possibly after drops. The overflow mode `skip` never rejects."""
     if queue.options.overflow == "skip":
         return True
@@ -99,7 +103,7 @@ def accepts(state: State, queue: Queue, load: Load, *, is_move: bool = False) ->
         return False
     if not queue.has_dead_letter_target:
         return True
-    if state.waits.is_stuck(queue.number):
+    if state.waits.has_blocked_dead_letters(queue.number):
         return False  # What it dropped would be parked, and free no room.
     # A dead letter looks no further than its target, so that it waits for the changes of only one queue.
     return (is_move and state.version >= versions.MOVES_CHECK_ONE_TARGET) or _can_dead_letter(state, queue, *drop)
@@ -110,14 +114,16 @@ def accepts_dead_letter(state: State, target: Queue, size_bytes: int) -> bool:
     if target.has_room(size_bytes):
         return True
     may_drop = target.options.overflow == "drop_oldest"
-    return may_drop and accepts(state, target, Load(1, size_bytes, size_bytes), is_move=True)
+    return may_drop and can_accept(state, target, Load(1, size_bytes, size_bytes), is_move=True)
 
 
-def fitting(state: State, queue: Queue, load: Load, messages: int, size_bytes: int, *, is_scheduled: bool) -> int:
+def count_acceptable(
+    state: State, queue: Queue, load: Load, messages: int, size_bytes: int, *, is_scheduled: bool
+) -> int:
     """Return how many equally sized messages the queue accepts on top of the pending `load`."""
 
     def is_too_many(count: int) -> bool:
-        return not accepts(
+        return not can_accept(
             state, queue, load + Load.of(count, count * size_bytes, size_bytes, is_scheduled=is_scheduled)
         )
 
@@ -165,7 +171,7 @@ def _can_dead_letter(state: State, queue: Queue, key: int, messages: int, body_b
         queue.parked.messages > leaving or leaving + messages > limits.MOVES_PER_COMMAND_MAX
     ):
         return False  # They would have to move at the end of this entry.
-    targets = dead_letter_routes.targets(state, queue, key)
+    targets = dead_letter_routes.target_queues(state, queue, key)
     if not targets:
         return targets is None or key == END or queue.options.drop_unroutable_dead_letters
     load = Load(leaving + messages, leaving_bytes + body_bytes)
@@ -175,7 +181,7 @@ def _can_dead_letter(state: State, queue: Queue, key: int, messages: int, body_b
 def _parks_when_full(state: State, target: Queue) -> bool:
     options = target.options
     if options.overflow == "skip":
-        return state.version >= versions.SKIPPING_TARGETS_PARK and not options.may_miss_dead_letters
+        return state.version >= versions.SKIPPING_TARGETS_PARK and not options.skips_dead_letters_when_full
     return options.overflow == "reject"
 
 
@@ -203,7 +209,7 @@ def _count_to_drop(queue: Queue, span: MessageRange, over: int, over_bytes: int)
     return min(count, span.count)
 
 
-def store(
+def store_and_drop_excess(
     state: State,
     queue: Queue,
     span: MessageRange,
@@ -211,7 +217,7 @@ def store(
     marks: MessageMarks,
     due_ms: int = 0,
 ) -> None:
-    """Like `storing.store`, and then drop what exceeds the limits if the queue has `drop_oldest`."""
+    """Like `storing.store_messages`, and then drop what exceeds the limits if the queue has `drop_oldest`."""
     over = over_bytes = 0
     if not queue.config.size and queue.subscribers is not None and queue.subscribers.line:
         marks = marks._replace(ttl_ms=limits.TTL_MS_MIN)  # Its consumers need a commit to lease the messages.
@@ -219,27 +225,29 @@ def store(
         body_bytes = span.count * span.size_bytes if own_sizes is None else sum(own_sizes)
         over, over_bytes = _excess(state, queue, Load(span.count, body_bytes))
     last_key = queue.last_key
-    storing.store(state, queue, span, own_sizes, marks, due_ms)
+    storing.store_messages(state, queue, span, own_sizes, marks, due_ms)
     if over <= 0 and over_bytes <= 0:
         return
     if state.version < versions.DEFERRED_DROPS:
-        _drop(state, queue, over, over_bytes, END)
+        _drop_excess(state, queue, over, over_bytes, END)
     else:
         budget = 1 + max(0, DROPPED_PER_ENTRY_MAX - state.dropped_ranges)
-        state.dropped_ranges += max(0, _drop(state, queue, over, over_bytes, budget) - 1)
-    if state.waits.is_stuck(queue.number):
+        state.dropped_ranges += max(0, _drop_excess(state, queue, over, over_bytes, budget) - 1)
+    if state.waits.has_blocked_dead_letters(queue.number):
         return  # It is taking its own dead letter. A trim would count the parked ones, which have just begun to move.
     if queue.excludes_leased and last_key // limits.BATCH_MESSAGES_MAX < span.key // limits.BATCH_MESSAGES_MAX:
-        _trim(state, queue, last_key)  # Only for the first messages of a log entry, which bounds the entry's work.
+        _trim_to_limits(
+            state, queue, last_key
+        )  # Only for the first messages of a log entry, which bounds the entry's work.
 
 
-def _drop(state: State, queue: Queue, over: int, over_bytes: int, budget: int) -> int:
+def _drop_excess(state: State, queue: Queue, over: int, over_bytes: int, budget: int) -> int:
     """Drop excess messages and return the number of ranges dropped. Work beyond `budget` is deferred to ticks."""
     used = 0
     while (over > 0 or over_bytes > 0) and (span := next(_droppable_ranges(state, queue), None)) is not None:
         if used >= budget:
             owed = queue.surplus or Surplus(state.now_ms, 0, 0)
-            queue.changes()
+            queue.mark_dirty()
             queue.surplus = Surplus(owed.since_ms, owed.messages + max(0, over), owed.body_bytes + max(0, over_bytes))
             state.timers.surpluses.arm(queue)
             break
@@ -250,19 +258,21 @@ def _drop(state: State, queue: Queue, over: int, over_bytes: int, budget: int) -
     return used
 
 
-def drop_surplus(state: State) -> None:
+def drop_deferred_overflow(state: State) -> None:
     """Drop the overflow that publishes deferred to ticks, round-robin, unless consumers have made room since."""
-    state.timers.surpluses.take_turns(state.now_ms, DROPPED_PER_ENTRY_MAX, partial(_drop_surplus, state))
+    state.timers.surpluses.serve_round_robin(
+        state.now_ms, DROPPED_PER_ENTRY_MAX, partial(_drop_deferred_in_queue, state)
+    )
 
 
-def _drop_surplus(state: State, queue: Queue, budget: int) -> int:
+def _drop_deferred_in_queue(state: State, queue: Queue, budget: int) -> int:
     surplus, (over, over_bytes) = queue.surplus, _usage_above_limits(queue, queue.parked.messages, queue.parked_bytes)
     assert surplus is not None
-    queue.changes()
+    queue.mark_dirty()
     queue.surplus = None
     if queue.options.overflow != "drop_oldest":
         return 0
-    return _drop(state, queue, min(over, surplus.messages), min(over_bytes, surplus.body_bytes), budget)
+    return _drop_excess(state, queue, min(over, surplus.messages), min(over_bytes, surplus.body_bytes), budget)
 
 
 def _usage_above_limits(queue: Queue, leaving: int, leaving_bytes: int) -> tuple[int, int]:
@@ -270,7 +280,7 @@ def _usage_above_limits(queue: Queue, leaving: int, leaving_bytes: int) -> tuple
     return used - leaving - config.size, used_bytes - leaving_bytes - config.max_bytes if config.max_bytes else 0
 
 
-def _trim(state: State, queue: Queue, last_key: int) -> None:
+def _trim_to_limits(state: State, queue: Queue, last_key: int) -> None:
     """Drop messages up to `last_key` from a queue that requeues have pushed above its limits."""
     over, over_bytes = _usage_above_limits(queue, *_outgoing_parked(state, queue))
     left = TRIMMED_PER_ENTRY_MAX
@@ -287,7 +297,7 @@ def _trim(state: State, queue: Queue, last_key: int) -> None:
 def _drop_range(state: State, queue: Queue, span: MessageRange) -> int:
     """Remove ready messages, or park them as dead letters, and return their bytes."""
     body_bytes = queue.body_bytes(span.key, span.count, span.size_bytes)
-    queue.take(span)
+    queue.detach_range(span)
     if not queue.has_dead_letter_target:
         removal.remove(state, queue, span, OVERFLOW)
         return body_bytes

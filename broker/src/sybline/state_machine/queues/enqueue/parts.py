@@ -18,12 +18,12 @@ from sybline.state_machine.commands import (
     EnqueueRun,
 )
 from sybline.state_machine.meta import Meta
-from sybline.state_machine.metadata.header_values import has_copies
+from sybline.state_machine.metadata.header_values import has_cc_keys
 from sybline.state_machine.metadata.headers import HeaderColumns, HeaderRows
 from sybline.state_machine.metadata.sizes import has_mixed_sizes
 from sybline.state_machine.queues.enqueue import overflow, storing
 from sybline.state_machine.queues.enqueue.overflow import Load
-from sybline.state_machine.queues.queue import Queue, count
+from sybline.state_machine.queues.queue import Queue, add_count
 from sybline.state_machine.queues.routing.destinations import Destinations
 from sybline.state_machine.queues.structures.groups import group_number
 from sybline.state_machine.queues.structures.marks import MessageMarks
@@ -74,7 +74,7 @@ def load_of(parts: Iterable[Part]) -> Load:
 # --- reading ---
 def frame_parts(state: State, command: EnqueueFrame) -> list[Part]:
     """Return the runs of a frame. Raise ValueError if it is malformed."""
-    own_sizes = _read_own_sizes(command)
+    own_sizes = _read_per_message_sizes(command)
     if not command.delivery_options:
         return list(map(Part, command.runs, own_sizes))
     return list(
@@ -82,7 +82,7 @@ def frame_parts(state: State, command: EnqueueFrame) -> list[Part]:
     )
 
 
-def uncounted_header_bytes(state: State, vhost: Vhost) -> int | None:
+def header_counting_threshold(state: State, vhost: Vhost) -> int | None:
     """Return the size above which headers count toward the bytes of a virtual host, or None if none do (V-4)."""
     if vhost.settings.max_bytes is None or state.version < versions.COUNTED_HEADERS:
         return None
@@ -94,13 +94,13 @@ def counts_all_headers(queue: Queue) -> bool:
     return queue.history is not None and queue.history.counts_headers and queue.options.retention_bytes > 0
 
 
-def count_headers(parts: list[Part], headers: HeaderColumns, uncounted_bytes: int) -> list[Part]:
+def with_header_sizes(parts: list[Part], headers: HeaderColumns, uncounted_bytes: int) -> list[Part]:
     """Return the parts with `header_bytes` set to their average header size, ignoring sets up to `uncounted_bytes`."""
     if max(map(len, headers.sets), default=0) <= uncounted_bytes:
         return parts
     rows, number, counted = HeaderRows(headers), 0, []
     for part in parts:
-        sets = rows.of(number, part.run.count)
+        sets = rows.header_runs(number, part.run.count)
         total = sum([messages * len(stored) for messages, stored in sets if len(stored) > uncounted_bytes])
         counted.append(part._replace(header_bytes=-(-total // part.run.count)))
         number += part.run.count
@@ -114,7 +114,7 @@ def _due_times_ms(state: State, delivery_options: Iterable[DeliveryOptions]) -> 
         yield due_ms if due_ms > now_ms else 0
 
 
-def _read_own_sizes(command: EnqueueFrame) -> "list[array[int] | None]":
+def _read_per_message_sizes(command: EnqueueFrame) -> "list[array[int] | None]":
     """Return each run's per-message sizes, or None for a uniform run. Raise ValueError if the frame is malformed."""
     sizes = column_from_bytes(NUMBERS, command.sizes)
     found: list[array[int] | None] = []
@@ -125,19 +125,19 @@ def _read_own_sizes(command: EnqueueFrame) -> "list[array[int] | None]":
             own = sizes[at : at + run.count]
             at += run.count
         if run.count <= 0 or run.size_bytes < 0 or not 0 <= run.key_number < len(command.routing_keys):
-            raise ValueError("malformed run")
+            raise ValueError("a run of messages has an invalid count, size or routing key index")
         found.append(own)
         messages += run.count
         total += run.count * run.size_bytes if own is None else sum(own)
     if total != len(command.bodies) or messages > limits.BATCH_MESSAGES_MAX or at != len(sizes):
-        raise ValueError("the runs do not match the message bodies")
+        raise ValueError("the message counts and sizes do not match the bodies, or there are too many messages")
     if len(command.exchanges) not in (0, len(command.routing_keys)) or len(command.delivery_options) not in (
         0,
         len(found),
     ):
-        raise ValueError("malformed columns")
+        raise ValueError("the frame needs one exchange per routing key and one set of delivery options per run")
     if not all(map(are_options_valid, command.delivery_options)):
-        raise ValueError("malformed delivery options")
+        raise ValueError("a priority, TTL or delay is out of range")
     return found
 
 
@@ -152,19 +152,19 @@ def check_runs(command: Enqueue) -> None:
     messages = total = 0
     for run in command.runs:
         if run.count <= 0 or not 0 <= run.size_bytes <= limits.BODY_BYTES_MAX:
-            raise ValueError("malformed run")
+            raise ValueError("a run of messages has an invalid count, size or routing key index")
         if not 0 <= run.key_number < len(command.routing_keys):
-            raise ValueError("a run has no routing key")
+            raise ValueError("the routing key index of a run of messages is out of range")
         messages += run.count
         total += run.count * run.size_bytes
     if total != len(command.bodies) or messages > limits.BATCH_MESSAGES_MAX:
-        raise ValueError("the runs do not match the message bodies")
+        raise ValueError("the message counts and sizes do not match the bodies, or there are too many messages")
 
 
 def count_messages(command: Enqueue) -> int:
     """Return the number of messages in a publish. Raise ValueError if it is malformed."""
     if isinstance(command, EnqueueFrame):
-        _read_own_sizes(command)
+        _read_per_message_sizes(command)
     else:
         check_runs(command)
     return sum(run.count for run in command.runs)
@@ -180,7 +180,7 @@ def store_parts(
     """
     position = meta.index * limits.BATCH_MESSAGES_MAX + meta.first_number
     vhost = state.vhost_of(destinations.command.caller)
-    if parts and parts[0].due_ms and not first and _schedule_all(state, destinations, parts, position):
+    if parts and parts[0].due_ms and not first and _try_schedule_delay_only(state, destinations, parts, position):
         return []
     keys = destinations.command.routing_keys
     is_moved = type(destinations.command) is EnqueueMoved  # They can wait at their source, so they push out nothing.
@@ -209,7 +209,7 @@ def store_parts(
                     continue
             sizes = own_sizes if own_sizes is None or taken == run.count else own_sizes[:taken]
             if queue.is_plain and delivery_options is NO_DELIVERY_OPTIONS and not header_bytes:
-                queue.enter(position, taken, run.size_bytes, state.now_ms, sizes)
+                queue.append_plain(position, taken, run.size_bytes, state.now_ms, sizes)
             else:
                 kept = MessageMarks(
                     delivery_options.ttl_ms,
@@ -219,12 +219,14 @@ def store_parts(
                     header_bytes,
                 )
                 if counts_all_headers(queue) and isinstance(command := destinations.command, EnqueueFrame):
-                    measured = measured or count_headers([*parts], command.headers, 0)
+                    measured = measured or with_header_sizes([*parts], command.headers, 0)
                     kept = kept._replace(header_bytes=measured[at].header_bytes)
                 if number in destinations.headers and _needs_keys_from_log(state, queue, destinations.headers[number]):
-                    queue.changes()
+                    queue.mark_dirty()
                     queue.keys_kept_from, kept = position + taken, kept._replace(routing_key=None)
-                overflow.store(state, queue, MessageRange(position, taken, run.size_bytes, 0), sizes, kept, due_ms)
+                overflow.store_and_drop_excess(
+                    state, queue, MessageRange(position, taken, run.size_bytes, 0), sizes, kept, due_ms
+                )
             queue.counters.published += taken
         position += run.count
     return [KeyRejected(number, Rejected(Reason.SKIPPED, queue.name), took) for (number, queue), took in skips.items()]
@@ -235,18 +237,20 @@ def _count_skips(state: State, command: Enqueue, queue: Queue, messages: int, ta
     session = state.sessions.get(command.caller.consumer)
     is_nacked = session is not None and session.connection is not None
     if state.version >= versions.NACKS_ARE_REJECTIONS and (is_nacked or queue.declared.type.skips_are_rejections):
-        reason = Reason.QUEUE_FULL if queue.room(0) <= taken else Reason.QUEUE_BYTES_FULL
+        reason = Reason.QUEUE_FULL if queue.free_capacity(0) <= taken else Reason.QUEUE_BYTES_FULL
         queue.count_rejected(reason.value, messages, state.now_ms)
     else:
-        count(queue.counters.refused, overflow.SKIPPED, messages)
+        add_count(queue.counters.refused, overflow.SKIPPED, messages)
 
 
 def _needs_keys_from_log(state: State, queue: Queue, headers: bytes) -> bool:
     """Return whether a message's CC and BCC keys stay only in the log. Up to 100 keys are too many for the state."""
-    return has_copies(headers) and queue.options.keeps_routing_keys and state.version >= versions.COPIES_TRAVEL_TOGETHER
+    return (
+        has_cc_keys(headers) and queue.options.keeps_routing_keys and state.version >= versions.COPIES_TRAVEL_TOGETHER
+    )
 
 
-def _schedule_all(state: State, destinations: Destinations, parts: Sequence[Part], position: int) -> bool:
+def _try_schedule_delay_only(state: State, destinations: Destinations, parts: Sequence[Part], position: int) -> bool:
     """Schedule delay-only messages in plain queues by a fast path. Nothing changes if it does not apply."""
     vhost = state.vhost_of(destinations.command.caller)
     routes = {number: vhost.route(*destinations.of(number)) or () for number in {part.run.key_number for part in parts}}
@@ -275,8 +279,8 @@ def _schedule_all(state: State, destinations: Destinations, parts: Sequence[Part
 def _count_fitting(queue: Queue, size_bytes: int, own_sizes: "array[int] | None") -> int:
     """Return how many leading messages of a run fit."""
     if own_sizes is None:
-        return queue.room(size_bytes)
+        return queue.free_capacity(size_bytes)
     if not queue.config.max_bytes:
-        return queue.room(0)
+        return queue.free_capacity(0)
     free_bytes = queue.config.max_bytes - queue.bytes + queue.excluded_bytes
-    return min(queue.room(0), bisect_right(list(accumulate(own_sizes)), free_bytes))
+    return min(queue.free_capacity(0), bisect_right(list(accumulate(own_sizes)), free_bytes))

@@ -17,16 +17,16 @@ from sybline.state_machine.permissions.access import authenticate, decide
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import AddToQueue, PerformAction, Publish
 from sybline.state_machine.queues.enqueue import overflow
-from sybline.state_machine.queues.enqueue.filling import fill
+from sybline.state_machine.queues.enqueue.filling import accept_what_fits
 from sybline.state_machine.queues.enqueue.overflow import NO_LOAD, Load
 from sybline.state_machine.queues.enqueue.parts import (
     Part,
     check_runs,
-    count_headers,
     frame_parts,
+    header_counting_threshold,
     load_of,
     store_parts,
-    uncounted_header_bytes,
+    with_header_sizes,
 )
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.routing.destinations import Destinations, find_destinations
@@ -91,7 +91,7 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
     if rejected is not None:
         return rejected
     parts = frame_parts(state, command)
-    user, producer = state.accounts.scope_of(command.caller), command.producer
+    user, producer = state.accounts.dedup_namespace_of(command.caller), command.producer
     if producer:
         last = state.producers.last_sequence(user, producer)
         if last and command.sequence <= last:
@@ -104,10 +104,10 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
     if has_key and (earlier := reply_to_duplicate(state, command)) is not None:
         return earlier
     vhost = state.vhost_of(command.caller)
-    if (uncounted_bytes := uncounted_header_bytes(state, vhost)) is not None:
-        parts = count_headers(parts, command.headers, uncounted_bytes)
+    if (uncounted_bytes := header_counting_threshold(state, vhost)) is not None:
+        parts = with_header_sizes(parts, command.headers, uncounted_bytes)
     destinations = find_destinations(vhost, command)
-    rejections = _reject_keys(state, destinations, parts)
+    rejections = _rejections_by_routing_key(state, destinations, parts)
 
     def change() -> AnyReply:
         first = {number: each.stored for number, each in rejections.items()}
@@ -128,7 +128,9 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
     return change
 
 
-def _reject_keys(state: State, destinations: Destinations, parts: Sequence[Part]) -> dict[int, KeyRejected]:
+def _rejections_by_routing_key(
+    state: State, destinations: Destinations, parts: Sequence[Part]
+) -> dict[int, KeyRejected]:
     """Return the rejections of a frame, by routing key number.
 
     The first messages of a key are stored if they fit. Otherwise a queue with room for only some would reject a frame
@@ -150,9 +152,9 @@ def _reject_keys(state: State, destinations: Destinations, parts: Sequence[Part]
                 over_budget = Rejected(Reason.ROUTING_BUDGET_EXCEEDED, values=(limits.FRAME_ROUTE_STEPS_MAX,))
                 rejections[number] = KeyRejected(number, over_budget)
                 continue
-            steps += vhost.route_steps(*destination)
+            steps += vhost.routing_cost(*destination)
             if len(by_key) > 1:
-                steps += permission_steps(state, caller, *destination)
+                steps += permission_match_cost(state, caller, *destination)
         if number in destinations.mixed:
             rejections[number] = KeyRejected(number, Rejected(Reason.ROUTES_CHANGED, exchange))
             continue
@@ -175,7 +177,7 @@ def _reject_keys(state: State, destinations: Destinations, parts: Sequence[Part]
         added = {queue: loads.get(queue, NO_LOAD) + load for queue in queues}
         if any(_queue_full_rejection(state, queue, each) for queue, each in added.items()):
             added = {queue: loads.get(queue, NO_LOAD) for queue in queues}
-            if (rejection := fill(state, of_key, added)) is not None:
+            if (rejection := accept_what_fits(state, of_key, added)) is not None:
                 rejections[number] = rejection
         loads.update(added)
     return rejections
@@ -246,18 +248,20 @@ def find_queues(
             Rejected(Reason.EXCHANGE_NOT_FOUND, exchange) if exchange else Rejected(Reason.KEY_NOT_FOUND, key, (key,))
         )
     if not queues:
-        if vhost.route_steps(exchange, key, headers) > limits.ROUTE_STEPS_MAX:
+        if vhost.routing_cost(exchange, key, headers) > limits.ROUTE_STEPS_MAX:
             return Rejected(Reason.ROUTE_TOO_COMPLEX, exchange, (key, limits.ROUTE_STEPS_MAX))
         return Rejected(Reason.UNROUTABLE, exchange, (key,))
     return queues
 
 
-def permission_steps(state: State, caller: Caller, exchange: str, key: str, headers: bytes) -> int:
-    """Return the worst-case cost that an existing user's expressions add to `find_queues`."""
+def permission_match_cost(state: State, caller: Caller, exchange: str, key: str, headers: bytes) -> int:
+    """Return the worst-case cost that an existing user's permission regexes add to `find_queues`."""
     grants = state.accounts.grants_of(*split_principal(caller.principal))
     if not exchange or (grants.expressions is None and not grants.topics):
         return 0
-    return sum([grants.publish_steps(exchange, each) for each in (key, *(read_cc_keys(headers) if headers else ()))])
+    return sum(
+        [grants.publish_match_cost(exchange, each) for each in (key, *(read_cc_keys(headers) if headers else ()))]
+    )
 
 
 def check_run_count(runs: int) -> Rejected | None:
@@ -278,7 +282,7 @@ def run_cost(queues: Iterable[Queue], *, is_marked: bool) -> int:
 
 def reply_to_duplicate(state: State, command: Enqueue) -> AnyReply | None:
     """Return the reply to a publish whose idempotency key is a duplicate or unusable, or None if the key is new."""
-    scope = state.accounts.scope_of(command.caller)
+    scope = state.accounts.dedup_namespace_of(command.caller)
     found = state.idempotency.find(scope, command.idempotency_key, command.digest, state.now_ms)
     if found is None:
         return shares.IDEMPOTENCY_KEYS.check(state, command.caller) if command.caller.vhost in state.vhosts else None
@@ -305,9 +309,9 @@ def _load_per_queue(vhost: Vhost, command: Enqueue) -> dict[Queue, Load]:
 
 
 def _queue_full_rejection(state: State, queue: Queue, load: Load) -> Rejected | None:
-    if overflow.accepts(state, queue, load):
+    if overflow.can_accept(state, queue, load):
         return None
-    if queue.is_held:
+    if queue.is_capped_by_low_disk:
         return Rejected(Reason.QUEUE_FULL, queue.name)
     config, (used, used_bytes) = queue.config, queue.usage
     if used + load.messages <= config.size:
@@ -330,6 +334,6 @@ def _count_rejection(state: State, queue: Queue, load: Load, rejected: Rejected)
 def _store(state: State, meta: Meta, command: Enqueue) -> AnyReply:
     store_parts(state, meta, Destinations(command, {}), list(map(Part, command.runs)), {})
     if command.idempotency_key:
-        scope = state.accounts.scope_of(command.caller)
+        scope = state.accounts.dedup_namespace_of(command.caller)
         state.idempotency.store(scope, command.idempotency_key, command.digest, meta.index, state.now_ms)
     return Enqueued(meta.index)

@@ -1,4 +1,4 @@
-"""How messages enter a queue: with their marks and their TTL, at once or after a delay (F-1 to F-3, F-6, F-8).
+"""Stores messages in a queue with their priority, group and TTL, at once or after a delay (F-1 to F-3, F-6, F-8).
 
 These functions mutate the state while a command is applied, and cannot fail. Their callers have checked the room.
 """
@@ -12,7 +12,7 @@ from typing import Final
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.metadata.sizes import OWN_SIZES, join_sizes
+from sybline.state_machine.metadata.sizes import OWN_SIZES, merge_size_runs
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.key_table import Row
 from sybline.state_machine.queues.structures.marks import MessageMarks
@@ -26,7 +26,7 @@ _MARKED_COST: Final = 2  # A message with marks or a TTL counts as this many, an
 _run = itemgetter(1, 3)  # The count and the size in a row of the schedule.
 
 
-def store(
+def store_messages(
     state: State,
     queue: Queue,
     span: MessageRange,
@@ -37,10 +37,10 @@ def store(
 ) -> None:
     """Append messages whose keys are above all others. With `due_ms`, in timer time, they are scheduled.
 
-    Where groups take turns, `own_groups` may give each message its group. They still share a range.
+    If groups are served round-robin, `own_groups` may give each message of the range its own group.
     """
     if queue.history is not None and not due_ms:
-        retention.append(state, queue, span, own_sizes, marks.header_bytes)
+        retention.append_to_stream(state, queue, span, own_sizes, marks.header_bytes)
         return
     span.entered_s = _entered_s(state)
     options = queue.options
@@ -51,16 +51,16 @@ def store(
     kept_ttl_ms = marks.ttl_ms if due_ms else 0
     if own_groups:
         counts, ttls_ms, priorities, routing_keys = ([each] * span.count for each in (1, 0, priority, routing_key))
-        queue.mark_tables().marks.extend(
+        queue.ensure_mark_tables().marks.extend(
             range(span.key, span.end), counts, ttls_ms, priorities, own_groups, routing_keys
         )
     elif kept_ttl_ms or priority or marks.group or routing_key is not None:
-        queue.mark_tables().marks.append(span.key, span.count, kept_ttl_ms, priority, marks.group, routing_key)
+        queue.ensure_mark_tables().marks.append(span.key, span.count, kept_ttl_ms, priority, marks.group, routing_key)
     if marks.header_bytes:
-        queue.mark_tables().header_sizes.append(span.key, span.count, marks.header_bytes)
+        queue.ensure_mark_tables().header_sizes.append(span.key, span.count, marks.header_bytes)
         queue.shared.bytes += span.count * marks.header_bytes
     if due_ms:
-        queue.mark_tables().schedule.append(span.key, span.count, due_ms, span.size_bytes, span.entered_s)
+        queue.ensure_mark_tables().schedule.append(span.key, span.count, due_ms, span.size_bytes, span.entered_s)
         state.timers.schedules.arm(queue, due_ms)
     else:
         if own_groups:
@@ -70,15 +70,15 @@ def store(
         if marks.ttl_ms or options.message_ttl_ms:
             ttl_ms = min(marks.ttl_ms or options.message_ttl_ms, options.message_ttl_ms or marks.ttl_ms)
             expires_ms = state.timer_ms + max(ttl_ms, limits.TTL_MS_MIN)
-            queue.mark_tables().expiries.append(span.key, span.count, expires_ms)
+            queue.ensure_mark_tables().expiries.append(span.key, span.count, expires_ms)
             state.timers.expiries.arm(queue, expires_ms)
     queue.account_for_added(span.key, span.count, span.size_bytes, own_sizes)
 
 
 def schedule_delay_only(state: State, queue: Queue, rows: Sequence[tuple[int, int, int, int]]) -> None:
-    """Like `store`, for (key, count, due time, size) rows of messages whose only option is a delay."""
+    """Like `store_messages`, for (key, count, due time, size) rows of messages whose only option is a delay."""
     keys, counts, dues_ms, sizes = zip(*rows, strict=True)
-    queue.mark_tables().schedule.extend(keys, counts, dues_ms, sizes, (_entered_s(state),) * len(rows))
+    queue.ensure_mark_tables().schedule.extend(keys, counts, dues_ms, sizes, (_entered_s(state),) * len(rows))
     state.timers.schedules.arm(queue, min(dues_ms))
     queue.add_bytes(sum(map(mul, counts, sizes)))
     queue.last_key = keys[-1] + counts[-1] - 1
@@ -91,18 +91,18 @@ def _entered_s(state: State) -> int:
 def release_due(state: State) -> None:
     """Move scheduled messages that are due to the tails of their queues, by (due time, position) (F-2).
 
-    Queues take turns. Before version 4, the one whose message has waited longest comes first.
+    Queues are served round-robin. Before version 4, the queue whose message has waited longest comes first.
     """
     left, timers = RELEASED_PER_TICK_MAX, state.timers.schedules
     if state.version >= versions.QUEUES_TAKE_TURNS:
-        timers.take_turns(state.timer_ms, left, partial(_release, state))
+        timers.serve_round_robin(state.timer_ms, left, partial(_release_due_in_queue, state))
         return
     while left > 0 and (queue := timers.first_due(state.timer_ms)) is not None:
-        left -= _release(state, queue, left)
+        left -= _release_due_in_queue(state, queue, left)
 
 
-def _release(state: State, queue: Queue, budget: int) -> int:
-    tables = queue.mark_tables()
+def _release_due_in_queue(state: State, queue: Queue, budget: int) -> int:
+    tables = queue.ensure_mark_tables()
     has_marks = bool(tables.marks.messages or tables.header_sizes.messages or queue.options.message_ttl_ms)
     cost = _MARKED_COST if has_marks else 1
     rows = tables.schedule.take_due(state.timer_ms, max(1, budget // cost))
@@ -128,7 +128,7 @@ def _append_due(state: State, queue: Queue, key: int, rows: list[Row], *, has_ma
                 _store_due(state, queue, key, row)
                 key += row[1]
             continue
-        for messages, size_bytes, sizes in join_sizes(map(_run, same)):
+        for messages, size_bytes, sizes in merge_size_runs(map(_run, same)):
             if sizes is not None:
                 queue.own_sizes.add(key, sizes)
             queue.fresh.append(key, messages, size_bytes, entered_s)
@@ -138,7 +138,7 @@ def _append_due(state: State, queue: Queue, key: int, rows: list[Row], *, has_ma
 
 def _store_due(state: State, queue: Queue, key: int, row: Row) -> None:
     position, messages, _, size_bytes, _ = row
-    own_sizes = queue.own_sizes.of(position, messages) if size_bytes >= OWN_SIZES else None
+    own_sizes = queue.own_sizes.sizes_of(position, messages) if size_bytes >= OWN_SIZES else None
     marks = queue.marks_of(position)
-    queue.leave(position, messages, size_bytes)
-    store(state, queue, MessageRange(key, messages, size_bytes, 0), own_sizes, marks)
+    queue.account_for_removed(position, messages, size_bytes)
+    store_messages(state, queue, MessageRange(key, messages, size_bytes, 0), own_sizes, marks)

@@ -14,7 +14,7 @@ from typing import TypeAlias
 from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.commands import Ack, Discard, Nack, PositionRange
-from sybline.state_machine.dedup.retries import Outcome, scope_of
+from sybline.state_machine.dedup.retries import Outcome, outcome_key_prefix
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.queues import removal
@@ -30,7 +30,7 @@ from sybline.state_machine.state import State
 _Step: TypeAlias = Callable[[MessageRange], None]
 
 
-class _Classification:
+class _AckClassifier:
     """Classifies the messages of a command by whether the consumer may ack, nack or reject them."""
 
     __slots__ = ("_consumer", "_failed", "_named", "_queue", "_repeated", "_scope", "_state", "former", "leased")
@@ -39,7 +39,7 @@ class _Classification:
         self._state = state
         self._queue = queue
         self._consumer = consumer
-        self._scope = scope_of(queue.number, outcome)
+        self._scope = outcome_key_prefix(queue.number, outcome)
         self.leased: list[MessageRange] = []  # leased by the consumer
         self.former: list[MessageRange] = []  # ready again since the consumer's lease expired (L-6)
         self._named: list[tuple[int, int]] = []  # positions and counts of both
@@ -50,7 +50,7 @@ class _Classification:
         """Classify messages with consecutive keys and positions."""
         shift, end = position - key, key + messages
         while key < end:
-            stop, span = self._queue.leased.part(key, end)
+            stop, span = self._queue.leased.range_or_gap_at(key, end)
             if span is None:
                 self._add_unleased(key, stop, shift)
             elif span.holder == self._consumer:
@@ -62,7 +62,7 @@ class _Classification:
 
     def _add_unleased(self, key: int, end: int, shift: int) -> None:
         while key < end:
-            stop, span = self._queue.returned_part(key, end)
+            stop, span = self._queue.requeued_part(key, end)
             if span is None or span.holder != self._consumer or span.avoid_until_ms:
                 self._classify_unheld(key + shift, stop - key, Reason.MESSAGE_NOT_FOUND)
             else:
@@ -72,7 +72,7 @@ class _Classification:
 
     def _classify_unheld(self, position: int, messages: int, reason: Reason) -> None:
         state = self._state
-        for part in state.retries.cut(self._consumer, self._scope, position, messages, state.now_ms):
+        for part in state.retries.split_off(self._consumer, self._scope, position, messages, state.now_ms):
             if part.recent:
                 self._repeated += part.messages
             else:
@@ -88,13 +88,13 @@ class _Classification:
             state, queue = self._state, self._queue
             # A dead letter that returns to its full queue makes it drop ready messages, which must not be these.
             for span in self.former if state.version >= versions.DROPS_SPARE_LATE_NACKS else ():
-                queue.take(span)
+                queue.detach_range(span)
             for span in self.leased:
                 queue.end_lease(span)
                 leased(span)
             for span in self.former:
                 if state.version < versions.DROPS_SPARE_LATE_NACKS:
-                    queue.take(span)
+                    queue.detach_range(span)
                 former(span)
             if not is_final:
                 state.retries.remember(self._consumer, self._scope, self._named, state.now_ms)
@@ -131,7 +131,7 @@ def _find_all_leased(queue: Queue, command: Ack) -> list[MessageRange] | None:
     for first, end in bounds:
         key = first
         while key < end:
-            key, span = queue.leased.part(key, end)
+            key, span = queue.leased.range_or_gap_at(key, end)
             if span is None or span.holder != command.caller.consumer:
                 return None
             spans.append(span)
@@ -139,13 +139,15 @@ def _find_all_leased(queue: Queue, command: Ack) -> list[MessageRange] | None:
 
 
 def find_leased(queue: Queue, ranges: tuple[PositionRange, ...]) -> list[MessageRange]:
-    """Return those of these messages that any consumer leases."""
+    """Return the parts of `ranges` that are leased, to any consumer."""
     _check_ranges(ranges)
     spans = []
-    for first, _, messages in (each for item in ranges for each in queue.moves.by_position(item.position, item.count)):
+    for first, _, messages in (
+        each for item in ranges for each in queue.moves.ranges_for_positions(item.position, item.count)
+    ):
         key = first
         while key < first + messages:
-            key, span = queue.leased.part(key, first + messages)
+            key, span = queue.leased.range_or_gap_at(key, first + messages)
             if span is not None:
                 spans.append(span)
     return spans
@@ -170,13 +172,13 @@ def decide_nack(state: State, meta: Meta, command: Nack) -> Decision:
         return queue
     classified = _classify(state, queue, command, Outcome.NACKED)
     if command.delays_ms and not (len(command.delays_ms) == len(command.ranges) and min(command.delays_ms) >= 0):
-        raise ValueError("malformed delays")
+        raise ValueError("a nack with delays needs one non-negative delay per range")
 
     def delay_ms(span: MessageRange) -> int:
         """Return the requeue delay that the nack specifies for these messages."""
         if not command.delays_ms:
             return 0
-        position = queue.moves.position(span.key)
+        position = queue.moves.message_id_of(span.key)
         return command.delays_ms[bisect_right(command.ranges, position, key=_position) - 1]
 
     def withhold(span: MessageRange) -> None:
@@ -192,7 +194,7 @@ def decide_nack(state: State, meta: Meta, command: Nack) -> Decision:
 
     def fail(span: MessageRange) -> None:
         withhold(span)
-        requeuing.fail(state, queue, span, by_client=True, delay_ms=delay_ms(span))
+        requeuing.handle_failed_attempt(state, queue, span, by_client=True, delay_ms=delay_ms(span))
 
     def requeue(span: MessageRange) -> None:
         withhold(span)  # The expired lease was already counted as a failed attempt (L-6).
@@ -226,7 +228,7 @@ def decide_discard(state: State, meta: Meta, command: Discard) -> Decision:
         return queue
 
     def discard(span: MessageRange) -> None:
-        dead_letters.discard(state, queue, span, DISCARDED)
+        dead_letters.dead_letter_or_drop(state, queue, span, DISCARDED)
 
     return _classify(state, queue, command, Outcome.DISCARDED).decision(leased=discard, former=discard)
 
@@ -239,10 +241,10 @@ def _find_queue(state: State, command: Ack | Nack | Discard, action: Action) -> 
     return queue
 
 
-def _classify(state: State, queue: Queue, command: Ack | Nack | Discard, outcome: Outcome) -> _Classification:
-    classification = _Classification(state, queue, command.caller.consumer, outcome)
+def _classify(state: State, queue: Queue, command: Ack | Nack | Discard, outcome: Outcome) -> _AckClassifier:
+    classification = _AckClassifier(state, queue, command.caller.consumer, outcome)
     for item in command.ranges:
-        for key_range in queue.moves.by_position(item.position, item.count):
+        for key_range in queue.moves.ranges_for_positions(item.position, item.count):
             classification.add(*key_range)
     return classification
 

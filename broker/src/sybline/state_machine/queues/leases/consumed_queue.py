@@ -21,5 +21,5 @@ def find_consumed_queue(state: State, caller: Caller, name: str, action: Action 
         return rejected
     if (queue := state.find_queue(caller, name)) is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, name)
-    state.remember_permitted(key, (caller.user, queue))
+    state.cache_permission_check(key, (caller.user, queue))
     return queue

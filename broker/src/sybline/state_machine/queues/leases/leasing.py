@@ -1,7 +1,7 @@
 """Leases: what a lease command grants and renews, and how leases end without an ack or nack.
 
 A fetch leases ready messages in order, as many as fit into one response (L-1, L-2, L-5, O-2, Z-3). A lease ends at its
-deadline or with its session (L-4, S-4, S-5). `requeuing.fail` handles a failed attempt.
+deadline or with its session (L-4, S-4, S-5). `requeuing.handle_failed_attempt` handles a failed attempt.
 """
 
 from array import array
@@ -24,7 +24,7 @@ from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.leases import requeuing, subscriptions
 from sybline.state_machine.queues.leases.consumed_queue import find_consumed_queue
 from sybline.state_machine.queues.queue import Queue
-from sybline.state_machine.queues.structures.holding import Holding
+from sybline.state_machine.queues.structures.holding import ConsumerLeases
 from sybline.state_machine.queues.structures.key_table import END
 from sybline.state_machine.queues.structures.ranges import ATTEMPTS_MAX, MessageRange
 from sybline.state_machine.queues.structures.turns import GroupRoundRobin
@@ -51,7 +51,7 @@ def _varint_bytes(value: int) -> int:
     return max(1, (value.bit_length() + 6) // 7)
 
 
-class _Capacity:
+class _ResponseCapacity:
     """The room left in a response. A message that is larger than a whole response is sent alone."""
 
     __slots__ = ("bytes", "is_full", "messages", "taken")
@@ -87,14 +87,14 @@ class _Capacity:
         self.is_full = fits < count or self.messages == 0
         return fits
 
-    def shrink(self, messages: int) -> None:
+    def limit_messages(self, messages: int) -> None:
         """Limit the number of further messages."""
         if messages < self.messages:
             self.messages = messages
             self.is_full = self.is_full or messages <= 0
 
 
-class _Plan:
+class _LeasePlan:
     """The (range, message count) pairs that a lease command will renew and lease. Only the last may be partial."""
 
     __slots__ = ("for_turns", "fresh", "ready", "renewed")
@@ -104,7 +104,7 @@ class _Plan:
         self.ready: list[tuple[MessageRange, int]] = []
         self.fresh: list[tuple[MessageRange, int]] = []  # The head of `fresh`, which is cheaper to take.
         # If groups take turns, each lease decides which message is next. So the effect fills this room as it goes.
-        self.for_turns: _Capacity | None = None
+        self.for_turns: _ResponseCapacity | None = None
 
 
 def decide_lease(state: State, command: LeaseMessages, authenticated: Caller) -> Decision:
@@ -123,7 +123,7 @@ def decide_lease(state: State, command: LeaseMessages, authenticated: Caller) ->
 
     def change() -> AnyReply:
         if queue.options.expires_ms and not is_subscribed:
-            subscriptions.note_fetch(state, queue)
+            subscriptions.restart_idle_timer_after_fetch(state, queue)
         ttl.expire_in_queue(state, queue)
         if ttl.has_expired(state, queue):  # Ticks and further lease commands remove the rest.
             return Leased(())
@@ -140,7 +140,7 @@ def _decide_leases(state: State, queue: Queue, command: LeaseMessages) -> Decisi
     holding = queue.holdings.get(caller.consumer)
     if not is_repeated and holding is not None and holding.messages >= limits.LEASED_PER_CONSUMER_MAX:
         return Rejected(Reason.LIMIT, "leased messages of a session", (limits.LEASED_PER_CONSUMER_MAX,))
-    plan = _plan(state.now_ms, queue, command, is_repeated=is_repeated)
+    plan = _plan_leases(state.now_ms, queue, command, is_repeated=is_repeated)
     if not (plan.renewed or plan.ready or plan.fresh or plan.for_turns):
         return Leased(())
     if holding is None:
@@ -150,17 +150,17 @@ def _decide_leases(state: State, queue: Queue, command: LeaseMessages) -> Decisi
     return lambda: _grant_leases(state, queue, caller, plan, command.lease_ms)
 
 
-def _plan(now_ms: int, queue: Queue, command: LeaseMessages, *, is_repeated: bool) -> _Plan:
-    plan = _Plan()
-    capacity = _Capacity(min(command.amount, limits.FETCH_AMOUNT_MAX), command.answer_bytes_max)
+def _plan_leases(now_ms: int, queue: Queue, command: LeaseMessages, *, is_repeated: bool) -> _LeasePlan:
+    plan = _LeasePlan()
+    capacity = _ResponseCapacity(min(command.amount, limits.FETCH_AMOUNT_MAX), command.answer_bytes_max)
     consumer = command.caller.consumer
     holding = queue.holdings.get(consumer)
     if holding is not None and holding.deadlines:
         if is_repeated:
             _plan_renewals(plan, queue, holding, capacity, command.lease_ms, now_ms)
-        capacity.shrink(limits.LEASED_PER_CONSUMER_MAX - holding.messages)
+        capacity.limit_messages(limits.LEASED_PER_CONSUMER_MAX - holding.messages)
     if queue.throttle is not None:
-        capacity.shrink(queue.throttle.allowance(queue.options, queue.leased.messages, now_ms))
+        capacity.limit_messages(queue.throttle.allowed_deliveries(queue.options, queue.leased.messages, now_ms))
         if queue.turns is not None:
             if not capacity.is_full and (queue.turns.top_priority() >= 0 or queue.ready):
                 plan.for_turns = capacity
@@ -181,22 +181,27 @@ def _plan(now_ms: int, queue: Queue, command: LeaseMessages, *, is_repeated: boo
 
 
 def _plan_ready(
-    plan: _Plan, queue: Queue, spans: Iterable[MessageRange], capacity: _Capacity, consumer: bytes, now_ms: int
+    plan: _LeasePlan,
+    queue: Queue,
+    spans: Iterable[MessageRange],
+    capacity: _ResponseCapacity,
+    consumer: bytes,
+    now_ms: int,
 ) -> None:
     for span in spans:
         if capacity.is_full:
             break
         if span.is_withheld_from(consumer, now_ms):
             continue
-        if span.batch_max:
-            capacity.shrink(span.batch_max - capacity.taken)
+        if span.max_redelivery_batch:
+            capacity.limit_messages(span.max_redelivery_batch - capacity.taken)
             if capacity.is_full:
                 break
         _plan_range(plan.ready, queue, span, capacity)
 
 
 def _plan_renewals(
-    plan: _Plan, queue: Queue, holding: Holding, capacity: _Capacity, lease_ms: int, now_ms: int
+    plan: _LeasePlan, queue: Queue, holding: ConsumerLeases, capacity: _ResponseCapacity, lease_ms: int, now_ms: int
 ) -> None:
     for span in queue.leased_ranges(holding):
         if capacity.is_full:
@@ -243,7 +248,9 @@ def decide_renew_all(state: State, meta: Meta, command: RenewAll) -> Decision:
                 command.lease_ms,
                 is_endless=bool(session.parent) and state.version >= versions.ENDLESS_CONNECTION_LEASES,
             )
-            _reschedule(state, queue, session.consumer, holding)  # Otherwise ticks would check each at its own time.
+            _reschedule_lease_expiry(
+                state, queue, session.consumer, holding
+            )  # Otherwise ticks would check each at its own time.
         return Done()
 
     return change
@@ -266,7 +273,7 @@ def decide_announce_consumers(state: State, meta: Meta, command: AnnounceConsume
 
 def holdings_of_process(
     state: State, process: bytes, between: tuple[bytes, bytes] | None = None
-) -> Iterator[tuple[Session, Queue, Holding]]:
+) -> Iterator[tuple[Session, Queue, ConsumerLeases]]:
     """Yield the leases of one member process's consumers, unordered. `between` limits the consumer ids."""
     consumers: Iterable[bytes] = state.holders
     if between is not None:  # Comparing SESSIONS_MAX ids takes a few milliseconds.
@@ -288,12 +295,16 @@ def _renew(state: State, queue: Queue, keys: list[int], lease_ms: int, *, is_end
         queue.renew(span, span.count, max(span.deadline_ms, until_ms))
 
 
-def _plan_range(into: list[tuple[MessageRange, int]], queue: Queue, span: MessageRange, capacity: _Capacity) -> None:
+def _plan_range(
+    into: list[tuple[MessageRange, int]], queue: Queue, span: MessageRange, capacity: _ResponseCapacity
+) -> None:
     """Add as many messages of a range to the lease plan as fit into the response."""
     if span.size_bytes < OWN_SIZES:
         fits = capacity.take(span.count, span.size_bytes)
     else:
-        fits = capacity.take_mixed_sizes(span.count, queue.own_sizes.of(span.key, min(span.count, capacity.messages)))
+        fits = capacity.take_mixed_sizes(
+            span.count, queue.own_sizes.sizes_of(span.key, min(span.count, capacity.messages))
+        )
     if fits:
         into.append((span, fits))
 
@@ -302,42 +313,44 @@ def _renewed_deadline_ms(span: MessageRange, lease_ms: int, now_ms: int) -> int:
     return max(span.deadline_ms, min(now_ms + lease_ms, span.since_ms + limits.LEASE_RENEWAL_MS_MAX))
 
 
-def _grant_leases(state: State, queue: Queue, caller: Caller, plan: _Plan, lease_ms: int) -> AnyReply:
+def _grant_leases(state: State, queue: Queue, caller: Caller, plan: _LeasePlan, lease_ms: int) -> AnyReply:
     deadline_ms = state.now_ms + lease_ms
-    holding = holding_of(state, queue, caller.consumer, deadline_ms)
+    holding = ensure_lease_record(state, queue, caller.consumer, deadline_ms)
     spans: list[MessageRange] = []
     for span, messages in plan.renewed:
         queue.renew(span, messages, _renewed_deadline_ms(span, lease_ms, state.now_ms))
         spans.append(span)
     for span, messages in plan.ready:
         span.count = messages
-        queue.take(span)
-        spans.append(_grant(queue, holding, span, caller.consumer, deadline_ms, state.now_ms))
+        queue.detach_range(span)
+        spans.append(_lease_range(queue, holding, span, caller.consumer, deadline_ms, state.now_ms))
     if plan.for_turns is not None:
         taken = _take_round_robin(queue, plan.for_turns, caller.consumer, state.now_ms)
-        spans += [_grant(queue, holding, span, caller.consumer, deadline_ms, state.now_ms) for span in taken]
+        spans += [_lease_range(queue, holding, span, caller.consumer, deadline_ms, state.now_ms) for span in taken]
     if plan.fresh:
-        _drop_fresh(queue, plan.fresh)
+        _remove_from_undelivered(queue, plan.fresh)
         for span, messages in plan.fresh:
             span.count = messages
-            spans.append(_grant(queue, holding, span, caller.consumer, deadline_ms, state.now_ms))
+            spans.append(_lease_range(queue, holding, span, caller.consumer, deadline_ms, state.now_ms))
     if queue.throttle is not None and (rate := queue.options.rate) is not None:
         granted = sum([span.count for span in spans[len(plan.renewed) :]])
-        queue.throttle = queue.throttle.spend(rate, granted, state.now_ms)
+        queue.throttle = queue.throttle.spend_tokens(rate, granted, state.now_ms)
     if queue.excludes_leased:  # The leases have made room for parked dead letters (D-4).
         state.waits.wake(queue.number)
         if queue.source is not None and state.version < versions.WAIT_LISTS:
-            dead_letters.watch(state, queue.source)
+            dead_letters.register_waits(state, queue.source)
     return Leased(tuple(_deliveries(queue, spans)))
 
 
-def _take_round_robin(queue: Queue, capacity: _Capacity, consumer: bytes, now_ms: int) -> Iterator[MessageRange]:
+def _take_round_robin(
+    queue: Queue, capacity: _ResponseCapacity, consumer: bytes, now_ms: int
+) -> Iterator[MessageRange]:
     """Take messages by priority: requeued ones first, and then round-robin across groups (F-17)."""
     turns, skips_left = queue.turns, _SKIPPED_GROUPS_MAX
     assert turns is not None
     for priority, (fresh, returned) in zip(queue.priorities[::-1], queue.levels[::-1], strict=True):
         if returned.messages:
-            requeued = _Plan()
+            requeued = _LeasePlan()
             _plan_ready(requeued, queue, returned, capacity, consumer, now_ms)
             for span, messages in requeued.ready:
                 span.count = messages
@@ -359,10 +372,10 @@ def _take_round_robin(queue: Queue, capacity: _Capacity, consumer: bytes, now_ms
 
 
 def _take_from_next_groups(
-    queue: Queue, turns: GroupRoundRobin, priority: int, before: int, capacity: _Capacity
+    queue: Queue, turns: GroupRoundRobin, priority: int, before: int, capacity: _ResponseCapacity
 ) -> MessageRange | None:
     """Take messages from the next groups in round-robin order, up to the position `before`, within one range."""
-    tables, line, limit = queue.mark_tables(), turns.lines[priority], turns.limit or 1
+    tables, line, limit = queue.ensure_mark_tables(), turns.lines[priority], turns.limit or 1
     rows = iter(line)
     numbers = [next(rows)[2]]
     group = tables.groups[numbers[0]]
@@ -370,7 +383,7 @@ def _take_from_next_groups(
         turns.remove(group)
         return None
     key = group.key_at(group.slots)
-    span = tables.blocked.part(key, key + capacity.messages)[1]
+    span = tables.blocked.range_or_gap_at(key, key + capacity.messages)[1]
     assert span is not None
     if line.messages == 1 and before == END and span.count > 1:  # A lone group has all turns.
         messages = min(span.count, limit - group.slots, group.count_consecutive())
@@ -384,11 +397,11 @@ def _take_from_next_groups(
         messages = len(numbers)
     if not _trim_to_capacity(queue, span, messages, capacity):
         return None
-    queue.take_turns(numbers[: span.count], span)
+    queue.unblock_and_rotate_groups(numbers[: span.count], span)
     return span
 
 
-def _trim_to_capacity(queue: Queue, span: MessageRange, messages: int, capacity: _Capacity) -> bool:
+def _trim_to_capacity(queue: Queue, span: MessageRange, messages: int, capacity: _ResponseCapacity) -> bool:
     """Shorten `span` to at most `messages` that fit into the response, and return whether any fit."""
     fitting: list[tuple[MessageRange, int]] = []
     span.count = messages
@@ -397,8 +410,8 @@ def _trim_to_capacity(queue: Queue, span: MessageRange, messages: int, capacity:
     return span.count > 0
 
 
-def _grant(
-    queue: Queue, holding: Holding, span: MessageRange, consumer: bytes, deadline_ms: int, now_ms: int
+def _lease_range(
+    queue: Queue, holding: ConsumerLeases, span: MessageRange, consumer: bytes, deadline_ms: int, now_ms: int
 ) -> MessageRange:
     if span.acquired_count:
         queue.counters.redelivered += span.count
@@ -413,10 +426,10 @@ def _grant(
     return span
 
 
-def transfer(state: State, queue: Queue, spans: list[MessageRange], consumer: bytes, lease_ms: int) -> Leased:
+def transfer_leases(state: State, queue: Queue, spans: list[MessageRange], consumer: bytes, lease_ms: int) -> Leased:
     """Give leases another holder, and renew them. That does not count as a delivery, and they keep their age (L-5)."""
     deadlines = [_renewed_deadline_ms(span, lease_ms, state.now_ms) for span in spans]
-    holding = holding_of(state, queue, consumer, min(deadlines))
+    holding = ensure_lease_record(state, queue, consumer, min(deadlines))
     for span, deadline_ms in zip(spans, deadlines, strict=True):
         queue.end_lease(span)
         span.holder, span.deadline_ms = consumer, deadline_ms
@@ -424,12 +437,12 @@ def transfer(state: State, queue: Queue, spans: list[MessageRange], consumer: by
     return Leased(tuple(_deliveries(queue, spans)))
 
 
-def _drop_fresh(queue: Queue, taken: list[tuple[MessageRange, int]]) -> None:
+def _remove_from_undelivered(queue: Queue, taken: list[tuple[MessageRange, int]]) -> None:
     run, messages = taken[-1]
     if messages < run.count:
-        queue.fresh.drop(len(taken) - 1, messages)
+        queue.fresh.drop_head(len(taken) - 1, messages)
     else:
-        queue.fresh.drop(len(taken), 0)
+        queue.fresh.drop_head(len(taken), 0)
 
 
 def _deliveries(queue: Queue, spans: list[MessageRange]) -> list[Delivery]:
@@ -438,17 +451,17 @@ def _deliveries(queue: Queue, spans: list[MessageRange]) -> list[Delivery]:
     return [
         Delivery(part.position, part.messages, each.size_bytes, each.failures, each.acquired_count)
         for each in spans
-        for part in queue.moves.by_key(each.key, each.count)
+        for part in queue.moves.ranges_for_keys(each.key, each.count)
     ]
 
 
 # --- lease expiry ---
-def holding_of(state: State, queue: Queue, consumer: bytes, deadline_ms: int) -> Holding:
+def ensure_lease_record(state: State, queue: Queue, consumer: bytes, deadline_ms: int) -> ConsumerLeases:
     """Return the consumer's lease record, creating it if needed, and schedule an expiry check by the deadline."""
-    queue.changes()
+    queue.mark_dirty()
     holding = queue.holdings.get(consumer)
     if holding is None:
-        holding = queue.holdings[consumer] = Holding(deadline_ms)
+        holding = queue.holdings[consumer] = ConsumerLeases(deadline_ms)
         state.holders.setdefault(consumer, {})[queue.number] = queue
         state.holdings += 1
         state.dues.add(deadline_ms, queue, consumer)
@@ -458,7 +471,7 @@ def holding_of(state: State, queue: Queue, consumer: bytes, deadline_ms: int) ->
     return holding
 
 
-def release(state: State, consumer: bytes, *, counted: bool, budget: int) -> int:
+def release_leases(state: State, consumer: bytes, *, counted: bool, budget: int) -> int:
     """Requeue up to `budget` ranges that a consumer leases in any queue, and return the work done.
 
     With `counted`, each lease counts as a failed attempt (S-4); otherwise it does not (S-5).
@@ -480,7 +493,7 @@ def release(state: State, consumer: bytes, *, counted: bool, budget: int) -> int
                 requeue(state, queue, span)
         if holding.deadlines:
             return used
-        state.drop_holding(queue, consumer)
+        state.drop_lease_record(queue, consumer)
     return used
 
 
@@ -491,7 +504,7 @@ def requeue(state: State, queue: Queue, span: MessageRange, *, batch_max: int = 
     requeuing.requeue_after(state, queue, span)
 
 
-def expire(state: State, now_ms: int, budget: int) -> int:
+def expire_leases(state: State, now_ms: int, budget: int) -> int:
     """Expire overdue leases in the order of (due time, queue, consumer), and return the work done.
 
     One range is one unit of work, but each dead-lettered message is a unit of its own.
@@ -504,29 +517,29 @@ def expire(state: State, now_ms: int, budget: int) -> int:
         _, queue, consumer = due
         left = budget - used - 1
         if state.sessions.has_ended(consumer):  # Its leases do not count as failed attempts (S-5).
-            used += 1 + release(state, consumer, counted=False, budget=left)
+            used += 1 + release_leases(state, consumer, counted=False, budget=left)
         else:
-            used += 1 + _expire_holding(state, queue, consumer, now_ms, left)
+            used += 1 + _expire_consumer_leases(state, queue, consumer, now_ms, left)
     state.dues.compact(state.queues.values(), state.holdings)
     return used
 
 
-def _expire_holding(state: State, queue: Queue, consumer: bytes, now_ms: int, budget: int) -> int:
+def _expire_consumer_leases(state: State, queue: Queue, consumer: bytes, now_ms: int, budget: int) -> int:
     holding = queue.holdings[consumer]
     due = [(deadline_ms, key) for key, deadline_ms in holding.deadlines.items() if deadline_ms <= now_ms]
     used, is_done = _fail_unacked(state, queue, holding, due, budget, former=consumer)
     if is_done:
-        _reschedule(state, queue, consumer, holding)
+        _reschedule_lease_expiry(state, queue, consumer, holding)
     # It stays due, but behind the others that are due now.
     elif state.version >= versions.QUEUES_TAKE_TURNS and holding.due_ms < now_ms:
-        queue.changes()
+        queue.mark_dirty()
         holding.due_ms = now_ms
         state.dues.add(now_ms, queue, consumer)
     return used
 
 
 def _fail_unacked(
-    state: State, queue: Queue, holding: Holding, leases: list[tuple[int, int]], budget: int, *, former: bytes
+    state: State, queue: Queue, holding: ConsumerLeases, leases: list[tuple[int, int]], budget: int, *, former: bytes
 ) -> tuple[int, bool]:
     """End leases, given as (deadline, key), whose messages were neither acked nor nacked.
 
@@ -549,15 +562,15 @@ def _fail_unacked(
         used += _limit_to_budget(state, queue, span, budget - used) if together == 1 else 1
         queue.end_lease(span)
         span.holder = former
-        batch_max = _batch_max(state, queue, together)
+        batch_max = _max_redelivery_batch(state, queue, together)
         if together == 1:
-            requeuing.fail(state, queue, span, by_client=False, batch_max=batch_max)
+            requeuing.handle_failed_attempt(state, queue, span, by_client=False, batch_max=batch_max)
         else:
             requeue(state, queue, span, batch_max=batch_max)
     return used, True
 
 
-def _batch_max(state: State, queue: Queue, unacked: int) -> int:
+def _max_redelivery_batch(state: State, queue: Queue, unacked: int) -> int:
     """Return the largest redelivery batch for this many messages that expired together, or 0 for no limit.
 
     Dead letters are inspected rather than processed, so their batches are never limited.
@@ -576,10 +589,10 @@ def _limit_to_budget(state: State, queue: Queue, span: MessageRange, budget: int
     return span.count
 
 
-def _reschedule(state: State, queue: Queue, consumer: bytes, holding: Holding) -> None:
-    queue.changes()
+def _reschedule_lease_expiry(state: State, queue: Queue, consumer: bytes, holding: ConsumerLeases) -> None:
+    queue.mark_dirty()
     if not holding.deadlines:
-        state.drop_holding(queue, consumer)
+        state.drop_lease_record(queue, consumer)
         return
     holding.due_ms = min(holding.deadlines.values())
     state.dues.add(holding.due_ms, queue, consumer)

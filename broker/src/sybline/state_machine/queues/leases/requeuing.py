@@ -11,7 +11,7 @@ from msgspec import structs
 
 from sybline.state_machine import versions
 from sybline.state_machine.declared.stored_options import QueueFeatures
-from sybline.state_machine.queues.dead_lettering.dead_letters import dead_letter, discard
+from sybline.state_machine.queues.dead_lettering.dead_letters import dead_letter, dead_letter_or_drop
 from sybline.state_machine.queues.dead_lettering.deaths import DELIVERY_LIMIT, EXPIRED
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.removal import remove
@@ -38,7 +38,7 @@ def delivery_limit(state: State, queue: Queue) -> int | None:
     return max(1, limit)
 
 
-def fail(
+def handle_failed_attempt(
     state: State, queue: Queue, span: MessageRange, *, by_client: bool, batch_max: int = 0, delay_ms: int = 0
 ) -> None:
     """Count a failed attempt for messages whose lease ended, and requeue, dead-letter or drop them (N-3).
@@ -61,17 +61,17 @@ def fail(
     span.first_failed_ms = span.first_failed_ms or state.now_ms
     limit = delivery_limit(state, queue)
     if limit is None or span.failures < limit:
-        retry(state, queue, span, delay_ms)
+        requeue_with_backoff(state, queue, span, delay_ms)
     elif queue.has_dead_letter_target:
         dead_letter(state, queue, span, DELIVERY_LIMIT)
     elif by_client:
         remove(state, queue, span, DELIVERY_LIMIT)
     else:
         queue.counters.over_limit += span.count
-        retry(state, queue, span)
+        requeue_with_backoff(state, queue, span)
 
 
-def retry(state: State, queue: Queue, span: MessageRange, delay_ms: int = 0) -> None:
+def requeue_with_backoff(state: State, queue: Queue, span: MessageRange, delay_ms: int = 0) -> None:
     """Requeue messages that have failed, after the given delay or else after the queue's backoff (F-5)."""
     options = queue.options
     if delay_ms or not options.retry_delay_ms:
@@ -79,7 +79,7 @@ def retry(state: State, queue: Queue, span: MessageRange, delay_ms: int = 0) -> 
         return
     step = -(-span.count // _JITTERED_PARTS_MAX) if options.retry_jitter_percent else span.count
     for key in range(span.key, span.end, step):
-        part = _part(span, key, min(key + step, span.end))
+        part = _subrange(span, key, min(key + step, span.end))
         requeue_after(state, queue, part, backoff_ms(options, span.failures, key))
 
 
@@ -95,14 +95,14 @@ def requeue_after(state: State, queue: Queue, span: MessageRange, delay_ms: int 
     key = span.key
     for overdue in () if queue.marked is None else queue.marked.overdue_between(span.key, span.end):
         if key < overdue.key:
-            _requeue_range(state, queue, _part(span, key, overdue.key), delay_ms)
+            _requeue_range(state, queue, _subrange(span, key, overdue.key), delay_ms)
         key = overdue.end
-        discard(state, queue, _part(span, overdue.key, key), EXPIRED)
+        dead_letter_or_drop(state, queue, _subrange(span, overdue.key, key), EXPIRED)
     if key < span.end:
-        _requeue_range(state, queue, span if key == span.key else _part(span, key, span.end), delay_ms)
+        _requeue_range(state, queue, span if key == span.key else _subrange(span, key, span.end), delay_ms)
 
 
-def _part(span: MessageRange, key: int, end: int) -> MessageRange:
+def _subrange(span: MessageRange, key: int, end: int) -> MessageRange:
     return structs.replace(span, key=key, count=end - key)
 
 
@@ -123,7 +123,7 @@ def end_delays(state: State, budget: int) -> int:
     """
     used, budget = 0, budget if state.version < versions.SEPARATE_TICK_BUDGETS else min(budget, DELAYS_PER_TICK_MAX)
     if state.version >= versions.QUEUES_TAKE_TURNS:
-        return state.timers.delays.take_turns(state.timer_ms, budget, partial(_end_delays, state))
+        return state.timers.delays.serve_round_robin(state.timer_ms, budget, partial(_end_delays, state))
     while used < budget and (queue := state.timers.delays.first_due(state.timer_ms)) is not None:
         used += _end_delays(state, queue, 1)
     return used

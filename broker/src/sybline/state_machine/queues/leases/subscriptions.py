@@ -39,14 +39,14 @@ def decide_subscribe(state: State, meta: Meta, command: Subscribe) -> Decision:
     subscribers = queue.subscribers or Subscribers(caller.account)
     subscription = Subscriber(caller.account, command.name, command.consumer, is_sole=command.is_sole)
     others = len(subscribers.line) - (subscription.identity in subscribers.line)
-    allows_one = command.is_sole or subscribers.has_exclusive or _has_one_subscription(queue)
+    allows_one = command.is_sole or subscribers.has_exclusive or _is_exclusive_to_subscription(queue)
     if is_locked_for(queue, caller) or (allows_one and others):
         return Rejected(Reason.QUEUE_LOCKED, queue.name)
     if others >= limits.CONSUMERS_PER_QUEUE_MAX:
         return Rejected(Reason.LIMIT, "consumers of a queue", (limits.CONSUMERS_PER_QUEUE_MAX,))
 
     def change() -> AnyReply:
-        queue.changes()
+        queue.mark_dirty()
         queue.subscribers = subscribers
         former = subscribers.put(subscription)
         if former is not None:
@@ -70,11 +70,11 @@ def decide_unsubscribe(state: State, meta: Meta, command: Unsubscribe) -> Decisi
 
     def change() -> AnyReply:
         if command.linger_ms:
-            queue.changes()
+            queue.mark_dirty()
             subscribers.put(structs.replace(subscription, ends_ms=state.now_ms + command.linger_ms))
             state.timers.subscribers.arm(queue)
         else:
-            _end(state, command.consumer)
+            _end_subscription(state, command.consumer)
         return Done()
 
     return change
@@ -110,7 +110,7 @@ def is_locked_for(queue: Queue, caller: Caller) -> bool:
     return subscribers.declared_by != caller.account or subscribers.connection not in (b"", caller.consumer)
 
 
-def _has_one_subscription(queue: Queue) -> bool:
+def _is_exclusive_to_subscription(queue: Queue) -> bool:
     """Return whether the queue is exclusive to one subscription, and not to a connection (F-11)."""
     return queue.options.exclusive and not _subscribers(queue).connection
 
@@ -120,20 +120,20 @@ def _subscribers(queue: Queue) -> Subscribers:
     return queue.subscribers
 
 
-def _end(state: State, consumer: bytes) -> None:
+def _end_subscription(state: State, consumer: bytes) -> None:
     queue = state.drop_subscription(consumer)
-    queue.changes()
+    queue.mark_dirty()
     subscribers = _subscribers(queue)
     subscribers.remove(consumer)
-    if not subscribers.line and (queue.options.auto_delete or _has_one_subscription(queue)):
+    if not subscribers.line and (queue.options.auto_delete or _is_exclusive_to_subscription(queue)):
         _delete_temporary_queue(state, queue, removal.QUEUE_DELETED)
     elif not subscribers.line:
-        note_use(state, queue)
+        restart_idle_timer(state, queue)
 
 
 def _delete_temporary_queue(state: State, queue: Queue, reason: str) -> None:
-    if not deletion.retire(state, queue, reason):
-        queue.changes()
+    if not deletion.try_delete_temporary(state, queue, reason):
+        queue.mark_dirty()
         _subscribers(queue).idle_until_ms = state.now_ms + 1
         state.timers.subscribers.arm(queue)
 
@@ -141,7 +141,7 @@ def _delete_temporary_queue(state: State, queue: Queue, reason: str) -> None:
 # --- who may lease ---
 def active_consumer(queue: Queue) -> bytes | None:
     """Return the single active consumer, b"" if there is none, or None if any consumer may lease (F-9)."""
-    if not (queue.options.single_active_consumer or _has_one_subscription(queue)):
+    if not (queue.options.single_active_consumer or _is_exclusive_to_subscription(queue)):
         return None
     first = next(iter(_subscribers(queue).line.values()), None)
     if first is None or first.ends_ms:
@@ -163,34 +163,34 @@ def check_fetch(queue: Queue, login: bytes = b"") -> Rejected | None:
 
 
 # --- unused queues ---
-def track(state: State, queue: Queue, caller: Caller, *, grace_ms: int = 0) -> None:
+def track_consumers(state: State, queue: Queue, caller: Caller, *, grace_ms: int = 0) -> None:
     """Begin to track the consumers of a queue if its options need that, and restart its idle time."""
     if queue.subscribers is None and queue.tracks_consumers:
-        queue.changes()
+        queue.mark_dirty()
         queue.subscribers = Subscribers(caller.account)
         session = state.sessions.get(caller.consumer)
         if queue.options.exclusive and session is not None and session.connection is not None:
             queue.subscribers.connection = caller.consumer
             state.connection_queues.setdefault(caller.consumer, {})[queue.number] = queue
     if queue.subscribers is not None:
-        queue.changes()
+        queue.mark_dirty()
         queue.subscribers.idle_until_ms = 0  # A shorter `expires_ms` takes effect too.
-        note_use(state, queue, grace_ms=grace_ms)
+        restart_idle_timer(state, queue, grace_ms=grace_ms)
 
 
-def note_use(state: State, queue: Queue, *, grace_ms: int = 0) -> None:
+def restart_idle_timer(state: State, queue: Queue, *, grace_ms: int = 0) -> None:
     """Restart the idle time after which a queue without subscriptions is deleted (F-10, F-11)."""
     options, subscribers = queue.options, _subscribers(queue)
-    unclaimed_ms = limits.UNCLAIMED_QUEUE_MS if _has_one_subscription(queue) else 0
+    unclaimed_ms = limits.UNCLAIMED_QUEUE_MS if _is_exclusive_to_subscription(queue) else 0
     idle_ms = min(filter(None, (0 if options.paused else options.expires_ms, unclaimed_ms)), default=0)
-    queue.changes()
+    queue.mark_dirty()
     subscribers.idle_until_ms = idle_ms and max(subscribers.idle_until_ms, state.now_ms + idle_ms + grace_ms)
     state.timers.subscribers.arm(queue)
 
 
-def note_fetch(state: State, queue: Queue) -> None:
+def restart_idle_timer_after_fetch(state: State, queue: Queue) -> None:
     """Restart a queue's idle timer after a fetch, with a grace period for later empty fetches, which are not logged."""
-    note_use(state, queue, grace_ms=queue.options.expires_ms // _UNNOTED_SHARE)
+    restart_idle_timer(state, queue, grace_ms=queue.options.expires_ms // _UNNOTED_SHARE)
 
 
 def must_log_fetch(queue: Queue, now_ms: int) -> bool:
@@ -206,7 +206,7 @@ def next_due_ms(state: State) -> int | None:
     return min(filter(None, (state.timers.subscribers.next_due_ms(), *state.subscribing.values())), default=None)
 
 
-def expire(state: State) -> None:
+def expire_subscriptions_and_queues(state: State) -> None:
     """End the subscriptions that were neither renewed nor taken over, and delete unused queues."""
     left, now_ms = ENDED_PER_TICK_MAX, state.now_ms
     for process in expired_processes(state):
@@ -216,13 +216,13 @@ def expire(state: State) -> None:
         left = _end_subscriptions(state, consumers, left)
     while left > 0 and (queue := state.timers.subscribers.first_due(now_ms)) is not None:
         if _subscribers(queue).line:
-            left = _end_subscriptions(state, _subscribers(queue).ended(now_ms), left)
+            left = _end_subscriptions(state, _subscribers(queue).expired_consumers(now_ms), left)
             continue
         left -= 1
         if state.is_expiry_suspended and queue.options.expires_ms:
-            note_use(state, queue, grace_ms=_SUSPENDED_MS)
+            restart_idle_timer(state, queue, grace_ms=_SUSPENDED_MS)
         elif _is_in_use(state, queue):
-            note_use(state, queue)
+            restart_idle_timer(state, queue)
         else:
             _delete_temporary_queue(
                 state, queue, removal.QUEUE_EXPIRED if queue.options.expires_ms else removal.QUEUE_DELETED
@@ -246,5 +246,5 @@ def _end_subscriptions(state: State, consumers: list[bytes], budget: int) -> int
     """End subscriptions within the work budget, and return the remaining budget."""
     for consumer in consumers[:budget]:
         if consumer in state.subscribed:  # That of a dead-letter queue may have gone with the source queue.
-            _end(state, consumer)
+            _end_subscription(state, consumer)
     return max(0, budget - len(consumers))

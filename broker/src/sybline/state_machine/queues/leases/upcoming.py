@@ -12,7 +12,7 @@ from sybline.state_machine.queues.queue import Queue
 _MESSAGE_OVERHEAD_BYTES: Final = 32  # What a cached message takes besides its body.
 
 
-def upcoming(queue: Queue, index: int, cache_bytes: int) -> list[int]:
+def predict_next_deliveries(queue: Queue, index: int, cache_bytes: int) -> list[int]:
     """Return the sorted numbers of an entry's moved or scheduled messages that are leased or delivered next.
 
     Each entry gets the same share of its messages, so that those of all entries fit into `cache_bytes`.

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from sybline import limits
 from sybline.state_machine.commands import Enqueue, EnqueueFrame, EnqueueMoved
-from sybline.state_machine.metadata.header_values import has_copies
+from sybline.state_machine.metadata.header_values import has_cc_keys
 from sybline.state_machine.metadata.headers import HeaderRows
 from sybline.state_machine.vhosts.vhost import Vhost
 
@@ -26,9 +26,9 @@ class Destinations(NamedTuple):
 
 
 def may_route_by_headers(vhost: Vhost, sets: Collection[bytes]) -> bool:
-    """Return False if no route of messages with these header sets depends on them. This is cheap."""
+    """Cheaply return whether routing could depend on any of these header sets."""
     for stored in sets:  # noqa: SIM110 - every publish would pay for a generator
-        if vhost.exchanges.header_readers or has_copies(stored):
+        if vhost.exchanges.header_readers or has_cc_keys(stored):
             return True
     return False
 
@@ -51,10 +51,10 @@ def find_destinations(vhost: Vhost, command: Enqueue) -> Destinations:
                 mixed.add(run.key_number)
                 first += run.count
                 continue
-            steps += vhost.route_steps(*destination)
+            steps += vhost.routing_cost(*destination)
             reads[destination] = vhost.exchanges.reads_headers(*destination)
-        for _, stored in rows.of(first, run.count):
-            needed = stored if reads[destination] or has_copies(stored) else b""
+        for _, stored in rows.header_runs(first, run.count):
+            needed = stored if reads[destination] or has_cc_keys(stored) else b""
             if headers.setdefault(run.key_number, needed) != needed:
                 mixed.add(run.key_number)
         first += run.count

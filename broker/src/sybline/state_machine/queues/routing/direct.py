@@ -56,9 +56,9 @@ class Routing:
         """Return the keys and the names of their queues, in order."""
         return expand(self.keys)
 
-    def capture(self, capture: Capture) -> bytes:
+    def add_to_checkpoint(self, capture: Capture) -> bytes:
         """Add all bindings to a checkpoint, and return their page numbers."""
-        return self.keys.capture(capture)
+        return self.keys.add_to_checkpoint(capture)
 
     @classmethod
     def load_pages(cls, pages: bytes, reader: PageReader, queues: dict[str, Queue]) -> "Routing":

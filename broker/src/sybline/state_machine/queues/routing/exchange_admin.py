@@ -39,13 +39,13 @@ def _as_effect(mutation: Callable[[], None]) -> Decision:
     return change
 
 
-def _count_max(state: State, most: int) -> int:
+def _limit_for_version(state: State, most: int) -> int:
     return most if state.version >= versions.LARGE_TOPOLOGIES else min(most, _COUNT_BEFORE_V4)
 
 
 # --- exchanges ---
 def decide_declare_exchange(state: State, _meta: Meta, command: DeclareExchange) -> Decision:
-    """Decide CreateExchange. A declaration without an alternate matches any, so an administrator can add one later."""
+    """Decide CreateExchange. A redeclaration that names no alternate exchange accepts whichever one is set."""
     rejected = decide(state, command.caller, DefineExchange(command.name, command.alternate))
     if rejected is not None:
         return rejected
@@ -61,7 +61,7 @@ def decide_declare_exchange(state: State, _meta: Meta, command: DeclareExchange)
         shown = ("".join(each.hashed.values()) or "the routing key" for each in (existing, exchange))
         return Rejected(Reason.EXCHANGE_EXISTS, command.name, ("hashed value", *shown))
     if existing is None or command.name not in exchanges.named:
-        counted = shares.EXCHANGES._replace(most=lambda: _count_max(state, limits.EXCHANGES_MAX))
+        counted = shares.EXCHANGES._replace(most=lambda: _limit_for_version(state, limits.EXCHANGES_MAX))
         if (rejected := counted.check(state, command.caller)) is not None:
             return rejected
         return _as_effect(partial(exchanges.add, exchange))
@@ -91,7 +91,7 @@ def decide_keep_exchange(state: State, _meta: Meta, command: KeepExchange) -> De
     exchanges = state.vhost_of(command.caller).exchanges
     if command.name not in exchanges.named:
         return Rejected(Reason.EXCHANGE_NOT_FOUND, command.name)
-    return _as_effect(partial(exchanges.keep, command.name, state.now_ms + limits.EXCHANGE_KEPT_MS))
+    return _as_effect(partial(exchanges.postpone_auto_delete, command.name, state.now_ms + limits.EXCHANGE_KEPT_MS))
 
 
 def decide_delete_exchange(state: State, _meta: Meta, command: DeleteExchange) -> Decision:
@@ -162,7 +162,7 @@ def _check_limits(state: State, caller: Caller, exchange: Exchange, routing_key:
             return rejected
     if (rejected := shares.BINDINGS.check(state, caller)) is not None:
         return rejected
-    if len(others) >= (most := _count_max(state, limits.BINDINGS_PER_KEY_MAX)):
+    if len(others) >= (most := _limit_for_version(state, limits.BINDINGS_PER_KEY_MAX)):
         what = "bindings of a routing key" if exchange.matches_keys else f"bindings of a {exchange.kind} exchange"
         return Rejected(Reason.LIMIT, what, (most,))
     return None

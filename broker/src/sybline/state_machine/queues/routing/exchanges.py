@@ -249,7 +249,7 @@ class Exchanges:
         route = self._cache.get((exchange, routing_key, headers)) or self._cache_route(exchange, routing_key, headers)
         return None if route is None else route.queues
 
-    def route_steps(self, exchange: str, routing_key: str, headers: bytes = b"") -> int:
+    def routing_cost(self, exchange: str, routing_key: str, headers: bytes = b"") -> int:
         """Return the cost of a route in routing steps. It ignores the cache, because members' caches differ."""
         route = self._cache.get((exchange, routing_key, headers)) or self._cache_route(exchange, routing_key, headers)
         return 0 if route is None else route.steps
@@ -282,7 +282,7 @@ class Exchanges:
             steps += own_steps
             reads_headers |= exchange.reads_headers
             if not (bindings or exchange.alternate):
-                steps += self._policies.alternate_steps(exchange.name)
+                steps += self._policies.alternate_match_cost(exchange.name)
             if steps > limits.ROUTE_STEPS_MAX:
                 # The exact number depends on the order of the search, and so do the exchanges that it has met.
                 return _Route((), limits.ROUTE_STEPS_MAX + 1, self.header_readers > 0)
@@ -323,12 +323,12 @@ class Exchanges:
 
     def set_alternate(self, name: str, alternate: str) -> None:
         """Change the alternate of an exchange."""
-        self.named.changes(name).alternate = alternate
+        self.named.get_for_update(name).alternate = alternate
         self.clear_cache()
 
-    def keep(self, name: str, until_ms: int) -> None:
+    def postpone_auto_delete(self, name: str, until_ms: int) -> None:
         """Set until when an auto-delete exchange outlives its last queue."""
-        self.named.changes(name).kept_until_ms = until_ms
+        self.named.get_for_update(name).kept_until_ms = until_ms
 
     def remove(self, name: str, now_ms: int | None = None) -> None:
         """Remove an exchange with the bindings from it and to it, and the auto-delete exchanges that this empties."""
@@ -350,7 +350,7 @@ class Exchanges:
             if name not in self.named:
                 self.add(Exchange(name, PREDECLARED[name], ""))
         if self.named[binding.exchange].kept_until_ms:
-            self.keep(binding.exchange, 0)
+            self.postpone_auto_delete(binding.exchange, 0)
         self.bindings.put(binding, variants)
         self._index(binding)
         self.clear_cache()
@@ -379,7 +379,7 @@ class Exchanges:
     def unbind(self, binding: Binding, now_ms: int | None = None) -> None:
         """Remove an existing binding.
 
-        An auto-delete exchange is deleted with its last binding, unless `keep` protects it at `now_ms`.
+        An auto-delete exchange is deleted with its last binding, unless `postpone_auto_delete` covers `now_ms`.
         """
         if self._unindex(binding, now_ms):
             self.remove(binding.exchange, now_ms)
@@ -420,11 +420,11 @@ class Exchanges:
         """Return the contents in a canonical form, for comparing states."""
         return msgpack.encode((expand(self.named), expand(self.bindings)))
 
-    def capture(self, capture: Capture) -> bytes:
+    def add_to_checkpoint(self, capture: Capture) -> bytes:
         """Add the tables to a checkpoint and return their page references, or b"" if there is no exchange."""
         if not len(self.named):
             return b""
-        return msgpack.encode((self.named.capture(capture), self.bindings.capture(capture)))
+        return msgpack.encode((self.named.add_to_checkpoint(capture), self.bindings.add_to_checkpoint(capture)))
 
     def load(self, pages: bytes, reader: PageReader) -> None:
         """Fill these empty tables from checkpoint pages."""

@@ -29,11 +29,11 @@ class HeaderRule(NamedTuple):
 
     def matches(self, headers: Mapping[str, Any]) -> bool:
         """Return whether a message with these headers follows the binding."""
-        found = (name in headers and _is_same(value, headers[name]) for name, value in self.wanted)
+        found = (name in headers and _header_value_matches(value, headers[name]) for name, value in self.wanted)
         return all(found) if self.needs_all else any(found)
 
 
-def _is_same(wanted: object, value: object) -> bool:
+def _header_value_matches(wanted: object, value: object) -> bool:
     return wanted is None or (wanted == value and isinstance(wanted, bool) == isinstance(value, bool))
 
 

@@ -36,7 +36,7 @@ class _Message(NamedTuple):
 def trace(vhost: Vhost, exchange: str, routing_key: str, headers: bytes = b"") -> tuple[list[Hop], bool]:
     """Return the hops, depth first, and whether the list is complete."""
     tracer, hops = _Tracer(vhost), list[Hop]()
-    for hop in tracer.publish(Hop(0, "publish", routing_key, exchange), headers):
+    for hop in tracer.trace_publish(Hop(0, "publish", routing_key, exchange), headers):
         if len(hops) == _HOPS_MAX or tracer.steps > _STEPS_MAX:
             return hops, False
         hops.append(hop)
@@ -49,12 +49,12 @@ class _Tracer:
         self._followed: set[tuple[str, _Message]] = set()  # The queues whose dead letters were traced.
         self.steps = 0
 
-    def publish(self, hop: Hop, headers: bytes, source: Queue | None = None) -> Iterator[Hop]:
+    def trace_publish(self, hop: Hop, headers: bytes, source: Queue | None = None) -> Iterator[Hop]:
         """Yield the route of a message, or of a dead letter of `source`."""
         for key in dict.fromkeys((hop.key, *self._vhost.separately_routed_cc_keys(hop.name, headers))):
-            yield from self._publish_key(hop._replace(key=key), _Message(hop.key, headers), source)
+            yield from self._trace_key(hop._replace(key=key), _Message(hop.key, headers), source)
 
-    def _publish_key(self, hop: Hop, message: _Message, source: Queue | None) -> Iterator[Hop]:
+    def _trace_key(self, hop: Hop, message: _Message, source: Queue | None) -> Iterator[Hop]:
         vhost = self._vhost
         if hop.name in ("", BY_QUEUE_NAME):
             queues = vhost.route(hop.name, hop.key) or ()
@@ -63,16 +63,16 @@ class _Tracer:
                 queues = queues if named is None else (*queues, named)
             yield hop._replace(remark="" if queues else "no_match")
             for queue in queues:
-                yield from self._queue(Hop(hop.depth + 1, "binding", hop.key, queue.name), message)
+                yield from self._trace_queue(Hop(hop.depth + 1, "binding", hop.key, queue.name), message)
             return
-        steps = vhost.exchanges.route_steps(hop.name, hop.key, message.headers)
+        steps = vhost.exchanges.routing_cost(hop.name, hop.key, message.headers)
         self.steps += steps
         if steps > limits.ROUTE_STEPS_MAX:
             yield hop._replace(remark="too_complex")
         else:
-            yield from self._exchange(hop, message._replace(key=hop.key), set())
+            yield from self._trace_exchange(hop, message._replace(key=hop.key), set())
 
-    def _exchange(self, hop: Hop, message: _Message, visited: set[str]) -> Iterator[Hop]:
+    def _trace_exchange(self, hop: Hop, message: _Message, visited: set[str]) -> Iterator[Hop]:
         exchange = self._vhost.exchanges.find(hop.name)
         if exchange is None or hop.name in visited:
             yield hop._replace(remark="missing" if exchange is None else "repeated")
@@ -84,13 +84,13 @@ class _Tracer:
         for binding in bindings:
             child = Hop(hop.depth + 1, "binding", binding.routing_key, binding.destination)
             if binding.to_exchange:
-                yield from self._exchange(child, message, visited)
+                yield from self._trace_exchange(child, message, visited)
             else:
-                yield from self._queue(child, message)
+                yield from self._trace_queue(child, message)
         if not bindings and (alternate := self._vhost.exchanges.alternate_of(exchange)):
-            yield from self._exchange(Hop(hop.depth + 1, "alternate", message.key, alternate), message, visited)
+            yield from self._trace_exchange(Hop(hop.depth + 1, "alternate", message.key, alternate), message, visited)
 
-    def _queue(self, hop: Hop, message: _Message) -> Iterator[Hop]:
+    def _trace_queue(self, hop: Hop, message: _Message) -> Iterator[Hop]:
         queue, hop = self._vhost.queues[hop.name], hop._replace(is_queue=True)
         if (hop.name, message) in self._followed:
             yield hop._replace(remark="repeated")
@@ -99,11 +99,13 @@ class _Tracer:
         yield hop._replace(remark="" if queue.has_room(1) else "full")
         features = queue.options
         if queue.dead_letters is not None:
-            yield from self._queue(Hop(hop.depth + 1, "dead_letters", message.key, queue.dead_letters.name), message)
+            yield from self._trace_queue(
+                Hop(hop.depth + 1, "dead_letters", message.key, queue.dead_letters.name), message
+            )
         elif features.routes_dead_letters:
             key = message.key if features.keeps_routing_keys else features.dead_letter_routing_key
             keeps_copies = features.keeps_routing_keys and self._vhost.exchanges.matches_copies
             headers = message.headers if keeps_copies else without_cc_routing(message.headers)
-            yield from self.publish(
+            yield from self.trace_publish(
                 Hop(hop.depth + 1, "dead_letters", key, features.dead_letter_exchange), headers, queue
             )

@@ -44,8 +44,8 @@ class _DelayedChunk(RangeChunk):
         self.dues[at : at + 1] *= 1 + len(self.keys) - len(self.dues)  # The range is now none, one or two.
         return is_rest_left
 
-    def cut(self, at: int) -> Self:
-        rest = super().cut(at)
+    def split_off(self, at: int) -> Self:
+        rest = super().split_off(at)
         rest.dues, self.dues = self.dues[at:], self.dues[:at]
         return rest
 
@@ -81,7 +81,7 @@ class DelayedRanges(RangeSet):
         chunk = cast(_DelayedChunk, self._chunks[self._find(part.key)[0]])
         is_rest_left = super().remove(part)
         if chunk.armed[1] == part.key:
-            self._arm(chunk)
+            self._index_earliest_due(chunk)
         return is_rest_left
 
     def clear(self) -> None:
@@ -99,13 +99,13 @@ class DelayedRanges(RangeSet):
 
     def _open_chunk(self, number: int, first: int, chunk: RangeChunk) -> None:
         super()._open_chunk(number, first, chunk)
-        self._arm(chunk)
+        self._index_earliest_due(chunk)
 
     def _split_chunk(self, number: int) -> None:
         super()._split_chunk(number)
-        self._arm(self._chunks[number])
+        self._index_earliest_due(self._chunks[number])
 
-    def _arm(self, chunk: RangeChunk) -> None:
+    def _index_earliest_due(self, chunk: RangeChunk) -> None:
         assert isinstance(chunk, _DelayedChunk)
         if chunk.dues:
             due_ms = min(chunk.dues)

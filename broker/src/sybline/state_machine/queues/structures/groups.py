@@ -57,7 +57,7 @@ class Groups(dict[int, MessageGroup]):
 
     __slots__ = ()
 
-    def join(self, number: int, key: int, messages: int) -> MessageGroup:
+    def add_messages(self, number: int, key: int, messages: int) -> MessageGroup:
         """Append messages to a group as blocked ones, and return the group."""
         added = _KEY.pack(key) if messages == 1 else array(KEYS, range(key, key + messages))
         if number in self:
@@ -67,7 +67,7 @@ class Groups(dict[int, MessageGroup]):
             group = self[number] = MessageGroup(bytes(added))
         return group
 
-    def leave(self, number: int, key: int, messages: int) -> MessageGroup | None:
+    def remove_messages(self, number: int, key: int, messages: int) -> MessageGroup | None:
         """Remove messages from a group and return the group, or None if none of them was in it."""
         group = self.get(number)
         if group is None:

@@ -3,8 +3,8 @@
 from sybline.state_machine.queues.structures.ranges import MessageRange
 
 
-class Holding:
-    """The messages that one consumer leases in one queue. An empty holding stays until a tick checks it at `due_ms`."""
+class ConsumerLeases:
+    """The messages that one consumer leases in one queue. An empty record stays until a tick checks it at `due_ms`."""
 
     __slots__ = ("deadlines", "due_ms", "ends", "messages")
 

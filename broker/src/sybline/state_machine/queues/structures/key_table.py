@@ -36,7 +36,7 @@ class _Chunk(Paged):
         self.armed = END  # For a timetable: the time of its heap entry, which is at or before its earliest row.
         self.is_exact = False  # `armed` is the time of its earliest row.
 
-    def cut_out(self, at: int, key: int, end: int) -> None:
+    def remove_from_row(self, at: int, key: int, end: int) -> None:
         """Remove the messages in [key, end) from the row at `at`."""
         keys, counts = self.columns[0], self.columns[1]
         first, last = keys[at], keys[at] + counts[at]
@@ -82,11 +82,11 @@ class KeyTable:
     # --- mutations ---
     def append(self, *row: Any) -> None:
         """Add a row whose key is above all others."""
-        self.owner.changes()
+        self.owner.mark_dirty()
         self.messages += row[1]
         chunks = self._chunks
         if chunks and len((last := chunks[-1]).columns[0]) < CHUNK_ROWS:
-            last.changes()
+            last.mark_dirty()
             for at, column in enumerate(last.columns):
                 column.append(row[at])
             return
@@ -125,12 +125,12 @@ class KeyTable:
                 return
             last = first + chunk.columns[1][at]
             start, key = first if first > key else key, last if last < end else end
-            self.owner.changes()
-            chunk.changes()
+            self.owner.mark_dirty()
+            chunk.mark_dirty()
             if last < end and start == first and (stop := bisect_left(keys, end) - 1) > at:
                 self.messages -= chunk.drop_rows(at, stop)  # Only the row at `stop` can reach beyond the end.
                 continue
-            chunk.cut_out(at, start, key)
+            chunk.remove_from_row(at, start, key)
             self.messages -= key - start
             if not keys:
                 del self._chunks[number], self._firsts[number]
@@ -141,7 +141,7 @@ class KeyTable:
     def keep_only(self, kept: Iterable[tuple[int, int]]) -> None:
         """Remove all messages but those of the ascending (key, end) ranges."""
         rows = [row for key, end in kept for row in self.between(key, end)]
-        self.owner.changes()
+        self.owner.mark_dirty()
         self._chunks, self._firsts, self.messages = [], [], 0
         for row in rows:
             self.append(*row)
@@ -198,12 +198,12 @@ class KeyTable:
         """Return all rows in a canonical form, for comparing states."""
         return list(self)
 
-    def window(self, turn: int) -> list[Part]:
-        """Return one window of rows for the state digest; see `LongList`."""
+    def digest_rows(self, turn: int) -> list[Part]:
+        """Return the rows to hash in round `turn` of the state comparison between replicas."""
         lengths = (len(each.columns[0]) for each in self._chunks)
         return select_window(self._chunks, lengths, lambda chunk, at: [column[at] for column in chunk.columns], turn)
 
-    def capture(self, capture: Capture) -> bytes:
+    def add_to_checkpoint(self, capture: Capture) -> bytes:
         """Add all rows to a checkpoint, and return their page numbers."""
         return column_bytes(array(PAGE_NUMBERS, map(capture.include, self._chunks)))
 
@@ -213,7 +213,7 @@ class KeyTable:
             stored = zip(self._codes, msgpack.decode(reader.read(number)), strict=True)
             columns = [each if code == OBJECTS else column_from_bytes(code, each) for code, each in stored]
             self._insert_chunk(len(self._chunks), columns)
-            reader.adopt(self._chunks[-1], number)
+            reader.record_source_page(self._chunks[-1], number)
             self.messages += sum(columns[1])
 
 
@@ -230,17 +230,17 @@ class Timetable(KeyTable):
     def append(self, *row: Any) -> None:
         super().append(*row)
         if row[2] < self._chunks[-1].armed:
-            self._arm(len(self._chunks) - 1, row[2])
+            self._index_due_time(len(self._chunks) - 1, row[2])
 
     def _on_rows_appended(self) -> None:
         if (time_ms := min(self._chunks[-1].columns[2])) < self._chunks[-1].armed:
-            self._arm(len(self._chunks) - 1, time_ms)
+            self._index_due_time(len(self._chunks) - 1, time_ms)
 
     def _insert_chunk(self, number: int, columns: list[Any]) -> None:
         super()._insert_chunk(number, columns)
-        self._arm(number, min(columns[2]))
+        self._index_due_time(number, min(columns[2]))
 
-    def _arm(self, number: int, time_ms: int) -> None:
+    def _index_due_time(self, number: int, time_ms: int) -> None:
         chunk = self._chunks[number]
         chunk.armed, chunk.is_exact = time_ms, True
         heappush(self._heap, (time_ms, self._firsts[number]))
@@ -289,8 +289,8 @@ class Timetable(KeyTable):
                 rows.append((key, count, *[column[at] for column in columns[2:]]))
                 self.remove(key, key + count)
             else:  # The row and its chunk need no search, and the chunk's entry is at the top of the heap.
-                self.owner.changes()
-                chunk.changes()
+                self.owner.mark_dirty()
+                chunk.mark_dirty()
                 rows.append(tuple([column.pop(at) for column in columns]))
                 self.messages -= count
                 chunk.armed = min(times)

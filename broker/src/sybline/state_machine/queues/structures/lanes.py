@@ -1,7 +1,7 @@
-"""Lanes: per-route FIFOs of parked dead letters, so that a blocked route does not hold up the others (D-11).
+"""Lanes: per-route FIFOs of dead letters that cannot be delivered yet, to avoid head-of-line blocking (D-11).
 
-Only the head of a lane is retried, and the lane is indexed by each event that could unblock it. Ranges get increasing
-tickets and the lowest is retried first, which preserves the order across lanes that are woken together.
+A lane's head is retried when routing changes or a target queue frees space. Each message range gets a sequence number,
+its ticket, so that ranges are retried in arrival order across lanes.
 """
 
 from bisect import bisect_left, insort
@@ -72,7 +72,7 @@ class Lanes:
 
     # --- queries ---
     def __iter__(self) -> Iterator[tuple[int, str]]:
-        """Yield each range with its reason, the oldest first."""
+        """Yield (end key, reason) for each range of waiting dead letters, oldest first."""
         return ((end, row.reason) for end, row in self._rows.items())
 
     @property
@@ -85,10 +85,10 @@ class Lanes:
         return bool(self._sweep_from or self._due)
 
     @property
-    def is_sweeping(self) -> bool:
+    def is_retrying_all(self) -> bool:
         return bool(self._sweep_from) or ROUTES in self._due
 
-    def causes(self) -> Causes:
+    def awaited_events(self) -> Causes:
         """Return all events that lanes wait for."""
         return tuple(sorted(self._firsts))
 
@@ -102,7 +102,7 @@ class Lanes:
         return not is_full or route in self._numbers
 
     def first(self, route: LaneRoute) -> tuple[int, str] | None:
-        """Return the first range of a route with its reason, or None if the route has no lane."""
+        """Return (end key, reason) of the oldest dead letters waiting on `route`, or None."""
         if route not in self._numbers:
             return None
         end = self._ends[self._numbers[route]][0]
@@ -113,7 +113,7 @@ class Lanes:
         row = self._rows.get(end)
         return None if row is None else self._lanes[row.lane].route
 
-    def leading(self) -> Iterator[tuple[LaneRoute, Causes]]:
+    def lanes_first_in_line(self) -> Iterator[tuple[LaneRoute, Causes]]:
         """Yield the lanes that are not queued behind another lane for space in a target."""
         for ticket, end in self._firsts.get(ROUTES, ()):
             lane = self._lanes[self._rows[end].lane]
@@ -123,7 +123,7 @@ class Lanes:
     # --- ranges ---
     def add(self, route: LaneRoute, end: int, reason: str, causes: Causes) -> None:
         """Append a range to the lane of its route. `causes` is used only if the lane is new."""
-        self._owner.changes()
+        self._owner.mark_dirty()
         self._last_ticket += 1
         number = self._numbers.get(route, self._last_ticket)
         if number not in self._lanes:
@@ -138,43 +138,43 @@ class Lanes:
         route = self._lanes[number].route
         self._numbers[route], self._ends[number] = number, deque((end,))
         self._header_bytes += len(route.headers or b"")
-        self._index_causes(number)
+        self._index_awaited_events(number)
 
     def split(self, end: int, key: int) -> None:
-        """Split a range before a key. Both parts keep its ticket, and so its position in the retry order."""
-        self._owner.changes()
+        """Split the range that ends at `end` at `key`. Both parts keep its sequence number, and so its retry order."""
+        self._owner.mark_dirty()
         number = self._rows[end].lane
-        self._unindex_causes(number)
+        self._unindex_awaited_events(number)
         self._rows.copy_before(end, key)
         self._ends[number].insert(self._ends[number].index(end), key)
-        self._index_causes(number)
+        self._index_awaited_events(number)
 
     def remove(self, end: int) -> None:
         """Remove a range from its lane."""
-        self._owner.changes()
+        self._owner.mark_dirty()
         number = self._rows[end].lane
-        self._unindex_causes(number)
+        self._unindex_awaited_events(number)
         self._ends[number].remove(end)
         self._rows.remove(end)
         if self._ends[number]:
-            self._index_causes(number)
+            self._index_awaited_events(number)
             return
         route = self._lanes.remove(number).route
         del self._numbers[route], self._ends[number]
         self._header_bytes -= len(route.headers or b"")
 
-    def _first_of(self, number: int) -> tuple[int, int]:
+    def _head_ticket_and_end_key(self, number: int) -> tuple[int, int]:
         end = self._ends[number][0]
         return self._rows[end].ticket, end
 
-    def _index_causes(self, number: int) -> None:
+    def _index_awaited_events(self, number: int) -> None:
         for cause in self._lanes[number].causes:
-            insort(self._firsts.setdefault(cause, []), self._first_of(number))
+            insort(self._firsts.setdefault(cause, []), self._head_ticket_and_end_key(number))
 
-    def _unindex_causes(self, number: int) -> None:
+    def _unindex_awaited_events(self, number: int) -> None:
         for cause in self._lanes[number].causes:
             firsts = self._firsts[cause]
-            del firsts[bisect_left(firsts, self._first_of(number))]
+            del firsts[bisect_left(firsts, self._head_ticket_and_end_key(number))]
             if not firsts:
                 del self._firsts[cause]
             if cause != ROUTES:  # The next in line for that queue may fit.
@@ -182,15 +182,18 @@ class Lanes:
 
     # --- retries ---
     def wake(self, cause: int) -> None:
-        """Wake the lanes that wait for an event. A running sweep finishes first, so that no lane starves."""
+        """Schedule a retry of the lanes that wait for the event `cause`.
+
+        A running retry of all lanes after a routing change finishes first, to avoid starvation.
+        """
         if cause in self._firsts:
-            self._owner.changes()
+            self._owner.mark_dirty()
             self._due[cause] = None
 
     def next_due(self) -> LaneRoute | None:
-        """Return the lane to try now, if any. It stays due until its first range is removed, or `keep` is called."""
+        """Return the lane to retry now, if any. It stays due until its head is removed or `mark_still_blocked` runs."""
         while self.is_due:
-            self._owner.changes()
+            self._owner.mark_dirty()
             if not self._sweep_from and ROUTES in self._due:
                 del self._due[ROUTES]
                 self._sweep_from = 1
@@ -203,29 +206,29 @@ class Lanes:
             self._sweep_from = 0
         return None
 
-    def keep(self, route: LaneRoute, causes: Causes) -> None:
+    def mark_still_blocked(self, route: LaneRoute, causes: Causes) -> None:
         """Record that the lane from `next_due` cannot move, and why."""
         number = self._numbers[route]
         if causes != self._lanes[number].causes:
-            self._unindex_causes(number)
+            self._unindex_awaited_events(number)
             self._lanes.put(number, _Lane(route, causes))
-            self._index_causes(number)
+            self._index_awaited_events(number)
         elif not self._sweep_from:
             del self._due[next(iter(self._due))]  # The other lanes wait behind it for the same room.
         if self._sweep_from:
-            self._sweep_from = self._first_of(number)[0] + 1
+            self._sweep_from = self._head_ticket_and_end_key(number)[0] + 1
 
     # --- checkpoints ---
-    def _with_tables(self, lanes: bytes, rows: bytes) -> LanesPages:
+    def _build_pages(self, lanes: bytes, rows: bytes) -> LanesPages:
         return LanesPages(lanes, rows, self._last_ticket, self._sweep_from, list(self._due))
 
     def dump(self, expand: Expand = expand_rows) -> LanesPages:
         """Return the contents in a canonical form, for comparing states."""
-        return self._with_tables(expand(self._lanes), expand(self._rows))
+        return self._build_pages(expand(self._lanes), expand(self._rows))
 
-    def capture(self, capture: Capture) -> LanesPages:
+    def add_to_checkpoint(self, capture: Capture) -> LanesPages:
         """Add all lanes to a checkpoint, and return their page references."""
-        return self._with_tables(self._lanes.capture(capture), self._rows.capture(capture))
+        return self._build_pages(self._lanes.add_to_checkpoint(capture), self._rows.add_to_checkpoint(capture))
 
     def load_pages(self, saved: LanesPages, reader: PageReader) -> None:
         """Fill this empty object from checkpoint pages."""

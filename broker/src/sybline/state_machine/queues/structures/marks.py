@@ -54,7 +54,7 @@ class MarkTables:
         """Return the header bytes of the messages in [key, end) that count toward limits."""
         return sum([count * size for _, count, size in self.header_sizes.between(key, end)])
 
-    def grouped(self, key: int, end: int) -> Iterator[tuple[int, int, int]]:
+    def grouped_rows(self, key: int, end: int) -> Iterator[tuple[int, int, int]]:
         """Yield group, key and count of the messages in [key, end) that have a group."""
         for keys, counts, _, _, groups, _ in self.marks.columns_between(key, end):
             for first, count, group in zip(keys, counts, groups, strict=True):
@@ -63,8 +63,8 @@ class MarkTables:
                     yield group, start, (first + count if first + count < end else end) - start
 
     def count_groups(self, key: int, end: int) -> int:
-        """Return how many rows `grouped` yields."""
-        return sum(1 for _ in self.grouped(key, end))
+        """Return how many rows `grouped_rows` yields."""
+        return sum(1 for _ in self.grouped_rows(key, end))
 
     def grouped_unscheduled(self) -> Iterator[tuple[int, int, int]]:
         """Yield key, count and group of all messages that have a group and are not scheduled."""
@@ -78,7 +78,7 @@ class MarkTables:
             yield MessageRange(first, count, size_bytes, entered_s, deadline_ms=due_ms)
 
     def forget(self, key: int, end: int) -> None:
-        """Drop the marks of messages that leave."""
+        """Drop the attributes, such as priority and TTL, of the removed messages in [key, end)."""
         if self.marks.messages:
             self.marks.remove(key, end)
         if self.expiries.messages:
@@ -87,10 +87,10 @@ class MarkTables:
             self.overdue.remove(span)
 
     def overdue_between(self, key: int, end: int) -> list[MessageRange]:
-        """Return the overdue messages in [key, end)."""
+        """Return the messages in [key, end) whose TTL expired while they were leased."""
         found = []
         while self.overdue.messages and key < end:
-            key, span = self.overdue.part(key, end)
+            key, span = self.overdue.range_or_gap_at(key, end)
             if span is not None:
                 found.append(span)
         return found
@@ -112,9 +112,9 @@ class MarkTables:
         later = (self.header_sizes,) if self.header_sizes.messages else ()  # Earlier versions do not know it.
         return self.marks, self.expiries, self.overdue, self.schedule, self.blocked, *later
 
-    def capture(self, capture: Capture) -> tuple[bytes, ...]:
+    def add_to_checkpoint(self, capture: Capture) -> tuple[bytes, ...]:
         """Add all tables to a checkpoint, and return their page numbers."""
-        return tuple(part.capture(capture) for part in self._parts)
+        return tuple(part.add_to_checkpoint(capture) for part in self._parts)
 
     def load_pages(self, pages: tuple[bytes, ...], reader: PageReader) -> None:
         """Fill these empty tables from checkpoint pages. The groups must be rebuilt afterwards."""

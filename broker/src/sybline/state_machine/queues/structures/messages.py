@@ -2,7 +2,7 @@
 
 A message is ready, leased, delayed, parked, scheduled or blocked. Each priority level has two lists of ready messages.
 Messages enter `fresh` at its tail and leave at its head. `returned` takes messages at any place: those that were
-requeued, and the first one of each group. If groups take turns, their messages are leased directly from `blocked`.
+requeued, and the first one of each group. Groups that are served round-robin are leased directly from `blocked`.
 """
 
 from array import array
@@ -16,11 +16,11 @@ from sybline.state_machine.checkpoints.pages import Paged
 from sybline.state_machine.metadata.sizes import OWN_SIZES, PerMessageSizes
 from sybline.state_machine.queues.structures.delays import DelayedRanges
 from sybline.state_machine.queues.structures.groups import Groups, MessageGroup
-from sybline.state_machine.queues.structures.holding import Holding
+from sybline.state_machine.queues.structures.holding import ConsumerLeases
 from sybline.state_machine.queues.structures.key_table import END, KeyTable
 from sybline.state_machine.queues.structures.marks import UNMARKED, MarkTables, MessageMarks
 from sybline.state_machine.queues.structures.moves import MoveRecords
-from sybline.state_machine.queues.structures.parking import Parked, Parking
+from sybline.state_machine.queues.structures.parking import ParkedMessages, ParkedRange
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
 from sybline.state_machine.queues.structures.runs import Runs
 from sybline.state_machine.queues.structures.turns import GroupRoundRobin
@@ -30,7 +30,7 @@ SECOND_MAX: Final = (1 << 32) - 1
 _key = attrgetter("key")
 
 
-class Level(NamedTuple):
+class PriorityLevel(NamedTuple):
     """The ready messages of one priority."""
 
     fresh: Runs
@@ -42,7 +42,7 @@ class Level(NamedTuple):
         return merge(self.returned, fresh, key=_key) if self.returned.messages else fresh
 
 
-_UNUSED_LEVEL: Final = Level(Runs(Paged()), RangeSet(Paged()))
+_UNUSED_LEVEL: Final = PriorityLevel(Runs(Paged()), RangeSet(Paged()))
 
 
 class ByteCount:
@@ -89,12 +89,14 @@ class QueueMessages(Paged):
         super().__init__()
         self.orders_groups = orders_groups  # A dead-letter queue only keeps the groups, for a redrive.
         self.max_priority = max_priority
-        self.levels: tuple[Level, ...] = (Level(Runs(self), RangeSet(self)),)  # Those used so far, the lowest first.
+        self.levels: tuple[PriorityLevel, ...] = (
+            PriorityLevel(Runs(self), RangeSet(self)),
+        )  # Those used so far, the lowest first.
         self.priorities: tuple[int, ...] = (0,)  # That of each level.
         self.fresh, self.returned = self.levels[0]
         self.leased = RangeSet(self)
         self.delayed = DelayedRanges(self)
-        self.parked = Parking(self)
+        self.parked = ParkedMessages(self)
         self.parked_bytes = 0  # It is derived, and not checkpointed.
         self.marked: MarkTables | None = None
         self.turns: GroupRoundRobin | None = None  # Only with `group_max_unacked`.
@@ -104,7 +106,7 @@ class QueueMessages(Paged):
             None  # Only a stream has one. Its other lists are empty, except the schedule.
         )
         self.retained = self.retained_bytes = 0  # The messages in the history, and their part of `bytes`.
-        self.holdings: dict[bytes, Holding] = {}
+        self.holdings: dict[bytes, ConsumerLeases] = {}
         self.bytes = 0  # of the bodies of all messages
         self.shared = ByteCount()  # That of its virtual host, once it is in the state. It includes `bytes`.
         self.excludes_leased = False
@@ -115,17 +117,17 @@ class QueueMessages(Paged):
         # of a message in any other list, unless `live_bodies.py` learns of it.
         self.range_sets: tuple[RangeSet, ...] = (self.returned, self.leased, self.delayed, self.parked.spans)
 
-    def mark_tables(self) -> MarkTables:
+    def ensure_mark_tables(self) -> MarkTables:
         """Return the tables of per-message attributes, creating them on first use."""
         if self.marked is None:
-            self.changes()
+            self.mark_dirty()
             self.marked = MarkTables(self)
             self.range_sets += (self.marked.blocked,)
         return self.marked
 
     def break_reference_cycles(self) -> None:
         """Drop the references from the lists to a deleted queue, which would wait for the garbage collector."""
-        self.changes()
+        self.mark_dirty()
         self.turns = None
         nobody, marked = Paged(), self.marked
         tables = (
@@ -133,7 +135,7 @@ class QueueMessages(Paged):
             if marked is None
             else (marked.marks, marked.expiries, marked.overdue, marked.schedule, marked.header_sizes)
         )
-        lists: list[RangeSet | Runs | MoveRecords | KeyTable | Parking] = [
+        lists: list[RangeSet | Runs | MoveRecords | KeyTable | ParkedMessages] = [
             *self.range_sets,
             self.moves,
             self.parked,
@@ -191,7 +193,7 @@ class QueueMessages(Paged):
 
     def body_bytes(self, key: int, messages: int, size_bytes: int) -> int:
         """Return the total body size of messages within one run, given the run's size field."""
-        return sum(self.own_sizes.of(key, messages)) if size_bytes >= OWN_SIZES else messages * size_bytes
+        return sum(self.own_sizes.sizes_of(key, messages)) if size_bytes >= OWN_SIZES else messages * size_bytes
 
     # --- finding messages ---
     def ranges(self, key: int = 0, end: int = END) -> Iterator[MessageRange]:
@@ -230,21 +232,21 @@ class QueueMessages(Paged):
         """Return the priority of a message in this queue. All messages of a range have the same."""
         return self.max_priority and min(self.marks_of(key).priority, self.max_priority)
 
-    def level_of(self, key: int) -> Level:
+    def level_of(self, key: int) -> PriorityLevel:
         """Return the ready lists for a message's priority."""
         return self.level(self.priority_of(key)) if self.max_priority else self.levels[0]
 
-    def level(self, priority: int) -> Level:
+    def level(self, priority: int) -> PriorityLevel:
         """Return the ready lists for a priority, creating them on first use."""
         at = bisect_left(self.priorities, priority)
         if at == len(self.priorities) or self.priorities[at] != priority:
-            level = Level(Runs(self), RangeSet(self))
+            level = PriorityLevel(Runs(self), RangeSet(self))
             self.priorities = (*self.priorities[:at], priority, *self.priorities[at:])
             self.levels = (*self.levels[:at], level, *self.levels[at:])
             self.range_sets += (level.returned,)
         return self.levels[at]
 
-    def higher_levels(self) -> Iterator[Level]:
+    def higher_levels(self) -> Iterator[PriorityLevel]:
         """Yield every priority level above 0, including unused ones, for a checkpoint. Do not modify them."""
         used = dict(zip(self.priorities, self.levels, strict=True))
         return (used.get(priority, _UNUSED_LEVEL) for priority in range(1, self.max_priority + 1))
@@ -255,16 +257,16 @@ class QueueMessages(Paged):
             if level.fresh.messages or level.returned.messages:
                 yield from level.in_order()
 
-    def returned_part(self, key: int, end: int) -> tuple[int, MessageRange | None]:
-        """Like `RangeSet.part`, across the `returned` lists of all priority levels."""
+    def requeued_part(self, key: int, end: int) -> tuple[int, MessageRange | None]:
+        """Like `RangeSet.range_or_gap_at`, across the `returned` lists of all priority levels."""
         for _, returned in self.levels:
-            end, span = returned.part(key, end)
+            end, span = returned.range_or_gap_at(key, end)
             if span is not None:
                 return end, span
         return end, None
 
     # --- in ---
-    def enter(
+    def append_plain(
         self, key: int, messages: int, size_bytes: int, now_ms: int, own_sizes: "array[int] | None" = None
     ) -> None:
         """Append messages without delivery options.
@@ -286,7 +288,7 @@ class QueueMessages(Paged):
         self.bytes += change
         self.shared.bytes += change
 
-    def retain(self, messages: int, body_bytes: int, header_bytes: int) -> None:
+    def account_for_retained(self, messages: int, body_bytes: int, header_bytes: int) -> None:
         """Account for messages that a stream retains, or deletes if the numbers are negative."""
         assert self.history is not None
         self.history.header_bytes += header_bytes
@@ -302,9 +304,9 @@ class QueueMessages(Paged):
         if not (marks.group and self.orders_groups):
             level.fresh.append(span.key, span.count, span.size_bytes, span.entered_s)
             return
-        tables = self.mark_tables()
+        tables = self.ensure_mark_tables()
         firsts = int(self.turns is None and marks.group not in tables.groups)
-        group = tables.groups.join(marks.group, span.key, span.count)
+        group = tables.groups.add_messages(marks.group, span.key, span.count)
         if firsts:
             group.slots = 1
             level.returned.add(MessageRange(span.key, 1, span.size_bytes, span.entered_s))
@@ -317,19 +319,19 @@ class QueueMessages(Paged):
 
     def append_to_groups(self, span: MessageRange, numbers: Sequence[int]) -> None:
         """Like `append_ready` with round-robin groups. `numbers` gives the group of each message."""
-        tables, turns, priority = self.mark_tables(), self.turns, self.priority_of(span.key)
+        tables, turns, priority = self.ensure_mark_tables(), self.turns, self.priority_of(span.key)
         assert turns is not None
         tables.blocked.add(span)
         self._index_blocked(tables, span)
         new: dict[int, MessageGroup] = {}  # While consumers keep up, most are new, and can join the line together.
         for key, number in enumerate(numbers, span.key):
             if turns.limit and number not in tables.groups:
-                new[number] = tables.groups.join(number, key, 1)
+                new[number] = tables.groups.add_messages(number, key, 1)
                 continue
             if new:
                 turns.schedule_new_groups(new, priority)
                 new = {}
-            self.update_group_schedule(number, tables.groups.join(number, key, 1))
+            self.update_group_schedule(number, tables.groups.add_messages(number, key, 1))
         if new:
             turns.schedule_new_groups(new, priority)
 
@@ -344,14 +346,14 @@ class QueueMessages(Paged):
         if group.ticket:
             turns.remove(group)
         if group.keys and not group.slots:
-            self._unblock_first(self.mark_tables(), group)
+            self._unblock_first(self.ensure_mark_tables(), group)
 
-    def take_turns(self, numbers: Sequence[int], span: MessageRange) -> None:
+    def unblock_and_rotate_groups(self, numbers: Sequence[int], span: MessageRange) -> None:
         """Unblock the next groups' messages for leasing, and move those groups to the back of the round-robin.
 
         The range has one message of each group, unless there is only one group.
         """
-        tables, each = self.mark_tables(), span.count // len(numbers)
+        tables, each = self.ensure_mark_tables(), span.count // len(numbers)
         assert self.turns is not None
         groups = [tables.groups[number] for number in numbers]
         self._unblock(tables, span)
@@ -370,7 +372,9 @@ class QueueMessages(Paged):
 
     def _unblock_first(self, tables: MarkTables, group: MessageGroup) -> None:
         first = group.key_at(0)
-        if (span := tables.blocked.part(first, first + 1)[1]) is not None:  # Otherwise it is about to leave too.
+        if (
+            span := tables.blocked.range_or_gap_at(first, first + 1)[1]
+        ) is not None:  # Otherwise it is about to leave too.
             self._unblock(tables, span)
             (self.level_of(first) if self.max_priority else self.levels[0]).returned.add(span)
             group.slots = 1
@@ -397,7 +401,7 @@ class QueueMessages(Paged):
     # --- parked ---
     def park(self, span: MessageRange, reason: str) -> None:
         """Park messages that the caller has removed from their list, and remove them from their groups."""
-        self.parked.add(Parked(span, reason))
+        self.parked.add(ParkedRange(span, reason))
         self.parked_bytes += self.body_bytes(span.key, span.count, span.size_bytes)
         self.leave_groups(span.key, span.count)
 
@@ -412,20 +416,20 @@ class QueueMessages(Paged):
         self.excludes_leased = excludes
         self.excluded = self.excluded_bytes = 0
         for span in self.leased if excludes else ():
-            self._exclude(span, 1)
+            self._adjust_excluded_usage(span, 1)
 
-    def _exclude(self, span: MessageRange, sign: int) -> None:
+    def _adjust_excluded_usage(self, span: MessageRange, sign: int) -> None:
         self.excluded += sign * span.count
         self.excluded_bytes += sign * self.body_bytes(span.key, span.count, span.size_bytes)
 
-    def lease(self, holding: Holding, span: MessageRange) -> None:
+    def lease(self, holding: ConsumerLeases, span: MessageRange) -> None:
         """Add a range that is leased from now on."""
         self.leased.add(span)
         holding.add(span)
         if self.excludes_leased:
-            self._exclude(span, 1)
+            self._adjust_excluded_usage(span, 1)
 
-    def leased_ranges(self, holding: Holding) -> Iterator[MessageRange]:
+    def leased_ranges(self, holding: ConsumerLeases) -> Iterator[MessageRange]:
         """Yield one consumer's leased ranges in key order. A range may be changed once it was yielded."""
         for key in holding.sorted_keys():
             span = self.leased.at(key)
@@ -450,10 +454,10 @@ class QueueMessages(Paged):
         """Remove messages from a leased range. The caller must move them to another state or out of the queue."""
         self.holdings[part.holder].remove(part, is_rest_left=self.leased.remove(part))
         if self.excludes_leased:
-            self._exclude(part, -1)
+            self._adjust_excluded_usage(part, -1)
 
     # --- out ---
-    def take(self, span: MessageRange) -> None:
+    def detach_range(self, span: MessageRange) -> None:
         """Remove messages of one range that is neither leased nor parked. The caller moves them to another state."""
         level, tables = self.level_of(span.key), self.marked
         for spans in (level.returned, self.delayed):
@@ -467,10 +471,12 @@ class QueueMessages(Paged):
         else:
             level.fresh.remove(span.key, span.count)
 
-    def leave(self, key: int, messages: int, size_bytes: int) -> None:
+    def account_for_removed(self, key: int, messages: int, size_bytes: int) -> None:
         """Finish removing messages that are in no list any more. Use `removal.remove`, which also counts them."""
-        self.changes()
-        self.add_bytes(-(self.own_sizes.leave(key, messages) if size_bytes >= OWN_SIZES else messages * size_bytes))
+        self.mark_dirty()
+        self.add_bytes(
+            -(self.own_sizes.remove_messages(key, messages) if size_bytes >= OWN_SIZES else messages * size_bytes)
+        )
         self.moves.forget(key, messages)
         if self.marked is not None:
             if self.marked.marks.messages:
@@ -485,8 +491,8 @@ class QueueMessages(Paged):
         tables = self.marked
         if tables is None or not tables.groups:
             return
-        for number, start, count in tables.grouped(key, key + messages):
-            if (group := tables.groups.leave(number, start, count)) is None:
+        for number, start, count in tables.grouped_rows(key, key + messages):
+            if (group := tables.groups.remove_messages(number, start, count)) is None:
                 continue
             if self.turns is not None and (group.keys or group.ticket):
                 self.update_group_schedule(number, group)
@@ -497,12 +503,12 @@ class QueueMessages(Paged):
         """Remove all messages, or all that are not leased, and return how many."""
         before = self.total
         if self.history is not None:
-            self.changes()
-            self.retain(-self.retained, -self.retained_bytes, -self.history.count_header_bytes())
+            self.mark_dirty()
+            self.account_for_retained(-self.retained, -self.retained_bytes, -self.history.count_header_bytes())
             self.history.segments.clear()
         if not keeps_leased:
             self.leased.clear()
-            self.holdings = {consumer: Holding(holding.due_ms) for consumer, holding in self.holdings.items()}
+            self.holdings = {consumer: ConsumerLeases(holding.due_ms) for consumer, holding in self.holdings.items()}
             self.excluded = self.excluded_bytes = 0
         for fresh, returned in self.levels:
             fresh.clear()
@@ -524,12 +530,12 @@ class QueueMessages(Paged):
 
     def rebuild_groups(self) -> None:
         """Compute the groups. Scheduled messages have not joined theirs yet, and parked ones have left."""
-        tables = self.mark_tables()
+        tables = self.ensure_mark_tables()
         tables.groups, tables.blocked_by_priority = Groups(), {}
         for span in tables.blocked if self.max_priority else ():
             self._index_blocked(tables, span)
         if self.orders_groups and tables.marks.messages:
             tables.groups.load(tables.grouped_unscheduled(), tables.blocked.extents())
             for key, messages in self.parked.spans.extents() if tables.groups else ():
-                for grouped in tables.grouped(key, key + messages):
-                    tables.groups.leave(*grouped)
+                for grouped in tables.grouped_rows(key, key + messages):
+                    tables.groups.remove_messages(*grouped)

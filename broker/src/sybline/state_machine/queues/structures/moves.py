@@ -17,7 +17,7 @@ from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader
 from sybline.state_machine.checkpoints.rows import Part, select_window
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.queues.structures.sorted_pairs import SortedPairs
-from sybline.state_machine.versions import Stored, trimmed
+from sybline.state_machine.versions import Stored, without_trailing_defaults
 from sybline.util.binary import KEYS, column_bytes, column_from_bytes
 
 CHUNK_RECORDS: Final = 1024
@@ -103,7 +103,9 @@ class _MoveChunk(Paged):
     def row(self, at: int) -> object:
         """Return a record in a canonical form, for comparing states."""
         key, dead_letter_info = self.keys[at], self.dead_letter_info[self.numbers[at]]
-        stored: Any = dead_letter_info and trimmed(dead_letter_info)  # Earlier releases dump the same bytes.
+        stored: Any = dead_letter_info and without_trailing_defaults(
+            dead_letter_info
+        )  # Earlier releases dump the same bytes.
         record = MoveRecord(self.positions[at], stored)
         return (key, record, self.copies[key]) if key in self.copies else (key, record)
 
@@ -116,9 +118,11 @@ class _MoveChunk(Paged):
             tuple(self.copies.items()),
         )
         dead_letter_info: Any = [
-            trimmed(dead_letter_info) for dead_letter_info in self.dead_letter_info if dead_letter_info is not None
+            without_trailing_defaults(dead_letter_info)
+            for dead_letter_info in self.dead_letter_info
+            if dead_letter_info is not None
         ]
-        return _encoder.encode(trimmed(structs.replace(page, dead_letter_info=dead_letter_info)))
+        return _encoder.encode(without_trailing_defaults(structs.replace(page, dead_letter_info=dead_letter_info)))
 
     @classmethod
     def decode(cls, page: bytes) -> "_MoveChunk":
@@ -161,7 +165,7 @@ class MoveRecords:
         chunk = self._open_chunk(key)
         if is_copy:
             chunk.copies[key] = position
-            self._count_copies(position, 1)
+            self._adjust_copy_count(position, 1)
             position = key | COPY
         chunk.append(key, position, dead_letter_info)
         self._keys_by_position.add(position, key)
@@ -184,15 +188,15 @@ class MoveRecords:
 
     def _open_chunk(self, key: int) -> _MoveChunk:
         """Return the chunk that takes the next record, ready for changes."""
-        self.owner.changes()
+        self.owner.mark_dirty()
         if not self._chunks or len(self._chunks[-1].keys) >= CHUNK_RECORDS:
             self._chunks.append(_MoveChunk())
             self._firsts.append(key)
         chunk = self._chunks[-1]
-        chunk.changes()
+        chunk.mark_dirty()
         return chunk
 
-    def _count_copies(self, position: int, change: int) -> None:
+    def _adjust_copy_count(self, position: int, change: int) -> None:
         copies = self._copied.get(position) or 0
         if copies:
             self._copied.remove(position)
@@ -205,13 +209,13 @@ class MoveRecords:
             return
         unindex = self._keys_by_position.remove
         for number, places in reversed(self._locate_range(key, key + count)):
-            self.owner.changes()
+            self.owner.mark_dirty()
             chunk = self._chunks[number]
-            chunk.changes()
+            chunk.mark_dirty()
             for position in chunk.positions[places]:
                 unindex(position)
                 if position >= COPY:
-                    self._count_copies(chunk.copies.pop(position - COPY), -1)
+                    self._adjust_copy_count(chunk.copies.pop(position - COPY), -1)
             if self.dead_letters:
                 self.dead_letters -= places.stop - places.start - chunk.numbers[places].count(0)
             chunk.delete(places)
@@ -236,7 +240,7 @@ class MoveRecords:
 
     def clear(self) -> None:
         """Drop all records."""
-        self.owner.changes()
+        self.owner.mark_dirty()
         self._chunks.clear()
         self._firsts.clear()
         self._keys_by_position.clear()
@@ -278,20 +282,20 @@ class MoveRecords:
         # This number is the key of a moved message, so it is no message's position here: the id is bogus.
         return position - _NOWHERE if self.is_moved(position) else position
 
-    def by_position(self, position: int, count: int) -> Iterator[KeyRange]:
+    def ranges_for_positions(self, position: int, count: int) -> Iterator[KeyRange]:
         """Translate a range of positions to `KeyRange`s, in position order."""
         if not self._records:
             yield KeyRange(position, position, count)
             return
         yield from _key_ranges((self.key_of(at), at) for at in range(position, position + count))
 
-    def by_key(self, key: int, count: int) -> Iterator[KeyRange]:
+    def ranges_for_keys(self, key: int, count: int) -> Iterator[KeyRange]:
         """Translate a range of order keys to `KeyRange`s, in key order."""
         if not self._records:
             yield KeyRange(key, key, count)
             return
         if count == 1:
-            yield KeyRange(key, self.position(key), 1)
+            yield KeyRange(key, self.message_id_of(key), 1)
             return
         positions: dict[int, int] = {}
         for number, places in self._locate_range(key, key + count):
@@ -312,14 +316,14 @@ class MoveRecords:
             end = key + 1
         return [*spans, (start, end)] if start != end else spans
 
-    def position(self, key: int) -> int:
+    def message_id_of(self, key: int) -> int:
         """Return the id of the message with this key, which is its position unless it is a copy."""
         number, at = self._find(key)
         return key if at < 0 else self._chunks[number].positions[at]
 
     def body_position(self, key: int) -> int:
         """Return the position of the body of the message with this key."""
-        position = self.position(key)
+        position = self.message_id_of(key)
         return position if position < COPY else self._chunks[self._find(key)[0]].copies[key]
 
     def keys_with_bodies(self, start: int, end: int) -> Iterator[int]:
@@ -335,7 +339,7 @@ class MoveRecords:
         return self._copied.between(start, end)
 
     def positions_between(self, start: int, end: int) -> Iterator[int]:
-        """Yield the positions of moved messages in [start, end), ascending; do not modify it while iterating."""
+        """Yield the positions of moved messages in [start, end), ascending. Do not modify the records meanwhile."""
         return self._keys_by_position.between(start, min(end, COPY))
 
     def is_moved(self, key: int) -> bool:
@@ -346,11 +350,11 @@ class MoveRecords:
         """Return all records in a canonical form, for comparing states."""
         return [chunk.row(at) for chunk in self._chunks for at in range(len(chunk.keys))]
 
-    def window(self, turn: int) -> list[Part]:
-        """Return one window of rows for the state digest; see `LongList`."""
+    def digest_rows(self, turn: int) -> list[Part]:
+        """Return the rows to hash in round `turn` of the state comparison between replicas."""
         return select_window(self._chunks, (len(each.keys) for each in self._chunks), _MoveChunk.row, turn)
 
-    def capture(self, capture: Capture) -> bytes:
+    def add_to_checkpoint(self, capture: Capture) -> bytes:
         """Add all records to a checkpoint, and return their page numbers."""
         return column_bytes(array(PAGE_NUMBERS, map(capture.include, self._chunks)))
 
@@ -358,13 +362,13 @@ class MoveRecords:
         """Fill this empty object from checkpoint pages."""
         for number in column_from_bytes(PAGE_NUMBERS, pages):
             chunk = _MoveChunk.decode(reader.read(number))
-            reader.adopt(chunk, number)
+            reader.record_source_page(chunk, number)
             self._chunks.append(chunk)
             self._firsts.append(chunk.keys[0])
             self._records += len(chunk.keys)
             self.dead_letters += len(chunk.keys) - chunk.numbers.count(0)
             for position in chunk.copies.values():
-                self._count_copies(position, 1)
+                self._adjust_copy_count(position, 1)
         self._keys_by_position = SortedPairs(
             pair for chunk in self._chunks for pair in zip(chunk.positions, chunk.keys, strict=True)
         )

@@ -20,7 +20,7 @@ def _encode_order(rows: dict[int, str]) -> bytes:
     return msgpack.encode(list(rows.items()))
 
 
-class Parked(Struct, array_like=True, forbid_unknown_fields=True):
+class ParkedRange(Struct, array_like=True, forbid_unknown_fields=True):
     """Consecutive messages that were parked for the same reason."""
 
     span: MessageRange
@@ -34,7 +34,7 @@ class ParkingPages(Stored, frozen=True):
     spans: bytes
 
 
-class Parking:
+class ParkedMessages:
     """Parked messages.
 
     They enter one main FIFO, and from its head move to their targets or to per-route lanes (D-5, D-11).
@@ -55,27 +55,27 @@ class Parking:
         return self.spans.messages
 
     @property
-    def has_unassigned(self) -> bool:
+    def has_main_fifo_messages(self) -> bool:
         """Return whether the main FIFO has messages."""
         return len(self._order) > 0
 
-    def __iter__(self) -> Iterator[Parked]:
-        yield from (Parked(self._span(end), reason) for end, reason in self.lanes or ())
-        yield from self.line()
+    def __iter__(self) -> Iterator[ParkedRange]:
+        yield from (ParkedRange(self._span(end), reason) for end, reason in self.lanes or ())
+        yield from self.main_fifo()
 
-    def line(self) -> Iterator[Parked]:
+    def main_fifo(self) -> Iterator[ParkedRange]:
         """Yield the ranges of the main FIFO, in order."""
-        return (Parked(self._span(end), reason) for end, reason in self._order.items())
+        return (ParkedRange(self._span(end), reason) for end, reason in self._order.items())
 
     def _span(self, end: int) -> MessageRange:
         span = self.spans.at(end - 1)
         assert span is not None
         return span
 
-    def first(self, route: LaneRoute | None = None) -> Parked | None:
+    def first(self, route: LaneRoute | None = None) -> ParkedRange | None:
         """Return the oldest parked range for `route`, or without a route the oldest one in the main FIFO."""
         found = self._order.first() if route is None else None if self.lanes is None else self.lanes.first(route)
-        return None if found is None else Parked(self._span(found[0]), found[1])
+        return None if found is None else ParkedRange(self._span(found[0]), found[1])
 
     def route_of(self, key: int) -> LaneRoute | None:
         """Return the route under which a message was set aside, or None if it is in no lane."""
@@ -83,12 +83,12 @@ class Parking:
             return None
         return self.lanes.route_of(span.end)
 
-    def add(self, parked: Parked) -> None:
+    def add(self, parked: ParkedRange) -> None:
         """Append a range to the main FIFO."""
         self.spans.add(parked.span)
         self._order.put(parked.span.end, parked.reason)
 
-    def set_aside(self, first: Parked, messages: int, route: LaneRoute, causes: Causes) -> None:
+    def move_to_lane(self, first: ParkedRange, messages: int, route: LaneRoute, causes: Causes) -> None:
         """Move leading messages of the main FIFO's first range to the lane of their route."""
         span = self.take(first.span.key, messages)
         self.spans.add(span)
@@ -108,7 +108,7 @@ class Parking:
 
     def take(self, key: int, messages: int) -> MessageRange:
         """Remove and return leading messages of the range that begins at `key`."""
-        self.owner.changes()
+        self.owner.mark_dirty()
         span = self._span(key + 1)
         if messages == span.count:
             self._remove(span.end)
@@ -135,17 +135,17 @@ class Parking:
         self._order.clear()
         self.lanes = None
 
-    def dump(self) -> list[Parked]:
+    def dump(self) -> list[ParkedRange]:
         """Return all rows in a canonical form, for comparing states."""
         return list(self)
 
-    def window(self, turn: int) -> list[Part]:
-        """Return one window of rows for the state digest; see `LongList`."""
-        return self.spans.window(turn) + self._order.window(turn)
+    def digest_rows(self, turn: int) -> list[Part]:
+        """Return the rows to hash in round `turn` of the state comparison between replicas."""
+        return self.spans.digest_rows(turn) + self._order.digest_rows(turn)
 
-    def capture(self, capture: Capture) -> ParkingPages:
+    def add_to_checkpoint(self, capture: Capture) -> ParkingPages:
         """Add all parked messages to a checkpoint, and return their page references."""
-        return ParkingPages(self._order.capture(capture), self.spans.capture(capture))
+        return ParkingPages(self._order.add_to_checkpoint(capture), self.spans.add_to_checkpoint(capture))
 
     def load_pages(self, saved: ParkingPages, lanes: LanesPages | None, reader: PageReader) -> None:
         """Fill this empty object from checkpoint pages."""

@@ -46,7 +46,7 @@ class MessageRange(Struct, array_like=True, forbid_unknown_fields=True, gc=False
     acquired_count: int = 0  # leases granted
     holder: bytes = b""
     deadline_ms: int = 0  # When the lease expires.
-    since_ms: int = 0  # When the lease was first granted (L-5). For ready messages, see `batch_max`.
+    since_ms: int = 0  # When the lease was first granted (L-5). For ready messages, see `max_redelivery_batch`.
     avoid_until_ms: int = 0
     first_failed_ms: int = 0
     last_failed_ms: int = 0
@@ -57,7 +57,7 @@ class MessageRange(Struct, array_like=True, forbid_unknown_fields=True, gc=False
         return self.key + self.count
 
     @property
-    def batch_max(self) -> int:
+    def max_redelivery_batch(self) -> int:
         """Return the largest batch in which these ready messages are redelivered (N-5), or 0 for no limit.
 
         It is stored in `since_ms`, because a ready message has no lease.
@@ -65,14 +65,14 @@ class MessageRange(Struct, array_like=True, forbid_unknown_fields=True, gc=False
         return self.since_ms
 
     def clear_lease(self, batch_max: int) -> None:
-        """Forget the times of the lease, and set `batch_max`."""
+        """Clear the lease's start time and deadline, and set `max_redelivery_batch`."""
         self.deadline_ms, self.since_ms = 0, batch_max
 
     def is_withheld_from(self, consumer: bytes, now_ms: int) -> bool:
         """Return whether the consumer nacked these messages and must not get them yet (N-6)."""
         return self.avoid_until_ms > now_ms and self.holder == consumer
 
-    def drop(self, count: int) -> None:
+    def drop_first(self, count: int) -> None:
         """Remove the first `count` messages from this range."""
         self.key += count
         self.count -= count
@@ -158,7 +158,7 @@ class RangeChunk(Paged):
             del self.keys[at], self.counts[at], self.rows[row]
         return end < last
 
-    def cut(self, at: int) -> Self:
+    def split_off(self, at: int) -> Self:
         """Keep the ranges before `at` and return the others."""
         rest = type(self)()
         rest.keys, self.keys = self.keys[at:], self.keys[:at]
@@ -222,11 +222,11 @@ class RangeSet:
     # --- mutations ---
     def add(self, span: MessageRange) -> None:
         """Add a range that overlaps none."""
-        self.owner.changes()
+        self.owner.mark_dirty()
         self.messages += span.count
         number, at = self._find_insert_position(span.key)
         chunk = self._chunks[number]
-        chunk.changes()
+        chunk.mark_dirty()
         chunk.insert(at, span)
         if at == 0:
             self._firsts[number] = span.key
@@ -251,8 +251,8 @@ class RangeSet:
 
     def _split_chunk(self, number: int) -> None:
         chunk = self._chunks[number]
-        chunk.changes()
-        rest = chunk.cut(len(chunk.keys) // 2)
+        chunk.mark_dirty()
+        rest = chunk.split_off(len(chunk.keys) // 2)
         self._open_chunk(number + 1, rest.keys[0], rest)
 
     def _open_chunk(self, number: int, first: int, chunk: RangeChunk) -> None:
@@ -263,10 +263,10 @@ class RangeSet:
 
     def remove(self, part: MessageRange) -> bool:
         """Remove messages of one stored range. Return whether messages after them are left in that range."""
-        self.owner.changes()
+        self.owner.mark_dirty()
         number, at = self._find(part.key)
         chunk = self._chunks[number]
-        chunk.changes()
+        chunk.mark_dirty()
         is_left = chunk.remove(at, part.key, part.key + part.count)
         self.messages -= part.count
         if not chunk.keys:
@@ -279,15 +279,15 @@ class RangeSet:
 
     def replace(self, span: MessageRange) -> None:
         """Update the delivery history of the stored range that has the key and count of `span`."""
-        self.owner.changes()
+        self.owner.mark_dirty()
         number, at = self._find(span.key)
         chunk = self._chunks[number]
-        chunk.changes()
+        chunk.mark_dirty()
         chunk.replace(at, span)
 
     def clear(self) -> None:
         """Remove everything."""
-        self.owner.changes()
+        self.owner.mark_dirty()
         self._firsts = self._chunks = NO_CHUNKS
         self.messages = 0
 
@@ -302,7 +302,7 @@ class RangeSet:
             return None
         return chunk.span(at)
 
-    def part(self, start: int, end: int) -> tuple[int, MessageRange | None]:
+    def range_or_gap_at(self, start: int, end: int) -> tuple[int, MessageRange | None]:
         """Return (stop, range) for the stored range at `start`, clipped to [start, end).
 
         If `start` is in a gap, return (the end of the gap, None).
@@ -371,11 +371,11 @@ class RangeSet:
         """Return all rows in a canonical form, for comparing states."""
         return list(self)
 
-    def window(self, turn: int) -> list[Part]:
-        """Return one window of rows for the state digest; see `LongList`."""
+    def digest_rows(self, turn: int) -> list[Part]:
+        """Return the rows to hash in round `turn` of the state comparison between replicas."""
         return select_window(self._chunks, (len(each.keys) for each in self._chunks), self._chunk_type.span, turn)
 
-    def capture(self, capture: Capture) -> bytes:
+    def add_to_checkpoint(self, capture: Capture) -> bytes:
         """Add all ranges to a checkpoint, and return their page numbers."""
         return column_bytes(array(PAGE_NUMBERS, map(capture.include, self._chunks)))
 
@@ -383,6 +383,6 @@ class RangeSet:
         """Fill this empty object from checkpoint pages."""
         for number in column_from_bytes(PAGE_NUMBERS, pages):
             chunk = self._chunk_type.decode(reader.read(number))
-            reader.adopt(chunk, number)
+            reader.record_source_page(chunk, number)
             self._open_chunk(len(self._chunks), chunk.keys[0], chunk)
             self.messages += sum(chunk.counts)

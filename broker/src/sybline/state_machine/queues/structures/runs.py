@@ -58,7 +58,7 @@ class _RunChunk(Paged):
         codes = (KEYS, NUMBERS, NUMBERS, NUMBERS)
         return cls(*map(column_from_bytes, codes, parts))
 
-    def cut_out(self, at: int, key: int, count: int) -> None:
+    def remove_from_run(self, at: int, key: int, count: int) -> None:
         """Remove messages from the run at `at`. If some are left before and after them, the run becomes two."""
         first, end = self.keys[at], self.keys[at] + self.counts[at]
         if first < key:
@@ -74,14 +74,14 @@ class _RunChunk(Paged):
         else:
             del self.keys[at], self.counts[at], self.sizes[at], self.entered[at]
 
-    def cut(self, at: int) -> "_RunChunk":
+    def split_off(self, at: int) -> "_RunChunk":
         """Keep the runs before `at` and return the others."""
         rest = _RunChunk(self.keys[at:], self.counts[at:], self.sizes[at:], self.entered[at:])
         for column in (self.keys, self.counts, self.sizes, self.entered):
             del column[at:]
         return rest
 
-    def trim(self) -> None:
+    def shrink_to_fit(self) -> None:
         """Free the memory that growing arrays allocate in advance, because most chunks never change again."""
         self.keys = self.keys[:]
         self.counts = self.counts[:]
@@ -104,25 +104,27 @@ class Runs:
 
     def append(self, key: int, count: int, size_bytes: int, entered_s: int) -> None:
         """Add messages at the end. `key` is above all keys so far."""
-        self.owner.changes()
+        self.owner.mark_dirty()
         self.messages += count
         chunks = self._chunks
         if chunks:
             chunk = chunks[-1]
-            if chunk.keys[-1] + chunk.counts[-1] == key and self._extend(chunk, key, count, size_bytes, entered_s):
+            if chunk.keys[-1] + chunk.counts[-1] == key and self._try_extend_last_run(
+                chunk, key, count, size_bytes, entered_s
+            ):
                 return
             if len(chunk.keys) < CHUNK_RUNS:
-                chunk.changes()
+                chunk.mark_dirty()
                 chunk.keys.append(key)
                 chunk.counts.append(count)
                 chunk.sizes.append(size_bytes)
                 chunk.entered.append(entered_s)
                 return
-            chunk.trim()
+            chunk.shrink_to_fit()
         sizes, entered = array(NUMBERS, (size_bytes,)), array(NUMBERS, (entered_s,))
         chunks.append(_RunChunk(array(KEYS, (key,)), array(NUMBERS, (count,)), sizes, entered))
 
-    def _extend(self, chunk: _RunChunk, key: int, count: int, size_bytes: int, entered_s: int) -> bool:
+    def _try_extend_last_run(self, chunk: _RunChunk, key: int, count: int, size_bytes: int, entered_s: int) -> bool:
         """Extend the last run if the new messages are contiguous and alike. A run never crosses log entries."""
         last = chunk.counts[-1]
         if (
@@ -132,16 +134,16 @@ class Runs:
             or last + count > _COUNT_MAX
         ):
             return False
-        chunk.changes()
+        chunk.mark_dirty()
         chunk.counts[-1] = last + count
         return True
 
-    def drop(self, whole_runs: int, messages: int) -> None:
+    def drop_head(self, whole_runs: int, messages: int) -> None:
         """Remove `whole_runs` runs at the head, then `messages` of the run that follows them.
 
         The caller has taken both numbers from `iterate()`. At least one message of the run that follows stays.
         """
-        self.owner.changes()
+        self.owner.mark_dirty()
         gone = messages
         if whole_runs:
             gone -= self._taken
@@ -160,20 +162,20 @@ class Runs:
 
     def remove(self, key: int, count: int) -> None:
         """Remove messages of one run, wherever it is."""
-        self.owner.changes()
+        self.owner.mark_dirty()
         number = bisect_right(self._chunks, key, key=lambda chunk: chunk.keys[0]) - 1
         chunk = self._chunks[number]
         head = self._head if number == 0 else 0
         at = bisect_right(chunk.keys, key, lo=head) - 1
-        chunk.changes()
+        chunk.mark_dirty()
         if number == 0 and at == head:
             chunk.keys[at] += self._taken
             chunk.counts[at] -= self._taken
             self._taken = 0
-        chunk.cut_out(at, key, count)
+        chunk.remove_from_run(at, key, count)
         self.messages -= count
         if len(chunk.keys) > 2 * CHUNK_RUNS:
-            self._chunks.insert(number + 1, chunk.cut((head + len(chunk.keys)) // 2))
+            self._chunks.insert(number + 1, chunk.split_off((head + len(chunk.keys)) // 2))
         if len(chunk.keys) == head:
             del self._chunks[number]
             if number == 0:
@@ -181,7 +183,7 @@ class Runs:
 
     def clear(self) -> None:
         """Remove everything."""
-        self.owner.changes()
+        self.owner.mark_dirty()
         self._chunks.clear()
         self._head = self._taken = 0
         self.messages = 0
@@ -255,15 +257,15 @@ class Runs:
         """Return the runs as values to compare, in the form that all releases use."""
         return [(run.key, run.count, run.size_bytes, run.entered_s) for run in self.iterate()]
 
-    def window(self, turn: int) -> list[Part]:
-        """Return one window of rows for the state digest; see `LongList`."""
+    def digest_rows(self, turn: int) -> list[Part]:
+        """Return the rows to hash in round `turn` of the state comparison between replicas."""
         return select_window(self._chunks, (len(each.keys) for each in self._chunks), self._row, turn, gone=self._head)
 
     def _row(self, chunk: _RunChunk, at: int) -> tuple[int, int, int, int]:
         taken = self._taken if at == self._head and chunk is self._chunks[0] else 0
         return chunk.keys[at] + taken, chunk.counts[at] - taken, chunk.sizes[at], chunk.entered[at]
 
-    def capture(self, capture: Capture) -> RunsPages:
+    def add_to_checkpoint(self, capture: Capture) -> RunsPages:
         """Add all runs to a checkpoint, and return their page references."""
         numbers = array(PAGE_NUMBERS, map(capture.include, self._chunks))
         return RunsPages(column_bytes(numbers), self._head, self._taken)
@@ -272,7 +274,7 @@ class Runs:
         """Fill this empty object from checkpoint pages."""
         for number in column_from_bytes(PAGE_NUMBERS, saved.pages):
             chunk = _RunChunk.decode(reader.read(number))
-            reader.adopt(chunk, number)
+            reader.record_source_page(chunk, number)
             self._chunks.append(chunk)
             self.messages += sum(chunk.counts)
         self._head, self._taken = saved.head, saved.taken

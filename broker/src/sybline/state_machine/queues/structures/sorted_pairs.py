@@ -38,7 +38,7 @@ class SortedPairs:
         if not self._firsts:
             self._insert_chunk(0, array(KEYS, (number,)), array(KEYS, (value,)))
             return
-        at = self._chunk(number)
+        at = self._chunk_index(number)
         numbers, values = self._numbers[at], self._values[at]
         place = bisect_right(numbers, number)
         numbers.insert(place, number)
@@ -82,7 +82,7 @@ class SortedPairs:
         """Yield the numbers in [start, end), ascending; do not modify it while iterating."""
         if not self._firsts:
             return
-        at = self._chunk(start)
+        at = self._chunk_index(start)
         skip = bisect_left(self._numbers[at], start)
         while at < len(self._numbers):
             for number in self._numbers[at][skip:]:
@@ -91,5 +91,5 @@ class SortedPairs:
                 yield number
             at, skip = at + 1, 0
 
-    def _chunk(self, number: int) -> int:
+    def _chunk_index(self, number: int) -> int:
         return (bisect_right(self._firsts, number) or 1) - 1

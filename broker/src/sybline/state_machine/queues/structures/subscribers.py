@@ -32,7 +32,7 @@ class SubscribersPage(Stored, frozen=True):
 
 
 class Subscribers:
-    """The subscriptions of one queue, the oldest first. Call `Queue.changes` before modifying them."""
+    """The subscriptions of one queue, the oldest first. Call `Queue.mark_dirty` before modifying them."""
 
     __slots__ = ("_ending", "by_consumer", "connection", "declared_by", "idle_until_ms", "line")
 
@@ -65,7 +65,7 @@ class Subscribers:
         del self.line[self.by_consumer.pop(consumer).identity]
         self._ending.pop(consumer, None)
 
-    def ended(self, now_ms: int) -> list[bytes]:
+    def expired_consumers(self, now_ms: int) -> list[bytes]:
         """Return the consumers whose subscriptions were not taken over in time, sorted."""
         return sorted(consumer for consumer, ends_ms in self._ending.items() if ends_ms <= now_ms)
 

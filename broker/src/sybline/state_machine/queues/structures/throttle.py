@@ -28,7 +28,7 @@ class Throttle(Stored, frozen=True):
         """Return how many deliveries the rate limit allows now."""
         return (rate.burst * rate.period_ms - self._spent_at(rate, now_ms)) // rate.period_ms
 
-    def allowance(self, options: QueueFeatures, unacked: int, now_ms: int) -> int:
+    def allowed_deliveries(self, options: QueueFeatures, unacked: int, now_ms: int) -> int:
         """Return how many more messages may be delivered now."""
         if options.paused:
             return 0
@@ -44,11 +44,11 @@ class Throttle(Stored, frozen=True):
         linger_ms = min(_BATCH_MS_MAX, rate.burst * rate.period_ms // (rate.limit * _BATCHES_PER_BURST))
         return self.at_ms + max(linger_ms, -(-missing // rate.limit))
 
-    def spend(self, rate: Rate, messages: int, now_ms: int) -> "Throttle":
+    def spend_tokens(self, rate: Rate, messages: int, now_ms: int) -> "Throttle":
         """Return the throttle after these deliveries."""
         return Throttle(self._spent_at(rate, now_ms) + messages * rate.period_ms, now_ms, self.paused_at_ms)
 
-    def change(self, before: QueueFeatures, after: QueueFeatures, now_ms: int) -> "Throttle":
+    def after_option_change(self, before: QueueFeatures, after: QueueFeatures, now_ms: int) -> "Throttle":
         """Return the throttle after an option change. Spent tokens stay spent, so there is no second burst."""
         spent, old, new = 0, before.rate, after.rate
         if old is not None and new is not None:

@@ -1,6 +1,6 @@
 """Round-robin scheduling of the groups of a queue with `group_max_unacked` (F-17, ADR-0041).
 
-A group is in a line while it has a free slot and a blocked message. The lines have only the numbers of groups. Their
+A group waits in a FIFO while it is below that limit and has a blocked message. The FIFOs hold only group numbers. The
 messages stay in the list `blocked` until they are leased.
 """
 
@@ -17,20 +17,20 @@ from sybline.util.binary import KEYS
 _PRIORITIES: Final = limits.QUEUE_PRIORITY_MAX + 1  # A ticket, modulo this, is the priority of its line.
 
 
-class Sweep(Stored, frozen=True):
+class GroupLimitProgress(Stored, frozen=True):
     """The progress of applying a changed group limit to the existing groups."""
 
     key: int
     due_ms: int
 
 
-class TurnsPages(Stored, frozen=True):
+class RoundRobinPages(Stored, frozen=True):
     """`GroupRoundRobin` as it is stored."""
 
     issued: int
     lines: list[tuple[int, bytes]]
     ungrouped: list[tuple[int, int]]
-    sweep: Sweep | None
+    sweep: GroupLimitProgress | None
 
 
 class GroupRoundRobin:
@@ -44,14 +44,14 @@ class GroupRoundRobin:
         self.limit = limit  # The slots of each group. It is 0 while a sweep empties the lines.
         self.lines: dict[int, KeyTable] = {}  # By priority. A row has a ticket as its key, and a group.
         self.ungrouped: dict[int, int] = {}  # By priority, the ticket that the messages without a group share.
-        self.sweep: Sweep | None = None
+        self.sweep: GroupLimitProgress | None = None
         self._issued = 0
         # The blocked messages for which their groups have a free slot. During a sweep it depends on when the member
         # has restarted, so no command may read it.
         self.deliverable = 0
 
     def _issue_ticket(self, priority: int) -> int:
-        self._owner.changes()
+        self._owner.mark_dirty()
         self._issued += 1
         return self._issued * _PRIORITIES + priority
 
@@ -62,7 +62,7 @@ class GroupRoundRobin:
         if not group.ticket:
             group.ticket = self._issue_ticket(priority)
             self._fifo_for(priority).append(group.ticket, 1, number)
-        self._count(group)
+        self._update_deliverable_count(group)
 
     def schedule_new_groups(self, groups: dict[int, MessageGroup], priority: int) -> None:
         """Like `schedule_group`, for many unscheduled groups that have one message each."""
@@ -79,7 +79,7 @@ class GroupRoundRobin:
             self.lines[priority] = KeyTable(self._owner, KEYS)
         return self.lines[priority]
 
-    def _count(self, group: MessageGroup) -> None:
+    def _update_deliverable_count(self, group: MessageGroup) -> None:
         deliverable = max(0, min(group.blocked, (self.limit or 1) - group.slots))
         self.deliverable += deliverable - group.deliverable
         group.deliverable = deliverable
@@ -105,16 +105,16 @@ class GroupRoundRobin:
 
     def clear(self) -> None:
         """Empty the round-robin FIFOs, because no message is blocked any more."""
-        self._owner.changes()
+        self._owner.mark_dirty()
         self.lines, self.deliverable = {}, 0
 
     # --- checkpoints ---
-    def capture(self, capture: Capture) -> TurnsPages:
+    def add_to_checkpoint(self, capture: Capture) -> RoundRobinPages:
         """Add the round-robin FIFOs to a checkpoint, and return their page references."""
-        lines = [(priority, line.capture(capture)) for priority, line in self.lines.items()]
-        return TurnsPages(self._issued, lines, list(self.ungrouped.items()), self.sweep)
+        lines = [(priority, line.add_to_checkpoint(capture)) for priority, line in self.lines.items()]
+        return RoundRobinPages(self._issued, lines, list(self.ungrouped.items()), self.sweep)
 
-    def load_pages(self, saved: TurnsPages, reader: PageReader, groups: Groups) -> None:
+    def load_pages(self, saved: RoundRobinPages, reader: PageReader, groups: Groups) -> None:
         """Load the FIFOs from checkpoint pages, and restore each group's position in them."""
         self._issued, self.ungrouped, self.sweep = saved.issued, dict(saved.ungrouped), saved.sweep
         for priority, pages in saved.lines:
@@ -124,7 +124,7 @@ class GroupRoundRobin:
                 for ticket, number in zip(tickets, numbers, strict=True):
                     group = groups[number]
                     group.ticket = ticket
-                    self._count(group)
+                    self._update_deliverable_count(group)
 
     def dump(self, expand: Expand) -> tuple[object, ...]:
         """Return the contents in a canonical form, for comparing states."""
