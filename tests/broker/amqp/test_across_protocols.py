@@ -80,7 +80,7 @@ async def test_header_invalid_as_an_amqp_property_is_delivered_in_the_headers_ta
     assert (await channel.call("basic.get", queue="q")).properties == {"headers": headers}
 
 
-async def test_rest_and_amqp_exchange_messages_with_headers(amqp: Amqp) -> None:
+async def test_headers_survive_a_round_trip_between_amqp_and_rest(amqp: Amqp) -> None:
     channel = await with_queue(amqp)
     channel.publish("q", b"to REST", headers=TABLE, **PROPERTIES)
     await settle(channel)

@@ -111,7 +111,7 @@ async def test_connection_listing_counts_all_channels_but_lists_only_the_first_1
     assert found == [(101, 100, 100)] * 6
 
 
-async def test_rates_are_summed_over_members_and_fall_to_zero(amqp: Amqp, cluster: Cluster) -> None:
+async def test_exchange_rates_are_summed_over_members_and_fall_to_zero_when_idle(amqp: Amqp, cluster: Cluster) -> None:
     await publish(await amqp.channel(), *["order"] * 7, "typo")
     await cluster.call(
         "Messaging.PublishMessage", messaging_pb2.PublishMessageRequest(exchange="events", routing_key="order")

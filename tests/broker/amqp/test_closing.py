@@ -178,7 +178,7 @@ async def test_connection_that_closes_under_load_leaks_nothing(
     await until(lambda: counts(member)[1] == 0 and counts(member)[0] >= 2)
 
 
-async def test_a_session_that_opens_after_its_client_has_gone_is_closed(member: Amqp) -> None:
+async def test_session_committed_after_its_client_disconnected_is_closed(member: Amqp) -> None:
     log, client = member.api.log, await member.dial()
     log.released.clear()
     logging_in = asyncio.create_task(client.log_in())
@@ -233,7 +233,7 @@ async def test_connection_session_stays_alive_while_its_member_renews_it(member:
     assert (ending(await channel.receive()), counts(member)) == (("connection", 320), None)
 
 
-async def test_a_close_that_was_not_applied_is_retried(member: Amqp) -> None:
+async def test_close_session_command_is_retried_after_overload(member: Amqp) -> None:
     channel = await with_queue(member, exclusive=True)
     member.api.log.error = Overloaded("pending proposals")
     await channel.client.drop()
@@ -255,7 +255,7 @@ async def test_member_without_a_leader_closes_connections_after_a_grace_period(
     assert (ending(close), "no leader" in close["reply_text"]) == (("connection", 320), True)
 
 
-async def test_a_consumer_without_a_leader_gets_a_close_and_no_cancel(member: Amqp) -> None:
+async def test_leader_loss_closes_a_consumers_connection_without_basic_cancel(member: Amqp) -> None:
     channel = await holding(member)
     member.api.log.has_leader = False
     renew(member)
@@ -271,7 +271,7 @@ async def test_a_method_that_finds_no_leader_closes_the_connection(member: Amqp,
     assert ending(await channel.ask(method, queue="q")) == ("connection", 320)
 
 
-async def test_a_login_is_rejected_while_members_are_too_old(member: Amqp) -> None:
+async def test_login_is_rejected_while_a_member_runs_too_old_a_release(member: Amqp) -> None:
     member.api.log.error = MembersTooOld("member 3 runs an earlier release")
     close = await (await member.dial()).log_in()
     assert (ending(close), "member 3 runs an earlier release" in close["reply_text"]) == (("connection", 320), True)

@@ -129,7 +129,7 @@ async def test_unused_shared_prefetch_goes_to_the_other_consumers(member: Amqp) 
     assert (await channel.receive())["consumer_tag"] == "b"
 
 
-async def test_a_deleted_queue_frees_its_part_of_a_shared_prefetch(member: Amqp) -> None:
+async def test_deleting_a_queue_frees_its_slots_of_a_shared_prefetch(member: Amqp) -> None:
     channel = await sharing(member, "ab", 1)
     assert (await channel.receive())["consumer_tag"] == "a"
     member.api.log.apply(DeleteQueue(member.api.admin, "a"))
@@ -276,7 +276,7 @@ async def test_basic_get_on_many_channels_respects_socket_backpressure(member: A
     assert sorted([(await each.receive()).body for each in channels]) == list(THREE)
 
 
-async def test_read_only_operations_write_no_log_entries(member: Amqp) -> None:
+async def test_redeclaring_and_reading_an_empty_queue_write_no_log_entries(member: Amqp) -> None:
     async def start(channel: Channel) -> None:
         await channel.call("exchange.declare", exchange="x", exchange_type="topic")
         await channel.call("queue.declare", queue="q", arguments={"x-message-ttl": 1000})
@@ -294,7 +294,7 @@ async def test_read_only_operations_write_no_log_entries(member: Amqp) -> None:
     assert writes(member) == before
 
 
-async def test_a_get_sees_what_was_committed_at_another_member(member: Amqp) -> None:
+async def test_basic_get_finds_a_queue_just_declared_at_another_member(member: Amqp) -> None:
     channel = await member.channel()
     member.api.log.commit_elsewhere(DeclareQueue(member.api.admin, "q", "q", 10, 0, dead_letter=False))
     assert (await channel.call("basic.get", queue="q")).name == "basic.getempty"

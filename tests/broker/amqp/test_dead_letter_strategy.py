@@ -13,7 +13,7 @@ TARGET = {"x-dead-letter-exchange": "missing"}
 @pytest.mark.parametrize(
     ("strategy", "is_parked"), [({}, False), ({STRATEGY: "at-most-once"}, False), ({STRATEGY: "at-least-once"}, True)]
 )
-async def test_only_strategy_at_least_once_parks_unroutable_dead_letters(
+async def test_only_strategy_at_least_once_retains_unroutable_dead_letters(
     amqp: Amqp, strategy: dict[str, str], is_parked: bool
 ) -> None:
     channel = await amqp.channel()
@@ -42,7 +42,7 @@ async def test_redeclaration_must_use_the_same_dead_letter_strategy(amqp: Amqp) 
     assert STRATEGY in reply["reply_text"]
 
 
-async def test_declaration_matches_an_existing_queue_that_parks_dead_letters(amqp: Amqp) -> None:
+async def test_declaration_without_a_strategy_matches_an_existing_at_least_once_queue(amqp: Amqp) -> None:
     features = QueueFeatures(dead_letter_exchange="missing")
     amqp.api.log.apply(DeclareQueue(amqp.api.admin, "q", "q", 100, -1, False, features=features))
     await (await amqp.channel()).call("queue.declare", queue="q", arguments=TARGET)

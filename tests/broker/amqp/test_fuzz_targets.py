@@ -19,7 +19,7 @@ def test_connection_fuzz_seeds_pass_and_cover_delivery() -> None:
         assert any(text in each for each in received), text
 
 
-def test_a_connection_that_is_closed_without_a_leader_releases_its_session_and_messages_later() -> None:
+def test_connection_fuzz_target_passes_when_the_leader_is_lost_during_consuming() -> None:
     consuming = [LOGIN, send("queue.declare", queue="q"), *publish(), send("basic.consume", queue="q"), FLUSH]
     (received,) = connection_target.check(SEPARATOR.join([*consuming, LEADER, WAIT + b"\x14"]))
     assert b"body" in received

@@ -176,7 +176,7 @@ async def test_exchange_matched_by_one_cc_key_routes_by_all_keys(amqp):
     assert [name for name in "abc" if await drain(channel, name)] == [*"abc"]
 
 
-async def test_the_alternate_exchange_gets_a_message_only_if_no_key_matches(amqp):
+async def test_alternate_exchange_is_not_used_if_a_cc_key_matches(amqp):
     channel = await bound_by_name(amqp)
     await channel.call("exchange.declare", exchange="x", arguments={"alternate-exchange": "amq.direct"})
     await channel.call("queue.bind", queue="b", exchange="x", routing_key="b")
@@ -220,7 +220,7 @@ async def test_cc_route_lookup_is_cached(amqp, monkeypatch):
     assert len(await drain(channel, "q")) == 20
 
 
-async def test_cc_needs_the_permission_on_each_key(amqp):
+async def test_bcc_routing_key_needs_its_own_publish_permission(amqp):
     admin = await confirming(amqp, "own", "foreign")
     async with amqp.api.client() as client:
         await call(client, "", "PutRole", name="own", rights=[{"action": "SubmitBatchedMessages", "allow": ["own"]}])

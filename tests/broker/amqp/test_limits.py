@@ -144,7 +144,9 @@ async def test_reading_pauses_when_too_many_requests_wait_for_a_slow_commit(amqp
 
 
 @pytest.mark.parametrize("size", [10 * KIB, 500 * KIB])
-async def test_stalled_consumer_uses_little_memory_and_blocks_no_other(amqp: Amqp, size: int) -> None:
+async def test_stalled_consumer_has_a_bounded_write_buffer_and_does_not_block_other_clients(
+    amqp: Amqp, size: int
+) -> None:
     count = 6 * MIB // size
     other, stuck = await fill(amqp, count, size), await amqp.channel()
     served = stop_reading(amqp, stuck)
@@ -183,7 +185,7 @@ async def test_a_close_does_not_wait_for_a_client_that_reads_nothing(
 
 
 # --- large messages ---
-async def test_a_message_above_the_limit_is_rejected_before_its_body(amqp: Amqp) -> None:
+async def test_oversized_message_is_rejected_without_buffering_its_body(amqp: Amqp) -> None:
     channel = await amqp.channel()
     begin_message(channel, 2**64 - 1, sent=MIB)
     close = await channel.receive()

@@ -135,7 +135,9 @@ async def test_idle_exclusive_consumer_of_a_dead_member_is_removed_with_its_conn
 
 
 @pytest.mark.parametrize(("at", "is_released"), [(1, True), (2, False)])
-async def test_a_restarted_member_releases_only_its_own_earlier_locks(member: Amqp, at: int, is_released: bool) -> None:
+async def test_restarted_member_releases_only_exclusive_locks_of_its_previous_process(
+    member: Amqp, at: int, is_released: bool
+) -> None:
     connect_at(member, at)
     member.api.log.apply(OWN_QUEUE)
     await dead_members.release_locks_of_previous_processes(member.context)

@@ -78,7 +78,7 @@ async def test_bad_handshake_closes_the_connection_without_a_leak(
     assert {each["log_level"] for each in amqp.logs} <= {"debug"}
 
 
-async def test_the_deepest_allowed_table_is_accepted(amqp: Amqp) -> None:
+async def test_field_table_at_the_nesting_limit_is_accepted(amqp: Amqp) -> None:
     client = await greeted(amqp)
     client.write(start_ok(nested(limits.AMQP_TABLE_DEPTH_MAX)))
     assert (await client.control.receive()).name == "connection.tune"

@@ -65,7 +65,7 @@ async def test_publishes_during_a_commit_are_batched_into_the_next_commit_in_ord
     assert await drain(first) == [b"%d" % number for number in range(7)]
 
 
-async def test_more_messages_than_fit_a_frame_are_all_confirmed(member: Amqp) -> None:
+async def test_publishes_exceeding_one_batch_are_all_confirmed(member: Amqp) -> None:
     channel, count = await confirming(member, arguments={"x-max-priority": 3}), limits.MARKED_ROWS_MAX + 5
     member.api.log.released.clear()
     for number in range(count):
@@ -90,7 +90,7 @@ async def test_publish_with_unknown_outcome_closes_the_connection_without_a_nack
 
 
 @SIZES
-async def test_a_frame_that_was_not_applied_is_retried_ahead_of_later_messages(member: Amqp, size: int) -> None:
+async def test_publish_batch_rejected_by_overload_is_retried_ahead_of_later_messages(member: Amqp, size: int) -> None:
     channel = await confirming(member)
     member.api.log.error = Overloaded("pending proposals")
     channel.publish("q", bytes(size))
@@ -137,7 +137,7 @@ async def test_client_without_the_blocked_capability_gets_no_notification(member
     assert (counts(member), list(channel.client.control.inbox)) == ((1, 0), [])
 
 
-async def test_each_message_of_a_partly_rejected_frame_gets_its_own_outcome(member: Amqp) -> None:
+async def test_each_message_of_a_partly_rejected_batch_gets_its_own_ack_or_nack(member: Amqp) -> None:
     create_small_queue(member)
     channel = await confirming(member)
     await fill(channel, "one", arguments={"x-max-length": 1, "x-overflow": "reject-publish"})
@@ -217,7 +217,7 @@ async def test_invalid_routing_keys_are_treated_as_unroutable(member: Amqp, exch
     assert (member.server.count().unroutable, member.api.log.machine.internal_errors) == (len(keys), 0)
 
 
-async def test_batch_is_split_before_it_exceeds_the_routing_budget(
+async def test_publishes_that_together_exceed_the_routing_step_limit_are_all_confirmed(
     member: Amqp, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "FRAME_ROUTE_STEPS_MAX", 50)
@@ -229,7 +229,7 @@ async def test_batch_is_split_before_it_exceeds_the_routing_budget(
     assert counts(member) == (len(keys), 0)
 
 
-async def test_a_method_sees_earlier_publishes_and_blocks_only_its_own_channel(member: Amqp) -> None:
+async def test_queue_declare_waits_for_earlier_publishes_and_blocks_only_its_own_channel(member: Amqp) -> None:
     channel = await with_queue(member)
     member.api.log.released.clear()
     channel.publish("q", b"1")

@@ -63,7 +63,7 @@ async def test_denied_publish_closes_the_channel_before_a_later_basic_qos_is_ans
     assert ending(await channel.ask("basic.qos")) == ("channel", 403)
 
 
-async def test_a_publish_to_an_internal_exchange_fails_before_its_commit(member: Amqp) -> None:
+async def test_transactional_publish_to_an_internal_exchange_fails_without_tx_commit(member: Amqp) -> None:
     channel = await member.channel()
     await channel.call("exchange.declare", exchange="hidden", internal=True)
     await channel.call("tx.select")
@@ -130,7 +130,7 @@ async def test_a_delay_that_is_not_a_number_is_an_ordinary_header(member: Amqp) 
     assert (await channel.call("basic.get", queue="q")).properties["headers"] == {"x-delay": "PT5S"}
 
 
-async def test_redeclaration_may_differ_in_arguments_without_effect(member: Amqp) -> None:
+async def test_redeclaration_ignores_consumer_arguments_and_the_durability_of_exclusive_queues(member: Amqp) -> None:
     channel = await with_queue(member, arguments={"x-consumer-timeout": 60_000})
     for arguments in ({"x-consumer-timeout": 120_000}, {}, {"x-priority": 5}):
         await channel.call("queue.declare", queue="q", arguments=arguments)

@@ -22,7 +22,7 @@ async def forwarding(member: Amqp, **declared: object) -> Channel:
     return channel
 
 
-async def test_a_commit_stores_the_messages_then_the_acks_and_only_then_replies(member: Amqp) -> None:
+async def test_tx_commit_stores_publishes_then_acks_and_only_then_replies(member: Amqp) -> None:
     channel = await forwarding(member)
     assert (counts(member), counts(member, "out")) == ((0, 1), (0, 0))
     member.api.log.released.clear()
@@ -35,7 +35,7 @@ async def test_a_commit_stores_the_messages_then_the_acks_and_only_then_replies(
     assert await drain(channel, "out") == [b"1", b"2"]
 
 
-async def test_a_rollback_drops_the_messages_and_leaves_the_acked_one_unacked(member: Amqp) -> None:
+async def test_tx_rollback_discards_publishes_and_acks(member: Amqp) -> None:
     channel = await forwarding(member)
     await channel.call("tx.rollback")
     await channel.call("tx.commit")

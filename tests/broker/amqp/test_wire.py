@@ -57,7 +57,7 @@ async def test_a_message_of_several_frames_arrives_whole(amqp: Amqp) -> None:
 
 
 @pytest.mark.parametrize("greeting", [b"AMQP\0\1\0\0", b"AMQP\1\1\x08\0", b"GET / HTTP/1.1\r\n\r\n", b"\x16\3\1" * 99])
-async def test_wrong_protocol_header_gets_the_supported_header_and_a_close(amqp: Amqp, greeting: bytes) -> None:
+async def test_wrong_protocol_header_gets_the_supported_header_and_a_disconnect(amqp: Amqp, greeting: bytes) -> None:
     client = await amqp.dial()
     client.write(greeting)
     assert await asyncio.wait_for(client.reader.read(), HANG_S) == PROTOCOL_HEADER

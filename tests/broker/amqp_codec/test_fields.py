@@ -64,7 +64,7 @@ def test_value_extending_past_the_end_of_its_table_is_malformed() -> None:
         decode_table(b"\1aF" + with_length_prefix(b"\1bS\0\0\0\3", 4) + b"\1cV")
 
 
-def test_an_unknown_type_is_reported() -> None:
+def test_unknown_field_type_is_malformed() -> None:
     with pytest.raises(MalformedData, match="unknown field type 0x5a"):
         decode_table(b"\1aZ")
 

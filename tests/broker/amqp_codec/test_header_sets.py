@@ -98,7 +98,7 @@ def test_numbers_that_json_cannot_represent_become_strings() -> None:
     assert from_table(b"\1aA" + len(values).to_bytes(4) + values) == {"a": '["NaN", "Infinity", "-Infinity"]'}
 
 
-def test_invalid_utf8_is_translated() -> None:
+def test_invalid_utf8_in_amqp_properties_becomes_bytes_or_escape_sequences() -> None:
     assert from_amqp(join_properties({"app-id": b"\xff"})) == {"app-id": b"\xff"}
     assert from_table(encode_table({"\udcff": [b"\xff"]})) == {"\\udcff": '["\\\\xff"]'}
 

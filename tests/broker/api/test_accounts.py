@@ -70,7 +70,7 @@ async def test_a_denial_names_the_queue_whether_or_not_it_exists(api: Api, clien
                 await call(ann, "", "Bind", exchange="amq.topic", routing_key="k", queue=name)
 
 
-async def test_only_root_can_grant_the_root_role(api: Api) -> None:
+async def test_admin_cannot_grant_itself_the_root_role(api: Api) -> None:
     await api.add_user("ann", "ADMIN")
     async with api.client("ann") as ann:
         with refused("PERMISSION_DENIED", "perform action AssignRole on 'ROOT'"):
@@ -280,7 +280,7 @@ async def test_user_cannot_change_another_users_password(api: Api, client: Clien
         await client.call("ChangePassword", change(ADMIN_PASSWORD, "stolen", "ann"))
 
 
-async def test_an_administrator_gives_another_user_a_new_password(api: Api, client: Client) -> None:
+async def test_set_password_replaces_another_users_password_and_ends_their_sessions(api: Api, client: Client) -> None:
     await api.add_user("ann")
     admin = admin_pb2_grpc.AdminStub(client.channel)
 
@@ -331,7 +331,7 @@ async def test_role_document_allows_and_denies_actions(api: Api, client: Client)
             await ann.fetch("q2")
 
 
-async def test_role_patterns_need_upgraded_members_and_are_then_enforced(api: Api, client: Client) -> None:
+async def test_role_wildcards_require_a_newer_state_version_and_are_enforced(api: Api, client: Client) -> None:
     for name in ("secret.plans", "news"):
         await client.create_queue(name)
     document = '{"role": "press", "actions": {"SubmitMessage": "allow:*,deny:secret.*"}}'

@@ -40,7 +40,9 @@ async def test_caller_can_read_its_identity_and_permissions(api: Api) -> None:
         assert 0 < me.token_ends_in_ms <= TOKEN_S * 1000
 
 
-async def test_a_monitor_lists_consumers_but_no_other_logins(api: Api, client: Client, call: Call) -> None:
+async def test_monitoring_tag_allows_listing_only_sessions_that_hold_messages(
+    api: Api, client: Client, call: Call
+) -> None:
     await api.add_user("ann")
     await client.create_queue("orders")
     await client.publish("orders", b"1")
@@ -161,7 +163,7 @@ async def test_access_check_returns_its_reason(api: Api, client: Client, call: C
         ("EndSessions", {"username": "ann", "id": "00" * 10_000}, "id must be one that ListSessions showed"),
     ],
 )
-async def test_invalid_name_never_reaches_the_log(
+async def test_invalid_role_name_or_session_id_is_rejected_without_a_raft_proposal(
     api: Api, call: Call, method: str, fields: dict[str, str], text: str
 ) -> None:
     entries = len(api.log.proposed)

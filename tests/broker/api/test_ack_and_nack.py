@@ -96,7 +96,7 @@ async def test_permission_is_checked_before_existence(api: Api, client: Client, 
                 await getattr(ann, method)(name, ids)
 
 
-async def test_a_repeated_ack_or_nack_is_ok(client: Client, queue: str) -> None:
+async def test_duplicate_ack_or_nack_succeeds(client: Client, queue: str) -> None:
     one, two, _ = await ids_of(client, queue)
     for _ in range(2):
         await client.ack(queue, one)

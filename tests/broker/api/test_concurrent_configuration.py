@@ -56,7 +56,7 @@ async def test_change_is_aborted_after_repeated_conflicts(
         await call_as(client, "ConfigureQueue", name="q", options={"max_bytes": 900})
 
 
-async def test_members_of_state_version_2_can_apply_a_change_of_limits(
+async def test_max_messages_change_needs_only_state_version_2(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(type(api.log.machine), "version", 2)

@@ -115,7 +115,7 @@ def count_leases(api: Api) -> int:
     return sum(isinstance(command, LeaseMessages) for command in api.log.proposed)
 
 
-async def test_two_streams_of_one_session_share_the_queue(client: Client) -> None:
+async def test_two_consume_rpcs_of_one_session_get_different_messages(client: Client) -> None:
     async with stream(client, "Consume") as one, stream(client, "Consume") as other:
         for consume in (one, other):
             await consume.write(pb.ConsumeRequest(queue="q", credit=1))
@@ -274,7 +274,7 @@ async def test_no_message_is_delivered_after_the_shutdown_notice(api: Api, clien
         assert not response.ids
 
 
-async def test_consumer_gets_the_shutdown_notice_even_if_another_consumer_got_the_message(
+async def test_consumer_gets_the_shutdown_notice_when_another_consumer_wins_its_pending_lease(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise a stopping member would wait for this consumer until the drain timeout."""
@@ -299,7 +299,7 @@ def has_proposed(api: Api, kind: type) -> bool:
     return any(isinstance(command, kind) for command in api.log.proposed)
 
 
-async def test_stopping_member_accepts_no_new_stream(api: Api, client: Client) -> None:
+async def test_stopping_member_rejects_new_consume_rpcs(api: Api, client: Client) -> None:
     api.server.services.long_calls.end()
     async with stream(client, "Consume") as consume:
         code, text = await consume.fails_with()
@@ -309,7 +309,7 @@ async def test_stopping_member_accepts_no_new_stream(api: Api, client: Client) -
         )
 
 
-async def test_a_stream_whose_session_has_ended_delivers_nothing_but_accepts_acks(
+async def test_consume_rpc_delivers_nothing_after_logout_but_accepts_acks(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(consumers, "RENEW_S", 0.02)
@@ -326,7 +326,7 @@ async def test_a_stream_whose_session_has_ended_delivers_nothing_but_accepts_ack
     assert [body for _, body in await client.fetch("q")] == [b"2"]
 
 
-async def test_member_without_a_leader_disconnects_its_consumers(
+async def test_member_without_a_leader_sends_consumers_the_shutdown_notice(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(consumers, "RENEW_S", 0.02)
@@ -416,7 +416,7 @@ async def test_consumer_disconnect_during_delivery_is_not_an_internal_error(api:
     assert (api.metrics.handled[ended], api.metrics.panics) == (1, 0)
 
 
-async def test_message_with_a_missing_body_uses_no_credit(api: Api, client: Client) -> None:
+async def test_message_purged_during_its_disk_read_uses_no_credit(api: Api, client: Client) -> None:
     async with stream(client, "Consume") as consume:
         api.log.disk_answers.clear()
         await client.publish("q", b"1")
@@ -444,7 +444,7 @@ async def test_message_with_a_missing_body_uses_no_credit(api: Api, client: Clie
         ),
     ],
 )
-async def test_a_consumer_cannot_ack_or_nack_more_messages_than_it_can_hold(
+async def test_ack_request_for_more_than_10000_messages_is_rejected(
     client: Client, request_: pb.ConsumeRequest, text: str
 ) -> None:
     async with stream(client, "Consume") as consume:

@@ -54,7 +54,9 @@ async def at_follower(api: Api) -> AsyncIterator[Client]:
     await server.drain(0.0)
 
 
-async def test_a_stream_is_listed_with_address_prefetch_and_unacked_messages(api: Api, client: Client) -> None:
+async def test_streaming_consumer_is_listed_with_address_prefetch_and_unacked_messages(
+    api: Api, client: Client
+) -> None:
     await client.publish_batch([("q", b"a")] * 2)
     async with stream(client, "Consume") as consume:
         await consume.write(streams_pb2.ConsumeRequest(queue="q", credit=7))

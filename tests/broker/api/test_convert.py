@@ -75,7 +75,7 @@ def test_invalid_message_ids_map_to_placeholder_positions_and_back() -> None:
     assert named.id_at(0) == b"\xff" * 16
 
 
-def test_consecutive_positions_merge_only_within_an_entry() -> None:
+def test_consecutive_positions_merge_only_within_one_log_entry() -> None:
     last = 2 * PER_ENTRY - 1
     assert list(merge_positions([])) == []
     assert list(merge_positions([7, 8, 10, last, last + 1])) == [
@@ -149,7 +149,7 @@ def test_single_message_converts_like_a_batch_of_one() -> None:
         ),
     ],
 )
-def test_a_malformed_message_fails_its_batch_and_is_named_by_number(
+def test_malformed_message_fails_its_batch_with_its_index_in_the_error(
     second: tuple[str, bytes], field: str, text: str
 ) -> None:
     with pytest.raises(CallError) as info:

@@ -144,7 +144,7 @@ async def test_peek_shows_message_options_and_the_reason_for_waiting(api: Api, c
     }
 
 
-async def test_fetch_from_an_empty_queue_that_requires_streaming_consumers_is_rejected(
+async def test_fetch_from_a_single_active_consumer_queue_is_rejected_even_if_it_is_empty(
     api: Api, client: Client
 ) -> None:
     declare(api, "single", single_active_consumer=True)

@@ -57,7 +57,7 @@ def raw(client: Client, method: str) -> RawCall:
 
 
 # --- sessions ---
-def test_test_requests_cover_every_method() -> None:
+def test_sample_requests_cover_every_rpc_of_the_original_api() -> None:
     [service] = mq_pb2.DESCRIPTOR.services_by_name.values()
     assert sorted(METHODS) == sorted(method.name for method in service.methods)
 
@@ -141,7 +141,7 @@ async def test_a_name_that_is_not_utf8_is_malformed(client: Client) -> None:
         await raw(client, "DeleteQueue")(b"\x0a\x01\xff")
 
 
-async def test_fields_of_a_later_version_are_ignored(client: Client) -> None:
+async def test_unknown_protobuf_fields_are_ignored(client: Client) -> None:
     request = METHODS["CreateQueue"].SerializeToString() + b"\x78\x01"
     assert await raw(client, "CreateQueue")(request) == b"\x08\x01"
 
@@ -180,7 +180,9 @@ async def test_a_body_above_the_grpc_limit_is_a_permanent_error_and_the_connecti
 # --- answers ---
 @pytest.mark.slow
 @pytest.mark.parametrize("method", [method for method in METHODS if method != "IsLeaderNode"])
-async def test_failure_is_an_error_status_and_never_ok_with_false(api: Api, client: Client, method: str) -> None:
+async def test_failed_rpc_returns_an_error_status_instead_of_a_false_result(
+    api: Api, client: Client, method: str
+) -> None:
     api.log.error = OutcomeUnknown("who knows")
     with pytest.raises(grpc.aio.AioRpcError) as info:
         await client.call(method, METHODS[method])
@@ -233,7 +235,9 @@ async def test_internal_error_has_a_constant_text_and_is_counted(api: Api, clien
 
 @pytest.mark.parametrize("text", RESERVED)
 @pytest.mark.parametrize("code", ["a", "\n"])
-async def test_names_cannot_inject_reserved_texts_into_errors(client: Client, text: str, code: str) -> None:
+async def test_names_cannot_inject_error_phrases_that_legacy_clients_match_on(
+    client: Client, text: str, code: str
+) -> None:
     calls = [
         ("SubmitMessage", mq_pb2.MessageInfo(routingKey=text + code, data=b"a")),
         ("GetMessages", mq_pb2.RequestMessageData(queueName=text + code, amount=1)),

@@ -96,7 +96,7 @@ async def test_bindings_come_in_pages_and_can_be_filtered(client: Client) -> Non
 
 
 @pytest.mark.usefixtures("topology")
-async def test_team_sees_and_changes_only_the_objects_in_its_role(api: Api, client: Client) -> None:
+async def test_name_scoped_role_sees_and_changes_only_matching_queues_and_exchanges(api: Api, client: Client) -> None:
     rights = [
         {"action": "CreateQueue", "allow": ["shop.*"]},
         {"action": "AddRoutingKey", "allow": ["shop.*", "events/shop.*"]},
@@ -120,7 +120,7 @@ async def test_team_sees_and_changes_only_the_objects_in_its_role(api: Api, clie
     assert api.log.machine.queue("shop.spy") is None
 
 
-async def test_every_change_needs_its_permission(api: Api) -> None:
+async def test_every_exchange_or_binding_change_needs_its_permission(api: Api) -> None:
     await api.add_user("ann", "PRODUCER", "CONSUMER")
     cases: list[tuple[str, dict[str, Any], str]] = [
         ("CreateExchange", {"name": "x", "kind": TOPIC}, "CreateQueue"),
@@ -171,7 +171,7 @@ async def test_names_that_rabbitmq_accepts_are_bound_and_listed_page_by_page(cli
 
 
 @pytest.mark.parametrize(("name", "version"), [("a.b", 3), ("a,b", 4), ("*", 4), ("a ", 4)])
-def test_name_unsupported_by_older_members_needs_their_upgrade(api: Api, name: str, version: int) -> None:
+def test_name_with_a_comma_asterisk_or_trailing_space_needs_state_version_4(api: Api, name: str, version: int) -> None:
     assert required_state_version(DeclareExchange(api.admin, name, "topic")) == version
     for names in ((name, "k", ""), ("q", name, ""), ("q", "k", name)):
         features = QueueFeatures(dead_letter_routing_key=names[2])

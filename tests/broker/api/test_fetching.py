@@ -189,7 +189,9 @@ async def test_access_list_applies_to_an_empty_queue(api: Api, client: Client, q
 
 
 # --- who polls ---
-async def test_leader_records_its_local_pollers(api: Api, client: Client, queue: str) -> None:
+async def test_leader_records_its_own_polling_consumers_without_sending_a_report(
+    api: Api, client: Client, queue: str
+) -> None:
     await client.fetch(queue)
     assert api.polls.has_other_recent_poller(queue, b"another session.")
     assert api.log.notes == []
@@ -302,7 +304,7 @@ async def test_large_messages_are_split_over_responses_within_the_limit(client: 
 
 
 @pytest.mark.slow
-async def test_missing_body_is_not_treated_as_acked(api: Api, client: Client, queue: str) -> None:
+async def test_fetch_of_a_message_whose_body_is_missing_is_unavailable(api: Api, client: Client, queue: str) -> None:
     for body in (b"a", b"b"):
         await client.publish(queue, body)
     api.log.drop(api.log.status().applied_index)

@@ -80,7 +80,9 @@ async def test_rehashing_an_imported_hash_adds_the_cluster_pepper() -> None:
         assert renewed.pepper_check == hasher.pepper_check != b""
 
 
-async def test_wrong_password_takes_as_long_as_for_a_native_hash(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_wrong_password_for_an_imported_hash_has_the_scrypt_cost_of_an_unknown_user(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
     costs: list[int] = []
     monkeypatch.setattr(passwords, "_scrypt", lambda _, like: costs.append(like.cost_n * like.cost_p) or b"-")
     for each in (None, GUEST):
@@ -88,7 +90,7 @@ async def test_wrong_password_takes_as_long_as_for_a_native_hash(api: Api, monke
     assert costs == [CHEAP_COST_N * passwords.COST_P] * 2
 
 
-async def test_imported_hashes_are_never_sent_to_older_members(api: Api) -> None:
+async def test_imported_hashes_need_state_version_4(api: Api) -> None:
     assert versions.required_state_version(CreateUser(api.admin, "ann", GUEST)) == 4
     assert versions.required_state_version(CreateUser(api.admin, "ann", stored(api, api.admin.user))) == 1
 
@@ -113,7 +115,9 @@ async def test_hundreds_of_users_log_in_together_without_waiting_for_scrypt(api:
 
 
 @pytest.mark.slow
-async def test_concurrent_logins_of_one_user_share_one_hash(api: Api, stalled_hashes: threading.Event) -> None:
+async def test_concurrent_logins_of_one_user_share_one_scrypt_computation(
+    api: Api, stalled_hashes: threading.Event
+) -> None:
     stalled_hashes.set()
     api.log.apply(CreateUser(api.admin, "ann", await api.hasher.hash("secret", deadline_s=HANG_S)))
     stalled_hashes.clear()

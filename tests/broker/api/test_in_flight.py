@@ -39,7 +39,7 @@ def large_proposals(api: Api) -> int:
 
 
 # --- the semaphore ---
-async def test_sessions_are_served_round_robin() -> None:
+async def test_byte_semaphore_serves_sessions_round_robin() -> None:
     semaphore, order = ByteSemaphore("test", 10, per_session=10), []
 
     async def take(session: bytes) -> None:
@@ -70,7 +70,7 @@ async def test_cancelled_waiter_holds_no_reservation(is_granted: bool) -> None:
     assert semaphore.try_reserve(Holder(b"c"), 10)
 
 
-async def test_waiting_is_bounded_in_time_and_in_bytes() -> None:
+async def test_byte_semaphore_limits_wait_time_and_queued_bytes() -> None:
     semaphore = ByteSemaphore("test", 10, per_session=10, waiting_max=8)
     await semaphore.reserve(Holder(b"a"), 5, within_s=0)
     with pytest.raises(Overloaded):
@@ -112,7 +112,7 @@ async def test_large_requests_wait_for_memory_and_small_ones_do_not(api: Api, cl
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("queue")
-async def test_rejected_publishes_keep_no_memory(client: Client) -> None:
+async def test_rejected_publishes_release_their_memory_reservation(client: Client) -> None:
     async with stream(client, "Publish") as publish:
         await publish.write(frame(1, BODY, counts=[1, 1]))
         with pytest.raises(grpc.aio.AioRpcError, match="differ in length"):

@@ -74,7 +74,7 @@ def reason_of(error: grpc.aio.AioRpcError) -> str:
 
 
 # --- who may ---
-def test_test_requests_cover_every_method() -> None:
+def test_sample_requests_cover_every_cluster_management_rpc() -> None:
     [service] = pb.DESCRIPTOR.services_by_name.values()
     # The first has rights of its own, see test_accounts.py, and any session may see the settings.
     others = {"SetPassword", "ListSettings"}
@@ -152,7 +152,7 @@ async def test_error_names_the_invalid_field(
     assert api.log.changes == api.log.transfers == []
 
 
-async def test_expected_version_0_is_accepted(api: Api, call: Call) -> None:
+async def test_expected_version_0_is_compared_and_not_treated_as_missing(api: Api, call: Call) -> None:
     with refused("ABORTED"):
         await call("RemoveMember", pb.RemoveMemberRequest(id=3, expected_version=0))
 
@@ -192,7 +192,7 @@ async def test_only_the_local_view_is_available_without_a_leader(api: Api, call:
     assert (view.leader, len(view.members)) == (0, 3)
 
 
-async def test_status_describes_the_member(api: Api, call: Call) -> None:
+async def test_member_status_reports_role_readiness_versions_and_disk_usage(api: Api, call: Call) -> None:
     status = await call("MemberStatus", pb.MemberStatusRequest())
     assert (status.member.id, status.member.role) == (1, pb.MEMBER_ROLE_VOTER)
     assert (status.ready, status.not_ready_because, status.removed) == (True, "", False)
@@ -204,7 +204,7 @@ async def test_status_describes_the_member(api: Api, call: Call) -> None:
     assert status.publishes_refused_because == ""
 
 
-async def test_status_reports_problems(api: Api, call: Call) -> None:
+async def test_member_status_reports_alarms_expiring_certificates_and_removal(api: Api, call: Call) -> None:
     certificates = (
         CertificateInUse("clients", 86_400.0, ends_soon=True),
         CertificateInUse("peers", -1.5, ends_soon=True),
@@ -226,7 +226,7 @@ async def test_status_reports_problems(api: Api, call: Call) -> None:
 
 
 # --- the verdict ---
-async def test_stop_check_uses_the_leaders_view(api: Api, call: Call) -> None:
+async def test_may_stop_allows_a_follower_based_on_the_leaders_view(api: Api, call: Call) -> None:
     verdict = await call("MayStop", pb.MayStopRequest(id=2))
     assert (verdict.allowed, verdict.reason) == (True, pb.STOP_REASON_ALLOWED)
     assert list(verdict.evidence.fit_without_it) == [1, 3]
@@ -243,7 +243,7 @@ async def test_a_leader_must_transfer_leadership_before_it_stops(api: Api, call:
     assert verdict.evidence.hand_over_to in (2, 3)
 
 
-async def test_stop_check_fails_without_a_leader(api: Api, call: Call) -> None:
+async def test_may_stop_returns_false_without_a_leader(api: Api, call: Call) -> None:
     api.log.leading = None
     verdict = await call("MayStop", pb.MayStopRequest(id=2))
     assert (verdict.allowed, verdict.reason) == (False, pb.STOP_REASON_VIEW_UNCONFIRMED)
@@ -269,7 +269,7 @@ async def test_a_member_is_added_under_the_name_that_it_is_given(api: Api, call:
     assert (await call("AddMember", request)).configuration.members[-1].name == "rack 7"
 
 
-async def test_unidentified_member_is_not_added(api: Api, call: Call) -> None:
+async def test_unreachable_member_is_not_added(api: Api, call: Call) -> None:
     with refused("FAILED_PRECONDITION", "no member responds at 'host-8:1111'") as info:
         await call("AddMember", pb.AddMemberRequest(address="host-8:1111", expected_version=4))
     assert reason_of(info.value) == "UNREACHABLE"
@@ -354,7 +354,7 @@ async def test_a_rejected_change_reports_why_in_code_text_and_details(
     ],
 )
 @pytest.mark.parametrize("method", CHANGES)
-async def test_a_change_without_a_reply_reports_whether_it_may_have_been_applied(
+async def test_failed_membership_change_reports_whether_it_may_have_been_applied(
     api: Api, call: Call, method: str, raised: Any, code: str, reason: str
 ) -> None:
     api.log.change_error = raised
@@ -363,7 +363,7 @@ async def test_a_change_without_a_reply_reports_whether_it_may_have_been_applied
     assert reason_of(info.value) == reason
 
 
-async def test_a_change_that_was_applied_without_a_reply_is_not_applied_twice(api: Api, call: Call) -> None:
+async def test_membership_change_retried_after_a_lost_reply_is_not_applied_twice(api: Api, call: Call) -> None:
     api.log.lost_change = OutcomeUnknown("the leader changed")
     request = pb.RemoveMemberRequest(id=3, expected_version=4)
     with refused("UNKNOWN"):
@@ -399,7 +399,7 @@ async def test_a_leadership_transfer_that_no_member_accepts_fails(api: Api, call
     assert reason_of(info.value) == "NOT_TRANSFERRED"
 
 
-async def test_queue_limit_is_set_by_its_old_or_new_name(call: Call) -> None:
+async def test_max_attempts_setting_accepts_its_old_or_new_name_but_not_both(call: Call) -> None:
     for name, value in ("queues.max_attempts", "4"), ("queues.deliveries", "5"):
         updated = await call("UpdateSettings", pb.UpdateSettingsRequest(values={name: value}))
         assert {each.name: each.value for each in updated.settings}["queues.deliveries"] == value

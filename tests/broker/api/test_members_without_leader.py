@@ -104,7 +104,7 @@ async def test_without_a_leader_basic_auth_can_list_members_and_may_stop_returns
     assert (verdict.allowed, verdict.reason) == (False, pb.STOP_REASON_VIEW_UNCONFIRMED)
 
 
-async def test_other_calls_reject_basic_auth(api: Api) -> None:
+async def test_admin_rpcs_that_need_a_leader_reject_basic_auth(api: Api) -> None:
     """This includes the leader's view, because a cluster with a leader can create sessions."""
     async with Client(api.address) as nobody:
         stub = admin_pb2_grpc.AdminStub(nobody.channel)

@@ -92,7 +92,7 @@ async def test_oldest_pending_request_is_evicted_regardless_of_method(monkeypatc
     await asyncio.wait(calls)
 
 
-async def test_received_request_is_never_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_pending_requests_are_not_evicted_during_their_grace_period(monkeypatch: pytest.MonkeyPatch) -> None:
     """On a busy machine, thousands of calls may arrive before the first request reaches the event loop."""
     monkeypatch.setattr(limits, "UNAUTHENTICATED_AWAITED_MAX", 1)
     for shortest_or_longest in ("UNAUTHENTICATED_REQUEST_S_MIN", "UNAUTHENTICATED_REQUEST_S_MAX"):
@@ -197,7 +197,7 @@ async def test_a_call_that_ends_without_a_request_is_an_invalid_argument(client:
 
 
 @pytest.mark.parametrize("method", ["DeleteQueue", "Login"])
-async def test_request_may_arrive_until_the_call_deadline(
+async def test_call_whose_request_never_arrives_gets_deadline_exceeded(
     client: Client, monkeypatch: pytest.MonkeyPatch, method: str
 ) -> None:
     monkeypatch.setattr(limits, "CALL_DEADLINE_S_DEFAULT", 0.1)

@@ -154,7 +154,7 @@ async def test_an_inconsistent_frame_ends_the_stream(client: Client) -> None:
     assert await client.fetch("q") == []
 
 
-async def test_a_first_consume_request_is_validated(client: Client) -> None:
+async def test_first_consume_request_rejects_a_long_subscription_name_or_an_unknown_field(client: Client) -> None:
     for request, text in (
         (pb.ConsumeRequest(queue="q", subscription="s" * 65), "subscription of 65 bytes exceeds the limit of 64 bytes"),
         (with_unknown_field(pb.ConsumeRequest(queue="q")), "this member does not know field 63 of ConsumeRequest"),

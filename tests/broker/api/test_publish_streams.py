@@ -126,7 +126,7 @@ async def test_a_stream_without_a_session_is_rejected(client: Client) -> None:
         assert await publish.fails_with() == (grpc.StatusCode.UNAUTHENTICATED, "no valid auth token provided")
 
 
-async def test_a_user_has_a_bounded_number_of_streams(
+async def test_open_streaming_rpcs_are_limited_per_user(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "LONG_CALLS_PER_USER_MAX", 1)
@@ -191,7 +191,7 @@ def taken_frames(api: Api) -> list[EnqueueFrame]:
     return [command for command in api.log.proposed if isinstance(command, EnqueueFrame)]
 
 
-async def test_idle_stream_retains_no_frame(client: Client) -> None:
+async def test_idle_publish_rpc_does_not_keep_its_last_frame_in_memory(client: Client) -> None:
     unnamed = pb.Headers(texts={"": "x"})  # so the message does not come into the log, which would keep it
     async with AsyncExitStack() as stack:
         tracemalloc.start()

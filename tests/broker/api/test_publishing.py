@@ -43,7 +43,7 @@ async def test_publish_proposes_one_command_with_the_body(api: Api, client: Clie
     )
 
 
-async def test_a_batch_is_one_command(api: Api, client: Client, queue: str) -> None:
+async def test_batch_publish_proposes_one_command(api: Api, client: Client, queue: str) -> None:
     await client.publish_batch([(queue, b"x" * 1024)] * 256)
     [command] = published(api)
     assert (command.runs, command.batch) == ((EnqueueRun(0, 256, 1024),), True)
@@ -85,7 +85,7 @@ async def test_permission_is_checked_before_existence_and_denies_the_whole_batch
     assert published(api) == []
 
 
-async def test_batch_with_too_many_message_ranges_is_rejected_before_replication(
+async def test_batch_with_too_many_body_size_changes_is_rejected_before_replication(
     api: Api, client: Client, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "PUBLISHED_RUNS_MAX", 2)

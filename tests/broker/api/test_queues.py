@@ -10,7 +10,7 @@ from tests.support.refusals import refused
 
 
 # --- queues ---
-async def test_a_queue_gets_every_field_of_its_request(api: Api, client: Client) -> None:
+async def test_create_queue_passes_every_request_field_to_the_raft_command(api: Api, client: Client) -> None:
     await client.create_queue("q", key="k", size=7, retry_limit=3, dead_letter=True)
     command = api.log.proposed[-1]
     assert isinstance(command, DeclareQueue)
@@ -38,7 +38,7 @@ async def test_creation_is_idempotent_and_a_conflict_names_the_difference(client
         await client.create_queue("q", key="k", size=7)
 
 
-async def test_bind_and_unbind_follow_the_wire_contract(client: Client) -> None:
+async def test_bind_and_unbind_are_idempotent_and_the_last_routing_key_cannot_be_removed(client: Client) -> None:
     await client.create_queue("q", key="k")
     for _ in range(2):
         await client.call("AddRoutingKey", mq.AddRoute(queueName="q", routeName="l"))

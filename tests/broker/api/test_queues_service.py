@@ -99,7 +99,7 @@ async def test_a_consumer_sees_only_the_queues_that_it_may_use(api: Api, call: C
                 await call_as(ann, "GetQueue", name=hidden)
 
 
-async def test_changing_limits_does_not_disturb_a_running_client(client: Client, call: Call) -> None:
+async def test_redeclaring_with_the_original_limits_succeeds_after_update_queue(client: Client, call: Call) -> None:
     await client.create_queue("q", size=1, retry_limit=3)
     await client.publish("q", b"one")
     updated = await call("UpdateQueue", name="q", limits=pb.QueueLimits(messages=2))

@@ -116,7 +116,9 @@ async def test_thousands_of_concurrent_calls_all_get_a_response(
 
 
 # --- health ---
-async def test_the_health_check_reports_serving_once_that_is_set(api: Api, channel: grpc.aio.Channel) -> None:
+async def test_health_check_follows_set_serving_and_rejects_unknown_services(
+    api: Api, channel: grpc.aio.Channel
+) -> None:
     for service in ("", "MQ.MQEndpoints", "sybline.v1.Admin"):
         api.server.set_serving(False)
         assert await check(channel, service) == NOT_SERVING

@@ -52,14 +52,14 @@ async def stranger(api: Api) -> AsyncIterator[Client]:
         yield client
 
 
-async def test_a_login_response_has_exactly_two_metadata_keys(stranger: Client) -> None:
+async def test_login_response_metadata_is_only_username_and_token(stranger: Client) -> None:
     call = stranger.stub.Login(mq_pb2.Credentials(username=ADMIN, password=ADMIN_PASSWORD))
     assert (await call).status
     assert [key for key, _ in await call.initial_metadata()] == ["username", "syb-token"]
     assert not await call.trailing_metadata()
 
 
-async def test_login_checks_the_current_password_with_the_leader(api: Api, stranger: Client) -> None:
+async def test_user_just_created_at_another_member_can_log_in(api: Api, stranger: Client) -> None:
     """Another member created the user, and this member has not applied that entry yet."""
     password = await api.hasher.hash("secret", deadline_s=HANG_S)
     api.log.commit_elsewhere(CreateUser(api.admin, "new", password))
@@ -231,7 +231,7 @@ async def test_login_rehashes_an_outdated_hash_once_all_members_are_upgraded(
 
 
 @pytest.mark.usefixtures("old_hash")
-async def test_whitespace_around_credentials_is_accepted_and_never_hashed(api: Api, client: Client) -> None:
+async def test_whitespace_around_credentials_is_accepted_and_left_out_of_the_rehash(api: Api, client: Client) -> None:
     await client.login(f"{ADMIN}\r\n", f" {ADMIN_PASSWORD}\r\n")
     await wait_for(lambda: _admin(api).password.cost_p > 1, what="renewed")
     await client.login(ADMIN, ADMIN_PASSWORD)
@@ -401,7 +401,9 @@ async def test_leader_check_is_true_on_every_member_behind_a_shared_address(api:
 
 
 @pytest.mark.parametrize(("is_shared", "connected"), [(True, 9), (False, 3)])
-async def test_old_clients_connect_through_one_address_for_all_members(*, is_shared: bool, connected: int) -> None:
+async def test_legacy_clients_behind_a_load_balancer_all_connect_only_with_shared_address_set(
+    *, is_shared: bool, connected: int
+) -> None:
     async with contextlib.AsyncExitStack() as members:
         apis = [await members.enter_async_context(serving_api()) for _ in range(3)]
         for number, api in enumerate(apis):

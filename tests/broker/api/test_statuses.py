@@ -38,7 +38,7 @@ def test_every_error_has_a_reason_and_a_domain() -> None:
     assert (info.reason, info.domain, dict(info.metadata)) == ("R", "sybline", {"n": "1"})
 
 
-def test_a_malformed_field_is_reported() -> None:
+def test_invalid_argument_error_carries_a_bad_request_field_violation() -> None:
     bad = sent(invalid("queueName", "queue name cannot be empty"))["BadRequest"]
     [violation] = bad.field_violations
     assert (violation.field, violation.description) == ("queueName", "queue name cannot be empty")

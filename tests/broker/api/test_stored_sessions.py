@@ -55,7 +55,7 @@ async def client(api: Api) -> AsyncIterator[Client]:
         yield logged_in
 
 
-async def test_session_enters_the_log_only_with_its_first_fetch(api: Api, client: Client) -> None:
+async def test_redis_session_enters_the_replicated_state_only_with_its_first_fetch(api: Api, client: Client) -> None:
     before = api.log.machine.session_count()
     await client.create_queue("q")
     await client.publish("q", b"a")
@@ -189,7 +189,7 @@ async def test_clusters_sharing_a_session_store_accept_each_others_logins_and_lo
 
 
 # --- Redis away ---
-async def test_cached_sessions_survive_a_short_redis_outage_and_logins_wait(tmp_path: Path) -> None:
+async def test_cached_sessions_survive_a_short_redis_outage_but_logins_are_unavailable(tmp_path: Path) -> None:
     redis = RedisServer(tmp_path).start()
     try:
         async with serving_api(store=StoreOptions("single", (redis.address,), "r")) as api, api.client() as client:
@@ -211,7 +211,7 @@ async def test_cached_sessions_survive_a_short_redis_outage_and_logins_wait(tmp_
         redis.stop()
 
 
-async def test_a_cluster_is_administered_without_redis(tmp_path: Path) -> None:
+async def test_admin_connection_works_while_redis_is_unreachable(tmp_path: Path) -> None:
     """Otherwise the operator could not revert wrong Redis settings."""
     redis = RedisServer(tmp_path)  # never started
     async with serving_api(store=StoreOptions("single", (redis.address,), "r")) as api:

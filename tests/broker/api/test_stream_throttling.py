@@ -14,7 +14,9 @@ pytestmark = pytest.mark.slow
 BACKLOG, GROWTH = 8_000, 3_000
 
 
-async def test_publishers_do_not_outrun_a_throttled_reader(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_throttled_reader_advances_at_least_as_fast_as_its_stream_grows(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
     turns = api.server.services.streams.turns
     monkeypatch.setattr(turns, "_has_contention", lambda: True)
     monkeypatch.setattr(module, "_SHARE", 1e-9)  # A rest lasts until the test ends it.

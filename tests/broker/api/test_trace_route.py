@@ -96,7 +96,7 @@ async def test_a_trace_shows_the_queues_that_a_publish_reaches(
             assert bool(route.problem) == (not reached)
 
 
-async def test_a_large_route_is_cut_at_200_hops(api: Api, client: Client) -> None:
+async def test_route_trace_is_truncated_at_200_hops(api: Api, client: Client) -> None:
     api.log.apply(DeclareExchange(api.admin, "all", "fanout"))
     for name in map(str, range(250)):
         api.log.apply(DeclareQueue(api.admin, name, name, 10, -1, False))

@@ -168,7 +168,7 @@ async def test_queued_hash_is_dropped_at_its_deadline(hasher: PasswordHasher, ga
     assert gate.hashed == [b"p", b"p", b"after"]
 
 
-async def test_a_cancelled_caller_leaves_the_queue(hasher: PasswordHasher, gate: HashGate) -> None:
+async def test_queued_hash_is_dropped_when_its_caller_cancels(hasher: PasswordHasher, gate: HashGate) -> None:
     running = [asyncio.create_task(hasher.hash("p", deadline_s=DEADLINE_S)) for _ in range(2)]
     await wait_for(lambda: gate.inside == 2, what="two hashes run", deadline_s=DEADLINE_S)
     waiting = asyncio.create_task(hasher.hash("gone", deadline_s=DEADLINE_S))

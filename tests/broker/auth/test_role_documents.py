@@ -29,7 +29,7 @@ def refusal(raw: str) -> str:
     return build_text(refused.value.template, *refused.value.values)
 
 
-def test_entity_action_takes_a_list_of_allow_and_deny_entries() -> None:
+def test_queue_scoped_action_takes_a_list_of_allow_and_deny_entries() -> None:
     parsed = parse_role_document(document({"GetMessages": "deny:q1,allow:*", "Ack": "allow:q2"}))
     assert parsed == RoleDocument(
         "narrow", (Permission("GetMessages", ("*",), ("q1",)), Permission("Ack", ("q2",), ()))
@@ -192,7 +192,7 @@ def test_role_name_length_and_characters_are_restricted(role: str) -> None:
     assert refusal(document({"Ack": "allow:q"}, role=role)).startswith("role name ")
 
 
-def test_errors_never_echo_a_reserved_text() -> None:
+def test_role_errors_never_echo_a_phrase_that_legacy_clients_match_on() -> None:
     reserved = "no valid auth token provided"
     assert reserved not in refusal(document({reserved: "allow"}))
     assert reserved not in refusal(document({"CreateQueue": reserved}))
@@ -231,7 +231,7 @@ def test_arbitrary_input_is_parsed_or_rejected_cleanly(raw: str) -> None:
             assert "," not in entity
 
 
-def test_each_string_of_an_array_is_one_entry_whose_name_may_have_commas() -> None:
+def test_array_form_of_a_permission_allows_commas_in_names() -> None:
     document = parse_role_document('{"role": "rr", "actions": {"Ack": ["allow:Type, Assembly*", "deny:a,b"]}}')
     assert document.permissions == (Permission("Ack", ("Type, Assembly*",), ("a,b",)),)
     assert parse_role_document(write_role_document("rr", document.permissions)) == document
@@ -243,6 +243,6 @@ def test_escape_sequences_in_a_string_entry_are_literal() -> None:
 
 
 @pytest.mark.parametrize("entity", ["a,deny:b", "a, allow :*"])
-def test_comma_separated_entries_are_not_parsed_as_one_name(entity: str) -> None:
+def test_name_that_looks_like_two_comma_separated_entries_is_rejected(entity: str) -> None:
     with pytest.raises(BadRoleDocument, match="second entry"):
         parse_role_document(write_role_document("rr", [Permission("Ack", (entity,), ())]))

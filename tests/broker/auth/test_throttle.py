@@ -108,7 +108,7 @@ def test_other_users_and_addresses_are_not_throttled(throttle: LoginThrottle) ->
     assert throttle.retry_after_s("bob", "10.0.0.1") == 0.0
 
 
-def test_the_table_is_bounded_and_forgets_the_oldest_failure_first(
+def test_throttle_table_is_bounded_and_evicts_the_least_recently_failed_user(
     throttle: LoginThrottle, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "FAILED_LOGIN_TABLE_MAX", 3)

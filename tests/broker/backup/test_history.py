@@ -24,7 +24,7 @@ def latest(*listed: ListedBackup, **options: str) -> Manifest:
     return choose(listed, "latest", "the store", **options)
 
 
-def test_the_latest_backup_follows_restores_despite_wrong_clocks() -> None:
+def test_latest_backup_is_chosen_by_restore_lineage_and_not_by_timestamp() -> None:
     last = backup(C, 40, 2, BackupOrigin(B, 35))  # recovered from a member that was ahead of the last backup
     listed = (
         backup(A, 10, 9),
@@ -66,7 +66,7 @@ def test_unreadable_manifest_fails_latest_backup_lookup_only_if_it_could_be_the_
             latest(own, unreadable(newer))
 
 
-def test_the_latest_backup_is_never_guessed_among_several_clusters() -> None:
+def test_latest_backup_of_a_store_with_several_clusters_needs_a_cluster_id() -> None:
     orders, staging = backup(A, 1, 1), backup(B, 2, 2, of="staging")
     assert latest(orders, preferred="staging") == latest(orders, staging, preferred="orders") == orders.manifest
     assert latest(orders, staging, cluster_id="staging", preferred="orders") == staging.manifest

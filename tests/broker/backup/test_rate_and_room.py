@@ -14,7 +14,7 @@ from sybline.state_machine import versions
 from sybline.storage.files import RealFiles
 
 
-async def test_transfers_do_not_exceed_the_rate() -> None:
+async def test_backup_transfers_respect_the_bandwidth_limit() -> None:
     pacer, clock = Pacer(bytes_per_s=100_000), asyncio.get_running_loop().time
     began_s = clock()
     await asyncio.gather(*(pacer.take(1_000) for _ in range(11)))

@@ -129,7 +129,9 @@ def test_pruning_works_when_the_store_is_too_full_to_write_a_lock(
     assert (prune(repository, 1).freed_bytes, len(repository.chunks(UID))) == (4, 1)
 
 
-def test_a_damaged_manifest_is_not_counted_and_keeps_its_chunks(repository: Repository, tmp_path: Path) -> None:
+def test_damaged_manifest_does_not_count_toward_retention_and_its_chunks_are_kept(
+    repository: Repository, tmp_path: Path
+) -> None:
     add(repository, 1, b"one")
     [path] = tmp_path.rglob(f"{add(repository, 2, b'two').id}.json")
     path.write_bytes(path.read_bytes().replace(b'"term":1', b'"term":2'))

@@ -104,7 +104,7 @@ def test_object_locked_bucket_accepts_only_an_identical_reupload(server: FaultyS
 
 
 @pytest.mark.parametrize("saved", ["{}\n", "{}\r\n", "\ufeff{}", ' "{}" ', "'{}'", "{}\xa0"])
-def test_environment_variables_tolerate_stray_formatting(server: FaultyS3, saved: str) -> None:
+def test_aws_variables_tolerate_quotes_whitespace_and_a_byte_order_mark(server: FaultyS3, saved: str) -> None:
     values = {"AWS_ACCESS_KEY_ID": "the-id", "AWS_SESSION_TOKEN": "the-token", "AWS_REGION": "eu-west-1"}
     variables = {name: saved.format(value) for name, value in values.items()}
     connect(server, "AWS_DEFAULT_REGION", AWS_PROFILE="", **variables).put("one", b"")

@@ -67,7 +67,7 @@ async def test_messages_expire_by_their_own_ttl_and_by_that_of_their_queue(api: 
     ("arguments", "advice"),
     [({"max_priority": 10}, "`sybline queues delete tasks`"), ({"message_ttl": 5}, "`sybline queues update tasks`")],
 )
-async def test_an_existing_queue_is_used_as_it_is_with_one_warning(
+async def test_existing_queue_with_other_arguments_is_used_unchanged_with_one_warning(
     api: Api, caplog: pytest.LogCaptureFixture, arguments: dict[str, int], advice: str
 ) -> None:
     def program(connection: Connection) -> list[Any]:
@@ -132,7 +132,9 @@ async def test_queue_gets_one_copy_when_several_topic_bindings_match(api: Api) -
 
 
 @pytest.mark.parametrize(("name", "key"), [("a/b", "key"), ("*", "key"), ("animals", " key")])
-async def test_topic_routing_accepts_the_names_of_release_0_2_0(api: Api, name: str, key: str) -> None:
+async def test_topic_routing_accepts_unusual_exchange_names_and_keys_as_release_0_2_0_did(
+    api: Api, name: str, key: str
+) -> None:
     def program(connection: Connection) -> list[Any]:
         queue = Queue("all", Exchange(name, "topic"), key)
         Producer(connection).publish(1, exchange=queue.exchange, routing_key=key, declare=[queue])
@@ -141,7 +143,9 @@ async def test_topic_routing_accepts_the_names_of_release_0_2_0(api: Api, name: 
     assert await use(api, program) == [1]
 
 
-async def test_an_old_cluster_delivers_tasks_without_priorities(old_api: Api, caplog: pytest.LogCaptureFixture) -> None:
+async def test_cluster_of_release_0_2_0_ignores_priorities_with_a_warning(
+    old_api: Api, caplog: pytest.LogCaptureFixture
+) -> None:
     assert await use(old_api, lambda connection: send_priorities(connection, 1, 2, 3)) == [1, 2, 3]
     for_queue, for_messages = warnings(caplog)
     assert "without max_priority=10" in for_queue

@@ -20,7 +20,7 @@ async def with_stream(api: Api) -> Api:
     return api
 
 
-async def test_a_stream_with_messages_is_not_deleted_as_empty(with_stream: Api) -> None:
+async def test_delete_with_if_empty_keeps_a_stream_that_has_messages(with_stream: Api) -> None:
     def program(connection: Connection) -> range | None:
         Producer(connection).publish(1, routing_key="events", declare=[EVENTS])
         EVENTS(connection).delete(if_empty=True)

@@ -82,7 +82,7 @@ async def test_an_idle_queue_expires_unless_it_is_polled(api: Api) -> None:
     await use(api, program)
 
 
-async def test_a_full_temporary_queue_is_reported_and_blocks_no_other(
+async def test_full_temporary_queue_raises_publish_error_but_other_queues_get_the_message(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(declarations, "TEMPORARY_QUEUE_SIZE", 1)
@@ -98,7 +98,9 @@ async def test_a_full_temporary_queue_is_reported_and_blocks_no_other(
     assert await use(api, program) == [1, 2]
 
 
-async def test_full_result_queue_is_reported_and_kept(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_full_result_queue_raises_publish_error_and_keeps_its_results(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(declarations, "TEMPORARY_QUEUE_SIZE", 1)
 
     def program(connection: Connection) -> list[Any]:

@@ -29,7 +29,7 @@ pytestmark = pytest.mark.slow
 QUIET_S = 0.1
 
 
-async def test_body_without_an_envelope_is_delivered_as_bytes(api: Api) -> None:
+async def test_body_without_a_kombu_envelope_is_delivered_as_bytes(api: Api) -> None:
     bodies = [
         b"[1, 2]",
         b"\xff",
@@ -239,7 +239,7 @@ async def test_worker_presents_its_client_certificate(tmp_path: Path) -> None:
             await use(api, program, ssl=True)
 
 
-async def test_a_worker_trusts_the_cas_in_its_environment(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_worker_trusts_the_ca_in_the_syb_ca_variable(monkeypatch: pytest.MonkeyPatch) -> None:
     ca = Authority()
     member = ca.issue()
     monkeypatch.setenv("SYB_CA", ca.pem.decode())
@@ -348,7 +348,7 @@ async def test_basic_get_returns_a_message_prefetched_by_an_idle_consumer_in_the
     assert await use(api, program) == "done"
 
 
-async def test_get_uses_one_stream_for_a_backlog_and_none_for_an_empty_queue(api: Api) -> None:
+async def test_basic_get_opens_one_consume_rpc_for_a_backlog_and_none_for_an_empty_queue(api: Api) -> None:
     def program(connection: Connection) -> list[Any]:
         queue = Queue("results")(connection.default_channel)
         queue.declare()

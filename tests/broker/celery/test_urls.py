@@ -61,7 +61,7 @@ def test_the_path_names_the_virtual_host_even_after_a_failover(path: str, vhost:
         assert connection.as_uri() == f"sybline://shop:**@a:2221{path if vhost else ''}"
 
 
-def test_urls_of_other_brokers_are_parsed_as_before() -> None:
+def test_sybline_scheme_does_not_affect_parsing_of_amqp_urls() -> None:
     Connection(f"{LOGIN}a")
     assert Connection("amqp://guest@rabbit:1/shop").virtual_host == "shop"
 

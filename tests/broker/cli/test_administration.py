@@ -61,7 +61,7 @@ async def test_ctrl_c_ends_a_watched_list(api: Api) -> None:
 
 
 @pytest.mark.parametrize("subject", ["queues", "users", "roles", "sessions", "members"])
-async def test_every_list_supports_table_and_data_output_and_watch(typed: Typed, subject: str) -> None:
+async def test_every_list_command_supports_table_json_yaml_and_watch(typed: Typed, subject: str) -> None:
     status, table = await typed(f"{subject} list")
     assert (status, table[:1] == "{") == (0, False)
     shown = json.loads((await typed(f"{subject} list --output json"))[1])
@@ -121,7 +121,9 @@ async def test_redrive_takes_the_source_queue_name_and_honours_the_count(
     assert await typed("queues redrive orders --count 9") == (0, "2 messages moved out of orders-dlq")
 
 
-async def test_application_user_gets_minimal_permissions(api: Api, typed: Typed, tmp_path: Path) -> None:
+async def test_users_add_allow_disable_and_enable_grant_only_the_requested_permissions(
+    api: Api, typed: Typed, tmp_path: Path
+) -> None:
     (tmp_path / "new").write_text("secret")
     added = await typed(f"users add shop --producer orders --consumer returns --new-password-file {tmp_path / 'new'}")
     assert added == (0, "user shop has the roles user.shop")
@@ -169,7 +171,9 @@ async def test_out_of_range_number_is_a_usage_error(typed: Typed, option: str) -
     assert stopped.value.code == 2
 
 
-async def test_access_lists_are_extended_and_never_emptied_by_accident(api: Api, typed: Typed) -> None:
+async def test_queues_allow_extends_an_access_list_and_disallow_rejects_removing_its_last_entry(
+    api: Api, typed: Typed
+) -> None:
     await api.add_user("shop", "PRODUCER")
     await typed("queues create orders")
     allowed = await typed("queues allow orders --publish shop --consume role:CONSUMER")

@@ -69,7 +69,7 @@ async def test_a_connection_is_listed_with_its_consumers_and_channels_below_it(c
     assert of_channel.split() == [address, "1", "1", "per", "consumer", "-", "1", "1"]
 
 
-async def test_sessions_list_output_is_backward_compatible_without_amqp_connections(typed: Typed) -> None:
+async def test_sessions_list_has_no_connection_column_without_amqp_connections(typed: Typed) -> None:
     assert (await typed("sessions list"))[1].splitlines()[0].endswith("UNACKED")
     listed = (await as_json(typed, "sessions list"))["sessions"]
     assert {tuple(each) for each in listed} == {("id", "username", "ends_in_ms", "used_ms_ago", "held")}
@@ -139,7 +139,7 @@ async def test_an_exported_exchange_keeps_its_type_flags_and_arguments(api: Api,
 
 
 @pytest.mark.parametrize("is_internal", [False, True])
-async def test_a_file_cannot_change_whether_an_exchange_is_internal(
+async def test_definitions_apply_cannot_change_the_internal_flag_of_an_exchange(
     channel: Channel, typed: Typed, tmp_path: Path, *, is_internal: bool
 ) -> None:
     await channel.call("exchange.declare", exchange="x", internal=is_internal)
@@ -163,7 +163,7 @@ async def test_an_exchange_that_is_its_own_alternate_does_not_block_definitions(
     assert status == 0, printed
 
 
-async def test_definitions_leave_exclusive_queues_and_auto_delete_exchanges_alone(
+async def test_apply_with_delete_keeps_exclusive_queues_and_auto_delete_exchanges(
     api: Api, channel: Channel, typed: Typed, tmp_path: Path
 ) -> None:
     await channel.call("queue.declare", queue="own", exclusive=True)
@@ -186,7 +186,7 @@ async def test_definitions_leave_exclusive_queues_and_auto_delete_exchanges_alon
     assert api.log.machine.queue("own") is not None
 
 
-async def test_the_metrics_count_connections_channels_lost_messages_and_errors(amqp: Amqp, channel: Channel) -> None:
+async def test_metrics_count_connections_channels_unroutable_messages_and_errors(amqp: Amqp, channel: Channel) -> None:
     metrics = Metrics()
     assert b"sybline_amqp_" not in metrics.render()
     metrics.watch_amqp(amqp.server.count)

@@ -106,7 +106,7 @@ def test_every_command_has_help(command: list[str], capsys: pytest.CaptureFixtur
         (["consume", "q", "--timeout", "-1"], "'-1' is not allowed; allowed: seconds, more than 0"),
     ],
 )
-def test_invalid_arguments_exit_with_status_2_and_one_error_line(
+def test_invalid_arguments_exit_with_status_2_and_print_the_cause(
     arguments: list[str], said: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(SystemExit) as ended:

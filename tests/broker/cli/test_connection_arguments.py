@@ -26,7 +26,7 @@ OWN, OTHER = CA.issue(), CA.issue()
     ],
     ids=["empty", "DER", "a key as CA", "the key of another one", "a key as certificate"],
 )
-def test_invalid_file_argument_is_reported(
+def test_invalid_ca_certificate_or_key_file_is_reported(
     ca: bytes,
     pair: tuple[bytes, bytes] | None,
     words: str,

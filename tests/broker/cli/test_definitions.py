@@ -82,7 +82,7 @@ async def test_users_keep_their_passwords_with_an_export_that_has_their_hashes(
     assert await typed(f"definitions apply {file}") == (0, "nothing to change")
 
 
-async def test_equivalent_definitions_produce_no_change(typed: Typed, file: Path) -> None:
+async def test_reordered_or_duplicate_list_entries_produce_no_change(typed: Typed, file: Path) -> None:
     file.write_text("""
 queues: {orders: {routing_keys: [b, a, a], consumers: ["role:clerk", "role:clerk"]}}
 roles: {clerk: {GetMessages: {allow: [b, a, a]}, Ack: {allow: , deny: [x]}}}
@@ -91,7 +91,7 @@ roles: {clerk: {GetMessages: {allow: [b, a, a]}, Ack: {allow: , deny: [x]}}}
     assert await typed(f"definitions apply {file}") == (0, "nothing to change")
 
 
-async def test_changes_are_applied_individually_and_deletions_are_opt_in(typed: Typed, file: Path) -> None:
+async def test_apply_changes_only_what_differs_and_deletions_are_opt_in(typed: Typed, file: Path) -> None:
     await typed(f"definitions apply {file}")
     file.write_text(
         FILE.replace("messages: 500", "messages: 600")

@@ -50,7 +50,7 @@ def test_members_get_valid_and_consistent_settings(options: DevOptions) -> None:
     assert len({settings.admin.password.get_secret_value() for settings in every}) == 1
 
 
-def test_guest_is_never_reachable_from_other_machines_or_from_web_pages(options: DevOptions) -> None:
+def test_guest_option_excludes_all_interfaces_and_restricts_rest_origins(options: DevOptions) -> None:
     with pytest.raises(DevError, match="--guest and --all-interfaces are mutually exclusive"):
         plan(replace(options, with_guest=True, on_all_interfaces=True))
     first = plan(replace(options, with_guest=True))[0]
@@ -162,7 +162,7 @@ def test_invalid_password_is_reported_before_any_data_is_created(options: DevOpt
     assert options.password_file.read_text() == "mended\n"
 
 
-def test_password_stays_in_the_data_directory_regardless_of_the_file_option(options: DevOptions) -> None:
+def test_password_file_option_must_match_the_password_kept_in_the_data_directory(options: DevOptions) -> None:
     (options.directory.parent / "given").write_text("chosen\n")
     plan(replace(options, password_file=options.directory.parent / "given"))
     assert options.password_file.read_text() == "chosen\n"
@@ -226,7 +226,7 @@ def test_data_directory_with_a_different_member_count_is_rejected(tmp_path: Path
 
 
 @pytest.mark.parametrize("content", ["", "[]", "{}", "3", json.dumps({"other": 1})])
-def test_corrupt_cluster_description_is_rejected(tmp_path: Path, content: str) -> None:
+def test_corrupt_dev_json_is_rejected(tmp_path: Path, content: str) -> None:
     options = build_options(tmp_path)
     options.directory.mkdir()
     (options.directory / "dev.json").write_text(content)

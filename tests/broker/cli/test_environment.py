@@ -54,7 +54,7 @@ async def test_credentials_may_be_set_separately_from_the_url(secured: Api, monk
 
 
 @pytest.mark.parametrize("variable", ["SYBLINE_URL", "SYB_CA"])
-def test_an_unusable_variable_is_reported(
+def test_invalid_sybline_url_or_syb_ca_is_named_in_the_error(
     variable: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("SYB_PASSWORD", "secret")

@@ -37,7 +37,7 @@ def declare_queue(api: Api, name: str, features: QueueFeatures | None = None) ->
 
 
 @pytest.mark.slow
-async def test_an_exchange_is_managed_by_commands(api: Api, typed: Typed) -> None:
+async def test_commands_create_bind_update_and_delete_an_exchange(api: Api, typed: Typed) -> None:
     declare_queue(api, "q")
     assert (await typed("exchanges create events --kind topic --alternate rest"))[0] == 0
     assert await typed("exchanges bind events a.# --queue q") == (

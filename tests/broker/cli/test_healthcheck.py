@@ -59,7 +59,7 @@ def healthcheck(port: int, *settings: str) -> int:
     return main(["healthcheck", "--timeout=60", *(f"--set={each}" for each in given)])
 
 
-async def test_a_member_without_a_leader_is_alive(capsys: pytest.CaptureFixture[str]) -> None:
+async def test_healthcheck_passes_for_a_member_without_a_leader(capsys: pytest.CaptureFixture[str]) -> None:
     async with serving(Health()) as port:
         assert await asyncio.to_thread(healthcheck, port) == 0
     assert capsys.readouterr() == ("", "")

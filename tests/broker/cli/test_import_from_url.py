@@ -97,7 +97,7 @@ async def test_dry_run_reports_what_would_and_would_not_be_imported(typed: Typed
         ("export.json --rabbitmq-ca ca.pem", "need the URL"),
     ],
 )
-async def test_an_unusable_url_is_explained_without_its_password(
+async def test_invalid_import_url_is_reported_without_printing_its_password(
     typed: Typed, address: str, monkeypatch: pytest.MonkeyPatch, source: str, advice: str
 ) -> None:
     monkeypatch.delenv("RABBITMQ_PASSWORD", raising=False)

@@ -98,7 +98,7 @@ def test_verify_reports_a_damaged_current_file(tmp_path: Path, capsys: pytest.Ca
 
 
 @pytest.mark.parametrize("command", ["inspect", "verify"])
-def test_directory_of_a_running_member_is_not_touched(
+def test_log_commands_reject_the_directory_of_a_running_member(
     command: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     directory = store(tmp_path / "data")
@@ -109,7 +109,9 @@ def test_directory_of_a_running_member_is_not_touched(
 
 
 @pytest.mark.parametrize("command", ["inspect", "verify"])
-def test_non_member_directory_is_an_error(command: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_missing_directory_is_an_error_and_is_not_created(
+    command: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert main(["log", command, str(tmp_path / "nowhere")]) == 1
     captured = capsys.readouterr()
     assert str(tmp_path / "nowhere") in captured.out + captured.err

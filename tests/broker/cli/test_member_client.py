@@ -41,7 +41,7 @@ def test_missing_credentials_error_explains_the_options(
         connect("localhost:1")
 
 
-def test_path_in_the_token_variable_gets_a_helpful_error(
+def test_file_path_in_syb_token_suggests_syb_token_file(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("SYB_TOKEN", __file__)
@@ -51,7 +51,7 @@ def test_path_in_the_token_variable_gets_a_helpful_error(
 
 @pytest.mark.parametrize("content", [None, b"", b"\n", b"\xff"])
 @pytest.mark.parametrize("option", ["--password-file", "--token-file"])
-def test_empty_secret_file_is_reported(
+def test_missing_empty_or_non_utf8_secret_file_is_reported(
     option: str, content: bytes | None, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = tmp_path / "secret"
@@ -152,7 +152,7 @@ async def test_after_session_expiry_the_client_can_still_ack_its_leased_messages
 
 @pytest.mark.slow
 @pytest.mark.parametrize("passing", [NoLeader("x"), Behind("x"), OutcomeUnknown("x")])
-async def test_a_login_that_fails_for_a_while_is_retried(api: Api, run: Run, passing: SyblineError) -> None:
+async def test_login_is_retried_after_transient_errors(api: Api, run: Run, passing: SyblineError) -> None:
     api.log.error = passing
     listing = asyncio.create_task(run("list"))
     await wait_for(lambda: api.log.barriers > 1, what="it is repeated")

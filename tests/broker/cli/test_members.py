@@ -127,7 +127,7 @@ async def test_local_view_works_without_a_leader(
     )
 
 
-async def test_status_and_stop_check_work_without_a_leader(
+async def test_status_and_may_stop_work_without_a_leader(
     api: Api, run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
     lose_leader(api)
@@ -152,7 +152,7 @@ async def test_without_a_leader_the_error_reports_that_only_the_first_administra
         await run_command(parse("status", "--timeout", "60"), Access((api.address,), "ann", "ann", ""))
 
 
-async def test_json_has_every_field(run: Run, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_json_member_list_includes_fields_with_zero_values(run: Run, capsys: pytest.CaptureFixture[str]) -> None:
     assert await run("list", "--json") == 0
     shown = json.loads(capsys.readouterr().out)
     assert shown["configuration"]["version"] == "4"
@@ -203,7 +203,7 @@ async def test_add_waits_until_the_learner_has_caught_up_and_promotes_it(
     assert [change for change, _ in api.log.changes] == [AddLearner(JOINER, "nine", NEW), Promote(JOINER)]
 
 
-async def test_add_waits_a_while_for_a_member_that_was_just_started(
+async def test_add_retries_until_the_new_member_is_reachable(
     api: Api, run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
     listener = api.log.listeners.pop(NEW)
@@ -287,7 +287,7 @@ async def test_changes_send_the_current_configuration_version(
     ]
 
 
-async def test_explicit_version_is_sent_unchanged(api: Api, run: Run) -> None:
+async def test_expected_version_option_is_sent_unchanged(api: Api, run: Run) -> None:
     with pytest.raises(CallFailed, match="ABORTED, VERSION"):
         await run("remove", "3", "--expected-version", "3")
     assert await run("remove", "3", "--expected-version", "4") == 0

@@ -74,7 +74,7 @@ async def test_consume_stands_by_for_a_single_active_consumer_and_then_drains_th
         assert (await run("consume", "q"), capfd.readouterr().out) == (0, "2\n3\n")
 
 
-async def test_consume_prints_the_same_json_from_a_stream_as_from_a_fetch(
+async def test_consume_prints_the_same_json_whether_it_streams_or_polls(
     api: Api, run: Run, capfd: pytest.CaptureFixture[str]
 ) -> None:
     async with connect(api) as broker:

@@ -121,7 +121,7 @@ async def test_json_output_shows_the_exchange_and_the_routing_key(
     assert api.log.machine.queue("orders").bytes == 0
 
 
-async def test_broken_pipe_is_not_an_error(run: Run, api: Api) -> None:
+async def test_consume_exits_silently_on_a_broken_pipe(run: Run, api: Api) -> None:
     assert await run("publish", "--create", "orders", "first") == 0
     command = f"{SYBLINE} consume orders --server {api.address} --user {ADMIN} | true; exit ${{PIPESTATUS[0]}}"
     ended = await asyncio.create_subprocess_exec("bash", "-c", command, stderr=asyncio.subprocess.PIPE)
@@ -141,7 +141,9 @@ async def test_publish_sends_each_non_empty_stdin_line(
     assert capfdbinary.readouterr().out == b"published: 3\none\n\xff two\nthree\n"
 
 
-async def test_more_than_one_batch_is_consumed(run: Run, capfdbinary: pytest.CaptureFixture[bytes]) -> None:
+async def test_consume_continues_in_order_across_fetch_batches(
+    run: Run, capfdbinary: pytest.CaptureFixture[bytes]
+) -> None:
     texts = [f"message {number}" for number in range(130)]
     await run("publish", "--create", "orders", *texts)
     await run("consume", "orders", "--count", "110")
@@ -246,7 +248,7 @@ async def test_command_waits_for_a_starting_member(monkeypatch: pytest.MonkeyPat
         assert await publishing == 0
 
 
-async def test_creating_an_existing_queue_changes_nothing(run: Run) -> None:
+async def test_publish_with_create_succeeds_if_the_queue_exists(run: Run) -> None:
     assert await run("publish", "--create", "orders", "first") == 0
     assert await run("publish", "--create", "orders", "second") == 0
 
@@ -388,7 +390,7 @@ async def test_publish_with_unknown_outcome_is_not_retried_after_the_deduplicati
     assert len(api.log.proposed) == before + 1
 
 
-async def test_publish_that_was_definitely_not_stored_is_always_retried(
+async def test_publish_that_was_definitely_not_stored_is_retried_past_the_deduplication_window(
     api: Api, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await run("publish", "--create", "orders", "before")

@@ -48,7 +48,7 @@ def test_page_lists_each_legacy_route_with_its_method() -> None:
         assert path.endswith("/") or f"{path}`" in PAGE, path
 
 
-def test_rest_page_lists_each_short_route_with_its_method() -> None:
+def test_rest_docs_list_each_resource_path_route_with_its_rpc() -> None:
     for route in PATH_ROUTES:
         [row] = [line for line in PAGE.splitlines() if line.startswith(f"| `{route.method} {route.path}`")]
         assert f"`{route.call.replace('.', '/')}`" in row

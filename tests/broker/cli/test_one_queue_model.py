@@ -111,7 +111,7 @@ async def test_all_entry_points_create_the_same_queue(
             assert (await typed(f"queues create {name} {flags} --dead-letters"))[0] == 0
 
 
-async def test_all_entry_points_give_a_queue_the_same_policy(
+async def test_cli_definitions_rest_and_client_set_the_same_advanced_queue_options(
     api: Api, site: Site, typed: Typed, tmp_path: Path
 ) -> None:
     conflicting = {"exclusive", "auto_delete", "empty_dead_letter_routing_key", "retention_ms", "retention_bytes"}
@@ -128,7 +128,7 @@ async def test_all_entry_points_give_a_queue_the_same_policy(
             await broker.create_queue(name, **POLICY)
 
 
-async def test_celery_honours_the_defaults(api: Api, typed: Typed) -> None:
+async def test_celery_queue_gets_the_cluster_default_limits(api: Api, typed: Typed) -> None:
     def declare() -> None:
         with Connection(f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{api.address}") as connection:
             connection.channel().queue_declare("celery", durable=True)
@@ -213,7 +213,7 @@ async def test_creating_a_queue_needs_only_the_create_permission(api: Api, typed
             await broker.create_queue("q", key="k", max_attempts=3, dead_letters=True)
 
 
-async def test_the_audit_line_has_every_limit(typed: Typed) -> None:
+async def test_audit_log_records_all_limits_of_a_created_or_changed_queue(typed: Typed) -> None:
     with capture_logs() as lines:
         await typed("queues create q --max-messages 7 --max-bytes 80 --max-attempts 5")
         await typed("queues set-limits q --max-attempts 0")

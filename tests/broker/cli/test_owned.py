@@ -57,7 +57,9 @@ async def test_old_and_new_password_work_during_the_grace_period(api: Api, clien
         ({"rights": [{"action": "Fly", "allow": ["*"]}]}, "invalid field found"),
     ],
 )
-async def test_an_invalid_request_names_its_field(client: Client, fields: dict[str, Any], text: str) -> None:
+async def test_invalid_apply_user_request_is_rejected_with_its_cause(
+    client: Client, fields: dict[str, Any], text: str
+) -> None:
     with refused("INVALID_ARGUMENT", text):
         await apply_user(client, "secret", **fields)
 

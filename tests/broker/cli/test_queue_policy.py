@@ -110,7 +110,7 @@ async def test_invalid_options_and_combinations_are_reported_and_create_nothing(
     assert api.log.machine.vhost(0).queue_names() == []
 
 
-async def test_change_is_validated_against_the_unchanged_options(api: Api, broker: sybline.Broker) -> None:
+async def test_queue_update_is_validated_together_with_the_existing_options(api: Api, broker: sybline.Broker) -> None:
     await broker.create_queue("q", retry_delay_ms=5_000, dead_letters=True)
     cases: list[tuple[str, dict[str, Any], str]] = [
         ("q", {"retry_delay_max_ms": 4_999}, "at least retry_delay_ms, which is 5s"),
@@ -156,7 +156,9 @@ async def test_during_an_upgrade_basic_queue_options_work_and_newer_ones_fail_fa
     assert raised.value.reason == "MEMBERS_TOO_OLD"
 
 
-async def test_old_member_accepts_limits_and_never_silently_ignores_options(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_member_of_release_0_2_accepts_limits_and_rejects_newer_queue_options(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     build_service = service.Service
 
     def released_service(name: str, dispatcher: Any, methods: list[Method[Any]]) -> Any:
@@ -249,7 +251,7 @@ async def test_export_keeps_every_option_and_skips_exclusive_and_auto_delete_que
     assert api.log.machine.vhost(0).queue_names() == ["mine", "mine-dlq", "ours", "q", "q-dlq"]
 
 
-async def test_a_file_resets_the_options_that_it_leaves_out(
+async def test_definitions_apply_resets_queue_options_that_the_file_omits(
     api: Api, broker: sybline.Broker, typed: Typed, tmp_path: Path
 ) -> None:
     await broker.create_queue("q", message_ttl_ms=60_000, max_priority=2)

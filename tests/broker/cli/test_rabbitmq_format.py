@@ -76,7 +76,7 @@ async def test_export_and_report_list_what_was_omitted(site: Site, typed: Typed,
     assert items >= {"access lists of queues", "max_bytes and max_share of virtual hosts", "passwords", "roles"}
 
 
-async def test_an_export_gives_rabbitmq_the_retention_of_a_stream(site: Site, typed: Typed) -> None:
+async def test_export_converts_stream_retention_to_rabbitmq_arguments(site: Site, typed: Typed) -> None:
     await typed("queues create events --type stream --retention 1500ms --retention-bytes 5000")
     [queue] = (await site.get("/definitions"))["queues"]
     assert queue["arguments"] == {"x-queue-type": "stream", "x-max-age": "2s", "x-max-length-bytes": 5000}

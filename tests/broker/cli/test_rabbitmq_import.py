@@ -13,7 +13,9 @@ from tests.support.rabbitmq_exports import WHOLE_BROKER
 pytestmark = pytest.mark.slow
 
 
-async def test_an_export_is_imported_once_and_its_users_work(api: Api, typed: Typed, tmp_path: Path) -> None:
+async def test_import_is_idempotent_and_imported_users_keep_their_permissions(
+    api: Api, typed: Typed, tmp_path: Path
+) -> None:
     (tmp_path / "shop").write_text("secret\r\n")
     status, printed = await typed(f"definitions import {WHOLE_BROKER} --passwords {tmp_path}")
     assert status == 0, printed
@@ -32,7 +34,7 @@ async def test_an_export_is_imported_once_and_its_users_work(api: Api, typed: Ty
     assert (await typed(f"definitions diff {WHOLE_BROKER}"))[0] == 0
 
 
-async def test_guest_is_imported_on_request_with_its_password(api: Api, typed: Typed) -> None:
+async def test_guest_user_is_imported_only_with_the_guest_flag_and_keeps_its_password(api: Api, typed: Typed) -> None:
     assert "add --guest" in (await typed(f"definitions import {WHOLE_BROKER}"))[1]
     assert "guest" not in api.log.machine.user_names()
     assert (await typed(f"definitions import {WHOLE_BROKER} --guest"))[0] == 0
@@ -67,7 +69,9 @@ async def test_import_json_output_names_the_only_non_empty_vhost_as_in_release_0
     ("flag", "changes"),
     [("", ["create queue q"]), ("--all-vhosts", ["create vhost shop", "vhost shop: create queue q"])],
 )
-async def test_only_non_empty_vhost_is_imported_under_its_own_name_only_on_request(typed, tmp_path, flag, changes):
+async def test_sole_non_empty_vhost_is_imported_into_the_default_vhost_unless_all_vhosts_is_set(
+    typed, tmp_path, flag, changes
+):
     export = {"vhosts": [{"name": "/"}, {"name": "shop"}], "queues": [{"name": "q", "vhost": "shop"}]}
     (file := tmp_path / "rabbit.json").write_text(json.dumps(export))
     assert json.loads((await typed(f"definitions import {file} {flag} --output json"))[1])["changes"] == changes

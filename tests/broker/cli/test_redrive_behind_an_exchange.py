@@ -36,7 +36,7 @@ async def test_redrive_returns_dead_letters_to_their_source_queues_in_order(
     assert await take(broker, "emails", 1) == [b"emails 0"]
 
 
-async def test_redrive_ignores_ids_of_unrelated_messages(api: Api, broker: sybline.Broker, typed: Typed) -> None:
+async def test_redrive_skips_messages_that_are_not_dead_letters(api: Api, broker: sybline.Broker, typed: Typed) -> None:
     await dead_letter_through_an_exchange(broker, orders=1)
     await broker.publish("failures", b"ordinary")
     _, ordinary = api.log.machine.peek("failures", 0)
@@ -45,7 +45,9 @@ async def test_redrive_ignores_ids_of_unrelated_messages(api: Api, broker: sybli
     assert await take(broker, "failures", 1) == [b"ordinary"]
 
 
-async def test_dead_letters_stay_if_their_queue_is_full_or_gone(api: Api, broker: sybline.Broker, typed: Typed) -> None:
+async def test_redrive_keeps_dead_letters_whose_source_queue_is_full_or_deleted(
+    api: Api, broker: sybline.Broker, typed: Typed
+) -> None:
     await dead_letter_through_an_exchange(broker, gone=1, small=2, orders=1)
     await broker.delete_queue("gone")
     await broker.update_queue("small", max_messages=1, overflow="drop_oldest")

@@ -38,7 +38,7 @@ async def consume(api: Api, flags: str) -> bytes:
     return printed
 
 
-async def test_named_reader_resumes_at_its_offset_and_can_be_managed(
+async def test_named_reader_resumes_at_its_offset_and_can_be_listed_reset_and_deleted(
     api: Api, broker: sybline.Broker, typed: Typed
 ) -> None:
     assert await consume(api, "--from first --reader r --count 2") == b"a\nb\n"
@@ -75,7 +75,9 @@ def scrape(api: Api) -> dict[str, float]:
 
 @pytest.mark.parametrize("ending", ["time", "administrator", "disk"])
 @pytest.mark.usefixtures("broker")
-async def test_a_pending_deletion_is_shown_until_the_grace_period_ends(api: Api, typed: Typed, ending: str) -> None:
+async def test_shortened_retention_deletes_only_after_the_grace_period_a_trim_or_a_disk_alarm(
+    api: Api, typed: Typed, ending: str
+) -> None:
     await typed("queues update s --retention 1d")
     assert "deletes 2 messages within 10 min" in (await typed("queues update s --retention 15s"))[1]
     api.log.advance(599)

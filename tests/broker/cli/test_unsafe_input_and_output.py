@@ -93,7 +93,7 @@ async def test_a_producer_can_change_its_own_password(
 
 # --- terminals ---
 @pytest.mark.slow
-async def test_names_and_bodies_cannot_control_the_terminal(api: Api, typed: Typed) -> None:
+async def test_control_characters_in_names_and_bodies_are_escaped_in_output(api: Api, typed: Typed) -> None:
     name = "a\u202eb"
     assert "a\\u202eb" in (await typed(f"queues create {name}"))[1]
     assert await asyncio.to_thread(main, ["publish", name, BODY, "--server", api.address]) == 0

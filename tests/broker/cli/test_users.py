@@ -21,7 +21,7 @@ async def api():
 
 
 @pytest.mark.parametrize("name", ["shop", ADMIN])
-async def test_a_user_gets_the_password_in_the_file(
+async def test_set_password_reads_the_new_password_from_a_file(
     api: Api, name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("SYB_PASSWORD", ADMIN_PASSWORD)
@@ -34,7 +34,7 @@ async def test_a_user_gets_the_password_in_the_file(
     await (await logged_in(api.address, name, "a new one")).close()
 
 
-def test_without_a_terminal_the_new_password_comes_from_a_file(
+def test_set_password_without_a_terminal_requires_new_password_file(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("SYB_PASSWORD", ADMIN_PASSWORD)

@@ -73,7 +73,7 @@ async def test_environment_variable_selects_the_virtual_host_for_messages(
     assert api.metrics.started["/sybline.v1.Streams/Consume"] == 1, "only a stream has a priority"
 
 
-async def test_the_flag_overrides_the_url_and_the_variable_and_the_saved_login(
+async def test_vhost_precedence_is_flag_then_url_then_variable_then_saved_login(
     typed: Typed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def chosen(*more: str) -> str:
@@ -127,7 +127,7 @@ async def test_regex_permissions_are_set_listed_exported_and_applied(typed: Type
     assert (await succeeds(typed, "users list ann"))[1].startswith("ann 0 - keys of amq.topic")
 
 
-async def test_permissions_of_a_deleted_virtual_host_are_not_revived(typed: Typed, tmp_path: Path) -> None:
+async def test_recreated_virtual_host_does_not_inherit_old_permissions(typed: Typed, tmp_path: Path) -> None:
     (tmp_path / "password").write_text("battery staple")
     await succeeds(typed, "vhosts create shop")
     await succeeds(typed, f"users add ann --producer a --vhost shop --new-password-file {tmp_path}/password")
@@ -169,7 +169,7 @@ async def test_show_reports_the_policy_behind_each_changed_option(typed: Typed) 
     assert (await succeeds(typed, "policies list"))[1:] == ['short ^q all -2 {"max-length":50,"message-ttl":60000}']
 
 
-async def test_an_invalid_policy_is_rejected_with_its_key(typed: Typed) -> None:
+async def test_unknown_policy_key_is_named_in_the_error(typed: Typed) -> None:
     status, said = await typed('policies set p . {"max-lenght":1}')
     assert (status, "'max-lenght' is not supported" in said) == (1, True)
 
@@ -199,7 +199,7 @@ async def test_queue_limit_setting_accepts_its_legacy_alias_and_is_listed_by_its
     assert "limits 7 messages" in await succeeds(typed, "queues create other")
 
 
-async def test_a_topic_permission_on_another_kind_of_exchange_gets_a_warning(api, typed):
+async def test_topic_permission_on_a_non_topic_exchange_prints_a_warning(api, typed):
     await api.add_user("ann")
     for kind in ("topic", "fanout"):
         assert (await typed(f"exchanges create {kind} --kind {kind}"))[0] == 0

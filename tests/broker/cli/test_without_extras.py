@@ -99,7 +99,7 @@ async def test_message_and_member_commands_need_no_package_extras(tmp_path: Path
         "sybline_operator.__main__ run",
     ],
 )
-async def test_other_commands_say_which_extra_to_install(command: str, tmp_path: Path) -> None:
+async def test_command_that_needs_a_missing_package_extra_names_it(command: str, tmp_path: Path) -> None:
     (tmp_path / "IDENTITY").touch()  # as in the data directory of a member
     status, out, err = await run(tmp_path, *command.format(free_port(), free_port(), free_port()).split())
     assert (status, out, err.count("\n")) == (1, "", 1)

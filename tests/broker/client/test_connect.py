@@ -87,7 +87,7 @@ def test_explicit_arguments_override_the_environment(monkeypatch: pytest.MonkeyP
     assert access(monkeypatch, "b", username="shop", password="its own").addresses == ("b:2221",)
 
 
-def test_password_variable_is_used_verbatim_after_stripping_whitespace(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_password_variable_is_stripped_but_not_url_decoded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client, "Broker", lambda access, **_: access)
     monkeypatch.setenv("SYB_PASSWORD", "100%25 sure\n")
     given = cast(Access, sybline.connect("broker"))

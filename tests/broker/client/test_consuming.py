@@ -72,7 +72,7 @@ async def test_blocking_client_rejects_an_invalid_prefetch(api: Api) -> None:
             await asyncio.to_thread(work)
 
 
-async def test_consumer_is_notified_of_queue_deletion(api: Api, broker: sybline.Broker) -> None:
+async def test_waiting_consumer_raises_when_its_queue_is_deleted(api: Api, broker: sybline.Broker) -> None:
     async with broker.consume("q") as consumer:
         waiting = asyncio.create_task(anext(consumer))
         await wait_for(lambda: api.waiting("q"), what="the consumer waits", deadline_s=WAIT_S)
@@ -209,7 +209,7 @@ async def test_default_prefetch_allows_many_messages_in_progress(api: Api) -> No
         assert await asyncio.to_thread(work) == ADAPTIVE_PREFETCH_MAX
 
 
-async def test_abandoned_consumer_releases_its_messages(broker: sybline.Broker) -> None:
+async def test_garbage_collected_consumer_requeues_its_messages(broker: sybline.Broker) -> None:
     await broker.publish_many("q", [b"1", b"2", b"3"])
     async for message in broker.consume("q"):
         message.ack()
@@ -269,7 +269,7 @@ async def test_exit_during_processing_counts_no_failed_attempt(api: Api) -> None
         assert (message.deliveries, message.failures) == (3, 0)
 
 
-async def test_abandoned_processing_counts_a_failed_attempt(
+async def test_cancelled_handler_counts_a_failed_attempt_if_its_consumer_stays_open(
     broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(message_module, "INTERRUPTED_S", 0.0)

@@ -83,7 +83,9 @@ async def test_two_dead_letters_of_one_message_have_their_own_ids_and_histories(
     assert (await broker.queue_info("dead")).ready == 0
 
 
-async def test_only_acks_of_grouped_messages_skip_the_linger(broker: sybline.Broker, member: RecordingMember) -> None:
+async def test_only_acks_of_grouped_messages_request_an_immediate_confirm(
+    broker: sybline.Broker, member: RecordingMember
+) -> None:
     for queue, group in (("plain", ""), ("grouped", "g")):
         await broker.create_queue(queue)
         await broker.publish(queue, b"x", group=group)
@@ -142,7 +144,9 @@ async def test_in_memory_broker_advances_time_while_idle() -> None:
         assert time.monotonic() - began_s >= 0.098  # Log time has whole milliseconds.
 
 
-async def test_default_of_one_attempt_logs_a_warning(broker: sybline.Broker, caplog: pytest.LogCaptureFixture) -> None:
+async def test_dead_letter_queue_without_max_attempts_logs_a_warning(
+    broker: sybline.Broker, caplog: pytest.LogCaptureFixture
+) -> None:
     await broker.create_queue("chosen", dead_letters=True, max_attempts=1)
     await broker.create_queue("patient", dead_letters=True, max_attempts=5)
     await broker.create_queue("patient", dead_letters=True)

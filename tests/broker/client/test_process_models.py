@@ -122,7 +122,7 @@ shared.close()
 """
 
 
-async def test_child_forked_without_hooks_works_and_does_not_affect_its_parent(
+async def test_child_forked_without_at_fork_hooks_can_publish_and_does_not_affect_its_parent(
     api: Api, broker: sybline.Broker, tmp_path: Path
 ) -> None:
     assert "belongs to the parent process" in await run(api, FORKS_IN_C, tmp_path)

@@ -81,7 +81,7 @@ def test_times_are_rounded_up_to_milliseconds() -> None:
     assert read_options({"delay": 0, "deliver_at": None, "group": ""}) is None
 
 
-def test_every_blocking_method_checks_and_passes_its_options() -> None:
+def test_every_blocking_publish_method_validates_and_forwards_message_options() -> None:
     with sybline.testing.broker().blocking() as broker, broker.publisher() as publisher:
         broker.create_queue("q")
         calls: Any = ((broker.publish, b""), (broker.publish_many, [b""]), (publisher.send, b""))

@@ -27,7 +27,7 @@ PUBLISH = "/sybline.v1.Streams/Publish"
 DAY_S = 24 * 3_600.0
 
 
-async def test_unsendable_message_does_not_mask_another_error(broker: sybline.Broker) -> None:
+async def test_concurrent_publishes_each_get_their_own_error(broker: sybline.Broker) -> None:
     outcomes = await asyncio.gather(
         broker.publish("", b"x"), broker.publish("nowhere", b"x"), broker.publish("q", b"x"), return_exceptions=True
     )
@@ -66,7 +66,9 @@ async def test_messages_keep_their_headers(broker: sybline.Broker) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
-async def test_mixed_messages_arrive_intact_and_in_order(broker: sybline.Broker, seed: int) -> None:
+async def test_messages_with_varying_keys_sizes_and_headers_arrive_intact_and_in_order(
+    broker: sybline.Broker, seed: int
+) -> None:
     rng = random.Random(seed)
     sent: dict[str, list[tuple[bytes, Any]]] = {"q": [], "r": []}
     await broker.create_queue("r")
@@ -117,7 +119,7 @@ async def test_producer_continues_after_a_day_of_inactivity(api: Api, broker: sy
 
 
 @pytest.mark.slow
-async def test_producer_continues_after_eviction(
+async def test_publisher_continues_after_its_deduplication_state_is_evicted(
     api: Api, broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "PRODUCERS_MAX", 1)
@@ -159,7 +161,7 @@ async def test_cancelled_caller_does_not_affect_other_confirms(api: Api, broker:
     assert total(api) == 3
 
 
-async def test_a_broker_closes_while_tasks_publish(api: Api, broker: sybline.Broker) -> None:
+async def test_closing_the_broker_raises_closed_error_in_publishing_tasks(api: Api, broker: sybline.Broker) -> None:
     async def publish_forever() -> None:
         while True:
             await broker.publish("q", b"x")

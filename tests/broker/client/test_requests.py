@@ -75,9 +75,7 @@ async def test_a_reply_has_the_timeout_of_its_request_as_its_ttl(
         assert (await broker.queue_info("replies")).ready == ready
 
 
-async def test_a_reply_queue_that_vanishes_is_recreated(
-    api: Api, broker: sybline.Broker, service: sybline.Consumer
-) -> None:
+async def test_deleted_reply_queue_is_recreated(api: Api, broker: sybline.Broker, service: sybline.Consumer) -> None:
     asking = asyncio.create_task(broker.request("q", b"1"))
     message, [name] = await anext(service), reply_queues(api)
     api.log.apply(DeleteQueue(api.admin, name))

@@ -61,7 +61,9 @@ async def test_unacked_message_and_active_consumer_survive_a_member_failure(
     assert api.server.services.gate.consumers.resumes == 1
 
 
-async def test_resume_does_not_count_toward_flow_control(api: Api, broker: sybline.Broker) -> None:
+async def test_resuming_a_consumer_does_not_count_toward_rate_or_unacked_limits(
+    api: Api, broker: sybline.Broker
+) -> None:
     await broker.create_queue("jobs", rate_limit="1/h", rate_burst=2, max_unacked=1, group_max_unacked=1)
     await broker.publish_many("jobs", [b"1", b"2"], group="g")
     async with broker.consume("jobs", prefetch=3) as consumer:

@@ -18,7 +18,9 @@ from sybline.client.retries import NOT_CONNECTED, Failure
         (Failure("UNIMPLEMENTED"), False, False, False),
     ],
 )
-def test_failures_are_classified(failure: Failure, retryable: bool, transient: bool, outcome_unknown: bool) -> None:
+def test_failures_are_classified_as_retryable_transient_or_unknown_outcome(
+    failure: Failure, retryable: bool, transient: bool, outcome_unknown: bool
+) -> None:
     assert failure.is_retryable == retryable
     assert failure.is_transient == transient
     assert failure.is_outcome_unknown == outcome_unknown

@@ -53,7 +53,7 @@ async def test_a_long_outage_is_logged_again(
         await wait_for(lambda: "still disconnected" in caplog.text, what="a reminder")
 
 
-async def test_probes_need_no_new_login_and_report_a_wrong_password_as_disconnected(
+async def test_connection_probes_do_not_retry_a_wrong_password_and_report_disconnected(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(status, "IDLE_PROBE_S", 0.01)

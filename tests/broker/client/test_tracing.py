@@ -92,7 +92,9 @@ async def test_reply_span_joins_the_trace_and_has_a_stable_name(spans: Recorder,
     spans.assert_chain("publish orders", "process orders", "publish")
 
 
-async def test_errors_are_recorded_and_still_raised(spans: Recorder, broker: sybline.Broker) -> None:
+async def test_publish_and_handler_errors_are_recorded_on_spans_and_still_raised(
+    spans: Recorder, broker: sybline.Broker
+) -> None:
     with pytest.raises(sybline.PublishError):
         await broker.publish("typo", b"1")
     await broker.publish("orders", b"1")
@@ -106,7 +108,9 @@ async def test_errors_are_recorded_and_still_raised(spans: Recorder, broker: syb
 
 
 @pytest.mark.parametrize("given", [TRACEPARENT, TRACEPARENT.encode()])
-async def test_callers_trace_context_is_preserved(spans: Recorder, broker: sybline.Broker, given: str | bytes) -> None:
+async def test_explicit_traceparent_header_becomes_the_parent_of_the_consumer_span(
+    spans: Recorder, broker: sybline.Broker, given: str | bytes
+) -> None:
     await broker.publish("orders", b"1", {"traceparent": given})
     async with broker.consume("orders") as orders, await orders.receive():
         pass
@@ -130,7 +134,7 @@ async def test_instrumentation_is_idempotent_and_reversible(spans: Recorder, bro
 
 
 @pytest.mark.slow
-def test_only_tracing_needs_opentelemetry() -> None:
+def test_client_imports_without_opentelemetry_and_tracing_names_the_missing_extra() -> None:
     program = "import sys; sys.modules['opentelemetry'] = None; from sybline import connect; import sybline.tracing"
     ran = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=120, check=False)
     assert ran.stderr.endswith("install sybline[opentelemetry]\n")

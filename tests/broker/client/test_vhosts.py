@@ -45,7 +45,7 @@ async def test_calls_and_streams_stay_in_their_virtual_host(api: Api, broker: sy
     assert (await broker.queue_info("q")).ready == 1
 
 
-async def test_a_blocking_broker_uses_the_path_of_its_url(api: Api, broker: sybline.Broker) -> None:
+async def test_blocking_broker_takes_its_virtual_host_from_the_url_path(api: Api, broker: sybline.Broker) -> None:
     def program() -> int:
         url = f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{api.address}/{quote(VHOST, safe='')}"
         with sybline.connect(url).blocking() as tenant:
@@ -65,7 +65,7 @@ async def test_an_unknown_virtual_host_fails_the_connect_and_leaves_no_session(a
     assert api.log.machine.session_count() == sessions
 
 
-async def test_the_virtual_host_is_checked_once(api: Api) -> None:
+async def test_virtual_host_is_verified_once_per_connection(api: Api) -> None:
     async with connect(api) as tenant:
         await tenant.create_queue("q")
         await tenant.publish("q", b"")
@@ -112,12 +112,12 @@ async def test_the_default_virtual_host_works_with_earlier_releases(api: Api, vh
     assert api.log.machine.queue("q") is not None
 
 
-def test_a_name_that_is_too_long_is_rejected_before_any_call() -> None:
+def test_overlong_virtual_host_name_is_rejected_before_any_call() -> None:
     with pytest.raises(ValueError, match="at most 255 bytes, not 256"):
         sybline.connect("broker", password="x", vhost="ä" * 128)
 
 
-async def test_a_test_broker_has_the_virtual_host_that_it_is_given() -> None:
+async def test_in_memory_broker_uses_the_given_virtual_host() -> None:
     async with sybline.testing.broker(vhost=VHOST) as tenant:
         me = await tenant._call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest(), None)
     assert me.vhost == VHOST

@@ -70,7 +70,7 @@ def test_member_reports_overridden_values_and_the_command_to_apply_them() -> Non
     assert "`sybline settings reset queues.lease_s`" in text
 
 
-async def test_overridden_values_are_logged_at_startup_and_after_a_lasting_change(
+async def test_overridden_values_are_logged_at_startup_and_when_a_change_persists_for_two_checks(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     looks = [("a",), ("a",), (), ("b",), ("b",), (), ()]

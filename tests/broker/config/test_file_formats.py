@@ -19,7 +19,7 @@ def test_json_settings_file_preserves_values_verbatim() -> None:
 
 
 @pytest.mark.parametrize("value", ["!hunter2", "&hunter2", "!env hunter2"])
-def test_a_password_that_yaml_would_drop_or_shorten_is_rejected(value: str) -> None:
+def test_password_that_yaml_would_parse_as_a_tag_or_anchor_is_rejected(value: str) -> None:
     with pytest.raises(ConfigError, match=r"m\.yaml line 2, column 13: .* put it in quotes") as caught:
         read_yaml(Path("m.yaml"), f"admin:\n  password: {value}\n".encode())
     assert "hunter2" not in str(caught.value)

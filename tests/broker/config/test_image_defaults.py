@@ -83,7 +83,7 @@ def test_misspelled_default_variable_is_rejected_with_a_suggestion() -> None:
 
 
 @pytest.mark.parametrize("dockerfile", ["broker/Dockerfile", "operator/Dockerfile"])
-def test_images_set_no_user_facing_variables(dockerfile: str) -> None:
+def test_dockerfiles_set_no_variable_that_would_override_user_settings(dockerfile: str) -> None:
     lines = re.findall(r"^ENV (.*)$", (ROOT / dockerfile).read_text(), re.MULTILINE)
     names = {pair.partition("=")[0] for line in lines for pair in line.split()}
     assert not names & {*NAMES, *(key.environment_name for key in KEYS.values())}

@@ -94,7 +94,7 @@ async def test_settings_apply_once_their_secret_file_exists(running: Running, tm
     assert (running.live.refusal, running.live.refusals) == ("", 1)
 
 
-async def test_rejection_is_logged_again_when_its_reason_changes(running: Running, tmp_path: Path) -> None:
+async def test_rejected_reload_is_logged_again_when_its_reason_changes(running: Running, tmp_path: Path) -> None:
     pepper = tmp_path / "pepper"
     await running.write({"passwords": {"pepper_file": str(pepper)}})
     pepper.touch()
@@ -140,7 +140,7 @@ async def test_nothing_is_watched_without_a_settings_file() -> None:
     assert (live.sha256, live.refusal, live.reloads) == ("", "", 0)
 
 
-async def test_rejection_text_is_bounded(running: Running) -> None:
+async def test_reload_error_text_is_truncated_at_the_limit(running: Running) -> None:
     await running.write("".join(f"key{number}: 1\n" for number in range(1_000)))
     assert len(running.live.refusal) == limits.SETTINGS_REFUSAL_CHARACTERS_MAX
 
@@ -170,7 +170,7 @@ def test_embedded_settings_are_validated_with_their_path_in_errors() -> None:
     ]
 
 
-def test_listener_and_log_settings_are_not_reloadable() -> None:
+def test_exactly_the_expected_settings_are_reloadable() -> None:
     live = {path for path, key in KEYS.items() if key.is_live}
     assert live == {
         "rest.on_http_port",

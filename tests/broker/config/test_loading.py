@@ -67,7 +67,7 @@ def test_the_command_line_wins_over_environment_over_file_over_default(tmp_path:
     assert "listen.host" not in loaded.names
 
 
-def test_the_file_may_be_named_by_the_environment(tmp_path: Path) -> None:
+def test_sybline_config_variable_selects_the_settings_file(tmp_path: Path) -> None:
     path = write(tmp_path, "log: {level: error}")
     assert load({**ENOUGH, "SYBLINE_CONFIG": str(path)}).settings.log.level == "error"
 
@@ -240,7 +240,7 @@ def test_all_errors_are_reported_together_with_key_value_and_allowed_range(tmp_p
     )
 
 
-def test_invalid_setting_is_excluded_from_cross_checks() -> None:
+def test_invalid_setting_causes_no_follow_up_errors_in_dependent_settings() -> None:
     said = problems({**ENOUGH, "ELECTION_TIMEOUT": "-1", "HEARTBEAT_TIMEOUT": "30"})
     assert [line.split(":")[0] for line in said] == ["ELECTION_TIMEOUT"]
 
@@ -325,7 +325,7 @@ def test_a_member_that_joins_needs_the_shared_secret_or_tls() -> None:
         ({**REDIS, "SYBLINE_REDIS__CA_FILE": "a"}, "SYBLINE_REDIS__CA_FILE: has no effect without TLS"),
     ],
 )
-def test_each_violated_rule_fails_startup_with_its_own_error(changed: dict[str, str], said: str) -> None:
+def test_each_invalid_value_or_combination_is_rejected_with_its_own_error(changed: dict[str, str], said: str) -> None:
     assert any(said in line for line in problems({**WITH_PEERS, **changed}))
 
 

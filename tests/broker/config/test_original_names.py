@@ -61,7 +61,7 @@ def warnings(environment: dict[str, str]) -> list[str]:
     return [line for line in load(environment).warnings if line != PLAIN_TEXT_WARNING]
 
 
-def test_test_table_covers_every_legacy_variable() -> None:
+def test_cases_in_this_file_cover_every_legacy_variable() -> None:
     peers = {"NODES", "ADDRESSES"}
     pods = {"K8S_AUTO", "HOSTNAME", "STATEFULSET_NAME", "REPLICA_COUNT", "HEADLESS_SERVICE"}
     refused = {"TLS_VERIFY_SKIP"}
@@ -192,7 +192,7 @@ def test_first_of_two_aliases_wins_with_a_warning() -> None:
     assert warnings(newer) == ["DATA_DIR: has no effect: SYBLINE_MEMBER__DATA_DIR is set, too"]
 
 
-def test_member_with_a_legacy_id_bootstraps_by_default(tmp_path: Path) -> None:
+def test_raft_node_id_variable_enables_bootstrap_by_default(tmp_path: Path) -> None:
     assert load(ENOUGH).settings.member.bootstrap
     assert load(POD).settings.member.bootstrap
     joins = {"CLUSTER_SECRET": "s", **ENOUGH}

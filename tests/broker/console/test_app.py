@@ -80,7 +80,7 @@ async def test_only_files_of_this_release_are_cacheable(app: Any) -> None:
         {"origin": "http://public.example", "sybline-console": "http://public.example/sybline/"},
     ],
 )
-async def test_a_proxy_may_rewrite_the_host(app: Any, headers: dict[str, str]) -> None:
+async def test_login_works_behind_a_proxy_that_rewrites_the_host_header(app: Any, headers: dict[str, str]) -> None:
     assert (await ask(app, "/api/login", LOGIN, host="127.0.0.1:8080", **headers)).status == 200
 
 
@@ -139,7 +139,9 @@ async def test_cluster_name_is_shown_with_and_without_a_session(gateway: Gateway
     ],
     ids=lambda value: str(value)[:30],
 )
-async def test_ambiguous_input_is_rejected(app: Any, path: str, body: object, status: int) -> None:
+async def test_malformed_or_unauthenticated_api_requests_get_a_json_error(
+    app: Any, path: str, body: object, status: int
+) -> None:
     response = await ask(app, path, body)
     assert response.status == status
     assert json.loads(response.body)["message"]

@@ -14,7 +14,7 @@ def test_new_queue_does_not_change_the_aggregate_history() -> None:
     assert history.sums([orders, returns])[0] == [5, 5, 6]
 
 
-def test_charts_keep_their_time_span_at_lower_polling_rates() -> None:
+def test_missed_chart_samples_are_interpolated() -> None:
     history = History()
     history.take([pb.Queue(name="orders", counts=pb.QueueCounts(ready=5))], 0.0)
     later = pb.Queue(name="orders", counts=pb.QueueCounts(ready=20), totals=pb.QueueTotals(published=30, acked=15))
@@ -30,7 +30,7 @@ def test_there_is_no_rate_before_the_second_sample() -> None:
     assert history.show(orders)["in"] is None, "nor after a long pause"
 
 
-def test_rejections_are_detected_from_their_counter_alone() -> None:
+def test_queue_shows_as_rejecting_for_five_minutes_after_its_rejection_counter_rises() -> None:
     history, seen = History(), []
     for now_s, rejected in ((0.0, 7), (2.0, 7), (4.0, 9), (300.0, 9), (310.0, 9)):
         orders = pb.Queue(name="orders", totals=pb.QueueTotals(refused={"queue_full": rejected}))
@@ -39,7 +39,7 @@ def test_rejections_are_detected_from_their_counter_alone() -> None:
     assert seen == ["", "", "rejecting", "rejecting", ""]
 
 
-def test_samples_are_kept_per_virtual_host_while_a_page_shows_it() -> None:
+def test_history_is_per_virtual_host_and_expires_when_unused() -> None:
     histories = Histories()
     first = histories.of("eu", 0.0)
     assert histories.of("us", 500.0) is not first
@@ -48,7 +48,7 @@ def test_samples_are_kept_per_virtual_host_while_a_page_shows_it() -> None:
     assert histories.of("eu", 1_101.0) is not first
 
 
-def test_a_busy_stream_does_not_look_like_a_backlog() -> None:
+def test_stream_has_no_outflow_rate_and_is_left_out_of_the_total_rates() -> None:
     history = History()
     for second in (0, 2):
         queues = [pb.Queue(name="orders"), pb.Queue(name="events", stream={}, totals={"published": 17 * second})]

@@ -50,14 +50,14 @@ def test_loaded_definitions_carry_the_sha256_of_the_file(file: Path) -> None:
     assert load_definitions(None) is None
 
 
-def test_placeholder_definitions_file_does_not_prevent_startup(file: Path) -> None:
+def test_comment_only_definitions_file_loads_as_empty(file: Path) -> None:
     file.write_text("# no queues yet\n")
     loaded = load_definitions(file)
     assert loaded is not None
     assert not loaded.wanted.sections
 
 
-def test_a_file_that_changes_while_it_is_read_is_applied_with_the_next_start(
+def test_digest_is_of_the_content_read_even_if_the_file_changes_during_loading(
     file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Recording the digest of the new content would wrongly mark it as applied."""

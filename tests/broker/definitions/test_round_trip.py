@@ -179,7 +179,9 @@ async def move(steps: list[Step], output: str) -> None:
     ],
     "yaml",
 )
-def test_export_and_apply_lose_nothing(steps: list[list[Step]], output: str) -> None:
+def test_export_and_apply_reproduce_queues_limits_and_access_in_another_cluster(
+    steps: list[list[Step]], output: str
+) -> None:
     with capture_logs():
         asyncio.run(move([each for group in steps for each in group], output))
 
@@ -193,7 +195,7 @@ async def test_file_can_reattach_an_orphaned_dead_letter_queue() -> None:
         assert [change.text for change in plan.changes] == ["create queue no"]
 
 
-async def test_the_first_administrator_can_apply_a_file_that_takes_its_own_permissions_away() -> None:
+async def test_change_that_revokes_the_callers_own_permissions_is_planned_last() -> None:
     async with cluster() as api:
         for roles in ("[ROOT, DENY]", "[CONSUMER]"):
             file = f"users: {{{ADMIN}: {{roles: {roles}}}}}\nqueues: {{a: , b: }}"

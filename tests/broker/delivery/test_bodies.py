@@ -75,7 +75,9 @@ def read(reader: BodyReader, deliveries: list[Delivery]) -> list[tuple[bytes, by
 
 @pytest.mark.slow
 @given(st.lists(st.binary(min_size=1, max_size=4), min_size=1, max_size=40), st.data())
-def test_every_message_comes_with_its_own_body(bodies: list[bytes], data: st.DataObject) -> None:
+def test_any_subset_of_a_log_entrys_messages_is_read_with_the_right_ids_and_bodies(
+    bodies: list[bytes], data: st.DataObject
+) -> None:
     entries = Entries()
     entries.add(3, bodies)
     numbers = data.draw(st.lists(st.integers(0, len(bodies) - 1), unique=True))
@@ -141,7 +143,7 @@ def test_entry_larger_than_the_cache_is_read_once_per_response_and_not_cached() 
     assert (entries.reads, reader.cache_bytes) == ([1], 0)
 
 
-def test_a_message_that_was_acked_meanwhile_is_left_out() -> None:
+def test_message_acked_before_its_body_is_read_is_left_out() -> None:
     entries = Entries()
     entries.add(1, [b"a"])
     deliveries = [Delivery(9 * PER_ENTRY, 1, 1, 0, 1), *one_by_one(1, [b"a"], 0)]

@@ -122,7 +122,7 @@ async def test_with_prefetch_1_acks_and_next_leases_are_flushed_immediately_in_o
     assert sum(len(each.received) for each in workers) == 2 * prefetch + backlog
 
 
-async def test_a_rejected_publish_gets_its_own_outcome() -> None:
+async def test_rejected_publish_does_not_fail_the_others_in_its_batch() -> None:
     scene = Scene()
     before, rejected, after = await asyncio.gather(scene.publish(), scene.publish("nowhere"), scene.publish())
     assert (type(before), rejected.reason, type(after)) == (Enqueued, Reason.KEY_NOT_FOUND, Enqueued)
@@ -163,7 +163,9 @@ async def test_publish_batch_is_split_at_the_weight_limit(monkeypatch: pytest.Mo
     assert scene.kinds() == ["EnqueueBatch", "EnqueueBatch", "Enqueue"]
 
 
-async def test_expensive_routes_count_toward_the_entry_and_frame_budgets(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_topic_routing_cost_counts_toward_the_batch_weight_and_routing_step_limits(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(batcher, "BATCH_WEIGHT_MAX", 6)
     monkeypatch.setattr(limits, "FRAME_ROUTE_STEPS_MAX", 50)
     scene = Scene()
@@ -182,7 +184,7 @@ async def test_expensive_routes_count_toward_the_entry_and_frame_budgets(monkeyp
 
 
 @pytest.mark.parametrize(("exchange", "headers"), [("amq.headers", {"to": "all"}), ("amq.direct", {"CC": ["all"]})])
-async def test_header_routed_queues_count_toward_the_entry_budget(
+async def test_header_routed_queues_count_toward_the_batch_weight_limit(
     monkeypatch: pytest.MonkeyPatch, exchange: str, headers: dict[str, object]
 ) -> None:
     monkeypatch.setattr(batcher, "BATCH_WEIGHT_MAX", 10)
@@ -314,7 +316,7 @@ async def test_leases_and_acks_are_retried_while_there_is_no_leader() -> None:
 
 # --- renewal ---
 @pytest.mark.usefixtures("quick_timers")
-async def test_idle_consumers_write_no_log_entries_and_busy_consumers_share_one() -> None:
+async def test_idle_consumers_write_no_log_entries_and_busy_ones_share_one_lease_renewal() -> None:
     scene = Scene()
     workers = [await scene.consume(1) for _ in range(100)]
     await renewals()

@@ -26,7 +26,7 @@ def count(value: Any) -> int:
 
 @pytest.mark.slow
 @given(VALUES, st.sampled_from([None, "\t"]), st.booleans(), st.sampled_from(["utf-8", "utf-8-sig"]))
-def test_valid_json_is_read_up_to_exactly_the_limit(value: Any, indent: Any, escaped: bool, encoding: str) -> None:
+def test_json_value_count_limit_is_exact(value: Any, indent: Any, escaped: bool, encoding: str) -> None:
     raw = json.dumps(value, indent=indent, ensure_ascii=escaped).encode(encoding)
     assert parse_json(raw, values_max=count(value)) == value
     with pytest.raises(DocumentError, match=r"more than \d+ values"):

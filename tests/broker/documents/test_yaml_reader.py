@@ -63,7 +63,7 @@ def test_invalid_yaml_is_rejected_with_its_line_and_without_its_values(text: str
     assert "hunter2" not in "".join(traceback.format_exception(caught.value))
 
 
-def test_the_line_of_an_entry_is_found() -> None:
+def test_line_number_of_a_yaml_entry_is_found() -> None:
     document = read_yaml(b"a: &a\n  b:\n  - x\n  - y\nc: *a\n")
     assert [document.find_line(path) for path in (["a", "b"], ["a", "b", 1], ["c", "b"], ["d"])] == [2, 4, 5, None]
 

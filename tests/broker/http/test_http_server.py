@@ -270,7 +270,7 @@ async def test_connections_that_never_finish_a_request_are_closed(monkeypatch: p
                 assert await reader.read() == b""
 
 
-async def test_an_idle_connection_stays_open_for_its_proxy(site: Site) -> None:
+async def test_idle_keep_alive_connection_is_not_closed_as_stalled(site: Site) -> None:
     async with dialled(site.server.port) as (reader, writer):
         for _ in range(4):
             writer.write(b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n")
@@ -349,7 +349,9 @@ async def test_concurrent_scrapes_share_one_metrics_page(site: Site, monkeypatch
         now_s += 0.5
 
 
-async def test_slow_metrics_page_is_never_served_stale(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_cached_metrics_page_expires_within_seconds_however_long_it_took_to_render(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The process may have been paused for minutes while it built the page."""
     now_s = 0.0
 

@@ -157,7 +157,7 @@ async def test_member_logs_the_received_and_the_expected_claims(site: Site) -> N
         assert secret[-20:] not in str(site.amqp.logs)
 
 
-async def test_scope_limit_counts_routing_keys_per_exchange(site: Site) -> None:
+async def test_scope_complexity_limit_counts_routing_key_patterns_per_exchange(site: Site) -> None:
     def token(exchange: str) -> str:
         scopes = (f"sybline.write:*/{exchange.format(at)}/orders.europe.created.number-{at}.*" for at in range(100))
         return site.provider.token(scope=" ".join(scopes), groups=["senders"])

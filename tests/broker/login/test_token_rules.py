@@ -59,7 +59,7 @@ async def test_invalid_tokens_get_a_generic_error_and_the_cause_is_logged(site: 
 
 
 @pytest.mark.slow
-async def test_a_token_may_have_16_kib_of_scopes_and_any_usual_algorithm(site: Site) -> None:
+async def test_token_of_16_kib_and_rs256_ps512_and_eddsa_signatures_are_accepted(site: Site) -> None:
     scope = " ".join([ALL_SCOPES, *(f"sybline.read:%2F/queue-{number}-*" for number in range(400))])
     tokens = (site.provider.token(scope=scope, padding="x" * size) for size in range(2_000))
     await site.expect(OK, next(each for each in tokens if len(each) >= limits.JWT_BYTES_MAX - 1))
@@ -99,7 +99,7 @@ async def test_groups_map_to_the_current_role_definitions(site: Site) -> None:
 
 
 @pytest.mark.slow
-async def test_keys_rotate_at_a_bounded_rate_and_survive_an_outage(site: Site) -> None:
+async def test_signing_key_refresh_is_rate_limited_and_cached_keys_survive_a_provider_outage(site: Site) -> None:
     provider = site.provider
     await site.expect(OK, old := provider.token())
     provider.keys.clear()
@@ -168,7 +168,7 @@ async def test_deleting_or_disabling_a_user_ends_its_access(site: Site, is_delet
     await site.expect(REJECTED, token)
 
 
-async def test_a_token_is_never_stored_and_leaks_nothing(site: Site) -> None:
+async def test_jwt_is_never_stored_or_logged_and_its_session_is_removed_at_expiry(site: Site) -> None:
     before = site.counts()
     await site.expect(OK, token := site.provider.token(60, sub="passer-by"))
     stored = f"{site.api.log.machine.dump()!r}{site.amqp.logs}"

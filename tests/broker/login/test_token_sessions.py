@@ -32,7 +32,7 @@ async def hold_message(site: Site, token: str) -> Channel:
     return channel
 
 
-async def test_a_connection_ends_at_expiry_unless_it_is_renewed(site: Site) -> None:
+async def test_amqp_connection_closes_at_token_expiry_which_update_secret_extends(site: Site) -> None:
     channel = await hold_message(site, site.provider.token(2))
     await channel.client.control.call("connection.updatesecret", new_secret=site.provider.token(5), reason="")
     site.api.log.advance(4)
@@ -57,7 +57,7 @@ async def test_new_scopes_apply_to_the_open_channels_of_only_that_connection(sit
     assert [(await each.receive()).name for each in channels] == ["channel.close", "basic.ack"]
 
 
-async def test_a_renewal_needs_a_valid_token_of_the_same_subject(site: Site) -> None:
+async def test_update_secret_needs_a_valid_token_of_the_same_subject(site: Site) -> None:
     token = site.provider.token
     for secret in (token(sub="bob"), token(aud="other"), token(0), token(scope=None), ADMIN_PASSWORD):
         client = await site.amqp.connect("", token())
@@ -101,7 +101,7 @@ async def test_a_jwt_expires_while_the_whole_cluster_is_down(site: Site) -> None
             await client.publish("q", b"x")
 
 
-async def test_a_token_cannot_publish_in_the_name_of_a_stored_user(site: Site) -> None:
+async def test_token_login_cannot_set_user_id_to_the_name_of_a_stored_user(site: Site) -> None:
     for subject, reply in (("ann", "basic.ack"), (ADMIN, "channel.close")):
         channel = await site.amqp.channel("", password=site.provider.token(sub=subject))
         await channel.call("confirm.select")
@@ -169,7 +169,7 @@ async def test_consumer_waits_for_a_token_refresh_and_fails_on_a_token_without_p
         assert site.counts()[1] == 0
 
 
-async def test_celery_reads_the_token_file_again(site: Site, tmp_path: Path) -> None:
+async def test_celery_reloads_a_rotated_token_file(site: Site, tmp_path: Path) -> None:
     (path := tmp_path / "token").write_text(site.provider.token(2))
     connection = kombu.Connection(f"sybline://{site.api.address}", transport_options={"token_file": str(path)})
     try:
@@ -258,7 +258,7 @@ async def test_a_group_whose_role_does_not_exist_is_logged(site: Site) -> None:
     assert logged == ["oidc.roles: own (there is no role late)"]
 
 
-async def test_token_file_with_a_bearer_prefix_gets_a_helpful_error(
+async def test_token_file_with_a_bearer_prefix_is_rejected_with_advice_to_remove_it(
     site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("SYB_PASSWORD", ADMIN_PASSWORD)

@@ -96,7 +96,7 @@ async def test_a_rejected_call_gets_its_status_and_then_a_stream_reset(api: Api)
         assert (raw.fields[1]["grpc-status"], raw.resets[1]) == (UNAUTHENTICATED, h2.NO_ERROR)
 
 
-async def test_bad_calls_fail_and_their_connection_continues(api: Api, client: Client) -> None:
+async def test_malformed_calls_fail_without_closing_their_connection(api: Api, client: Client) -> None:
     async with raw_client(api.server.port) as raw:
         raw.send(
             h2.call(1, "/nobody/Serves"),
@@ -119,7 +119,7 @@ async def test_oversized_request_gets_resource_exhausted(api: Api, client: Clien
     assert error.value.code() == grpc.StatusCode.RESOURCE_EXHAUSTED
 
 
-async def test_an_error_text_keeps_every_character(client: Client) -> None:
+async def test_status_message_preserves_non_ascii_characters_and_percent_signs(client: Client) -> None:
     with pytest.raises(grpc.aio.AioRpcError) as error:
         await client.publish("größe%20", b"x")
     assert "größe%20" in (error.value.details() or "")
@@ -145,7 +145,9 @@ async def test_handler_is_cancelled_when_its_client_disconnects(api: Api, client
         await wait_for(lambda: api.metrics.handled[SUBMIT, "CANCELLED"], what="the cancellation")
 
 
-async def test_calls_above_the_limit_of_the_member_are_rejected(engine: str, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_calls_above_the_concurrency_limit_get_resource_exhausted(
+    engine: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "CALLS_AT_ONCE_MAX", 2)
     async with serving_api(engine=engine) as api, raw_client(api.server.port) as raw:
         raw.send(h2.call(1, WATCH), h2.call(3, WATCH))
@@ -200,7 +202,7 @@ async def test_unread_stream_gets_backpressure_without_blocking_other_streams(ap
         await raw.until(lambda: raw.bodies[1] and (raw.windows[1] > credit or sent < window + credit))
 
 
-async def test_a_response_waits_for_the_window_of_its_stream(api: Api) -> None:
+async def test_response_waits_for_the_flow_control_window_of_its_stream(api: Api) -> None:
     async with raw_client(api.server.port, window=3) as raw:
         raw.send(h2.call(1, IS_LEADER), h2.call(3, IS_LEADER), h2.window_update(3, 100))
         assert await raw.status(3) == OK

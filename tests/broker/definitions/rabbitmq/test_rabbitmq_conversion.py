@@ -128,7 +128,7 @@ def test_selected_vhost_is_imported_into_the_default_as_in_release_0_3() -> None
     assert "no permissions in any imported virtual host" in reasons["user shop"]
 
 
-def test_members_without_vhost_support_import_one_into_the_default() -> None:
+def test_without_vhost_support_one_exported_vhost_is_imported_into_the_default_vhost() -> None:
     wanted, reasons = imported(WHOLE_BROKER.read_bytes(), EARLIER, vhost="staging")
     assert ([*wanted.queues], wanted.vhosts) == (["jobs"], {})
     assert "amqp.virtual_host" in reasons["virtual host staging"]
@@ -301,7 +301,7 @@ def test_a_quorum_queue_of_rabbitmq_3_has_no_delivery_limit() -> None:
         ({"policies": [policy("a", {"consumer-timeout": 0})]}, "policy a", "consumer-timeout"),
     ],
 )
-def test_every_omission_is_reported(sections: dict[str, Any], item: str, reason: str) -> None:
+def test_unimportable_entry_is_reported_with_its_reason(sections: dict[str, Any], item: str, reason: str) -> None:
     assert reason in imported({"queues": [{"name": "q"}], **sections})[1][item]
 
 

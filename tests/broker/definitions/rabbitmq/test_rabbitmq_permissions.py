@@ -56,7 +56,7 @@ def convert(configure: str, write: str, read: str, **sections: Any) -> tuple[dic
         (r"^a\d", None, None),
     ],
 )
-def test_only_name_and_prefix_expressions_translate_exactly(
+def test_only_regexes_of_literal_names_and_prefixes_translate_exactly(
     expression: str, names: list[str] | None, prefixes: list[str]
 ) -> None:
     found, is_exact = translate(expression)
@@ -64,7 +64,7 @@ def test_only_name_and_prefix_expressions_translate_exactly(
 
 
 @pytest.mark.slow
-def test_translation_never_matches_more_than_its_expression() -> None:
+def test_translated_permission_never_matches_more_than_its_regex() -> None:
     print(f"seed {SEED}")
     chance = random.Random(SEED)
     parts = [
@@ -133,21 +133,21 @@ def test_converted_role_never_grants_more_than_the_rabbitmq_permissions() -> Non
     assert granted > 3_000
 
 
-def test_full_permissions_cover_all_queues_and_exchanges_and_no_accounts() -> None:
+def test_full_permissions_cover_queues_and_exchanges_but_not_user_administration() -> None:
     rights, reasons = convert(".*", ".*", ".*")
     assert (reasons, {str(each) for each in rights.values()}) == ("", {"{'allow': ['*']}"})
     assert {"CreateQueue", "SubmitMessage", "GetMessages", "AddRoutingKey"} <= rights.keys()
     assert not [action for action in rights if re.search("User|Role|Account|Manage", action)]
 
 
-def test_prefix_expression_translates_to_a_prefix_pattern_if_exact() -> None:
+def test_prefix_regex_becomes_a_wildcard_permission() -> None:
     rights, reasons = convert(r"^shop\.", r"^shop\.", r"^shop\.")
     assert rights["GetMessages"] == rights["CreateQueue"] == rights["AddRoutingKey"] == {"allow": ["shop.*"]}
     assert rights["SubmitMessage"] == {"allow": ["shop.x/*"]}, "it may not use the default exchange"
     assert "but not later ones" in reasons
 
 
-def test_complex_expression_allows_the_imported_names_that_it_matches() -> None:
+def test_complex_regex_allows_only_the_imported_names_that_it_matches() -> None:
     rights, reasons = convert("", "", r"^\w+s$")
     assert rights["GetMessages"] == {"allow": ["events", "orders"]}
     assert "may miss later queues" in reasons
@@ -193,13 +193,13 @@ def test_reimport_replaces_a_legacy_role_unless_topic_permissions_would_be_lost(
     assert ("permissions" in wanted.users["u"], "that the file lacks" in reasons["user u"]) == (False, True)
 
 
-def test_an_unsupported_expression_allows_nothing_and_is_reported() -> None:
+def test_unsupported_permission_regex_allows_nothing_and_is_reported() -> None:
     wanted, reasons = imported({"permissions": [{"user": "u", "configure": "a", "write": r"(a)\1", "read": ""}]})
     assert wanted.users["u"]["permissions"] == {"configure": "a", "write": "(?!)", "read": ""}
     assert r"its write expression (a)\1 allows nothing" in reasons["user u"]
 
 
-async def test_legacy_pattern_of_state_version_4_does_not_block_other_changes() -> None:
+async def test_stored_policy_with_a_now_invalid_regex_does_not_block_user_creation() -> None:
     policies = {"p": {"pattern": "^q**$", "definition": {"max-length": 1}}}
     current = replace(EMPTY, users={"root": {"roles": ["ROOT"]}}, policies=policies)
     check_rules("file", current)

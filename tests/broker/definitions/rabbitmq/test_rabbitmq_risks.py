@@ -25,7 +25,7 @@ def policy(pattern: str, key: str, priority: int = 0, apply_to: str = "queues") 
         ({}, [policy("", "expires"), policy(r"(r)de\1", "message-ttl", 1)], ["ttl", "expiry"]),
     ],
 )
-def test_import_reports_the_risks_of_each_queue(
+def test_import_reports_ttl_expiry_limit_and_dead_letter_risks_of_each_queue(
     arguments: dict[str, Any], policies: list[Any], risks: list[str]
 ) -> None:
     export = {"rabbit_version": "4.2.5", "queues": [{"name": "orders", "arguments": arguments}], "policies": policies}

@@ -46,7 +46,7 @@ def test_user_with_an_unusable_password_hash_is_imported_without_it_and_reported
     assert "set-password" in reason
 
 
-def test_no_hash_is_imported_during_an_upgrade() -> None:
+def test_password_hash_is_not_imported_at_state_version_3() -> None:
     user, reason = import_user(replace(EMPTY, state_version=3), password_hash=text(32))
     assert "password_hash" not in user
     assert "earlier release" in reason
