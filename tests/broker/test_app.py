@@ -53,7 +53,7 @@ def test_caught_up_member_stays_ready_while_applying_new_entries(
     assert why_not(9, 9, has_caught_up=True, problem="the disk hangs") == "the disk hangs"
 
 
-async def test_a_start_that_fails_leaves_no_listener_and_no_connection(tmp_path: Path) -> None:
+async def test_failed_startup_closes_the_http_listener(tmp_path: Path) -> None:
     (tmp_path / "IDENTITY").write_bytes(b"no identity of ours")
     port = free_port()
     environment = {

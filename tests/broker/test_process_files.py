@@ -37,7 +37,9 @@ def test_open_file_limit_is_raised_and_exhaustion_is_detected() -> None:
 
 
 @pytest.mark.parametrize(("allowed", "events"), [(4_095, ["few_open_files_allowed"]), (4_096, [])])
-def test_member_warns_below_4096_open_files(allowed: int, events: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_member_warns_if_its_open_file_limit_is_below_4096(
+    allowed: int, events: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(process, "raise_open_files_limit", lambda: allowed)
     with capture_logs() as logged:
         process._raise_open_file_limit()

@@ -38,7 +38,7 @@ def test_large_buffers_are_returned_to_the_os_and_gc_runs_rarely() -> None:
     assert done.returncode == 0, done.stderr
 
 
-def test_memory_usage_and_limit_are_read() -> None:
+def test_resident_memory_is_above_1_mib_and_below_the_memory_limit() -> None:
     release_free_memory()
     assert 1 << 20 < resident_bytes() < memory_limit_bytes()
 
@@ -58,7 +58,7 @@ def test_limits_of_all_ancestor_cgroups_apply(tmp_path: Path) -> None:
     assert cgroup_memory_limits(own, root) == [2000, 9000]
 
 
-def test_container_cgroup_is_read_from_the_root(tmp_path: Path) -> None:
+def test_memory_limit_in_a_container_is_read_from_the_cgroup_root(tmp_path: Path) -> None:
     write(tmp_path / "own", "0::/kubepods/pod1/abc\n")
     write(tmp_path / "groups/memory.max", "3000\n")
     assert cgroup_memory_limits(tmp_path / "own", tmp_path / "groups") == [3000]

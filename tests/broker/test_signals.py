@@ -83,7 +83,7 @@ async def test_changed_admin_password_setting_logs_that_it_has_no_effect(tmp_pat
     assert "ChangePassword" in warning["advice"]
 
 
-async def test_message_failures_just_before_shutdown_are_logged(tmp_path: Path) -> None:
+async def test_messages_dropped_just_before_shutdown_are_logged(tmp_path: Path) -> None:
     settings = environment(tmp_path)
 
     async def fail() -> None:

@@ -126,13 +126,15 @@ def test_a_misspelt_amqp_argument_is_logged() -> None:
     assert [each["argument"] for each in logs] == ["X-Message-TTL", "message-ttl"]
 
 
-def test_definitions_file_gets_option_warnings() -> None:
+def test_definitions_file_warns_about_an_unroutable_dead_letter_key() -> None:
     wanted = from_file("queues: {a: {dead_letter_routing_key: b}, b: {dead_letter_routing_key: typo}}")
     [warning] = compare(from_file(""), wanted, delete=False, caller="root").warnings
     assert warning.startswith("queue b: the dead-letter routing key typo reaches no queue")
 
 
-async def test_each_option_takes_effect_or_warns(caplog: pytest.LogCaptureFixture) -> None:
+async def test_ineffective_queue_options_warn_and_a_long_retry_delay_raises_its_maximum(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     async with serving_api() as api, sybline.connect(api.address, username=ADMIN, password=ADMIN_PASSWORD) as broker:
         with caplog.at_level(logging.WARNING, "sybline.client"):
             await broker.create_queue("q", retry_delay_ms="2h")

@@ -34,7 +34,7 @@ async def test_task_error_exits_the_process_and_logs_task_and_reason() -> None:
     assert await until_first(deaths) == "timer failed: ValueError: no such thing"
 
 
-async def test_returning_task_exits_the_process() -> None:
+async def test_supervised_task_that_returns_exits_the_process() -> None:
     deaths = ExitRecorder()
     supervise(asyncio.sleep(0), name="timer", die=deaths.die)
     assert await until_first(deaths) == "timer ended"
@@ -59,7 +59,7 @@ async def test_cancelling_a_supervised_task_does_not_exit_the_process() -> None:
     assert deaths == []
 
 
-async def test_a_task_may_be_cancelled_before_it_has_begun() -> None:
+async def test_cancelling_a_task_before_it_starts_does_not_exit_the_process() -> None:
     deaths = ExitRecorder()
     task = supervise(forever(), name="timer", die=deaths.die)
     task.cancel()
@@ -68,7 +68,7 @@ async def test_a_task_may_be_cancelled_before_it_has_begun() -> None:
     assert deaths == []
 
 
-async def test_a_cancelled_task_may_return_normally() -> None:
+async def test_task_that_returns_after_being_cancelled_does_not_exit_the_process() -> None:
     async def tidy() -> None:
         try:
             await forever()

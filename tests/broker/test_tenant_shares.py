@@ -183,7 +183,9 @@ async def test_tenants_can_exceed_the_cluster_exchange_limit_only_by_a_bounded_r
                 await each.add_exchange("more")
 
 
-async def test_closed_channels_and_consumers_free_their_share(amqp: Amqp, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_closed_channels_and_consumers_no_longer_count_toward_max_share(
+    amqp: Amqp, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "AMQP_CONSUMERS_MAX", 10)
     monkeypatch.setattr(limits, "AMQP_SHARED_CHANNELS", 10)
     add_vhost(amqp.api, "shop", max_share=10)
@@ -205,7 +207,9 @@ async def test_reply_queues_count_toward_their_own_tenants_share(amqp: Amqp, mon
 
 
 # --- ports ---
-async def test_calls_in_flight_count_toward_the_share(amqp: Amqp, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_concurrent_grpc_calls_are_limited_by_the_vhosts_max_share(
+    amqp: Amqp, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "CALLS_AT_ONCE_MAX", MOST)
     async with tenant(amqp, "leaky", max_share=50) as leaky, tenant(amqp, "quiet") as quiet:
         for _ in range(MOST):
@@ -218,7 +222,7 @@ async def test_calls_in_flight_count_toward_the_share(amqp: Amqp, monkeypatch: p
         await work(quiet)
 
 
-async def test_grpc_connections_beyond_the_share_are_closed(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_grpc_connections_beyond_the_vhosts_max_share_are_closed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "CLIENT_CONNECTIONS_MAX", MOST)
     async with (
         serving_amqp() as amqp,
@@ -255,7 +259,7 @@ async def test_grpc_connections_beyond_the_share_are_closed(monkeypatch: pytest.
         (serving_management, "/api/whoami"),
     ],
 )
-async def test_http_connections_beyond_the_share_are_closed(amqp: Amqp, serving: Any, path: str) -> None:
+async def test_http_connections_beyond_the_vhosts_max_share_are_closed(amqp: Amqp, serving: Any, path: str) -> None:
     async with (
         tenant(amqp, "leaky", max_share=25),
         tenant(amqp, "quiet"),
@@ -291,7 +295,7 @@ async def test_headers_count_toward_max_bytes(amqp: Amqp, size: int, max_share: 
             assert replies.count("basic.ack") == len(await drain(shop.channel, "q")) == stored
 
 
-async def test_the_headers_of_a_dead_letter_count_until_it_is_purged(amqp: Amqp) -> None:
+async def test_headers_of_a_dead_letter_count_toward_max_bytes_until_it_is_purged(amqp: Amqp) -> None:
     async with tenant(amqp, "shop", max_bytes=5_000) as shop:
         channel, headers = shop.channel, {"note": "x" * 3_000}
         arguments = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "q"}
@@ -316,7 +320,9 @@ async def hang(amqp: Amqp, user: str, vhost: str) -> Channel:
 
 
 @pytest.mark.parametrize("max_share", [25, None])
-async def test_hung_workers_cannot_exhaust_send_memory(amqp: Amqp, max_share: int | None) -> None:
+async def test_consumers_that_stop_reading_cannot_exhaust_other_tenants_send_buffers(
+    amqp: Amqp, max_share: int | None
+) -> None:
     sending = amqp.api.api_context.in_flight.sending
     for name in ("hung", "also-hung"):
         vhost = add_vhost(amqp.api, name, max_share=max_share)
@@ -332,7 +338,7 @@ async def test_hung_workers_cannot_exhaust_send_memory(amqp: Amqp, max_share: in
         await work(quiet, LARGE)
 
 
-async def test_hung_worker_buffers_a_bounded_amount_of_headers(amqp: Amqp) -> None:
+async def test_write_buffer_stays_bounded_with_large_headers_for_a_consumer_that_stops_reading(amqp: Amqp) -> None:
     async with tenant(amqp, "shop") as shop:
         await publish(shop.channel, "q", *[b"1"] * 100, headers={"note": "x" * 60_000})
         worker = await hang(amqp, "shop", "shop")

@@ -22,7 +22,7 @@ from tests.support.engines import require_nghttp2
 from tests.support.waiting import HANG_S
 
 
-async def test_busy_scheduler_lane_runs_in_order_and_does_not_starve_another() -> None:
+async def test_long_backlog_of_callbacks_runs_in_order_and_does_not_starve_other_callers() -> None:
     crowded, ran = Lane(), list[object]()
     for number in range(1_000):
         crowded.run(partial(ran.append, number))
@@ -34,7 +34,9 @@ async def test_busy_scheduler_lane_runs_in_order_and_does_not_starve_another() -
 
 
 @pytest.mark.slow
-async def test_handshakes_of_all_listeners_share_one_budget(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_tls_handshakes_of_all_listeners_share_one_time_budget_per_loop_iteration(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     require_nghttp2()
     cluster = build_cluster(tmp_path, members=1)
     assert cluster.trust is not None
@@ -58,7 +60,7 @@ async def test_handshakes_of_all_listeners_share_one_budget(tmp_path: Path, monk
 
 
 @pytest.mark.slow
-async def test_queued_handshake_does_not_time_out(tmp_path: Path) -> None:
+async def test_tls_handshake_timeout_excludes_the_time_spent_queued(tmp_path: Path) -> None:
     authority, lane, (ours, theirs) = Authority(), Lane(), socket.socketpair()
     server, client = server_credentials(authority.issue(), authority).context(), client_context(tmp_path, authority)
     for _ in range(300):

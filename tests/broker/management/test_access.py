@@ -68,7 +68,7 @@ async def test_client_certificate_requirement_and_connection_limit_are_enforced(
         ("GET", "/queues/shop", 404, "no virtual host 'shop'"),
     ],
 )
-async def test_unsupported_endpoints_return_an_explanation(
+async def test_unsupported_endpoints_return_an_error_with_the_reason(
     site: Site, method: str, path: str, status: int, words: str
 ) -> None:
     response = await site.ask(path, method=method)

@@ -119,7 +119,7 @@ async def test_binding_is_deleted_through_its_location_url(site: Site) -> None:
     assert [(each["routing_key"], each["arguments"]) for each in await site.get(f"{path}/q")] == [("a/~", {"n": 2})]
 
 
-async def test_a_get_requeues_acks_or_dead_letters(site: Site) -> None:
+async def test_get_endpoint_requeues_acks_or_dead_letters_according_to_ackmode(site: Site) -> None:
     async def get(queue: str, ackmode: str, count: int = 10) -> Any:
         return (await site.change("POST", f"/queues/%2F/{queue}/get", getting(ackmode, count))).data
 
@@ -139,7 +139,7 @@ async def test_a_get_requeues_acks_or_dead_letters(site: Site) -> None:
 
 
 @pytest.mark.usefixtures("tenants")
-async def test_an_export_restores_what_was_deleted(site: Site) -> None:
+async def test_importing_exported_definitions_restores_deleted_objects(site: Site) -> None:
     delayed = {"type": "x-delayed-message", "arguments": {"x-delayed-type": "topic"}}
     await site.change("PUT", "/exchanges/a/later", delayed)
     await site.change("POST", "/bindings/a/e/later/q/queue-a", {"routing_key": "#", "arguments": {"a": 1}})

@@ -21,7 +21,7 @@ def connect(site: Site) -> sybline.Broker:
     return sybline.connect(site.api.address, username=ADMIN, password=ADMIN_PASSWORD)
 
 
-async def test_a_queue_has_its_counts_and_its_options_as_arguments(site: Site) -> None:
+async def test_queue_response_has_message_counts_and_shows_options_as_x_arguments(site: Site) -> None:
     async with connect(site) as broker, site.api.client() as client:
         await broker.create_queue("a/b", max_messages=50, max_attempts=4, message_ttl_ms=60_000)
         for delay in (None, None, None, 30):
@@ -92,7 +92,7 @@ async def test_regex_filter_has_no_catastrophic_backtracking(site: Site) -> None
     assert await site.names(f"/queues?page=1&use_regex=true&name={quote('^(a+)+$')}") == []
 
 
-async def test_bindings_have_the_names_that_amqp_clients_use(site: Site) -> None:
+async def test_bindings_are_listed_with_their_amqp_source_exchange_and_properties_key(site: Site) -> None:
     site.declare("q")
     site.api.log.apply(Bind(site.api.admin, "q", "other"))
     site.api.log.apply(DeclareExchange(site.api.admin, "events", "topic", ""))
@@ -103,7 +103,7 @@ async def test_bindings_have_the_names_that_amqp_clients_use(site: Site) -> None
     assert await site.get("/bindings") == bindings
 
 
-async def test_alarms_fail_the_health_check_and_need_no_leader(site: Site) -> None:
+async def test_alarm_health_check_reports_a_disk_alarm_even_without_a_leader(site: Site) -> None:
     assert await site.get("/health/checks/alarms") == {"status": "ok"}
     site.resources.append(replace(site.resources[0], alarms=frozenset({"disk"})))
     site.api.log.error = NoLeader("nobody leads")

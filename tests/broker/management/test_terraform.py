@@ -80,7 +80,7 @@ async def migrate(site: Site) -> None:
 
 
 @pytest.mark.parametrize("create", [apply, migrate])
-async def test_terraform_plan_is_empty_after_apply(site: Site, create) -> None:
+async def test_resources_read_back_as_written_after_terraform_apply_or_import(site: Site, create) -> None:
     await create(site)
     others = {f"/vhosts/{IN_VHOST}": {"description": "shop", "tracing": False}, "/users/app": {"tags": TAGS}}
     for path, written in (PATHS | others).items():

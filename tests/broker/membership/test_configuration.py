@@ -123,7 +123,7 @@ def test_configuration_round_trips_and_invalid_bytes_are_rejected() -> None:
             decode_configuration(wrong)
 
 
-def test_cluster_waits_for_its_initial_voters_only_once() -> None:
+def test_bootstrap_wait_for_voters_does_not_resume_when_a_voter_is_removed() -> None:
     founded = first_configuration([MemberInfo(1, "a", "a:1", voter=True)], 77, voters_awaited=2)
     steps: list[MemberChange] = [AddLearner(2, "b", "b:1"), Remove(2), AddLearner(3, "c", "c:1")]
     for change in steps:

@@ -256,7 +256,7 @@ def test_learner_is_promoted_only_when_reachable_and_caught_up(monkeypatch: pyte
 
 
 # --- removal ---
-def test_removed_member_is_notified_before_disconnect_and_stays_passive() -> None:
+def test_removed_member_is_notified_before_disconnect_and_does_not_campaign() -> None:
     table = formed(1, 2, 3)
     leader, gone = table.nodes[1], table.nodes[3]
     change(leader, Remove(3))

@@ -19,7 +19,7 @@ FIRST_SEED = int(os.environ.get("PERMISSIONS_SEED") or 0)
 SEEDS = range(FIRST_SEED, FIRST_SEED + max(1, int(os.environ.get("PERMISSIONS_N") or 500) // ATTEMPTS))
 
 
-async def test_access_check_matches_enforcement_and_a_restriction_never_widens_access(tmp_path: Path) -> None:
+async def test_check_access_rpc_matches_enforcement_and_a_restriction_never_widens_access(tmp_path: Path) -> None:
     faults, allowed, checked = [], 0, 0
     async with serving_trials(tmp_path, versions.KNOWN) as trials:
         for seed in SEEDS:

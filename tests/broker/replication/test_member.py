@@ -281,7 +281,7 @@ async def test_only_the_leader_replies_to_leader_queries(tmp_path: Path) -> None
             assert await member.barrier(deadline_s=DEADLINE_S) == b""
 
 
-async def test_only_applied_entries_are_read(tmp_path: Path) -> None:
+async def test_reading_a_payload_fails_unless_the_index_is_an_applied_command(tmp_path: Path) -> None:
     async with running(Group(tmp_path, size=1)) as group:
         member = group.running[1]
         root = await Root.create(member)
@@ -293,7 +293,7 @@ async def test_only_applied_entries_are_read(tmp_path: Path) -> None:
 
 
 # --- leadership ---
-async def test_leadership_is_transferred(tmp_path: Path) -> None:
+async def test_any_member_can_request_a_leadership_transfer_with_or_without_a_target(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         leader = await group.leader()
         root = await Root.create(leader)
@@ -337,7 +337,7 @@ async def test_an_idle_cluster_writes_nothing(tmp_path: Path) -> None:
         assert leader.counters.ticks_proposed == 0
 
 
-async def test_due_timers_fire_without_client_calls(tmp_path: Path) -> None:
+async def test_lease_expires_without_client_calls_and_only_the_leader_proposes_ticks(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         leader = await group.leader()
         root = await Root.create(leader)
@@ -375,7 +375,7 @@ async def test_leader_with_a_hanging_disk_steps_down_and_publishes_continue(
         await group.equal_states()
 
 
-async def test_leadership_is_not_transferred_between_members_with_full_disks(
+async def test_overloaded_leader_transfers_leadership_to_the_follower_without_a_disk_alarm(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running(Group(tmp_path)) as group:

@@ -82,7 +82,7 @@ async def test_removed_member_fails_its_batched_commands_immediately(tmp_path: P
             replies[0].result()
 
 
-async def test_every_member_returns_the_leaders_view(tmp_path: Path) -> None:
+async def test_every_member_can_fetch_the_leaders_membership_view(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         leader = await group.leader()
         formed = await group.formed()
@@ -154,7 +154,7 @@ async def test_membership_cannot_change_without_a_leader(tmp_path: Path) -> None
             await left.change_members(Remove(1), expected_version=formed.version, deadline_s=0.2)
 
 
-async def test_joining_member_stays_passive_until_added(tmp_path: Path) -> None:
+async def test_joining_member_does_not_campaign_and_keeps_its_id_until_added(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         leader = await group.leader()
         place = group.add_place()
@@ -224,7 +224,7 @@ async def test_two_clusters_of_one_name_reject_each_other(tmp_path: Path) -> Non
             await stranger.stop()
 
 
-async def test_member_is_identified_by_its_address(tmp_path: Path) -> None:
+async def test_identify_returns_the_member_at_an_address_or_raises_unreachable(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         formed = await group.formed()
         one = group.running[1]
@@ -245,7 +245,9 @@ async def test_member_is_identified_by_its_address(tmp_path: Path) -> None:
 
 
 # --- addresses ---
-async def test_a_member_may_move_to_another_address(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_member_keeps_replicating_after_its_address_changes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(transport_module, "STAND_IN_S", 0.3)
     async with running(Group(tmp_path)) as group:
         root = await Root.create(await group.leader())

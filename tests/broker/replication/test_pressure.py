@@ -56,7 +56,7 @@ def test_any_mix_of_alarms_on_a_majority_blocks_publishes() -> None:
     assert pressure.resource_alarm(leader=1) is None
 
 
-def test_disk_alarm_is_reported_before_a_memory_alarm() -> None:
+def test_disk_alarm_takes_precedence_over_a_memory_alarm() -> None:
     pressure = three()
     pressure.reported(1, MEMORY | DISK)
     assert pressure.resource_alarm(leader=1) == ResourceAlarm(1, Resource.DISK)

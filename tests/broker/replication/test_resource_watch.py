@@ -87,7 +87,7 @@ async def test_healthy_member_reports_no_alarm_and_logs_nothing(bench: Bench) ->
     assert bench.machine.trims == 0
 
 
-async def test_heap_is_trimmed_only_after_a_burst(bench: Bench) -> None:
+async def test_heap_is_trimmed_only_once_a_burst_of_memory_growth_has_ended(bench: Bench) -> None:
     bench.watch.set_watermarks(replace(MARKS, memory_high_bytes=100 * BURST_BYTES))
     trims = []
     for used in (1, 2, 4, 4, 3, 3, 3, 5, 5, 5):  # in bursts
@@ -153,7 +153,7 @@ async def test_memory_above_the_watermark_raises_an_alarm_and_trims_the_heap(ben
     assert bench.told[-1] == set()
 
 
-async def test_low_file_descriptors_warn_without_rejecting(bench: Bench) -> None:
+async def test_few_free_file_descriptors_log_a_warning_without_blocking_publishes(bench: Bench) -> None:
     bench.machine.open_files = 91
     assert await bench.events() == [("resource_short", OPEN_FILES)]
     assert bench.watch.use.alarms == {OPEN_FILES}
@@ -171,7 +171,7 @@ async def test_changed_watermarks_apply_at_the_next_check(bench: Bench) -> None:
     assert bench.watch.use.disk_low_mark_bytes == 600
 
 
-async def test_garbage_is_collected_before_it_raises_the_memory_alarm(bench: Bench) -> None:
+async def test_garbage_collection_runs_before_a_memory_alarm_is_raised(bench: Bench) -> None:
     garbage = Machine()
     vars(garbage)["itself"] = garbage
     weakref.finalize(garbage, setattr, bench.machine, "resident_bytes", 500)

@@ -101,7 +101,9 @@ async def test_diverged_member_rejects_clients_but_counts_toward_quorum_until_it
     assert messages(victim) == 4
 
 
-async def test_divergence_without_a_majority_only_raises_an_alert(group: Group, root: Root) -> None:
+async def test_state_divergence_only_raises_an_alert_if_no_majority_agrees_on_one_state(
+    group: Group, root: Root
+) -> None:
     await group.stop(number_of((await group.followers())[0]))
     await pass_rounds(leader := await group.leader())
     checks = [engine_of(each).state_check for each in group.running.values()]

@@ -42,7 +42,7 @@ async def test_after_a_full_restart_the_clock_is_corrected_before_the_first_comm
         await until(lambda: is_on_time(group, leader), "the state has the leader's time")
 
 
-async def test_leader_with_a_wrong_clock_is_reported_and_does_not_set_the_state_clock(tmp_path: Path) -> None:
+async def test_leader_with_a_wrong_clock_is_reported_and_does_not_set_the_replicated_clock(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         leader = await group.leader()
         root = await Root.create(leader)

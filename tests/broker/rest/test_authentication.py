@@ -25,7 +25,7 @@ async def who_am_i(site: Site, user: str, secret: str, **headers: str) -> RestAn
     return await site.ask("POST", "/Accounts/WhoAmI", None, **basic(user, secret), **headers)
 
 
-async def test_get_login_checks_the_token(site: Site) -> None:
+async def test_get_login_returns_ok_only_for_a_valid_token(site: Site) -> None:
     assert (await site.ask("GET", "/login")).text == "OK"
     await site.ask("POST", "/logout")
     assert (await site.ask("GET", "/login")).status == 401
@@ -33,7 +33,7 @@ async def test_get_login_checks_the_token(site: Site) -> None:
     assert (await site.ask("GET", "/login")).status == 401
 
 
-async def test_basic_auth_requests_share_one_hash_and_create_no_session(
+async def test_concurrent_basic_auth_requests_verify_the_password_once_and_open_no_session(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     verify, hashes = site.api.hasher.verify, []
@@ -98,7 +98,9 @@ async def test_guesses_against_a_cached_password_are_throttled(site: Site) -> No
     assert (await who_am_i(site, ADMIN, ADMIN_PASSWORD)).status == 200
 
 
-async def test_guesses_count_even_if_their_requests_fail_before_the_hash(site: Site) -> None:
+async def test_wrong_passwords_count_toward_throttling_even_if_the_request_fails_before_verification(
+    site: Site,
+) -> None:
     assert (await who_am_i(site, ADMIN, ADMIN_PASSWORD)).status == 200
     site.api.log.error = NoLeader("no leader")
     for number in range(limits.FAILED_LOGINS_PER_MINUTE):
@@ -106,7 +108,7 @@ async def test_guesses_count_even_if_their_requests_fail_before_the_hash(site: S
     assert (await who_am_i(site, ADMIN, ADMIN_PASSWORD)).status == 429
 
 
-async def test_expired_tokens_do_not_count_as_guesses(site: Site) -> None:
+async def test_unknown_tokens_do_not_count_toward_login_throttling(site: Site) -> None:
     for _ in range(limits.FAILED_LOGINS_PER_MINUTE + 1):
         assert (await who_am_i(site, ADMIN, new_token())).status == 401
     await site.log_in()
@@ -155,7 +157,7 @@ async def test_a_cached_password_of_a_disabled_user_has_no_permissions(site: Sit
 
 
 @pytest.mark.parametrize("path", ["/logout", "/Accounts/RenewSession"])
-async def test_token_methods_require_a_token(site: Site, path: str) -> None:
+async def test_logout_and_session_renewal_reject_password_authentication(site: Site, path: str) -> None:
     response = await site.ask("POST", path, None, **basic())
     assert (response.status, response.data["reason"]) == (409, "TOKEN_REQUIRED")
 

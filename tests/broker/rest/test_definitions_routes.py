@@ -32,7 +32,9 @@ async def test_deletion_affects_only_sections_present_in_the_body(site: Site) ->
 
 
 @pytest.mark.parametrize(("length", "attempts"), [("messages", "deliveries"), ("max_messages", "max_attempts")])
-async def test_export_edit_and_apply_work_with_released_field_names(site: Site, length: str, attempts: str) -> None:
+async def test_export_edit_and_apply_work_with_old_and_new_limit_field_names(
+    site: Site, length: str, attempts: str
+) -> None:
     await site.ask("POST", "/definitions", {"queues": {"q": {length: 5, attempts: 3}}})
     file = (await site.ask("GET", "/definitions")).data
     queue = file["queues"]["q"]

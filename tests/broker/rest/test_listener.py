@@ -41,7 +41,9 @@ async def test_hundreds_of_long_polls_get_their_messages() -> None:
     assert [(each.status, len(each.data)) for each in responses] == [(200, 1)] * polls
 
 
-async def test_connections_beyond_the_limit_get_503_and_older_ones_stay(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_connections_beyond_the_limit_get_503_while_existing_ones_are_served(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(limits, "HTTP_CONNECTIONS_MAX", 2)
     monkeypatch.setattr(limits, "HTTP_OVERFLOW_S_MIN", 600)
     async with serving_rest(capacity=3) as site:
@@ -118,7 +120,7 @@ async def running_member(directory: Path, http_port: int) -> AsyncIterator[Membe
         await member.stop()
 
 
-async def test_rest_has_its_own_port_and_can_be_disabled_on_the_metrics_port_live(tmp_path: Path) -> None:
+async def test_rest_has_its_own_port_and_a_reload_can_disable_it_on_the_metrics_port(tmp_path: Path) -> None:
     http, rest = free_port(), free_port()
     optional = tmp_path / "sybline.yaml.optional"
     optional.write_text(f"listen: {{rest_port: {rest}}}")
@@ -141,6 +143,6 @@ async def test_rest_has_its_own_port_and_can_be_disabled_on_the_metrics_port_liv
 
 
 @pytest.mark.parametrize("path", ["/", "/api/v1", "/api/v1/"])
-async def test_root_path_points_to_the_api(site: Site, path: str) -> None:
+async def test_root_paths_link_to_the_api_explorer_and_the_openapi_document(site: Site, path: str) -> None:
     links = (await request(site.port, "GET", path)).data
     assert [(await request(site.port, "GET", links[name])).status for name in ("try", "openapi")] == [200, 200]

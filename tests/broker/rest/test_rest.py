@@ -50,7 +50,7 @@ async def test_a_batch_is_published_acked_and_nacked_in_one_call_each(site: Site
         assert (await site.ask("PUT", f"/queue/{path}", body)).status == 400
 
 
-async def test_legacy_console_routes_return_their_data(site: Site) -> None:
+async def test_legacy_info_routes_list_queues_routing_keys_accounts_and_roles(site: Site) -> None:
     await site.ask("POST", "/queue/create", {"routingKey": "k", "name": "q", "size": 10, "hasDLQueue": True})
     await site.ask("POST", "/accounts/", {"username": "ann", "password": "secret"})
     assert (await site.ask("PUT", "/accounts/roles/ann/PRODUCER")).status == 201
@@ -241,14 +241,14 @@ async def test_amount_with_thousands_of_digits_is_rejected(site: Site) -> None:
     assert (refused.status, refused.data["field"]) == (400, "amount")
 
 
-async def test_body_limit_matches_grpc(site: Site) -> None:
+async def test_message_body_of_the_maximum_size_is_accepted(site: Site) -> None:
     await site.ask("POST", "/Queues/CreateQueue", {"name": "orders"})
     body = base64.b64encode(bytes(BODY_BYTES_MAX)).decode()
     sent = await site.ask("POST", "/broker/submit", {"routingKey": "orders", "data": body, "encoding": "base64"})
     assert sent.status == 202, sent.text
 
 
-async def test_permissions_match_grpc(site: Site) -> None:
+async def test_method_call_without_permission_gets_403(site: Site) -> None:
     await site.api.add_user("ann", "PRODUCER")
     await site.log_in("ann", "ann")
     refused = await site.ask("POST", "/Accounts/ListUsers")

@@ -60,7 +60,7 @@ async def test_invalid_cursors_are_rejected(site: Site) -> None:
         assert (response.status, response.data.get("field")) == (400, "cursor"), invalid
 
 
-async def test_cursor_of_a_deleted_stream_does_not_read_its_successor(site: Site) -> None:
+async def test_cursor_of_a_deleted_stream_cannot_read_a_new_stream_with_the_same_name(site: Site) -> None:
     cursor = (await fetch(site)).data["cursor"]
     site.api.log.apply(DeleteQueue(site.api.admin, "ledger"))
     await create_ledger(site)

@@ -63,7 +63,9 @@ async def test_every_route_rejects_unknown_input(site: Site) -> None:
         ("POST", "/Queues/GetQueue", b'{"name": "' + b"a" * 100 + b'", name}', "line 1, column 114"),
     ],
 )
-async def test_error_states_the_cause(site: Site, method: str, path: str, body: object, text: str) -> None:
+async def test_ambiguous_or_malformed_input_gets_400_with_the_cause(
+    site: Site, method: str, path: str, body: object, text: str
+) -> None:
     response = await site.ask(method, path, body)
     assert (response.status, text in response.data["message"]) == (400, True), response.text
 
@@ -84,7 +86,7 @@ async def test_route_without_a_request_body_accepts_an_empty_body(site: Site, bo
     "text",
     ['{"id": 17}', "Köln", "hello world!", "hello", "message", "aGk==", "=", "aGk=aGk=", "a+b_", "aGVs\nbG8=", 5],
 )
-def test_text_is_not_mistaken_for_base64_in_any_position(text: object) -> None:
+def test_invalid_base64_is_rejected_in_top_level_nested_repeated_and_map_fields(text: object) -> None:
     for message, given, field in (
         (mq_pb2.MessageInfo(), {"data": text}, "data"),
         (mq_pb2.BatchMessages(), {"messages": [{}, {"data": text}]}, "messages[1].data"),
@@ -106,7 +108,7 @@ def test_text_is_not_mistaken_for_base64_in_any_position(text: object) -> None:
         base64.encodebytes(BINARY).replace(b"\n", b"\r\n"),
     ],
 )
-def test_the_output_of_any_base64_encoder_is_accepted(encoded: bytes) -> None:
+def test_padded_unpadded_url_safe_and_line_wrapped_base64_are_accepted(encoded: bytes) -> None:
     assert read_message(json.dumps({"data": encoded.decode()}).encode(), mq_pb2.MessageInfo()).data == BINARY
 
 
@@ -154,7 +156,7 @@ async def test_batch_publish_accepts_40000_messages_despite_the_json_value_limit
     await site.publish("orders", *["x"] * 40_000)
 
 
-async def test_a_login_reads_only_a_small_body(site: Site) -> None:
+async def test_login_with_a_large_body_gets_413(site: Site) -> None:
     assert (await site.ask("POST", "/login", b"[" + b"{}," * 40_000)).status == 413
 
 

@@ -44,7 +44,9 @@ def assert_is_a_text(text: str) -> None:
 
 @pytest.mark.slow
 @given(st.lists(values, max_size=30), st.sampled_from(["{}", "no {} ", "'{}', ", "transport: {}"]))
-def test_error_text_is_one_short_line_without_reserved_phrases(chosen: list[str | int], piece: str) -> None:
+def test_error_text_is_one_short_line_without_phrases_that_legacy_clients_parse(
+    chosen: list[str | int], piece: str
+) -> None:
     assert_is_a_text(build_text("queue " + piece * len(chosen), *chosen))
 
 
@@ -66,18 +68,18 @@ def test_error_metadata_is_sanitized_like_the_text(name: str) -> None:
 
 
 @pytest.mark.parametrize("reserved", RESERVED_TEXTS)
-def test_name_with_a_reserved_phrase_is_redacted(reserved: str) -> None:
+def test_name_containing_a_phrase_that_legacy_clients_parse_is_redacted(reserved: str) -> None:
     assert quote(reserved) == f"'{WITHHELD}'"
     assert quote(f"a {reserved.upper()} b") == f"'{WITHHELD}'"
     assert build_text("queue does not exist: {}", reserved) == f"queue does not exist: '{WITHHELD}'"
 
 
-def test_reserved_phrase_formed_by_concatenation_is_not_sent() -> None:
+def test_error_text_is_replaced_if_its_parts_form_a_phrase_that_legacy_clients_parse() -> None:
     parts = (TrustedText("no valid auth"), TrustedText("token provided"))
     assert build_text("{} {}", *parts) == "the request was refused"
 
 
-def test_name_without_a_reserved_phrase_is_not_redacted() -> None:
+def test_ordinary_name_is_quoted_escaped_and_truncated_but_not_redacted() -> None:
     assert quote("orders:eu/west %1") == "'orders:eu/west %1'"
     assert quote("größe") == "'größe'"
     assert quote("a\nb\x00\u2028") == r"'a\x0ab\x00\u2028'"

@@ -185,7 +185,7 @@ EXPECTED: dict[Reason, tuple[str, tuple[str | int, ...], str, str]] = {
 
 
 @pytest.mark.parametrize("reason", list(Reason))
-def test_every_reason_has_its_code_and_text(reason: Reason) -> None:
+def test_every_rejection_reason_maps_to_the_expected_status_code_and_text(reason: Reason) -> None:
     subject, values, code, text = EXPECTED[reason]
     error = rejection_error(Rejected(reason, subject, values))
     assert (error.code, error.text) == (code, text)
@@ -250,7 +250,7 @@ def test_batch_ack_error_lists_ten_ids_and_counts_all_failures_by_reason() -> No
     assert len(error.text.encode()) <= 1024
 
 
-def test_a_denial_without_an_object_names_the_action_only() -> None:
+def test_permission_error_without_a_resource_names_only_the_action() -> None:
     error = refusals.forbidden("CreateQueue", "")
     assert error.text == "does not have permission to perform action CreateQueue"
 

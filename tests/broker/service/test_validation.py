@@ -206,7 +206,7 @@ def test_invalid_name_error_states_the_reason(name: str, text: str) -> None:
 
 @pytest.mark.slow
 @given(st.text(min_size=1, max_size=260))
-def test_name_validation_matches_the_specification(name: str) -> None:
+def test_queue_names_and_routing_keys_allow_255_bytes_without_control_characters(name: str) -> None:
     is_allowed = len(name.encode()) <= 255 and not any(ord(c) < 0x20 or 0x7F <= ord(c) <= 0x9F for c in name)
     for check in (validation.check_queue_name, validation.check_routing_key):
         if is_allowed:
@@ -218,7 +218,7 @@ def test_name_validation_matches_the_specification(name: str) -> None:
 
 @pytest.mark.slow
 @given(st.text(min_size=1, max_size=130))
-def test_user_name_validation_matches_the_specification(name: str) -> None:
+def test_user_names_allow_128_printable_ascii_characters_except_separators(name: str) -> None:
     is_allowed = len(name) <= 128 and all("!" <= c <= "~" and c not in ":/%," for c in name)
     if is_allowed:
         validation.check_user_name(name)
@@ -245,7 +245,7 @@ def test_error_for_too_many_ids_states_the_limit() -> None:
         check_ids([ID] * 1_000_000)
 
 
-def test_an_empty_list_of_ids_and_an_empty_queue_are_rejected() -> None:
+def test_empty_id_list_and_empty_queue_name_are_rejected() -> None:
     with pytest.raises(CallError, match="id must not be empty"):
         check_ids([])
     with pytest.raises(CallError, match="queue name cannot be empty"):

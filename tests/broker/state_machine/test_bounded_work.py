@@ -46,7 +46,7 @@ def grown(load, version=None):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("load", heavy_loads.BOUNDED)
-def test_work_per_entry_is_independent_of_the_load(load):
+def test_work_per_log_entry_does_not_grow_with_the_size_of_the_state(load):
     assert grown(load) == {}
 
 

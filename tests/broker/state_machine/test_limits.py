@@ -13,7 +13,9 @@ def replicas() -> Replicas:
     return Replicas()
 
 
-def test_dead_letter_queues_count_toward_the_queue_limit(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dead_letter_queues_count_toward_the_limit_on_the_number_of_queues(
+    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "QUEUES_MAX", 3)
     replicas.declare("a", dead_letter=True)
     refused = Rejected(Reason.LIMIT, "queues", (3,))

@@ -116,7 +116,7 @@ def test_only_the_owner_deletes_a_queue_with_its_dead_letters(replicas: Replicas
     assert (replicas.machine.vhost(0).queue_names(), replicas.machine.deleted_messages) == ([], 3)
 
 
-def test_applying_a_user_sets_its_roles_and_keeps_it_disabled(replicas: Replicas) -> None:
+def test_apply_user_sets_roles_and_permissions_but_does_not_enable_a_disabled_user(replicas: Replicas) -> None:
     machine = replicas.machine
     assert apply_user(replicas, None) == Rejected(Reason.USER_NOT_FOUND, "ann")
     assert apply_user(replicas, roles=("typo",)) == Rejected(Reason.ROLE_NOT_FOUND, "typo")
@@ -192,7 +192,7 @@ def test_a_rotation_keeps_sessions_and_the_previous_password_for_the_grace_perio
     assert passwords(replicas) == (THIRD, None), "a shorter grace period applies at once"
 
 
-def test_unconfirmed_password_rotations_keep_the_original_as_the_previous_password(replicas: Replicas) -> None:
+def test_password_rotations_without_a_version_keep_the_original_as_the_previous_password(replicas: Replicas) -> None:
     apply_user(replicas)
     apply_user(replicas, SECOND, password_version="")
     apply_user(replicas, THIRD, password_version="")
@@ -237,7 +237,7 @@ def test_every_command_of_a_controller_needs_its_permissions(replicas: Replicas)
         assert reply.reason is Reason.FORBIDDEN
 
 
-def test_setting_and_releasing_a_claim_are_idempotent() -> None:
+def test_setting_and_releasing_an_ownership_claim_are_idempotent() -> None:
     replicas = Replicas()
     for owner in ("controller", ""):
         command = SetClaim(replicas.root, "exchange/x", Owner(owner, ""), "" if owner else "controller")

@@ -37,11 +37,11 @@ SEED = 1
         ("^{user}$", "{user}", "user"),
     ],
 )
-def test_expressions_match_as_in_rabbitmq(expression: str, matching: str, other: str) -> None:
+def test_regexes_match_as_in_rabbitmq(expression: str, matching: str, other: str) -> None:
     assert list(filter(compile_pattern(expression).matches, (matching, other))) == [matching]
 
 
-def test_random_expressions_match_as_in_a_backtracking_engine() -> None:
+def test_random_regexes_match_as_in_pythons_re_module() -> None:
     rng = random.Random(SEED)
     for _ in range(400):
         expression, names = random_expression(rng), [random_name(rng) for _ in range(10)]
@@ -60,13 +60,13 @@ def test_random_expressions_match_as_in_a_backtracking_engine() -> None:
     ],
     ids=lambda value: value[:20],
 )
-def test_an_unusable_expression_is_rejected_with_its_cause(expression: str, cause: str) -> None:
+def test_malformed_unsupported_or_too_complex_regex_is_rejected_with_the_reason(expression: str, cause: str) -> None:
     with pytest.raises(ValueError, match=cause):
         compile_pattern(expression)
 
 
 @pytest.mark.parametrize("expression", ["^(a+)+b", "^(a|aa)*b", "^((aa)*b|a)*c", "^((?=(a|b)*$)a)*b", "^(a?){99}b"])
-def test_search_cost_is_bounded_by_the_pattern_weight(expression: str) -> None:
+def test_matching_cost_is_bounded_by_estimated_regex_complexity_times_name_length(expression: str) -> None:
     pattern, name, events = compile_pattern(expression), "a" * limits.QUEUE_NAME_BYTES_MAX, []
     sys.setprofile(lambda _frame, event, _argument: events.append(event))
     try:

@@ -68,7 +68,7 @@ def test_encoded_and_decoded_commands_give_an_identical_state(seed: int) -> None
     assert decoded.dump() == straight.dump()
 
 
-def test_generated_logs_have_enough_coverage() -> None:
+def test_generated_logs_cover_every_command_and_both_successes_and_rejections() -> None:
     machine, log = StateMachine(), build_log(1, LONG)
     replies = replay(machine, log)
     replayed = {type(command) for seed in SEEDS for _, command in build_log(seed, LONG)}

@@ -13,7 +13,9 @@ BOTH_VERSIONS = pytest.mark.parametrize("version", [versions.SHARES - 1, version
 
 
 @BOTH_VERSIONS
-def test_reserved_tenant_capacity_requires_its_state_version(monkeypatch: pytest.MonkeyPatch, version: int) -> None:
+def test_vhost_can_use_its_reserve_beyond_the_cluster_queue_limit_only_from_the_state_version_with_shares(
+    monkeypatch: pytest.MonkeyPatch, version: int
+) -> None:
     monkeypatch.setattr(limits, "QUEUES_MAX", 4)
     replicas = Replicas(version=version)
     replicas.apply(c.PutVhost(replicas.root, "shop", c.VhostSettings()))
@@ -22,7 +24,9 @@ def test_reserved_tenant_capacity_requires_its_state_version(monkeypatch: pytest
     assert (reply == Done()) == (version >= versions.SHARES)
 
 
-def test_expired_idempotency_keys_no_longer_count_toward_the_tenant_share(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_expired_idempotency_keys_no_longer_count_toward_the_vhosts_share_of_the_limit(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(limits, "IDEMPOTENCY_KEYS_MAX", 10)
     replicas = Replicas()
     replicas.apply(c.PutVhost(replicas.root, "shop", c.VhostSettings(), max_share=10))
@@ -50,7 +54,7 @@ def test_header_bytes_count_toward_the_quota_until_the_ack(version: int) -> None
     assert replicas.machine.vhost(0).usage().body_bytes == 0
 
 
-def test_deleted_virtual_hosts_are_all_cleared_and_leave_no_due_work() -> None:
+def test_ticks_remove_the_queues_of_all_deleted_virtual_hosts() -> None:
     replicas = Replicas()
     for name in ("east", "west"):
         replicas.apply(c.PutVhost(replicas.root, name, c.VhostSettings()))

@@ -96,7 +96,7 @@ def with_backlog(runs: int) -> StateMachine:
 
 
 @pytest.mark.parametrize("row", [0, 1_023, 1_024, 2_499])
-def test_corrupt_backlog_row_is_detected_within_three_passes(row: int) -> None:
+def test_corrupt_queued_message_size_changes_the_digest_in_one_of_three_rounds(row: int) -> None:
     sound = with_backlog(2_500)
     wrong = restarted(sound)
     wrong._state.numbers[1].fresh._chunks[row // 1_024].sizes[row % 1_024] ^= 1
@@ -126,7 +126,7 @@ def test_digest_slices_cover_the_state_exactly_once(monkeypatch: pytest.MonkeyPa
     assert read_passes(machine) == [[part] for part in whole]
 
 
-def test_digest_pass_reads_one_index_page_per_stream() -> None:
+def test_each_digest_round_reads_one_index_page_per_stream() -> None:
     machine, read = with_backlog(0), []
     history = machine._state.numbers[1].history = StreamHistory()
     for number in range(1, 101):

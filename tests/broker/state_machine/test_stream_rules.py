@@ -86,7 +86,9 @@ def set_retention(log: Replicas, **options: int) -> None:
 
 
 @pytest.mark.parametrize("lowered", [{"retention_ms": 1_000}, {"retention_ms": 60_000, "retention_bytes": 1}], ids=str)
-def test_old_retention_applies_during_the_grace_period_and_reverting_ends_it(lowered: dict[str, int]) -> None:
+def test_lowered_retention_waits_for_a_grace_period_and_reverting_it_cancels_the_deletion(
+    lowered: dict[str, int],
+) -> None:
     log = with_stream(retention_ms=60_000)
     for _ in range(3):
         log.publish("s")
@@ -110,7 +112,7 @@ def test_lowering_a_retention_again_restarts_the_grace_period() -> None:
         assert positions(log.machine) == kept
 
 
-def test_retention_counts_headers_but_upgrading_trims_only_full_vhosts() -> None:
+def test_after_an_upgrade_header_bytes_trigger_retention_only_once_the_vhost_is_full() -> None:
     log, headers = Replicas(version=5), header_set({"h": "x" * 100})
     log.apply(c.PutVhost(log.root, "", c.VhostSettings(max_bytes=10 * len(headers)), max_share=50))
     log.apply(stream_declaration(log.root, "s", retention_bytes=2 * len(headers)))
@@ -130,14 +132,14 @@ def test_retention_counts_headers_but_upgrading_trims_only_full_vhosts() -> None
     assert view(log.machine).next_offset == 22
 
 
-def test_start_time_tolerates_timestamps_from_a_lagging_clock() -> None:
+def test_seek_by_time_allows_for_the_lag_of_the_replicated_clock() -> None:
     log = with_stream()
     log.apply(c.SetClock(-CLOCK_LAG_MS - CLOCK_DRIFT_MS_MAX))
     log.publish("s")
     assert [view(log.machine).seek(Start("time", log.now_ms + ms), log.now_ms) for ms in (0, 21)] == [0, 1]
 
 
-def test_the_lag_of_a_reader_is_measured_against_the_retention_by_bytes() -> None:
+def test_reader_lag_is_reported_as_a_fraction_of_the_retention_bytes() -> None:
     log = with_stream(retention_bytes=16)
     for _ in range(4):
         log.publish("s", body=b"four")
@@ -146,7 +148,7 @@ def test_the_lag_of_a_reader_is_measured_against_the_retention_by_bytes() -> Non
     assert view(log.machine).retention_used_by_readers([*view(log.machine).readers()], log.now_ms) == [0.75, 0.25, 0]
 
 
-def test_low_disk_hold_rejects_only_publishes_that_would_grow_a_stream() -> None:
+def test_low_disk_guard_rejects_only_publishes_that_would_grow_a_stream() -> None:
     log = with_stream()
     log.apply(stream_declaration(log.root, "bounded", retention_bytes=1))
     log.declare("q")
@@ -226,7 +228,7 @@ def test_retained_bodies_survive_compaction_and_power_loss_and_trimmed_ones_free
 
 @pytest.mark.parametrize("sizes", [(100,), (100, 102)])
 @pytest.mark.parametrize(("version", "kept"), [(5, 10), (6, 2)])
-def test_retention_counts_header_bytes_even_without_a_vhost_byte_limit(
+def test_retention_counts_header_bytes_from_state_version_6_even_without_a_vhost_byte_limit(
     sizes: tuple[int, ...], version: int, kept: int
 ) -> None:
     log, sets = Replicas(version=version), [header_set({"h": "x" * size}) for size in sizes]

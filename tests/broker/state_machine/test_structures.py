@@ -239,7 +239,7 @@ def test_moved_message_index_maps_keys_to_log_positions_and_back_across_checkpoi
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_pair_index_supports_point_and_range_lookups(seed: int) -> None:
+def test_sorted_pairs_match_a_dict_in_point_and_range_lookups(seed: int) -> None:
     rng = random.Random(seed)
     model = {rng.randrange(1000): n for n in range(30)}
     pairs = SortedPairs(model.items())

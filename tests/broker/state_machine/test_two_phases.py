@@ -40,7 +40,7 @@ def failing_change(error: BaseException) -> Any:
     return decide
 
 
-def test_poison_command_returns_internal_on_every_member_and_changes_nothing(
+def test_exception_during_validation_gives_an_internal_error_reply_and_changes_nothing(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setitem(module._HANDLERS, Bind, failing_decision(Defect("met at last")))
@@ -69,7 +69,7 @@ def test_exception_during_mutation_propagates(replicas: Replicas, monkeypatch: p
 
 
 @pytest.mark.parametrize("error", [MemoryError(), RecursionError()])
-def test_member_local_errors_propagate_instead_of_becoming_replies(
+def test_memory_and_recursion_errors_propagate_instead_of_becoming_replies(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch, error: BaseException
 ) -> None:
     monkeypatch.setitem(module._HANDLERS, Bind, failing_decision(error))

@@ -78,7 +78,7 @@ def test_default_valued_command_fields_are_not_encoded_and_need_no_newer_state_v
     assert versions.required_state_version(command) == needed
 
 
-def test_unknown_field_stops_the_member() -> None:
+def test_log_entry_with_an_unknown_command_field_stops_the_member() -> None:
     payload = entry(Tick())
     grown = payload[:33] + msgspec.msgpack.encode([*msgspec.msgpack.decode(payload[33:]), "new"])
     with pytest.raises(FailStop, match="entry 1 cannot be read by this version"):
@@ -112,7 +112,7 @@ def test_every_versioned_command_and_field_is_documented() -> None:
     assert {name for name in names if f"`{name}`" not in page} == set()
 
 
-def test_version_only_increases_and_triggers_a_checkpoint_that_older_releases_reject() -> None:
+def test_state_version_never_decreases_and_raising_it_requests_a_checkpoint() -> None:
     state = build_state()
     assert not state.wants_checkpoint
     state.apply(1, 1, entry(RaiseVersion(2)))

@@ -27,7 +27,7 @@ def after_absence(seed: int = 1, *, backlog: int = 25, live_share: float = 1.0) 
 
 
 @pytest.mark.parametrize("backlog", [25, 300])
-def test_transfer_size_and_disk_usage_scale_with_the_missed_bytes(backlog: int) -> None:
+def test_snapshot_size_and_disk_usage_depend_on_the_missed_entries_and_not_on_the_backlog(backlog: int) -> None:
     pair = after_absence(backlog=backlog)
     disk = pair.disks[2]
     allowed = 2 * 20 * (BODY_BYTES + 60) + pair.leader.checkpoint_bytes

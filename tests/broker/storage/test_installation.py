@@ -77,7 +77,7 @@ def test_a_sync_that_fails_while_the_last_chunk_arrives_rejects_the_snapshot(pai
         installation.run_verify()
 
 
-def test_other_disk_errors_fail_the_install_job(pair: JournalPair) -> None:
+def test_fsync_io_error_propagates_from_the_snapshot_install_job(pair: JournalPair) -> None:
     installation = receive(pair, share=0.5, runs_jobs=False)
     pair.disks[2].faults.sync_error = 1.0
     with pytest.raises(OSError, match="input/output error"):

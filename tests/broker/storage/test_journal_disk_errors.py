@@ -152,7 +152,7 @@ def test_a_member_starts_without_a_free_byte_after_a_crash_at_any_file_operation
         crash_on_a_full_disk(seed, crash_at, power=power)
 
 
-def test_reserve_file_becomes_a_segment_on_a_full_disk() -> None:
+def test_preallocated_spare_file_becomes_the_next_segment_on_a_full_disk() -> None:
     disk = SimulatedDisk(random.Random(2))
     journal = opened(disk)
     disk.capacity = disk.used()

@@ -100,5 +100,5 @@ def test_gaps_between_entries_count_toward_the_read_limit() -> None:
     assert cost_bytes(Span(one, 2 * GAP_BYTES, 2 * GAP_BYTES + 100), after=Span(one, 0, 200)) == 100
 
 
-def test_a_file_that_was_removed_meanwhile_is_not_an_error(tmp_path: Path) -> None:
+def test_read_ahead_ignores_a_deleted_file(tmp_path: Path) -> None:
     warm_page_cache(RealFiles(), [Span(tmp_path / "gone", 0, 100)])

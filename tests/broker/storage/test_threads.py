@@ -19,7 +19,9 @@ from tests.support.paged_bytes import finish_install, save_state
 from tests.support.waiting import HANG_S, wait_until
 
 
-def test_background_work_ends_cleanly_after_a_failed_startup(caplog: pytest.LogCaptureFixture) -> None:
+def test_worker_finishes_its_jobs_without_errors_after_the_event_loop_has_closed(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     may_end, ended = threading.Event(), threading.Event()
 
     async def begin() -> Worker:
@@ -52,7 +54,7 @@ async def test_event_loop_blocks_only_for_fast_disk_work(monkeypatch: pytest.Mon
     worker.close()
 
 
-async def test_thread_releases_written_buffers() -> None:
+async def test_worker_keeps_no_reference_to_a_finished_job() -> None:
     worker = Worker("test", edge=FailStopEdge(pytest.fail), clock=SystemClock(), then=lambda: None)
     written = {1, 2, 3}
     reference = weakref.ref(written)

@@ -108,14 +108,14 @@ def test_traceback_is_logged_in_one_field(lines: Lines) -> None:
     [[("username", "sybline"), ("syb-token", "t0ken\udcff")], [("authorization", "Bearer t0ken\udcff")]],
     ids=["pair", "bearer"],
 )
-async def test_non_text_token_is_rejected_without_being_logged(lines: Lines, headers: list[tuple[str, str]]) -> None:
+async def test_non_utf8_token_is_rejected_without_being_logged(lines: Lines, headers: list[tuple[str, str]]) -> None:
     async with serving_api() as api:
         answer = await raw_unary(api.address, "/MQ.MQEndpoints/CreateQueue", b"", headers)
     assert "no valid auth token provided" in answer.headers["grpc-message"]
     assert lines.all() == []
 
 
-async def test_non_text_password_is_rejected_without_being_logged(lines: Lines) -> None:
+async def test_non_utf8_password_is_rejected_without_being_logged(lines: Lines) -> None:
     async with serving_api() as api:
         answer = await raw_unary(api.address, "/MQ.MQEndpoints/Login", b"\x0a\x07sybline\x12\x02a\xff", [])
     assert "request is malformed" in answer.headers["grpc-message"]

@@ -8,7 +8,7 @@ from sybline.telemetry import losses as losses_module
 from sybline.telemetry.losses import LOSS_LINES_MAX, log_losses, write_losses
 
 
-def test_failed_message_logs_a_warning_with_queue_reason_and_destination() -> None:
+def test_message_over_its_delivery_limit_logs_a_warning_and_a_purge_logs_at_info_level() -> None:
     with capture_logs() as lines:
         write_losses({Loss("orders", "delivery_limit", "orders-dlq"): 3, Loss("orders", "purged"): 2}, {})
     event = {"event": "messages_left_without_ack", "queue": "orders"}
@@ -18,13 +18,13 @@ def test_failed_message_logs_a_warning_with_queue_reason_and_destination() -> No
     ]
 
 
-def test_loss_in_another_virtual_host_logs_that_virtual_host() -> None:
+def test_removal_log_line_names_the_virtual_host_unless_it_is_the_default() -> None:
     with capture_logs() as lines:
         write_losses({Loss("orders", "purged", vhost=number): 9 - number for number in range(3)}, {0: "", 1: "shop"})
     assert [line.get("vhost") for line in lines] == [None, "shop", "(deleted)"]
 
 
-def test_simultaneous_losses_in_many_queues_share_a_log_line() -> None:
+def test_removals_beyond_the_log_line_limit_are_summed_in_one_line() -> None:
     losses = {Loss(f"q{number}", "delivery_limit"): number + 1 for number in range(LOSS_LINES_MAX + 5)}
     with capture_logs() as lines:
         write_losses(losses, {})
@@ -33,7 +33,7 @@ def test_simultaneous_losses_in_many_queues_share_a_log_line() -> None:
     assert sum(line["messages"] for line in lines) == sum(losses.values())
 
 
-async def test_expiry_and_overflow_are_aggregated_and_failures_are_logged_immediately(
+async def test_expired_messages_are_logged_in_aggregate_and_delivery_limit_removals_at_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(losses_module, "LOSS_LOG_S", 0.001)

@@ -234,7 +234,7 @@ def test_http_requests_are_counted_by_route(metrics: Metrics, clock: ManualClock
     assert values['http_requests_in_progress_total{service="sybline",method="GET"}'] == 0
 
 
-def test_unknown_http_methods_create_no_series(metrics: Metrics) -> None:
+def test_unknown_http_methods_share_the_label_other(metrics: Metrics) -> None:
     for number in range(5):
         method = f"BREW{number}"
         metrics.http_ended(method, "/", 405, started_s=metrics.http_started(method))
@@ -243,7 +243,7 @@ def test_unknown_http_methods_create_no_series(metrics: Metrics) -> None:
 
 
 # --- replication ---
-def test_durations_of_replication_are_observed(metrics: Metrics) -> None:
+def test_fsync_proposal_and_checkpoint_durations_are_exported(metrics: Metrics) -> None:
     observer: Observer = metrics
     observer.fsync_seconds(0.0015)
     observer.proposal_seconds(0.003)
@@ -393,7 +393,9 @@ def test_message_age_grows_without_new_entries(metrics: Metrics) -> None:
     assert page(metrics)[name] == 31
 
 
-def test_queues_beyond_the_cap_are_aggregated(metrics: Metrics, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_queues_beyond_the_series_limit_are_aggregated_under_the_other_label(
+    metrics: Metrics, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "QUEUE_METRIC_SERIES_MAX", 2)
     counters = QueueCounters(settled=1, removed={"purged": 2, "expired": 1})
     same = {"ready": 3, "bytes": 7, "consumers": 1, "counters": counters}

@@ -40,7 +40,7 @@ def test_unacked_messages_do_not_fill_a_queue_whose_limits_exclude_them() -> Non
     assert page['sybline_queue_fill_ratio{queue="q",limit="bytes"}'] == 0.3
 
 
-def test_temporary_queues_are_aggregated_without_hiding_rejections() -> None:
+def test_temporary_queues_are_aggregated_with_a_separate_fill_ratio_per_overflow_mode() -> None:
     page = scrape(
         queue("reply", number=1, ready=10, options=QueueFeatures(exclusive=True, overflow="skip")),
         queue("idle", number=2, scheduled=2, options=QueueFeatures(expires_ms=1_000)),
@@ -51,7 +51,7 @@ def test_temporary_queues_are_aggregated_without_hiding_rejections() -> None:
     assert page['sybline_queue_fill_ratio{queue="_other",limit="messages",overflow="skip"}'] == 1
 
 
-def test_queue_that_becomes_temporary_adds_only_new_counts_to_the_aggregate() -> None:
+def test_queue_that_becomes_temporary_adds_only_new_counts_to_the_other_label() -> None:
     table = QueueTable()
     scrape(queue("q", counters=QueueCounters(published=5_000)), table=table)
     page = scrape(
@@ -86,7 +86,7 @@ def test_the_messages_of_a_deleted_queue_are_counted_under_its_name_for_ten_minu
     assert removals(scrape(table=table, now_ms=600_000)) == {}
 
 
-def test_deleted_messages_of_a_recreated_queue_count_toward_the_aggregate() -> None:
+def test_deleted_messages_of_a_recreated_queue_are_counted_under_the_other_label() -> None:
     table = QueueTable()
     scrape(queue("q", number=1, counters=QueueCounters(removed={"purged": 2})), table=table)
     deleted = {1: QueueCounters(removed={"purged": 2, "queue_deleted": 5})}
@@ -134,7 +134,7 @@ def test_removals_of_a_deleted_queue_are_not_merged_with_a_same_named_queue() ->
     assert removed == {'sybline_messages_removed_total{queue="q",vhost="shop",reason="queue_deleted"}': 4}
 
 
-def test_queues_of_a_deleted_vhost_count_toward_the_aggregate() -> None:
+def test_queues_of_a_deleted_vhost_are_counted_under_the_other_label() -> None:
     page = scrape(replace(queue("q", ready=5), vhost=7))
     assert {name: n for name, n in page.items() if "backlog" in name} == {'sybline_queue_backlog{queue="_other"}': 5}
 

@@ -138,7 +138,9 @@ def test_force_flag_replaces_all_certificates(tmp_path: Path) -> None:
     load(tmp_path / "member-1")
 
 
-def test_conflicting_file_is_reported_and_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_ca_key_file_is_reported_and_not_overwritten(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     (tmp_path / "ca-key.pem").write_text("something else")
     assert main(["tls", "init", str(tmp_path)]) == 1
     assert capsys.readouterr().err == (f"sybline tls init: {tmp_path}/ca-key.pem: does not hold a PEM private key\n")

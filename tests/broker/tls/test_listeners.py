@@ -169,7 +169,7 @@ async def test_clients_are_served_over_tls_on_both_ports(tmp_path: Path) -> None
         assert (await site.get("/metrics", pair=site.ca.issue(identity="")))[0] == 200
 
 
-async def test_a_member_of_another_ca_or_name_is_not_trusted(tmp_path: Path) -> None:
+async def test_client_rejects_a_member_with_an_untrusted_ca_or_a_host_name_mismatch(tmp_path: Path) -> None:
     async with serving(tmp_path) as site:
         stranger = Authority()
         assert await site.call(stranger) == "UNAVAILABLE"
@@ -287,7 +287,7 @@ def _request_without_tls_shutdown(port: int, context: ssl.SSLContext) -> socket.
     return raw
 
 
-async def test_connections_with_an_unfinished_tls_shutdown_count_as_open(
+async def test_connections_with_an_unfinished_tls_shutdown_count_toward_the_connection_limit(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "HTTP_CONNECTIONS_MAX", 3)
@@ -347,7 +347,9 @@ async def test_invalid_key_pair_is_ignored_and_counted(tmp_path: Path) -> None:
     [{"curve": ec.SECP384R1()}, {"curve": ec.SECP521R1()}, {"key_usage": KEY_AGREEMENT}],
     ids=["P-384", "P-521", "key agreement only"],
 )
-async def test_reloaded_certificates_are_served_to_grpc_clients(tmp_path: Path, wish: dict[str, Any]) -> None:
+async def test_grpc_keeps_working_after_a_reload_with_an_unusual_curve_or_key_usage(
+    tmp_path: Path, wish: dict[str, Any]
+) -> None:
     async with serving(tmp_path) as site:
         site.volume.update(site.ca.issue(**wish), site.ca)
         clients = site.tls.stores[0]

@@ -165,7 +165,7 @@ def test_client_ca_may_differ_from_the_server_ca(tmp_path: Path, ca: Authority) 
     assert load(peer_files(section)).material.pem.trusted == ca.pem
 
 
-def test_paths_fall_back_to_the_client_setting_and_then_the_directory(tmp_path: Path) -> None:
+def test_peer_tls_paths_default_to_the_client_paths_and_then_to_the_tls_directory(tmp_path: Path) -> None:
     assert client_files(TlsSection(directory=tmp_path)) == files_in(tmp_path)
     assert peer_files(TlsSection(directory=tmp_path)) == files_in(tmp_path)
     section = TlsSection(directory=tmp_path, cert_file=Path("c"), key_file=Path("k"), peer_ca_file=Path("p"))
@@ -185,7 +185,7 @@ def test_paths_fall_back_to_the_client_setting_and_then_the_directory(tmp_path: 
         ((), False),
     ],
 )
-def test_member_identity_must_match_exactly(
+def test_member_uri_in_the_subject_alt_names_must_match_exactly(
     names: tuple[tuple[str, str], ...], is_member: bool, tmp_path: Path, ca: Authority
 ) -> None:
     tls = PeerTls(load(write_material(tmp_path, ca.issue(), ca)), (IDENTITY,))

@@ -161,7 +161,7 @@ def test_two_cas_are_trusted_during_a_rotation_and_then_the_old_one_is_not(tmp_p
     assert store.refused == 0
 
 
-def test_ca_cannot_be_removed_while_its_certificate_is_in_use(tmp_path: Path) -> None:
+def test_reload_is_rejected_if_it_removes_the_ca_that_issued_the_members_certificate(tmp_path: Path) -> None:
     old, new = Authority(), Authority()
     store = loaded(write_material(tmp_path, old.issue(), old, new))
     (tmp_path / "ca-cert.pem").write_bytes(new.pem)

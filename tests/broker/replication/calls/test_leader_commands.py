@@ -108,7 +108,7 @@ def leader() -> Leader:
     return leader
 
 
-def test_idle_leader_sets_the_state_clock_only_once(leader: Leader) -> None:
+def test_idle_leader_sets_the_replicated_clock_only_once(leader: Leader) -> None:
     for _ in range(1_000):
         leader.wait(151)
         assert leader.turn() == []
@@ -116,7 +116,9 @@ def test_idle_leader_sets_the_state_clock_only_once(leader: Leader) -> None:
 
 
 @pytest.mark.parametrize("drift_ms", [-1, 1])
-def test_state_clock_is_never_ahead_and_at_most_25_ms_behind(leader: Leader, drift_ms: int) -> None:
+def test_replicated_clock_is_never_ahead_of_the_wall_clock_and_at_most_25_ms_behind(
+    leader: Leader, drift_ms: int
+) -> None:
     corrections = 0
     for _ in range(100):
         leader.wait(1_000)
@@ -193,7 +195,7 @@ def test_clock_jump_is_accepted_once_a_majority_confirms_it(leader: Leader, step
     assert leader.lag_ms == CLOCK_LAG_MS
 
 
-def test_disconnected_peer_does_not_confirm_the_clock(leader: Leader) -> None:
+def test_disconnected_peers_do_not_count_toward_confirming_a_clock_jump(leader: Leader) -> None:
     leader.step_all_clocks(HOUR_MS)
     leader.peers.forget(2)
     leader.peers.forget(3)

@@ -74,7 +74,7 @@ def test_forwarded_bytes_in_flight_are_bounded(bench: Bench) -> None:
     assert {obstacle for *_, obstacle in bench.told} == {Obstacle.TOO_MANY}
 
 
-def test_duplicate_command_is_counted_once(bench: Bench) -> None:
+def test_duplicate_forwarded_command_counts_as_one_in_flight(bench: Bench) -> None:
     for _ in range(3):
         bench.intake.forwarded(2, encode_request(7, 3, 2, Tick()))
     assert bench.intake.in_flight(2) == 1

@@ -118,7 +118,7 @@ def test_tick_is_proposed_within_a_second_of_the_due_time() -> None:
     assert ticker.proposed == 1
 
 
-def test_applied_entries_advance_the_next_check_without_a_duplicate_tick() -> None:
+def test_applying_entries_schedules_an_earlier_timer_check_without_a_duplicate_tick() -> None:
     ticker = Ticker()
     ticker.poll(10.0, 10_000)
     ticker.due_ms = 10_025

@@ -258,7 +258,7 @@ def test_peer_resource_alarms_are_recorded(bench: Bench) -> None:
 
 
 # --- commands ---
-def test_leader_proposes_locally(bench: Bench) -> None:
+def test_leader_appends_its_own_proposal_without_forwarding_it(bench: Bench) -> None:
     bench.lead(MEMBER)
     answer = bench.propose()
     ((_, refused),) = bench.node.appended

@@ -168,7 +168,7 @@ def test_proposal_that_was_always_rejected_is_definitely_not_applied(bench: Benc
     assert isinstance(answer.outcome, NoLeader)
 
 
-def test_rejected_retry_leaves_the_earlier_outcome_unknown(bench: Bench) -> None:
+def test_rejection_of_a_resent_proposal_leaves_its_outcome_unknown(bench: Bench) -> None:
     bench.open_route()
     sequence, answer = bench.add(deadline_s=10)
     bench.close_route()
@@ -199,7 +199,7 @@ def test_pending_byte_limit_rejects_immediately_and_recovers(bench: Bench) -> No
     bench.proposals.add(command, deadline_s=30, future=Recorder())
 
 
-def test_expired_command_is_not_proposed(bench: Bench) -> None:
+def test_command_whose_deadline_has_passed_is_not_proposed(bench: Bench) -> None:
     bench.open_route()
     with pytest.raises(NotProposed):
         bench.add(deadline_s=0)
@@ -257,7 +257,7 @@ def test_stop_gives_commands_in_flight_an_unknown_outcome(bench: Bench) -> None:
     assert isinstance(sent.outcome, OutcomeUnknown)
 
 
-def test_removed_member_fails_pending_proposals_and_can_rejoin(bench: Bench) -> None:
+def test_removed_member_fails_unsent_proposals_with_no_leader_and_sent_ones_with_unknown_outcome(bench: Bench) -> None:
     _, unsent = bench.add()
     bench.proposals.exclude("this member was removed from the cluster")
     assert isinstance(unsent.outcome, NoLeader)
@@ -268,7 +268,7 @@ def test_removed_member_fails_pending_proposals_and_can_rejoin(bench: Bench) -> 
     assert isinstance(sent.outcome, OutcomeUnknown)
 
 
-def test_poll_returns_the_time_of_the_next_event(bench: Bench) -> None:
+def test_poll_returns_the_time_of_the_next_deadline_or_retry(bench: Bench) -> None:
     bench.open_route()
     assert bench.proposals.poll(bench.now_s) == float("inf")
     bench.add(deadline_s=7)

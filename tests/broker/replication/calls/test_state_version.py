@@ -36,7 +36,7 @@ class Case:
         self.state.apply(1, 1, encode_request(0, 0, 0, RaiseVersion(versions.KNOWN)))
 
 
-def test_leader_raises_the_version_once_all_members_support_it() -> None:
+def test_leader_raises_the_state_version_once_all_members_support_it() -> None:
     case = Case()
     case.members.known_versions = {3: 1}
     assert case.version.upgrade_target(0.0) is None
@@ -72,7 +72,7 @@ async def test_call_needing_a_later_version_is_rejected_and_lists_the_old_member
     )
 
 
-async def test_call_runs_immediately_once_its_version_is_active() -> None:
+async def test_call_does_not_wait_once_its_state_version_is_active() -> None:
     case = Case()
     case.raise_version()
     await case.version.wait_for(Version2Command(), deadline_s=0.0)

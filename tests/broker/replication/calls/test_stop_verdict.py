@@ -120,33 +120,33 @@ def test_each_cluster_state_gets_the_expected_stop_verdict(name: str) -> None:
 
 
 @pytest.mark.parametrize("at_bound", [Seen(3, heard_age_s=1.0), Seen(3, lag=LAG)])
-def test_a_member_exactly_at_a_limit_is_healthy(at_bound: Seen) -> None:
+def test_member_exactly_at_the_lag_or_last_contact_limit_is_healthy(at_bound: Seen) -> None:
     assert judge(2, seen_by_leader(1, Seen(1), Seen(2), at_bound)).allowed
 
 
 @pytest.mark.parametrize("beyond", [Seen(3, heard_age_s=1.001), Seen(3, lag=LAG + 1)])
-def test_a_member_beyond_a_limit_is_not_healthy(beyond: Seen) -> None:
+def test_member_beyond_the_lag_or_last_contact_limit_is_not_healthy(beyond: Seen) -> None:
     assert not judge(2, seen_by_leader(1, Seen(1), Seen(2), beyond)).allowed
 
 
-def test_last_contact_age_includes_the_age_of_the_view() -> None:
+def test_last_contact_age_includes_the_age_of_the_membership_view() -> None:
     members = (Seen(1), Seen(2), Seen(3, heard_age_s=0.7))
     view = seen_by_leader(1, *members)
     assert judge(2, view).allowed
     assert judge(2, structs.replace(view, view_age_s=0.4)).reason is StopReason.TOO_FEW_HEALTHY
 
 
-def test_stale_view_denies_the_stop() -> None:
+def test_stop_is_denied_if_the_membership_view_is_stale() -> None:
     view = structs.replace(seen_by_leader(1, *THREE), view_age_s=1.1)
     assert judge(2, view).reason is StopReason.VIEW_STALE
 
 
-def test_unconfirmed_view_denies_the_stop() -> None:
+def test_stop_is_denied_if_no_leader_has_confirmed_the_membership_view() -> None:
     assert judge(2, seen_by_leader(1, *THREE), is_confirmed=False).reason is (StopReason.VIEW_UNCONFIRMED)
     assert judge(2, seen_by_leader(None, *THREE)).reason is StopReason.VIEW_UNCONFIRMED
 
 
-def test_incomplete_view_denies_the_stop() -> None:
+def test_stop_is_denied_if_the_membership_view_lacks_a_member() -> None:
     view = seen_by_leader(1, *FIVE)
     view = structs.replace(view, members=view.members[:-1])
     assert judge(2, view).reason is StopReason.VIEW_INCOMPLETE
@@ -174,7 +174,7 @@ def test_non_voting_leader_does_not_count_toward_the_quorum() -> None:
     assert judge(2, seen_by_leader(9, Seen(1), Seen(2), down(3))).reason is (StopReason.TOO_FEW_HEALTHY)
 
 
-def test_reported_counts_match_the_verdict() -> None:
+def test_verdict_reports_voter_count_quorum_and_remaining_healthy_voters() -> None:
     evidence = judge(2, seen_by_leader(1, *FIVE[:4], down(5), learner(6))).evidence
     assert (evidence.voters, evidence.quorum) == (5, 3)
     assert evidence.fit_without_it == (1, 3, 4)

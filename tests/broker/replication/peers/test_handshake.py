@@ -109,7 +109,7 @@ def test_rejection_reason_is_sent_after_authentication() -> None:
     assert (dialer.is_done, acceptor.is_done) == (False, False)
 
 
-def test_dialer_also_checks_admission() -> None:
+def test_dialer_can_reject_the_listener_with_its_own_admission_check() -> None:
     dialer, acceptor = side(3, dials=1, judge=nobody), side(1)
     (hello,) = dialer.first_frames()
     (answer,) = acceptor.received(*hello)
@@ -176,7 +176,9 @@ def test_secret_with_a_line_break_works_across_releases(upgraded: tuple[int, ...
         (side(3, dials=1), side(1, secret=b""), "the other has none"),
     ],
 )
-def test_foreign_member_is_rejected_with_a_reason(dialer: Handshake, acceptor: Handshake, reason: str) -> None:
+def test_member_with_a_wrong_cluster_group_id_or_secret_is_rejected_with_a_reason(
+    dialer: Handshake, acceptor: Handshake, reason: str
+) -> None:
     with pytest.raises(HandshakeRejected, match=reason):
         talk(dialer, acceptor)
     assert not (dialer.is_done and acceptor.is_done)
@@ -215,7 +217,7 @@ def test_replayed_proof_is_rejected() -> None:
         again.received(*proof)
 
 
-def test_reflected_proof_is_rejected() -> None:
+def test_dialer_rejects_its_own_proof_if_it_is_echoed_back() -> None:
     dialer, acceptor = side(3, dials=1), side(1)
     (hello,) = dialer.first_frames()
     (answer,) = acceptor.received(*hello)

@@ -133,7 +133,7 @@ async def test_frames_arrive_whole_and_in_order_both_ways(ports: dict[int, int])
     assert one.inbox.frames == [(3, KIND + 1, body) for body in bodies]
 
 
-async def test_small_frames_are_coalesced_and_delivered(ports: dict[int, int]) -> None:
+async def test_many_small_frames_arrive_in_order(ports: dict[int, int]) -> None:
     async with listening(1, ports) as one, listening(2, ports) as two:
         await connected(one, two)
         for number in range(20_000):
@@ -195,7 +195,9 @@ async def test_peers_with_another_cluster_id_or_secret_never_connect(
         bytes(range(256)) * 64,
     ],
 )
-async def test_unauthenticated_peer_is_disconnected_before_any_delivery(ports: dict[int, int], garbage: bytes) -> None:
+async def test_peer_sending_garbage_instead_of_a_handshake_is_disconnected_and_nothing_is_delivered(
+    ports: dict[int, int], garbage: bytes
+) -> None:
     async with listening(1, ports) as one:
         async with dialled(ports[1]) as (reader, writer):
             writer.write(garbage)
@@ -433,7 +435,7 @@ async def test_an_address_in_use_is_an_error_at_start(ports: dict[int, int]) -> 
                 pass
 
 
-def test_addresses_have_a_host_and_a_port() -> None:
+def test_host_and_port_parses_an_address_and_rejects_malformed_ones() -> None:
     assert host_and_port("sybline-0.sybline:1111") == ("sybline-0.sybline", 1111)
     assert host_and_port("[::1]:1111") == ("::1", 1111)
     for wrong in ("host", ":1", "host:port"):

@@ -148,7 +148,7 @@ def test_disk_usage_checks_are_rate_limited_while_log_is_retained() -> None:
     assert measure.call_count <= 1
 
 
-def test_checkpoint_is_retried_once_disk_space_is_free() -> None:
+def test_failed_checkpoint_write_is_retried_after_a_delay() -> None:
     member = Member()
 
     def refuse_checkpoints(step: str) -> None:

@@ -29,7 +29,7 @@ def follower(own=FULL, other=SOUND, leader_bytes=GB, own_bytes=10 * GB, commit=2
     )
 
 
-def test_unreferenced_data_is_deleted_after_a_delay() -> None:
+def test_follower_with_a_full_disk_discards_its_data_and_stops_after_repeated_checks() -> None:
     watch = DeadDataWatch(node := follower())
     for _ in range(DISCARD_AFTER_CHECKS - 1):
         watch.check()

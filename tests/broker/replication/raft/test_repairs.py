@@ -227,7 +227,7 @@ def test_a_follower_catches_up_although_the_leader_cannot_read_its_next_entry():
     scene.require_everything()
 
 
-def test_a_repair_needs_no_quorum_and_the_alert_survives_a_restart():
+def test_repair_needs_no_quorum_and_the_damage_count_survives_a_restart():
     scene = Scene(size=5)
     damaged, holder, *others = scene.members
     for member in (holder, *others):
@@ -281,7 +281,7 @@ def test_scrub_finds_a_live_body_that_compaction_removed(monkeypatch):
     scene.require_everything()
 
 
-def test_an_unreadable_file_is_replaced(monkeypatch):
+def test_file_with_read_errors_is_repaired_from_peers(monkeypatch):
     scene = Scene()
     member, read = scene.followers[0], SimulatedFile.read_at
     path, _ = scene.place(member, "segment")
@@ -390,7 +390,7 @@ def test_backup_verify_finds_a_missing_body_despite_valid_checksums(tmp_path):
     assert "messages are missing" in verify_backup()[0]
 
 
-def test_single_member_accepts_a_restored_file_after_further_checkpoints():
+def test_single_member_uses_a_manually_restored_file_even_after_later_checkpoints():
     scene = Scene(size=1)
     [member] = scene.members
     path, _ = scene.place(member, "compacted")

@@ -42,7 +42,7 @@ def test_later_entries_wait_for_a_large_entry_and_leadership_is_kept(cluster: St
     assert (cluster.leader.node.term, cluster.leader.replies[SEQUENCE]) == (term, Moved(len(KEYS)))
 
 
-def test_partly_applied_state_is_neither_checkpointed_nor_compared(cluster: SteppedCluster) -> None:
+def test_partly_applied_state_is_neither_checkpointed_nor_compared_between_members(cluster: SteppedCluster) -> None:
     member = cluster.followers[0]
     index, saved = member.node.applied_index, member.journal.checkpoint_index
     member.node.call_at_index(index, lambda: pytest.fail("the state is not that of this index"))
@@ -51,7 +51,7 @@ def test_partly_applied_state_is_neither_checkpointed_nor_compared(cluster: Step
     assert member.journal.checkpoint_index == index + 1
 
 
-def test_a_leader_that_crashes_halfway_replays_all_changes(cluster: SteppedCluster) -> None:
+def test_leader_that_crashes_while_applying_a_large_entry_replays_all_of_it(cluster: SteppedCluster) -> None:
     leader = cluster.leader
     leader.stop(power=True)
     leader.start()

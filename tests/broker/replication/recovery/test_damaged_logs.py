@@ -34,7 +34,7 @@ def test_members_that_can_repair_each_other_need_no_recovery() -> None:
     assert damaged((3,), (4,))[1].can_start
 
 
-def test_recovery_is_allowed_if_a_damaged_majority_waits_for_a_missing_member() -> None:
+def test_damaged_majority_cannot_start_if_one_member_lost_its_last_entry() -> None:
     assert not damaged((3,), (10,))[1].can_start
 
 

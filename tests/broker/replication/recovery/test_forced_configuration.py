@@ -108,7 +108,7 @@ def test_inspection_of_an_unused_member_reports_its_initial_configuration(disk: 
     assert found.configuration == FIRST
 
 
-def test_latest_configuration_in_the_log_is_used(disk: Disk) -> None:
+def test_inspection_reports_the_latest_configuration_in_the_log(disk: Disk) -> None:
     disk.member(1)
     journal = disk.journal(1)
     later = with_learner(FORMED, 1 << 20, "new", "new:1111")
@@ -183,7 +183,7 @@ def test_survivors_of_two_clusters_are_not_compared(disk: Disk, other: dict[str,
         compare(survivors)
 
 
-def test_survivor_without_a_cluster_uid_counts_as_a_member(disk: Disk) -> None:
+def test_survivor_without_a_stored_cluster_uid_is_accepted_as_part_of_the_same_cluster(disk: Disk) -> None:
     compare([disk.member(1), disk.member(2, uid=0)])
 
 
@@ -222,7 +222,7 @@ def test_a_survivor_with_a_shorter_log_is_rejected(disk: Disk) -> None:
     check_chosen_survivor(compare([less, more]), more, confirmation_token(more))
 
 
-def test_removed_member_cannot_be_the_survivor(disk: Disk) -> None:
+def test_forced_recovery_from_a_removed_member_is_rejected(disk: Disk) -> None:
     found = disk.member(3, configuration=without(FORMED, 3))
     with pytest.raises(RecoveryRefused, match="member 3 was removed from its cluster"):
         check_chosen_survivor(compare([found]), found, confirmation_token(found))

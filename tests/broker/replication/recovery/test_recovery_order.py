@@ -111,20 +111,20 @@ def test_recovery_file_is_ignored_on_an_empty_disk() -> None:
     assert not files.exists(DATA)
 
 
-def test_removed_member_cannot_be_the_survivor() -> None:
+def test_recovery_file_is_ignored_by_a_removed_member() -> None:
     left = without(FORMED, 2)
     order = structs.replace(ORDER, configuration_version=left.version)
     assert reasons(stored(configuration=left), order) == ["this member was removed from its cluster"]
 
 
-def test_sole_voter_does_not_create_a_new_cluster() -> None:
+def test_recovery_file_is_ignored_if_the_member_is_already_the_only_one() -> None:
     alone = with_cluster_uid(static_configuration((2,)), UID)
     order = structs.replace(ORDER, configuration_version=alone.version)
     [reason] = reasons(stored(configuration=alone), order)
     assert "the only one of its cluster already" in reason
 
 
-def test_damaged_disk_fails_startup() -> None:
+def test_recovery_fails_if_the_vote_file_is_corrupt() -> None:
     files = stored()
     path = DATA / "group-0" / "VOTE"
     files.poke(path, bytes(len(files.peek(path))))

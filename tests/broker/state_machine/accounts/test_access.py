@@ -98,7 +98,7 @@ def test_built_in_role_grants_exactly_its_specified_actions(replicas: Replicas, 
         assert (refused is None) is (action in BUILT_IN[name]), action
 
 
-def test_permission_table_covers_every_action() -> None:
+def test_table_of_tested_commands_covers_every_action_except_known_exceptions() -> None:
     assert len(QUEUE_ACTIONS) + len(KEY_ACTIONS) + len(ADMIN_ACTIONS) == len(Action)
     unguarded = set(Action) - {action for action, _, _ in GUARDED}
     edge_only = {Action.PEEK_QUEUE, Action.LIST_ACCOUNTS, Action.MANAGE_CLUSTER}
@@ -175,7 +175,7 @@ def test_caller_with_a_mismatched_name_or_session_is_rejected(replicas: Replicas
         assert reason_of(replicas.apply(DeleteQueue(caller, "q"))) is Reason.UNAUTHENTICATED
 
 
-def test_user_without_roles_always_gets_the_same_denial(replicas: Replicas) -> None:
+def test_denial_is_the_same_whether_a_role_was_unassigned_or_never_held(replicas: Replicas) -> None:
     had, never = replicas.user("ann", "CONSUMER"), replicas.user("bob")
     replicas.apply(UnassignRole(replicas.root, "ann", "CONSUMER"))
     replies = {replicas.apply(LeaseMessages(who, "q", 1, 1_000, 1_000)) for who in (had, never)}
@@ -194,7 +194,7 @@ def test_without_permission_known_and_unknown_names_are_denied_alike(replicas: R
         assert replies == {denied(Action(action))}
 
 
-def test_unvalidated_invalid_role_is_an_internal_error(replicas: Replicas) -> None:
+def test_invalid_role_that_reaches_the_state_machine_is_an_internal_error(replicas: Replicas) -> None:
     broken = (
         (Permission("FlyAway", (ANY,), ()),),
         (Permission("CreateUser", ("q",), ()),),
@@ -210,7 +210,7 @@ def test_unvalidated_invalid_role_is_an_internal_error(replicas: Replicas) -> No
 
 
 # --- access lists (A-5) ---
-def test_an_access_list_serves_only_users_and_roles_on_it(replicas: Replicas) -> None:
+def test_access_list_admits_only_its_listed_users_and_roles(replicas: Replicas) -> None:
     replicas.declare("q")
     role(replicas, "team", allow(Action.ACK, "nothing"))
     ann = replicas.user("ann", "PRODUCER", "CONSUMER")
@@ -228,7 +228,7 @@ def test_an_access_list_serves_only_users_and_roles_on_it(replicas: Replicas) ->
     assert reason_of(replicas.apply(LeaseMessages(bob, "q", 1, 1_000, 1_000))) is Reason.FORBIDDEN
 
 
-def test_an_access_list_gives_no_permission(replicas: Replicas) -> None:
+def test_access_list_entry_does_not_override_a_denying_role(replicas: Replicas) -> None:
     replicas.declare("q")
     caller = replicas.user("ann", "CONSUMER", "DENY")
     replicas.apply(SetQueueAccess(replicas.root, "q", (), ("ann",)))

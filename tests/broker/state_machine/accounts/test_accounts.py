@@ -84,7 +84,7 @@ def test_the_first_administrator_is_never_recreated(replicas: Replicas) -> None:
     assert replicas.machine.user_names() == ("ann",)
 
 
-def test_a_deleted_user_stays_deleted(replicas: Replicas) -> None:
+def test_deleted_users_stay_deleted_after_a_restart(replicas: Replicas) -> None:
     for name in ("ann", "bob"):
         replicas.user(name)
         assert replicas.apply(DeleteUser(replicas.root, name)) == Done()
@@ -121,7 +121,7 @@ def test_a_user_is_deleted_with_sessions_leases_and_idempotency_keys(replicas: R
     assert not again.duplicate
 
 
-def test_recreated_user_inherits_nothing(replicas: Replicas) -> None:
+def test_recreated_user_inherits_no_roles_sessions_or_pending_logins(replicas: Replicas) -> None:
     replicas.user("ann", "ROOT", "PRODUCER")
     old_epoch = epoch(replicas, "ann")
     replicas.apply(DeleteUser(replicas.root, "ann"))
@@ -318,7 +318,7 @@ def _fields(command: UnassignRole | DeleteUser | DeleteRole) -> tuple[object, ..
     return tuple(getattr(command, name) for name in command.__struct_fields__)
 
 
-def test_retry_succeeds_only_if_its_effect_was_not_undone(replicas: Replicas) -> None:
+def test_command_repeated_after_its_effect_was_undone_is_applied_again(replicas: Replicas) -> None:
     unassign = UnassignRole(replicas.root, "ann", "CONSUMER")
     for _ in range(2):
         assert replicas.apply(CreateUser(replicas.root, "ann", PASSWORD)) == Done()
@@ -362,7 +362,7 @@ def test_a_retried_password_change_succeeds_for_the_same_session(replicas: Repli
     assert change_password(replicas, other, already_current=True) == Rejected(Reason.INVALID_LOGIN)
 
 
-def test_only_the_newest_operations_of_a_session_are_remembered(
+def test_retry_deduplication_covers_only_the_newest_operations_of_a_session(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "RETRY_OPERATIONS_MAX", 4)  # creations count as well
@@ -417,7 +417,7 @@ def test_user_and_role_limits_are_enforced_and_reported(replicas: Replicas, monk
 
 
 # --- a new password for another user ---
-def test_an_administrator_gives_another_user_a_new_password_which_ends_its_sessions(replicas: Replicas) -> None:
+def test_password_reset_by_an_administrator_ends_the_users_sessions_and_keeps_its_roles(replicas: Replicas) -> None:
     admin, ann = replicas.user("admin", "ADMIN"), replicas.user("ann", "PRODUCER")
     before = epoch(replicas, "ann")
     assert replicas.apply(SetPassword(admin, "ann", OTHER_PASSWORD)) == Done()

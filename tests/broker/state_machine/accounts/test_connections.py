@@ -192,7 +192,9 @@ def test_connection_may_consume_and_fetch_from_its_exclusive_queue_repeatedly(re
 
 
 @pytest.mark.parametrize("auto_delete", [False, True])
-def test_exclusive_queue_needs_no_consumer_unless_it_is_auto_delete(replicas: Replicas, *, auto_delete: bool) -> None:
+def test_exclusive_queue_survives_its_last_consumer_unless_it_is_auto_delete(
+    replicas: Replicas, *, auto_delete: bool
+) -> None:
     owner = connect(replicas, "a")
     declare(replicas, owner, auto_delete=auto_delete)
     replicas.now_ms += limits.UNCLAIMED_QUEUE_MS
@@ -203,7 +205,7 @@ def test_exclusive_queue_needs_no_consumer_unless_it_is_auto_delete(replicas: Re
     assert queues(replicas) == ([] if auto_delete else ["q"])
 
 
-def test_closing_a_connection_spares_a_recreated_queue(replicas: Replicas) -> None:
+def test_closing_a_connection_keeps_an_exclusive_queue_recreated_by_another_connection(replicas: Replicas) -> None:
     first = connect(replicas, "a")
     declare(replicas, first)
     replicas.apply(DeleteQueue(first, "q"))

@@ -123,7 +123,9 @@ def test_lease_expiry_does_not_end_the_session(replicas: Replicas) -> None:
     assert len(replicas.fetch(caller, "q", 1)) == 1
 
 
-def test_leasing_counts_toward_the_session_limit(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_external_session_cannot_lease_messages_at_the_session_limit(
+    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "SESSIONS_PER_USER_MAX", replicas.machine.session_count())
     replicas.publish("q")
     caller = external_caller(replicas)

@@ -63,7 +63,7 @@ def queue(caller: Caller, name: str, key: str = "", features: QueueFeatures | No
     return DeclareQueue(caller, name, key or name, 10, -1, dead_letter=False, features=features)
 
 
-def test_a_team_manages_only_its_own_queues_and_exchanges(replicas: Replicas) -> None:
+def test_name_scoped_role_manages_only_matching_queues_and_exchanges(replicas: Replicas) -> None:
     ann = user(replicas, CreateQueue=OWN, DeleteQueue=OWN, AddRoutingKey=OWN, DeleteRoutingKey=OWN)
     for name in ("shop.new", "bank.q", "bank.unknown"):
         commands: list[tuple[str, AnyCommand]] = [
@@ -84,7 +84,7 @@ def test_a_team_manages_only_its_own_queues_and_exchanges(replicas: Replicas) ->
             assert denied(replicas, command) == (None if name == "shop.new" else f"{action} {name}"), command
 
 
-def test_team_cannot_bind_to_another_teams_routing_key(replicas: Replicas) -> None:
+def test_name_scoped_role_cannot_bind_a_routing_key_outside_its_scope(replicas: Replicas) -> None:
     ann = user(replicas, CreateQueue=OWN, AddRoutingKey=OWN + ",allow:shared")
     assert denied(replicas, Bind(ann, "shop.q", "bank.q")) == "AddRoutingKey bank.q"
     assert denied(replicas, queue(ann, "shop.spy", "bank.q")) == "AddRoutingKey bank.q"
@@ -136,7 +136,7 @@ def test_owning_an_exchange_does_not_widen_read_access(replicas: Replicas) -> No
     assert denied(replicas, ConfigureExchange(ann, "events", "shop.x")) == "CreateQueue events"
 
 
-def test_messages_are_forwarded_only_to_where_the_user_could_publish(replicas: Replicas) -> None:
+def test_alternate_and_dead_letter_exchanges_need_publish_permission_on_the_target(replicas: Replicas) -> None:
     ann = user(replicas, CreateQueue=OWN, SubmitBatchedMessages="allow:events/shop.*,allow:news/*,allow:inbox")
     assert denied(replicas, DeclareExchange(ann, "shop.x", "direct", "events")) == "SubmitMessage events/*"
     assert denied(replicas, DeclareExchange(ann, "shop.x", "direct", "news")) is None

@@ -57,7 +57,7 @@ def test_producer_can_declare_only_reply_queues(replicas, fields):
     assert reason_of(replicas.apply(declaration(asker, **fields))) is Reason.FORBIDDEN
 
 
-def test_reply_queue_name_cannot_route_to_another_queue(replicas):
+def test_implicit_reply_permission_does_not_cover_a_key_that_also_routes_to_another_queue(replicas):
     server = replicas.user("server", "CONSUMER")
     replicas.declare("orders")
     replicas.apply(Bind(replicas.root, "orders", NAME))

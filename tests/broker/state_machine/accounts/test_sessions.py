@@ -43,7 +43,7 @@ def test_token_is_valid_only_for_its_user(replicas: Replicas) -> None:
     assert replicas.holder_of("unknown", "ann") is None
 
 
-def test_token_expires_on_time_without_a_call(replicas: Replicas) -> None:
+def test_token_expires_exactly_on_time_through_a_tick(replicas: Replicas) -> None:
     caller = replicas.login("root", "short", token_ms=TOKEN_MS)
     replicas.tick(TOKEN_MS - 1)
     assert replicas.holder_of("short") == caller
@@ -160,7 +160,9 @@ def test_leases_expire_with_the_resume_window_and_count_as_failures(replicas: Re
     assert replicas.counts("q-dlq") == (1, 0, 0)
 
 
-def test_expired_sessions_leave_no_trace(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_expired_sessions_are_removed_from_the_state_over_several_ticks(
+    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "EXPIRIES_PER_TICK_MAX", 7)
     due_ms, before = replicas.machine.next_due_ms(), len(replicas.machine.dump())
     for number in range(40):
@@ -238,7 +240,7 @@ def test_no_session_is_resumed_with_a_foreign_unknown_revoked_or_outdated_token(
         assert reply.consumer == consumer_named(f"plain-{number}")
 
 
-def test_a_session_is_resumed_up_to_the_end_of_its_window(replicas: Replicas) -> None:
+def test_session_can_be_resumed_only_until_the_resume_window_ends(replicas: Replicas) -> None:
     caller = replicas.login("root", "old", token_ms=1_000)
     replicas.now_ms += 1_000 + limits.RESUME_WINDOW_MS - 1
     assert replicas.login("root", "new", resume="old", token_ms=1_000) == caller

@@ -55,12 +55,12 @@ REFUSED = [
 ]
 
 
-def test_arguments_become_options() -> None:
+def test_x_arguments_are_translated_to_queue_options() -> None:
     for given_arguments, options in TRANSLATED:
         assert arguments.queue_options(given_arguments) == QueueOptions(**options), given_arguments
 
 
-def test_an_error_names_the_argument_and_the_remedy() -> None:
+def test_invalid_argument_error_names_the_argument_and_what_it_needs() -> None:
     for name, value, remedy in REFUSED:
         with pytest.raises(ValueError, match=f"invalid arg '{name}': .*{remedy}"):
             arguments.queue_options({name: value})
@@ -72,7 +72,7 @@ def test_consumer_arguments_accept_a_priority_but_no_offset() -> None:
         arguments.check_queue_consumer({"x-stream-offset": 5})
 
 
-def test_delay_must_be_a_positive_number() -> None:
+def test_x_delay_is_ignored_unless_it_is_a_positive_number() -> None:
     for value in (7, 6.5, "7"):
         assert arguments.delay_ms({"x-delay": value}) == 7
     for value in (None, -7, "PT5S", "inf", float("nan"), True, [7], b"\xff"):

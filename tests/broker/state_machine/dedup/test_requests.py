@@ -50,7 +50,7 @@ def test_a_duplicate_gets_the_first_rejection_even_if_it_would_succeed_now(repli
     assert replicas.apply(late, origin=ORIGIN, sequence=1, answered_below=1) == first
 
 
-def test_sequence_numbers_are_per_process(replicas: Replicas) -> None:
+def test_equal_sequence_numbers_from_different_processes_are_not_duplicates(replicas: Replicas) -> None:
     publish(replicas, 1)
     publish(replicas, 1, origin=ORIGIN + 1)
     assert replicas.counts("q") == (2, 0, 0)

@@ -198,7 +198,7 @@ def test_each_dead_letter_history_entry_keeps_its_original_route(replicas: Repli
     assert history == [("wait", 2, ("retry", "work")), ("work", 2, None)]
 
 
-def test_delete_if_empty_ignores_only_leased_messages(replicas: Replicas) -> None:
+def test_delete_if_empty_counts_ready_and_delayed_messages_but_not_leased_ones(replicas: Replicas) -> None:
     root, deletion = replicas.root, DeleteQueue(replicas.root, "q", if_empty=True)
     replicas.declare("q")
     first, _ = replicas.publish("q", 2)

@@ -116,7 +116,7 @@ class MachinePair:
 @pytest.mark.slow
 @pytest.mark.parametrize("version", [versions.JOINED_PUBLISHES - 1, versions.KNOWN])
 @pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 40))])
-def test_merged_publishes_behave_like_separate_ones(seed: int, version: int) -> None:
+def test_batched_publish_fast_path_gives_the_same_results_as_the_per_message_path(seed: int, version: int) -> None:
     rng, replicas = random.Random(seed), Replicas(version=version)
     declare_at_random(replicas, rng)
     root = replicas.root
@@ -138,7 +138,7 @@ def test_merged_publishes_behave_like_separate_ones(seed: int, version: int) -> 
     check_live_bodies(twins.fast)
 
 
-def test_plain_publishes_are_merged_despite_policy_quota_and_permissions() -> None:
+def test_batched_publishes_merge_into_one_range_despite_a_policy_a_quota_and_permissions() -> None:
     replicas = Replicas()
     root, app = replicas.root, replicas.user("app")
     replicas.declare("q")
@@ -157,7 +157,7 @@ def test_plain_publishes_are_merged_despite_policy_quota_and_permissions() -> No
 
 
 @pytest.mark.parametrize("has_options", [False, True])
-def test_frame_that_overflows_a_queue_avoids_per_message_capacity_checks(
+def test_publish_batch_that_overflows_a_queue_avoids_per_message_capacity_checks(
     monkeypatch: pytest.MonkeyPatch, has_options: bool
 ) -> None:
     replicas = Replicas()

@@ -37,7 +37,7 @@ def measure_batch(sizes: list[int], options: Callable[[int], DeliveryOptions] | 
 
 
 @pytest.mark.parametrize(("sizes", "stated"), [([1_024] * 20, 20), (list(range(1_000, 1_020)), 120 + 4 * 20)])
-def test_memory_grows_with_batches_and_not_with_bodies(sizes: list[int], stated: int) -> None:
+def test_memory_per_queued_batch_stays_within_the_documented_size(sizes: list[int], stated: int) -> None:
     assert 0 < measure_batch(sizes) <= stated * TOLERANCE
 
 

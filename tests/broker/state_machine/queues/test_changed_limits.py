@@ -9,7 +9,7 @@ def configure(replicas: Replicas, queue: str, size: int, retry_limit: int = 3) -
     assert replicas.apply(ConfigureQueue(replicas.root, queue, size, retry_limit, 0)) == Done()
 
 
-def test_raised_limit_admits_more_and_lowered_limit_keeps_messages() -> None:
+def test_raised_length_limit_accepts_more_messages_and_a_lowered_one_drops_none() -> None:
     replicas = Replicas()
     replicas.declare("q", size=1)
     replicas.publish("q")

@@ -82,7 +82,7 @@ def test_queues_share_a_dead_letter_target_round_robin(replicas):
 
 
 @pytest.mark.parametrize("delay_ms", [0, 500])
-def test_queue_expiry_waits_for_messages_that_expired_earlier(replicas, delay_ms):
+def test_expiring_queue_dead_letters_its_expired_messages_before_it_is_deleted(replicas, delay_ms):
     declare(replicas, "work")
     declare(replicas, "wait", message_ttl_ms=1_000, expires_ms=2_000, dead_letter_routing_key="work")
     job = publish(replicas, "wait", c.DeliveryOptions(delay_ms=delay_ms))
@@ -146,7 +146,7 @@ def test_a_full_queue_drops_the_lowest_priority_first_whatever_the_groups(replic
     assert [each.position for each in replicas.machine.peek("q", 0)] == [first, routine, second]
 
 
-def test_parked_dead_letters_of_version_3_move_after_the_upgrade():
+def test_dead_letters_parked_at_state_version_3_reach_their_target_after_the_upgrade():
     replicas = Replicas(version=3)
     declare(replicas, "q", dead_letter_routing_key="dead")
     ids = replicas.publish("q", 2)
@@ -171,7 +171,7 @@ def test_zero_length_queue_accepts_a_message_only_for_a_waiting_consumer(replica
 
 
 @pytest.mark.parametrize(("size", "levels", "version"), [(1, 31, 3), (0, 31, 4), (1, 32, 4)])
-def test_new_options_require_state_version_4(replicas, size, levels, version):
+def test_zero_max_length_and_max_priority_above_31_require_state_version_4(replicas, size, levels, version):
     features = QueueFeatures(max_priority=levels)
     assert (
         required_state_version(c.DeclareQueue(replicas.root, "q", "q", size, -1, False, features=features)) == version

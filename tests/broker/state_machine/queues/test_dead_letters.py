@@ -49,7 +49,7 @@ def test_at_max_attempts_without_dead_lettering_lease_expiry_requeues_but_nack_d
 
 
 @pytest.mark.parametrize(("version", "left"), [(1, 0), (2, 3)])
-def test_nack_never_drops_without_max_attempts(version: int, left: int) -> None:
+def test_nack_with_retry_limit_0_drops_messages_only_at_state_version_1(version: int, left: int) -> None:
     replicas = Replicas(version=version)
     replicas.declare("q", retry_limit=0)
     replicas.publish("q", 3)
@@ -101,7 +101,9 @@ def test_poison_message_does_not_block_later_messages(replicas: Replicas) -> Non
 
 
 @pytest.mark.parametrize(("version", "good_ones_lost"), [(1, 9), (2, 0)])
-def test_poison_message_does_not_dead_letter_its_batch(version: int, good_ones_lost: int) -> None:
+def test_poison_message_dead_letters_the_rest_of_its_fetch_only_at_state_version_1(
+    version: int, good_ones_lost: int
+) -> None:
     """A consumer fetches ten messages, crashes on the poison message, and restarts (N-5)."""
     replicas = Replicas(version=version)
     replicas.declare("q", retry_limit=3, dead_letter=True)
@@ -231,7 +233,7 @@ def test_all_replicas_keep_a_message_parked_if_its_target_refills_before_the_tic
     assert replicas.counts("q") == (0, 0, 1)
 
 
-def test_large_range_is_dead_lettered_over_several_commands(
+def test_large_rejected_batch_is_dead_lettered_over_several_ticks(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 2)
@@ -244,7 +246,7 @@ def test_large_range_is_dead_lettered_over_several_commands(
     assert replicas.fetch(replicas.root, "q-dlq") == positions
 
 
-def test_mass_failure_is_dead_lettered_over_several_commands(
+def test_many_separately_published_nacked_messages_are_dead_lettered_over_several_ticks(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The bound holds however the messages were published, because a command cannot be interrupted."""
@@ -358,7 +360,7 @@ def test_a_purge_keeps_leased_messages_by_default(replicas: Replicas) -> None:
 
 
 # --- redrive (D-7) ---
-def test_redriven_messages_are_reset_and_appended_oldest_first(replicas: Replicas) -> None:
+def test_redrive_resets_the_attempt_count_and_appends_oldest_first(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=2, dead_letter=True)
     dead = replicas.publish("q", 3)
     for _ in range(2):
@@ -400,7 +402,7 @@ def test_a_redrive_into_a_queue_without_room_loses_nothing(replicas: Replicas) -
     assert replicas.fetch(replicas.root, "q-dlq") == dead[2:]
 
 
-def test_redrive_does_not_duplicate_a_message_already_in_the_target(replicas: Replicas) -> None:
+def test_dead_lettering_does_not_duplicate_a_message_already_in_the_target(replicas: Replicas) -> None:
     replicas.declare("q", key="k", retry_limit=1, dead_letter=True)
     replicas.apply(Bind(replicas.root, "q-dlq", "k"))
     sent = replicas.publish("k", 2)
@@ -411,7 +413,7 @@ def test_redrive_does_not_duplicate_a_message_already_in_the_target(replicas: Re
     assert replicas.fetch(replicas.root, "q-dlq") == sent
 
 
-def test_only_dead_letters_are_redriven(replicas: Replicas) -> None:
+def test_redrive_from_an_ordinary_or_unknown_queue_is_rejected(replicas: Replicas) -> None:
     replicas.declare("q")
     reply = replicas.apply(Redrive(replicas.root, "q", 1))
     assert reply == Rejected(Reason.NOT_DEAD_LETTER, "q")
@@ -429,7 +431,7 @@ def test_redrive_from_a_dead_letter_exchange_target_needs_version_4(version: int
     assert replicas.apply(Redrive(replicas.root, "failures", 1, positions=ranges_of(sent))) == reply
 
 
-def test_admitting_a_parked_dead_letter_drops_only_one_message(replicas: Replicas) -> None:
+def test_parked_dead_letter_entering_a_full_drop_oldest_queue_drops_only_one_message(replicas: Replicas) -> None:
     root = replicas.root
     features = QueueFeatures(overflow="drop_oldest", limits_exclude_unacked=True, dead_letter_routing_key="both")
     replicas.apply(DeclareQueue(root, "q", "q", 2, -1, False, features=features))
@@ -457,7 +459,9 @@ def test_redrive_needs_an_explicit_target_if_the_source_queue_is_deleted(replica
     assert replicas.fetch(replicas.root, "other") == dead
 
 
-def test_tick_continues_moves_beyond_the_per_command_limit(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ticks_move_the_parked_dead_letters_that_exceed_the_per_command_limit(
+    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 2)
     replicas.declare("q", size=5, retry_limit=1, dead_letter=True)
     publish_dead_letters(replicas, count=5)

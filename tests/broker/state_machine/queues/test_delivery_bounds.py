@@ -51,7 +51,7 @@ def publish(replicas, key, *rows):
     return reply, [reply.index * limits.BATCH_MESSAGES_MAX + number for number in range(total)]
 
 
-def test_due_messages_move_over_several_ticks_in_the_order_of_their_times(replicas):
+def test_due_delayed_messages_become_ready_over_several_ticks_in_due_order(replicas):
     declare(replicas, "q")
     _, ids = publish(
         replicas, "q", (9, DeliveryOptions(delay_ms=200)), (3, DeliveryOptions(delay_ms=100)), (1, DeliveryOptions())
@@ -148,7 +148,7 @@ def test_expired_messages_are_never_leased_while_their_removal_is_pending(replic
 
 
 @pytest.mark.slow
-def test_message_range_without_a_dead_letter_target_expires_in_one_step(replicas):
+def test_large_batch_without_a_dead_letter_target_expires_in_one_tick(replicas):
     declare(replicas, "q", 100_000, message_ttl_ms=100)
     publish(replicas, "q", (100_000, DeliveryOptions(group="one")))
     assert replicas.tick(100) == 1
@@ -218,7 +218,7 @@ def test_the_exclusive_queues_of_a_connection_are_deleted_over_several_ticks(rep
     assert (counts, replicas.machine.session_count()) == ([3, 1, 0], 1)
 
 
-def test_dead_letter_cycle_longer_than_the_history_is_stopped(replicas, monkeypatch):
+def test_dead_letter_cycle_longer_than_the_recorded_death_history_is_stopped(replicas, monkeypatch):
     monkeypatch.setattr(limits, "DEATHS_MAX", 2)
     for name, following in ("ab", "bc", "ca"):
         declare(replicas, name, message_ttl_ms=100, dead_letter_routing_key=following)

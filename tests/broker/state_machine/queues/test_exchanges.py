@@ -91,7 +91,7 @@ def test_alternate_exchange_gets_only_unmatched_messages(replicas: Replicas) -> 
     assert route(replicas, "x", "other") == ""
 
 
-def test_a_redeclaration_succeeds_unless_it_differs(replicas: Replicas) -> None:
+def test_exchange_redeclaration_fails_only_with_another_kind_or_alternate_exchange(replicas: Replicas) -> None:
     declare(replicas, "x", "topic", "rest")
     assert declare(replicas, "x", "topic", "rest") == declare(replicas, "x", "topic") == Done(changed=False)
     assert declare(replicas, "x", "direct") == Rejected(Reason.EXCHANGE_EXISTS, "x", ("kind", "topic", "direct"))
@@ -154,7 +154,9 @@ def test_exchange_and_binding_counts_are_limited(replicas: Replicas, monkeypatch
     assert bind(replicas, "t", "tenth", "a") == replicas.apply(Bind(replicas.root, "a", "tenth")) == full
 
 
-def test_the_patterns_of_all_exchanges_share_a_limit(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wildcard_pattern_count_is_limited_across_all_exchanges(
+    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "ALL_TOPIC_PATTERNS_MAX", 1)
     for name in "xy":
         declare(replicas, name, "topic")
@@ -196,7 +198,7 @@ def test_a_publish_that_reaches_no_queue_is_rejected(replicas: Replicas) -> None
     assert replicas.stats("a").ready == 0, "the key of the default exchange is another one"
 
 
-def test_a_key_whose_route_takes_too_many_steps_is_rejected(
+def test_publish_is_rejected_if_matching_its_routing_key_exceeds_the_step_limit(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "ROUTE_STEPS_MAX", 20)
@@ -207,7 +209,9 @@ def test_a_key_whose_route_takes_too_many_steps_is_rejected(
     assert replicas.stats("a").ready == 1
 
 
-def test_frame_stops_routing_when_its_step_budget_is_spent(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_remaining_exchange_keys_of_a_batch_are_rejected_once_its_routing_step_limit_is_exceeded(
+    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
+) -> None:
     replicas.declare("d", size=10)
     declare(replicas, "x", "topic")
     replicas.apply(AddBinding(replicas.root, "x", "#", "d", False))

@@ -44,7 +44,7 @@ def test_wall_clock_jump_does_not_refill_the_token_bucket() -> None:
     assert len(replicas.fetch(replicas.root, "q")) == 1
 
 
-def test_retried_fetch_works_during_a_pause_and_uses_no_rate_token() -> None:
+def test_retried_fetch_works_on_a_paused_queue_and_does_not_count_toward_the_rate_limit() -> None:
     replicas = filled(rate_limit=1)
     held = replicas.fetch(replicas.root, "q", 1)
     configure(replicas, rate_limit=1, paused=True)
@@ -53,7 +53,7 @@ def test_retried_fetch_works_during_a_pause_and_uses_no_rate_token() -> None:
     assert len(replicas.fetch(replicas.root, "q")) == 1
 
 
-def test_expired_lease_frees_queue_capacity_but_keeps_its_group_slot() -> None:
+def test_message_with_an_expired_lease_is_redelivered_despite_queue_and_group_unacked_limits() -> None:
     replicas = filled("a", max_unacked=1, group_max_unacked=1)
     held = replicas.fetch(replicas.root, "q", lease_ms=1_000)
     replicas.tick(1_000)
@@ -87,7 +87,7 @@ def test_changed_group_max_unacked_is_enforced_while_it_is_applied_incrementally
     assert replicas.stats("q").leased == unacked
 
 
-def test_argument_stored_by_an_earlier_release_stays_inactive() -> None:
+def test_flow_control_arguments_stored_by_an_earlier_release_stay_inactive() -> None:
     replicas = Replicas(version=5)
     stored = QueueDefinition(type="quorum", arguments=b'{"x-paused":true,"x-rate-limit":"fast"}')
     replicas.apply(c.DeclareQueue(replicas.root, "q", "q", 10, -1, False, definition=stored))
@@ -95,7 +95,7 @@ def test_argument_stored_by_an_earlier_release_stays_inactive() -> None:
     assert replicas.publish("q") == replicas.fetch(replicas.root, "q")
 
 
-def test_flow_control_options_require_the_new_state_version() -> None:
+def test_flow_control_options_require_state_version_6() -> None:
     caller = c.Caller("root", b"")
     definition = QueueRequest(type="quorum", arguments={"x-paused": False}).to_definition(QueueOptions())
     for command in (
@@ -129,7 +129,7 @@ def test_metrics_name_the_active_limit_and_count_only_deliverable_messages(group
     assert held == [f'sybline_queue_held{{queue="q",by="{held_by}"}} 1'] * bool(held_by)
 
 
-def test_autoscaling_keeps_one_worker_while_a_group_awaits_a_retry() -> None:
+def test_autoscaling_backlog_is_one_while_a_message_group_awaits_a_retry() -> None:
     replicas = filled("a")
     replicas.give_back(replicas.root, "q", replicas.fetch(replicas.root, "q"), delays_ms=[5_000])
     assert count_backlog(replicas.stats("q")) == 1

@@ -113,7 +113,7 @@ def test_oldest_producer_is_evicted_at_the_limit(replicas: Replicas, monkeypatch
     assert reason_of(send(replicas, 2, ("q", b"1"), producer=b"b")) is Reason.FRAME_MISSING
 
 
-def test_session_without_permission_stores_nothing(replicas: Replicas) -> None:
+def test_frame_from_an_unauthorized_or_logged_out_session_stores_nothing(replicas: Replicas) -> None:
     consumer = replicas.user("ann", "CONSUMER")
     reply = send(replicas, 1, ("q", b"1"), by=consumer)
     assert isinstance(reply, PartlyEnqueued)

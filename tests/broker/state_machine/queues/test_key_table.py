@@ -22,7 +22,7 @@ def reloaded(table, loaded):
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_a_timetable_finds_the_earliest_message_after_any_changes(seed, monkeypatch):
+def test_timetable_matches_a_dict_model_and_finds_the_earliest_due_message_after_random_changes(seed, monkeypatch):
     monkeypatch.setattr(key_table, "CHUNK_ROWS", 3)
     rng = random.Random(seed)
     table, model, end = Timetable(Paged(), OBJECTS), {}, 0

@@ -26,7 +26,9 @@ def deliveries(replicas: Replicas, amount: int = 10, *, repeated: bool = False) 
 
 # --- what a fetch brings (L-1, L-2) ---
 @pytest.mark.parametrize(("version", "second"), [(1, [0, 1, 2, 3]), (2, [2, 3])])
-def test_fetch_returns_only_messages_that_the_session_does_not_hold(version: int, second: list[int]) -> None:
+def test_fetch_omits_messages_already_leased_to_the_session_from_state_version_2(
+    version: int, second: list[int]
+) -> None:
     """Workers that share a session get different messages, and an unacked message blocks no other."""
     replicas = Replicas(version=version)
     replicas.declare("q")
@@ -35,7 +37,9 @@ def test_fetch_returns_only_messages_that_the_session_does_not_hold(version: int
     assert replicas.fetch(replicas.root, "q", 4) == [sent[at] for at in second]
 
 
-def test_session_holding_all_messages_polls_without_log_entries(replicas: Replicas) -> None:
+def test_queue_has_no_work_for_a_session_that_leases_all_its_messages_unless_it_retries_a_fetch(
+    replicas: Replicas,
+) -> None:
     replicas.publish("q")
     replicas.fetch(replicas.root, "q")
     consumer = replicas.root.consumer
@@ -131,7 +135,7 @@ def test_nack_after_lease_expiry_counts_no_second_failure(replicas: Replicas) ->
 
 
 # --- a nacked message and its nacker (N-6) ---
-def test_nacked_message_prefers_another_consumer_for_ten_seconds(replicas: Replicas) -> None:
+def test_nacked_message_goes_to_another_polling_consumer_without_blocking_later_messages(replicas: Replicas) -> None:
     other = replicas.session("other")
     first, second = replicas.publish("q", 2)
     replicas.fetch(replicas.root, "q", 1)
@@ -165,7 +169,9 @@ def test_queue_looks_empty_to_the_poller_that_nacked_all_its_messages(replicas: 
     assert machine.has_leasable_messages("q", root.consumer, until_ms - 1)
 
 
-def test_messages_withheld_after_a_nack_are_bounded(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_number_of_messages_withheld_from_the_consumer_that_nacked_them_is_limited(
+    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Each poll has to skip all withheld messages."""
     monkeypatch.setattr(limits, "RETURNED_AVOIDING_MAX", 2)
     sent = [position for _ in range(4) for position in replicas.publish("q")]
@@ -211,7 +217,7 @@ def test_a_message_that_is_leased_again_can_be_nacked_again(replicas: Replicas) 
         assert replicas.give_back(replicas.root, "q", sent) == AckResult(1)
 
 
-def test_recreated_queue_does_not_inherit_ack_records(replicas: Replicas) -> None:
+def test_retried_ack_fails_after_the_queue_is_recreated(replicas: Replicas) -> None:
     sent = replicas.publish("q")
     replicas.fetch(replicas.root, "q")
     replicas.settle(replicas.root, "q", sent)

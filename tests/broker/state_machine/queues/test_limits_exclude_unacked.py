@@ -72,7 +72,7 @@ def test_leased_messages_of_mixed_sizes_free_exactly_their_bytes(replicas: Repli
     assert (stats.ready, stats.bytes, stats.excluded_bytes) == (4, 14, 5)
 
 
-def test_a_change_of_the_option_applies_to_messages_that_are_leased_already(replicas: Replicas, ann: Caller) -> None:
+def test_toggling_limits_exclude_unacked_applies_to_already_leased_messages(replicas: Replicas, ann: Caller) -> None:
     replicas.declare("q", size=2, max_bytes=8)
     hold(replicas, ann, 2)
     replicas.apply(ConfigureQueue(replicas.root, "q", 2, -1, 8, EXCLUDING))

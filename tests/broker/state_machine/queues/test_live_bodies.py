@@ -72,7 +72,7 @@ def test_incremental_scan_finds_exactly_the_live_bodies(seed: int) -> None:
             assert sum(map(min, inside.values())) <= total <= sum(map(max, inside.values()))
 
 
-def test_a_message_in_several_queues_counts_once() -> None:
+def test_body_shared_by_several_queues_counts_once_toward_live_bytes() -> None:
     replicas = Replicas()
     for name in ("a", "b", "c"):
         replicas.declare(name, key="shared")
@@ -82,7 +82,7 @@ def test_a_message_in_several_queues_counts_once() -> None:
     assert (told, total) == (positions, 35)
 
 
-def test_moved_messages_keep_their_original_bodies_live() -> None:
+def test_dead_lettered_messages_keep_their_original_bodies_live() -> None:
     replicas = Replicas()
     replicas.declare("a", dead_letter=True)
     positions = replicas.publish("a", 6, body=b"12345")

@@ -100,7 +100,7 @@ def test_upgrade_releases_messages_blocked_by_an_unroutable_dead_letter() -> Non
     assert delays.take("mail") == [mail]
 
 
-def test_dead_letters_beyond_the_parked_route_limit_block_later_ones_until_a_purge(
+def test_dead_letters_beyond_the_limit_of_blocked_routes_hold_up_all_routes_until_a_purge(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(limits, "PARKED_ROUTES_MAX", 2)
@@ -113,7 +113,9 @@ def test_dead_letters_beyond_the_parked_route_limit_block_later_ones_until_a_pur
 
 
 @pytest.mark.parametrize("options", [{}, {"dead_letter_routing_key": "q"}], ids=["in a lane", "in the line"])
-def test_a_purge_within_a_parked_range_keeps_the_order(monkeypatch: pytest.MonkeyPatch, options: Any) -> None:
+def test_purging_some_parked_dead_letters_keeps_the_order_of_the_rest(
+    monkeypatch: pytest.MonkeyPatch, options: Any
+) -> None:
     monkeypatch.setattr(lanes, "_ROWS_PER_PAGE", 2)
     monkeypatch.setattr(parking, "_PARKED_PER_PAGE", 2)
     delays = DelayQueue(**options)
@@ -143,7 +145,7 @@ def test_temporary_queue_is_deleted_only_after_its_routable_dead_letters_move(mo
 
 
 @pytest.mark.slow
-def test_route_retries_per_entry_are_bounded_and_fair(monkeypatch) -> None:
+def test_each_tick_retries_a_bounded_number_of_blocked_routes_and_none_starves(monkeypatch) -> None:
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 10)
     delays = DelayQueue()
     ids = delays.send(*map(str, range(100)))

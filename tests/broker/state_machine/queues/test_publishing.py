@@ -45,7 +45,7 @@ def test_queue_at_its_byte_limit_rejects_the_whole_fanout(replicas: Replicas) ->
     assert replicas.stats("small").counters.refused == {"queue_bytes_full": 1}
 
 
-def test_batch_of_mixed_messages_counts_toward_limits_as_a_whole(replicas: Replicas) -> None:
+def test_batch_with_different_body_sizes_is_checked_against_queue_limits_as_a_whole(replicas: Replicas) -> None:
     replicas.declare("small", size=3, max_bytes=9)
     mixed = (("small", b"1"), ("small", b"22"), ("small", b"1"))
     replicas.publish("small")
@@ -54,7 +54,9 @@ def test_batch_of_mixed_messages_counts_toward_limits_as_a_whole(replicas: Repli
     assert replicas.apply(batch(replicas.root, *heavy)) == Rejected(Reason.QUEUE_BYTES_FULL, "small", (9, 4, 6))
 
 
-def test_batch_above_the_work_limit_is_rejected(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_batch_is_rejected_if_same_size_runs_times_target_queues_exceed_the_limit(
+    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "PUBLISHED_RUNS_MAX", 6)
     for name in ("a", "b", "c"):
         replicas.declare(name, key="k")
@@ -66,7 +68,7 @@ def test_batch_above_the_work_limit_is_rejected(replicas: Replicas, monkeypatch:
     assert replicas.counts("a") == replicas.counts("c") == (102, 0, 0)
 
 
-def test_first_of_several_rejection_reasons_is_reported(replicas: Replicas) -> None:
+def test_publish_checks_routing_key_then_access_list_then_capacity(replicas: Replicas) -> None:
     """The order is duplicate, existence, access list, capacity (P-1). `test_access` covers permissions."""
     replicas.declare("full", size=1)
     replicas.publish("full")
@@ -109,7 +111,9 @@ def test_duplicate_publish_succeeds_even_if_the_queue_is_full_or_deleted(replica
     assert replicas.counts("small") == (0, 0, 0)
 
 
-def test_idempotency_key_reused_with_other_content_is_rejected_and_kept(replicas: Replicas) -> None:
+def test_idempotency_key_reuse_with_another_body_is_rejected_and_the_original_still_deduplicates(
+    replicas: Replicas,
+) -> None:
     publish(replicas)
     other = batch(replicas.root, ("q", b"other"), key="once")
     assert replicas.apply(other) == Rejected(Reason.IDEMPOTENCY_CONFLICT, "once")

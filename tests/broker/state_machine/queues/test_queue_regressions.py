@@ -16,7 +16,7 @@ def replicas() -> Replicas:
     return Replicas()
 
 
-def test_nack_at_max_attempts_without_a_target_drops_and_counts_the_message(replicas: Replicas) -> None:
+def test_nack_at_max_attempts_without_dead_lettering_drops_and_counts_the_message(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1)
     replicas.publish("q", 3)
     first, *_ = replicas.fetch(replicas.root, "q")
@@ -84,7 +84,7 @@ def test_unbinding_an_unbound_key_changes_nothing(replicas: Replicas) -> None:
 
 
 @pytest.mark.parametrize("dead_letter", [True, False])
-def test_batch_nack_at_max_attempts_dead_letters_only_the_given_ids(replicas: Replicas, dead_letter: bool) -> None:
+def test_batch_nack_at_max_attempts_removes_only_the_given_ids(replicas: Replicas, dead_letter: bool) -> None:
     replicas.declare("q", retry_limit=1, dead_letter=dead_letter)
     sent = replicas.publish("q", 6)
     replicas.fetch(replicas.root, "q")
@@ -135,7 +135,7 @@ def test_a_deleted_queue_leaves_no_binding(replicas: Replicas) -> None:
         assert reply == Rejected(Reason.KEY_NOT_FOUND, key, (key,))
 
 
-def test_recreated_queue_inherits_nothing(replicas: Replicas) -> None:
+def test_recreated_queue_inherits_no_bindings_messages_or_leases(replicas: Replicas) -> None:
     replicas.declare("q", key="old")
     sent = replicas.publish("old", 2)
     replicas.fetch(replicas.root, "q", 1)
@@ -147,7 +147,7 @@ def test_recreated_queue_inherits_nothing(replicas: Replicas) -> None:
     assert replicas.counts("q") == (0, 0, 0)
 
 
-def test_a_dead_letter_queue_without_owner_can_be_deleted(replicas: Replicas) -> None:
+def test_dead_letter_queue_can_be_deleted_only_after_its_source_queue(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1, dead_letter=True)
     sent = replicas.publish("q")
     replicas.fetch(replicas.root, "q")
@@ -160,7 +160,7 @@ def test_a_dead_letter_queue_without_owner_can_be_deleted(replicas: Replicas) ->
     assert replicas.machine.queue("q-dlq") is None
 
 
-def test_orphaned_dead_letter_queue_is_adopted_with_its_messages(replicas: Replicas) -> None:
+def test_recreated_queue_reuses_its_old_dead_letter_queue_with_its_messages(replicas: Replicas) -> None:
     replicas.declare("a", size=10, retry_limit=1, dead_letter=True)
     sent = replicas.publish("a", 3)
     replicas.fetch(replicas.root, "a")
@@ -182,7 +182,7 @@ def test_dead_letter_queue_never_replaces_an_ordinary_queue_of_its_name(replicas
     assert replicas.fetch(replicas.root, "a-dlq") == sent
 
 
-def test_a_message_whose_consumers_die_is_dead_lettered_after_the_limit(replicas: Replicas) -> None:
+def test_message_whose_leases_keep_expiring_is_dead_lettered_at_max_attempts(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=3, dead_letter=True)
     poison = replicas.publish("q")
     for attempt in range(3):
@@ -210,7 +210,7 @@ def test_ack_without_a_consumer_id_removes_nothing(replicas: Replicas) -> None:
     assert replicas.counts("q") == (2, 0, 0)
 
 
-def test_routing_key_is_unknown_once_its_last_queue_is_gone(replicas: Replicas) -> None:
+def test_routing_key_is_unknown_once_its_last_queue_is_unbound(replicas: Replicas) -> None:
     replicas.declare("q", key="k1")
     replicas.apply(Bind(replicas.root, "q", "k2"))
     assert replicas.apply(Unbind(replicas.root, "q", "k1")) == Done()
@@ -277,7 +277,7 @@ def test_a_fanout_with_one_full_queue_stores_nothing(replicas: Replicas) -> None
     assert replicas.counts("a") == replicas.counts("b") == (1, 0, 0)
 
 
-def test_create_is_idempotent(replicas: Replicas) -> None:
+def test_identical_queue_declaration_is_idempotent_and_a_different_one_is_rejected(replicas: Replicas) -> None:
     assert replicas.declare("q", dead_letter=True) == Done()
     sent = replicas.publish("q")
     assert replicas.declare("q", dead_letter=True) == Done(changed=False)

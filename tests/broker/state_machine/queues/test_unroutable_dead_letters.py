@@ -39,7 +39,7 @@ def expire_one(replicas: Replicas, key: str = "q") -> list[int]:
 
 
 @pytest.mark.parametrize("is_own_key", [False, True])
-def test_expensive_route_uses_more_of_the_move_budget(
+def test_tick_handles_fewer_dead_letters_if_their_routing_is_expensive(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch, is_own_key: bool
 ) -> None:
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 4)
@@ -116,7 +116,7 @@ def test_drop_oldest_with_unroutable_dead_letters_rejects_publishes_unless_dropp
     assert (replicas.fetch(replicas.root, "q") != first) == drops
 
 
-def test_ticks_drop_previously_parked_messages_within_their_budget(
+def test_enabling_drop_unroutable_drops_already_parked_dead_letters_over_several_ticks(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 2)

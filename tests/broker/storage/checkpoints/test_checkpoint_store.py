@@ -259,7 +259,7 @@ def open_files_in(directory: Path) -> list[str]:
     return [path for path in found if path.startswith(str(directory))]
 
 
-def test_a_page_that_was_damaged_since_the_start_is_not_copied() -> None:
+def test_page_corrupted_after_startup_fails_its_checksum_in_a_later_checkpoint() -> None:
     member = Member()
     member.change(60)
     member.save()
@@ -273,7 +273,7 @@ def test_a_page_that_was_damaged_since_the_start_is_not_copied() -> None:
         save_until_copied(member)
 
 
-def test_compaction_takes_the_emptiest_files_while_most_bytes_are_dead() -> None:
+def test_compaction_picks_the_emptiest_page_files_while_most_bytes_are_unreferenced() -> None:
     uses = [PageFileUse(1, 1000, 100), PageFileUse(2, 1000, 900), PageFileUse(3, 1000, 0)]
     assert files_to_rewrite(uses, new_bytes=0, usual_bytes=0, loose_bytes=0) == []
     uses = [PageFileUse(1, 1000, 100), PageFileUse(2, 1000, 300), PageFileUse(3, 1000, 500)]
@@ -281,7 +281,7 @@ def test_compaction_takes_the_emptiest_files_while_most_bytes_are_dead() -> None
     assert files_to_rewrite(uses, new_bytes=0, usual_bytes=0, loose_bytes=2000) == []
 
 
-def test_small_files_are_merged() -> None:
+def test_smallest_page_files_are_merged_when_there_are_too_many() -> None:
     uses = [PageFileUse(n, 100 + n, 100 + n) for n in range(SMALL_FILES_MAX + 1)]
     chosen = files_to_rewrite(uses, new_bytes=0, usual_bytes=1000, loose_bytes=0)
     assert chosen == list(range((SMALL_FILES_MAX + 1) // 2))

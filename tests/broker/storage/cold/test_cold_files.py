@@ -109,7 +109,7 @@ def test_disk_usage_tracks_live_bytes_despite_one_unacked_message_per_batch(comp
     require_bodies(broker, stuck)
 
 
-def test_a_short_queue_leaves_no_cold_files_behind() -> None:
+def test_promptly_consumed_queue_leaves_no_cold_files_behind() -> None:
     broker = broker_on()
     for number in range(150):
         broker.publish(*[body_of(number)] * 20)
@@ -121,7 +121,7 @@ def test_a_short_queue_leaves_no_cold_files_behind() -> None:
     assert sum(name.startswith("log-") for name in names) < 12
 
 
-def test_startup_reads_the_log_and_sidecars_but_no_cold_bodies(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_startup_reads_only_the_headers_of_cold_files_that_have_an_index_file(monkeypatch: pytest.MonkeyPatch) -> None:
     broker = broker_on()
     positions = {p: body_of(n) for n in range(120) for p in broker.publish(*[body_of(n)] * 20)}
     finish_compaction(broker)
@@ -156,7 +156,7 @@ def open_and_scrub(disk: SimulatedDisk) -> Journal | CorruptData:
     return journal
 
 
-def test_corruption_is_detected_in_cold_files_and_harmless_in_sidecars() -> None:
+def test_corruption_is_detected_in_cold_files_and_harmless_in_their_index_files() -> None:
     broker = broker_on()
     stuck = publish_and_ack_most(broker, 30, count=6)
     finish_compaction(broker)
@@ -196,7 +196,7 @@ def test_the_check_of_a_single_file_notices_a_flipped_byte_in_every_kind_of_file
                 check_file(*arguments)
 
 
-def test_lost_sidecar_is_rebuilt() -> None:
+def test_missing_index_files_are_rebuilt() -> None:
     broker = broker_on()
     expected = {p: body_of(n) for n in range(60) for p in broker.publish(*[body_of(n)] * 20)}
     expected |= publish_and_ack_most(broker, 30)
@@ -248,7 +248,9 @@ def test_deleted_files_that_reappear_after_power_loss_are_cleaned_up_at_startup(
         assert not back & set(disk.names(GENERATION))
 
 
-def test_with_many_queues_one_file_is_checked_per_loop_iteration(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_with_many_queues_one_file_is_scanned_for_live_messages_per_loop_iteration(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """With 10,000 queues each file takes 20 ms, even if there are few messages."""
     ask = MachineState.live_bodies
     looks: list[float] = []  # the times when the state was asked
@@ -265,7 +267,7 @@ def test_with_many_queues_one_file_is_checked_per_loop_iteration(monkeypatch: py
     assert len(set(looks)) == len(looks)
 
 
-def test_checking_a_file_that_is_being_rewritten_loses_no_message(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_liveness_scan_during_compaction_of_the_same_file_loses_no_message(monkeypatch: pytest.MonkeyPatch) -> None:
     """The liveness scan continues during the rewrite. For a mostly live file, it keeps only a count."""
     write, rewritten = Rewrite.run, 0
 
@@ -307,7 +309,7 @@ def checkpoint_only_when_wanted(broker: LoneBroker) -> None:
 
 
 @pytest.mark.usefixtures("little_may_be_dead")
-def test_one_bulk_ack_deletes_all_dead_cold_files_without_further_writes() -> None:
+def test_one_bulk_ack_deletes_all_unreferenced_cold_files_without_further_writes() -> None:
     broker = broker_on()
     positions = publish_all_then_lease(broker, 80)
     checkpoint_only_when_wanted(broker)
@@ -318,7 +320,9 @@ def test_one_bulk_ack_deletes_all_dead_cold_files_without_further_writes() -> No
 
 
 @pytest.mark.usefixtures("little_may_be_dead")
-def test_dead_files_are_deleted_even_if_a_file_vanishes_during_the_scan(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unreferenced_files_are_deleted_even_if_a_file_vanishes_during_the_scan(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     broker = broker_on()
     positions = publish_all_then_lease(broker, 40)
     checkpoint_only_when_wanted(broker)
@@ -358,7 +362,7 @@ def test_files_pinned_by_an_open_snapshot_do_not_trigger_repeated_checkpoints() 
 
 
 @pytest.mark.usefixtures("little_may_be_dead")
-def test_dead_files_are_deleted_without_space_for_compaction() -> None:
+def test_unreferenced_files_are_deleted_even_without_disk_space_for_compaction() -> None:
     broker = broker_on()
     positions = publish_all_then_lease(broker, 60)
 

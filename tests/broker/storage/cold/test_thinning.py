@@ -172,7 +172,7 @@ def test_compacted_entry_needs_no_newer_version_than_the_original(by_stream: boo
     assert versions.required_state_version(codec.decode_command(thinned)) <= version
 
 
-def test_fully_live_entry_is_unchanged() -> None:
+def test_compaction_leaves_an_entry_unchanged_if_all_its_messages_are_live() -> None:
     whole = published([("a", b"one"), ("b", b"two")])
     assert codec.thin(whole, [(0, 2)]) == whole
 
@@ -192,12 +192,12 @@ def test_entry_without_live_messages_is_dropped() -> None:
 
 @settings(deadline=None)
 @given(st.binary(max_size=3_000), st.integers(1, 20))
-def test_pack_and_unpack_round_trip(data: bytes, times: int) -> None:
+def test_compression_round_trips_and_is_used_only_if_it_saves_space(data: bytes, times: int) -> None:
     packed = Packer().pack(data * times)
     assert packed is None or (unpack(packed) == data * times and len(packed) < len(data) * times)
 
 
 @settings(deadline=None)
 @given(st.binary(max_size=200))
-def test_unpack_rejects_invalid_data(data: bytes) -> None:
+def test_decompression_of_random_bytes_yields_no_data(data: bytes) -> None:
     assert unpack(data) is None or unpack(data) == b""

@@ -49,7 +49,7 @@ def test_damage_never_lowers_the_log_position_required_for_a_vote(checkpoint: in
             assert len(kept(journal)) >= (9 if is_flip_beside_the_seed else 6), (path, damaged)
 
 
-def test_power_loss_at_any_step_keeps_the_vote_floor_and_intact_entries() -> None:
+def test_power_loss_during_salvage_keeps_intact_entries_and_the_log_position_required_for_a_vote() -> None:
     original = stored_log(checkpoint=5)
     flip_entry(original, 3)
     for step in itertools.count(1):
@@ -66,7 +66,7 @@ def test_power_loss_at_any_step_keeps_the_vote_floor_and_intact_entries() -> Non
     assert step > 20
 
 
-def test_further_damage_during_recovery_keeps_the_vote_floor() -> None:
+def test_losing_salvaged_files_keeps_the_log_position_required_for_a_vote() -> None:
     disk = stored_log()
     flip_entry(disk, 3)
     start(disk).close()
@@ -78,7 +78,7 @@ def test_further_damage_during_recovery_keeps_the_vote_floor() -> None:
 
 @pytest.mark.parametrize("name", ["CURRENT", "MEMBERS"])
 @pytest.mark.parametrize("content", [None, b"{}"], ids=["missing", "damaged"])
-def test_derivable_metadata_file_is_restored(name: str, content: bytes | None) -> None:
+def test_missing_or_damaged_current_or_members_file_loses_no_entries(name: str, content: bytes | None) -> None:
     disk = stored_log(voters=1, checkpoint=5)
     disk.damage(GROUP / name, content)
     journal = start(disk)
@@ -94,7 +94,7 @@ def test_single_member_with_a_lost_entry_changes_nothing_and_advises_recovery() 
     assert (files_of(disk), disk.names(GROUP)) == before
 
 
-def test_member_bootstrapped_alone_knows_its_peers_without_its_log() -> None:
+def test_saved_membership_survives_loss_of_the_seed_members_log() -> None:
     disk, grown = stored_log(voters=1), with_learner(static_configuration([1], 9), 2, "second", "localhost:1")
     start(disk).salvage.save_peers(grown)
     for path in files_of(disk):
