@@ -16,7 +16,7 @@ def sample(at_s: float, live_mib: int, disk_mib: int) -> Sample:
 CURVE = [sample(10, 0, 128), sample(20, 100, 320), sample(30, 200, 500)]
 
 
-def test_disk_usage_verdict_uses_the_largest_excess_over_twice_the_live_bytes() -> None:
+def test_disk_usage_check_uses_the_largest_excess_over_twice_the_live_bytes() -> None:
     verdict = judge(CURVE, constant_bytes=128 * MIB)
     assert verdict.holds
     assert verdict.worst_excess_bytes == 128 * MIB
@@ -24,7 +24,7 @@ def test_disk_usage_verdict_uses_the_largest_excess_over_twice_the_live_bytes() 
     assert "at most 128 MiB of 128 MiB allowed: held" in str(verdict)
 
 
-def test_verdict_fails_one_byte_above_the_limit() -> None:
+def test_disk_usage_check_fails_one_byte_above_the_limit() -> None:
     verdict = judge(CURVE, constant_bytes=128 * MIB - 1)
     assert not verdict.holds
     assert str(verdict).endswith("BROKEN")

@@ -96,7 +96,7 @@ def test_leaked_client_resources_fail_the_run(leftovers: Leftovers, text: str) -
     assert text in outcome.summary()
 
 
-def test_each_failure_condition_fails_the_run() -> None:
+def test_message_loss_unexpected_close_incomplete_drain_or_missing_activity_fails_the_run() -> None:
     lost, closed, stuck, idle = (clean_outcome() for _ in range(4))
     lost.report = report_of([published(A)])
     closed.load.unexpected_ends.append("541 by the broker: INTERNAL_ERROR")

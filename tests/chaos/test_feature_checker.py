@@ -87,7 +87,9 @@ def test_summary_counts_every_kind_of_violation() -> None:
         ({"rate_limit": 1, "rate_burst": 2, "max_unacked": 3, "group_max_unacked": 2}, [(2.5, 9)], False),
     ],
 )
-def test_checker_reports_a_rate_violation_only_above_the_limit(options: dict, pauses: list, is_broken: bool) -> None:
+def test_checker_reports_deliveries_that_violate_a_rate_limit_unacked_limit_or_pause(
+    options: dict, pauses: list, is_broken: bool
+) -> None:
     messages = {"a": sent(group="g"), "b": sent(group="g"), "c": sent()}
     receipts = [acked(tag, 3, leased_after_s=2, acked_s=4) for tag in messages]
     findings = check(Ledger(messages, receipts, {"q": options}, {"q": pauses}))

@@ -33,5 +33,5 @@ def test_slow_failover_fails_the_run_with_its_round_and_duration() -> None:
 
 
 @pytest.mark.parametrize("fault", [PAUSE, KILL_ALL, PARTITION])
-def test_long_fault_may_block_clients_beyond_the_failover_limit(fault: str) -> None:
+def test_failover_time_limit_does_not_apply_to_pauses_partitions_or_killing_all_members(fault: str) -> None:
     assert outcome_of(Round(1, fault, "leader 2", was_leader=True, gap_s=LATE_S)).is_good

@@ -34,7 +34,7 @@ def test_checker_detects_offset_gaps_and_readers_that_disagree(deliveries, text)
         read(ledger, deliveries, start=0)
 
 
-def test_a_named_reader_must_not_resume_beyond_an_unacked_message():
+def test_checker_detects_a_named_reader_that_resumes_past_an_unacked_message():
     ledger = StreamLedger("s")
     reading = read(ledger, "0a 1b 2c", name="billing")
     for offset in (0, 2):
@@ -55,7 +55,7 @@ def test_only_messages_beyond_the_retention_may_be_missing(retention_bytes, deli
 
 
 @pytest.mark.parametrize(("sent", "text"), [("ba", "out of order"), ("abc", "c was confirmed")])
-def test_confirmed_messages_are_stored_in_channel_order(sent, text):
+def test_checker_detects_reordered_or_missing_confirmed_messages(sent, text):
     ledger = StreamLedger("s")
     read(ledger, "0a 1b")
     ledger.check_publisher("abc", {"a"})

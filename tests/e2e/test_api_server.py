@@ -60,7 +60,7 @@ def test_cluster_name_that_is_invalid_for_pods_is_rejected(api: KubernetesApi, n
             api.apply(body)
 
 
-def test_storage_never_shrinks(api: KubernetesApi, names: Names) -> None:
+def test_reducing_the_storage_size_is_rejected(api: KubernetesApi, names: Names) -> None:
     api.apply(cluster(names, storage={"size": "2Gi"}))
     with pytest.raises(ApiError, match="never shrinks"):
         api.apply(cluster(names, storage={"size": "1Gi"}))
@@ -382,7 +382,7 @@ def template(api: KubernetesApi, names: Names) -> Json:
     return made
 
 
-def test_foreign_statefulset_is_reported_and_not_modified(api: KubernetesApi, names: Names) -> None:
+def test_unowned_statefulset_is_reported_and_not_modified(api: KubernetesApi, names: Names) -> None:
     pod = {"containers": [{"name": "shop", "image": IMAGE}], **NOWHERE}
     labels = {"app": "shop"}
     theirs = api.apply(

@@ -174,7 +174,7 @@ def test_timed_out_command_is_killed_with_its_children() -> None:
     assert follow(["sleep", "60"], deadline_s=0.2, environment={}) == 1
 
 
-def test_exit_status_and_output_are_returned() -> None:
+def test_command_helpers_return_exit_status_and_output() -> None:
     assert stream(["echo", "words"], deadline_s=60) == "words\n"
     assert follow(["sh", "-c", "exit $WANTED"], deadline_s=60, environment={"WANTED": "7"}) == 7
     with pytest.raises(Failed, match="exit status 3"):
@@ -233,7 +233,7 @@ def test_unknown_scenario_name_is_rejected() -> None:
         choose(scenarios, ["three"], long=True)
 
 
-def test_cluster_is_stable_only_after_the_latest_spec_is_observed() -> None:
+def test_cluster_is_stable_only_after_the_latest_spec_generation_is_observed() -> None:
     conditions = [{"type": kind, "status": "False"} for kind in ("Progressing", "Degraded")]
     status = {
         "observedGeneration": 3,
@@ -248,7 +248,7 @@ def test_cluster_is_stable_only_after_the_latest_spec_is_observed() -> None:
 
 
 # --- crash matrix ---
-def test_workflows_cover_every_operator_crash_point() -> None:
+def test_crash_test_workflows_cover_every_operator_crash_point() -> None:
     assert left_out() == []
 
 

@@ -134,7 +134,7 @@ def reconcile_once(api: KubernetesApi, names: Names) -> Json:
     return {found["type"]: found for found in body["status"]["conditions"]}
 
 
-def test_pod_monitor_is_created_and_deleted_with_the_spec(api: KubernetesApi, names: Names) -> None:
+def test_pod_monitor_is_created_when_enabled_and_deleted_when_disabled(api: KubernetesApi, names: Names) -> None:
     key = (MONITORS, "PodMonitor", names.namespace, names.pod_monitor)
     api.apply(cluster(names, image=IMAGE, monitoring={"podMonitor": True}))
     assert reconcile_once(api, names)["Monitored"]["reason"] == "NotScraped"
@@ -156,7 +156,7 @@ def test_rejected_child_object_does_not_block_the_others(api: KubernetesApi, nam
     assert reconcile_once(api, names)["SpecValid"]["status"] == "True"
 
 
-def test_foreign_service_with_the_cluster_name_is_not_modified(api: KubernetesApi, names: Names) -> None:
+def test_unowned_service_with_the_cluster_name_is_not_modified(api: KubernetesApi, names: Names) -> None:
     spec: Json = {"selector": {"app": "shop"}, "ports": [{"port": 80}]}
     key = ("v1", "Service", names.namespace, names.client_service)
     name = {"name": names.client_service, "namespace": names.namespace}
@@ -176,7 +176,7 @@ def test_invalid_network_policy_peer_is_rejected(api: KubernetesApi, names: Name
         api.apply(cluster(names, networkPolicy={"clients": [peer]}))
 
 
-def test_disabled_network_policy_is_deleted_and_foreign_ones_are_kept(api: KubernetesApi, names: Names) -> None:
+def test_disabled_network_policy_is_deleted_but_an_unowned_one_is_kept(api: KubernetesApi, names: Names) -> None:
     key = ("networking.k8s.io/v1", "NetworkPolicy", names.namespace, names.network_policy)
     api.apply(cluster(names, image=IMAGE))
     reconcile_once(api, names)

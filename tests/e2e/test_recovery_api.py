@@ -116,13 +116,13 @@ def test_cancelled_recovery_request_stays_recorded_until_it_is_removed_from_the_
     assert place.seen() == ObservedRecovery()
 
 
-def test_recreated_pod_and_volume_are_not_fenced(place: Place) -> None:
+def test_fencing_does_not_delete_a_pod_or_pvc_with_a_different_uid(place: Place) -> None:
     place.do(FenceMember(FenceTarget(place.pod, "another", place.claim, "another")))
     assert place.is_there("Pod", place.pod)
     assert place.is_there("PersistentVolumeClaim", place.claim)
 
 
-def test_recovery_file_is_not_written_before_a_recovery_begins(place: Place) -> None:
+def test_ordering_a_quorum_recovery_before_it_has_begun_fails(place: Place) -> None:
     record = record_of(place, FenceTarget("", "", "", ""))
     with pytest.raises(ApiError, match="not found"):
         place.do(OrderRecovery(record))
@@ -130,7 +130,7 @@ def test_recovery_file_is_not_written_before_a_recovery_begins(place: Place) -> 
     assert place.seen() == ObservedRecovery()
 
 
-def test_beginning_a_recovery_does_not_write_the_recovery_file(place: Place) -> None:
+def test_beginning_a_quorum_recovery_does_not_yet_instruct_the_survivor_to_recover(place: Place) -> None:
     place.do(BeginRecovery(record_of(place, FenceTarget("", "", "", ""))))
     found = place.api.get("v1", "ConfigMap", place.names.namespace, place.names.recovery_config_map)
     assert found is not None

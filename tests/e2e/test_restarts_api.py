@@ -101,7 +101,7 @@ def test_reloadable_setting_updates_the_config_file_but_not_the_template(site: S
     assert site.template() == before
 
 
-def test_restart_only_setting_is_written_together_with_the_template(site: Site) -> None:
+def test_setting_that_needs_a_restart_updates_the_config_file_and_the_pod_template(site: Site) -> None:
     site.apply(config={"queues": {"lease_s": 5}, "raft": {"heartbeat_s": 0.2}})
     site.settle("sybline:1")
     assert site.file()["raft"] == {"heartbeat_s": 0.2}

@@ -30,7 +30,7 @@ def test_admission_rejection_is_not_a_missing_permission() -> None:
     assert judge({SECRETS}, requests) == []
 
 
-def test_not_found_response_still_uses_the_permission() -> None:
+def test_request_with_a_404_response_counts_as_permission_use() -> None:
     assert judge({PODS, SECRETS}, [request("list", "pods"), request("get", "secrets", 404)]) == []
 
 

@@ -238,7 +238,7 @@ def test_other_changes_proceed_while_expansion_is_blocked() -> None:
         assert service["spec"]["type"] == "NodePort"
 
 
-def test_expansion_checks_the_resource_quota(site: Site) -> None:
+def test_volume_expansion_blocked_by_a_resource_quota_is_reported(site: Site) -> None:
     site.api.create(
         {
             "apiVersion": "v1",

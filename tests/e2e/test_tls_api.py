@@ -224,7 +224,7 @@ def test_a_paused_cluster_keeps_its_certificates_as_they_are(world: World) -> No
 
 
 # --- a Secret of the user ---
-def test_missing_secret_is_reported_and_awaited(world: World) -> None:
+def test_missing_tls_secret_is_reported_and_used_once_it_exists(world: World) -> None:
     world.apply(mode="Secret", secretName="mine")
     condition = world.ready(world.look())
     assert condition["reason"] == "CertificateMissing"
@@ -235,7 +235,7 @@ def test_missing_secret_is_reported_and_awaited(world: World) -> None:
     assert world.settle()["tls"]["serial"] == pair.serial
 
 
-def test_invalid_secret_is_reported_once_and_the_valid_one_is_kept(world: World) -> None:
+def test_invalid_tls_secret_is_reported_once_and_the_current_certificate_is_kept(world: World) -> None:
     authority = Authority()
     good = world.issue(authority)
     world.store("mine", authority, good)
@@ -274,7 +274,7 @@ def test_certificate_is_requested_from_cert_manager_and_served(world: World) -> 
 
 
 @pytest.mark.usefixtures("cert_manager")
-def test_new_issuer_ca_is_rolled_out_in_two_phases(world: World) -> None:
+def test_new_issuer_ca_is_trusted_before_its_certificate_is_served(world: World) -> None:
     world.apply(mode="CertManager", issuerRef={"name": ISSUER})
     world.look()
     old, new = Authority(), Authority()
@@ -288,7 +288,7 @@ def test_new_issuer_ca_is_rolled_out_in_two_phases(world: World) -> None:
 
 
 @pytest.mark.usefixtures("cert_manager")
-def test_cert_manager_certificate_is_deleted_when_the_source_changes(world: World) -> None:
+def test_cert_manager_certificate_is_deleted_when_the_tls_mode_changes(world: World) -> None:
     world.apply(mode="CertManager", issuerRef={"name": ISSUER})
     world.look()
     issued = sign(world.kube, world.names.cluster, Authority())
@@ -300,7 +300,7 @@ def test_cert_manager_certificate_is_deleted_when_the_source_changes(world: Worl
     assert order is None
 
 
-def test_missing_cert_manager_sets_a_condition_and_the_cluster_keeps_running(world: World) -> None:
+def test_missing_cert_manager_sets_a_condition_and_keeps_the_current_certificate(world: World) -> None:
     world.apply()
     world.settle()
     before = world.in_force()
@@ -313,7 +313,7 @@ def test_missing_cert_manager_sets_a_condition_and_the_cluster_keeps_running(wor
     assert world.in_force() == before
 
 
-def test_new_cluster_creates_no_pods_without_cert_manager(world: World) -> None:
+def test_new_cluster_in_cert_manager_mode_creates_no_pods_without_a_certificate(world: World) -> None:
     world.apply(mode="CertManager", issuerRef={"name": ISSUER})
     with cert_manager_reserved():
         for _ in range(3):

@@ -76,7 +76,7 @@ def commands(name: str) -> tuple[str, str]:
 
 
 @pytest.mark.parametrize(("name", "tool"), [("go", "go"), ("java", "mvn"), ("node", "npm")])
-async def test_example_handles_each_order_once_despite_broken_streams(
+async def test_example_program_handles_each_message_once_despite_broken_grpc_streams(
     cluster: Cluster, tmp_path: Path, name: str, tool: str
 ) -> None:
     if shutil.which(tool) is None:

@@ -22,7 +22,7 @@ async def test_a_closing_consumer_requeues_without_counting_a_failure(broker: Br
     assert again.failures == 0
 
 
-async def test_only_the_first_ack_or_nack_of_a_message_counts(broker: Broker) -> None:
+async def test_nack_after_an_ack_is_ignored(broker: Broker) -> None:
     await broker.create_queue("q")
     await broker.publish_many("q", [b"1", b"2"])
     async with broker.consume("q", prefetch=1) as consumer:

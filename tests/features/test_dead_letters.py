@@ -38,7 +38,7 @@ async def test_a_dead_letter_shows_its_original_key_and_its_history(broker: Brok
     assert [(each.queue, each.reason, each.count) for each in message.dead_letter.deaths] == [("q", "discarded", 1)]
 
 
-async def test_a_dead_letter_is_parked_until_it_has_a_route(broker: Broker) -> None:
+async def test_unroutable_dead_letter_is_kept_until_its_target_queue_exists(broker: Broker) -> None:
     await broker.create_queue("q", dead_letter_routing_key="failures")
     await broker.publish("q", b"1")
     await reject_next(broker, "q")
@@ -46,7 +46,7 @@ async def test_a_dead_letter_is_parked_until_it_has_a_route(broker: Broker) -> N
     assert [each.body for each in await take(broker, "failures")] == [b"1"]
 
 
-async def test_drop_unroutable_dead_letters_deletes_instead_of_parking(broker: Broker) -> None:
+async def test_drop_unroutable_dead_letters_option_deletes_dead_letters_without_a_target(broker: Broker) -> None:
     await broker.create_queue("q", dead_letter_routing_key="failures", drop_unroutable_dead_letters=True)
     await broker.publish_many("q", [b"dropped", b"routed"])
     await reject_next(broker, "q")

@@ -9,7 +9,7 @@ from sybline import Broker, PublishError
 from tests.support.examples import drain, take
 
 
-async def test_a_delayed_message_is_never_early(broker: Broker) -> None:
+async def test_delayed_message_is_not_delivered_before_its_delay_ends(broker: Broker) -> None:
     await broker.create_queue("q")
     started = time.monotonic()
     await broker.publish("q", b"1", delay=0.2)

@@ -106,7 +106,7 @@ async def test_an_amqp_consumer_sees_the_group_of_a_grpc_publish(amqp) -> None:
 @pytest.mark.parametrize(
     "header", [True, 1.5, ["a"], "x" * 256, bytearray(b"\xff")], ids=lambda each: type(each).__name__
 )
-async def test_invalid_group_is_named_in_the_error(amqp, header) -> None:
+async def test_invalid_message_group_header_is_named_in_the_error(amqp, header) -> None:
     channel = await confirming(amqp, "q")
     channel.publish("q", b"job", headers={"x-sybline-group": header})
     assert "invalid header x-sybline-group" in (await channel.receive())["reply_text"]
@@ -161,6 +161,6 @@ async def test_stream_applies_policy_retention_and_ignores_flow_control_keys(amq
 
 
 @pytest.mark.parametrize(("text", "rate"), [("20/s", (20, 0)), ("5000/h", (5000, 3_600_000)), ("0.5/s", (1, 2_000))])
-def test_rate_limit_is_specified_with_its_time_period(text: str, rate: tuple[int, int]) -> None:
+def test_rate_limit_string_is_parsed_into_count_and_period(text: str, rate: tuple[int, int]) -> None:
     options = QueueOptions.read({"rate_limit": text})
     assert (options.rate_limit, options.rate_period_ms) == rate

@@ -142,7 +142,7 @@ async def test_python_client_request_reply_works_with_narrow_regex_permissions(a
         await serving
 
 
-def test_publish_with_regex_permissions_takes_the_fast_path():
+def test_publish_with_regex_permissions_skips_the_generic_enqueue_handler():
     replicas = Replicas()
     ann = replicas.user("ann")
     replicas.declare("jobs")

@@ -179,7 +179,7 @@ async def test_expires_policy_does_not_delete_a_queue_with_an_active_consumer(am
     assert (await consuming.receive()).name == "basic.deliver"
 
 
-async def test_expensive_patterns_do_not_stall_a_member_that_lists_exchanges(amqp, monkeypatch):
+async def test_listing_exchanges_yields_to_the_event_loop_between_expensive_policy_matches(amqp, monkeypatch):
     log, admin, match = amqp.api.log, amqp.api.admin, VhostReads.exchange_policy
     for number in range(20):
         put_policy(amqp.api, {"alternate-exchange": "x"}, "a.{250}c", name=str(number))

@@ -11,7 +11,7 @@ async def test_higher_priorities_come_first_and_each_level_is_fifo(broker: Broke
     assert await drain(broker, "q") == [b"high 1", b"high 2", b"low"]
 
 
-async def test_a_priority_is_capped_but_reported_as_published(broker: Broker) -> None:
+async def test_priority_is_capped_at_max_priority_but_delivered_with_its_original_value(broker: Broker) -> None:
     await broker.create_queue("q", max_priority=2)
     for priority in (2, 200):
         await broker.publish("q", b"", priority=priority)

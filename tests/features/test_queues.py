@@ -13,13 +13,13 @@ async def test_creating_the_same_queue_again_keeps_its_messages(broker: Broker) 
     assert await drain(broker, "q") == [b"1"]
 
 
-async def test_creating_a_queue_again_with_another_option_fails(broker: Broker) -> None:
+async def test_redeclaring_a_queue_with_a_different_option_value_fails(broker: Broker) -> None:
     await broker.create_queue("q", max_messages=5)
     with pytest.raises(BrokerError, match="6"):
         await broker.create_queue("q", max_messages=6)
 
 
-async def test_omitted_option_matches_any_value_of_an_existing_queue(broker: Broker) -> None:
+async def test_redeclaring_a_queue_without_an_option_keeps_its_value(broker: Broker) -> None:
     await broker.create_queue("q", max_messages=5)
     await broker.create_queue("q")
     assert (await broker.queue_info("q")).max_messages == 5

@@ -35,7 +35,7 @@ async def test_the_delay_of_a_nack_overrides_the_backoff(broker: Broker) -> None
         assert (await receive(consumer)).failures == 1
 
 
-async def test_a_closing_consumer_causes_no_backoff(broker: Broker) -> None:
+async def test_messages_requeued_by_a_closing_consumer_skip_the_retry_backoff(broker: Broker) -> None:
     await broker.create_queue("q", retry_delay_ms=3_600_000)
     await broker.publish("q", b"1")
     async with broker.consume("q") as consumer:

@@ -6,7 +6,7 @@ from sybline import Broker, BrokerError
 from tests.support.examples import count_ready, receive, take, wait_until_deleted
 
 
-async def test_an_exclusive_queue_locks_out_a_second_consumer(broker: Broker) -> None:
+async def test_exclusive_queue_rejects_a_second_consumer(broker: Broker) -> None:
     await broker.create_queue("q", exclusive=True)
     await broker.publish("q", b"1")
     async with broker.consume("q") as owner:

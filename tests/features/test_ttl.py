@@ -7,7 +7,7 @@ from tests.support.examples import drain, take
 
 
 @pytest.mark.parametrize(("queue_ms", "message_s"), [(50, 3600), (3_600_000, 0.05)])
-async def test_the_shorter_of_the_two_ttls_applies(broker: Broker, queue_ms: int, message_s: float) -> None:
+async def test_shorter_of_queue_ttl_and_message_ttl_applies(broker: Broker, queue_ms: int, message_s: float) -> None:
     await broker.create_queue("q", message_ttl_ms=queue_ms, max_attempts=3, dead_letters=True)
     await broker.publish("q", b"1", ttl=message_s)
     [message] = await take(broker, "q-dlq")

@@ -63,7 +63,7 @@ async def test_a_role_gives_no_permission_in_another_virtual_host_or_on_the_clus
                 await call(client, vhost, method, **fields)
 
 
-async def test_deny_in_the_default_virtual_host_disables_a_user_everywhere(amqp):
+async def test_deny_role_in_the_default_vhost_disables_the_user_in_other_vhosts(amqp):
     await add_tenant(amqp.api, "ann", add_vhost(amqp.api, "shop"))
     amqp.api.log.apply(AssignRole(amqp.api.admin, "ann", "DENY"))
     async with amqp.api.client("ann") as client:

@@ -21,7 +21,7 @@ async def create_user(admin: Client, name: str, *roles: str) -> None:
         await admin.call("AssignRole", mq_pb2.AssignRoleRequest(role=role, username=name))
 
 
-async def test_a_logout_ends_this_session_everywhere_and_no_other(cluster: Cluster) -> None:
+async def test_logout_invalidates_its_session_on_every_member_and_keeps_other_sessions(cluster: Cluster) -> None:
     older = await logged_in(cluster.addresses[0])
     newer = await logged_in(cluster.addresses[1])
     await older.create_queue("a1a")

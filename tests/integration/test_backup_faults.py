@@ -85,7 +85,7 @@ def flip_acked_message(cluster: Cluster, member: int) -> contextlib.AbstractCont
     return flipped_on_disk(log, log.read_bytes().index(ACKED))
 
 
-async def test_a_damaged_member_is_not_backed_up(source: Cluster, store: Store) -> None:
+async def test_backup_skips_a_member_with_a_corrupt_log_file(source: Cluster, store: Store) -> None:
     victim = (await store.backup(source))["member"]
     with flip_acked_message(source, victim):
         taken = await store.backup(source, "--keep", "1")
@@ -96,7 +96,7 @@ async def test_a_damaged_member_is_not_backed_up(source: Cluster, store: Store) 
     assert await store.ids() == [taken["id"]]
 
 
-async def test_incremental_backup_skips_old_files_so_their_damage_is_not_copied(
+async def test_incremental_backup_does_not_copy_corruption_in_an_already_uploaded_segment(
     own_cluster: MakeCluster, tmp_path: Path
 ) -> None:
     cluster, store = own_cluster(members=1, settings={SMALL_FILES: "1"}), Store(str(tmp_path / "store"))
@@ -177,7 +177,7 @@ async def test_restore_of_latest_backup_fails_if_a_restore_drill_has_forked_the_
     assert succeeded(await store.restore(other[1], "--if-none", "empty"))["backup"] is None
 
 
-async def test_an_encrypted_backup_needs_its_key_and_its_restore_resumes(
+async def test_restoring_an_encrypted_backup_needs_the_key_and_resumes_after_a_failed_download(
     source: Cluster, store: Store, s3: FaultyS3, own_cluster: MakeCluster, tmp_path: Path
 ) -> None:
     for name in ("right", "wrong"):
@@ -198,7 +198,7 @@ async def test_an_encrypted_backup_needs_its_key_and_its_restore_resumes(
     assert await drain(restored) == BODIES
 
 
-async def test_damaged_and_archived_chunks_are_replaced_before_pruning(
+async def test_next_backup_uploads_corrupt_and_archived_chunks_again(
     source: Cluster, store: Store, s3: FaultyS3
 ) -> None:
     await store.backup(source)

@@ -152,7 +152,7 @@ def test_short_store_outage_does_not_affect_backups(site: Site) -> None:
         assert not site.s3.keys("locks")
 
 
-def test_persistent_store_error_records_no_verification_result(site: Site) -> None:
+def test_store_errors_beyond_the_retry_timeout_neither_corrupt_backups_nor_mark_them_damaged(site: Site) -> None:
     for command, point, (fault, requests) in site.trials([(503, 10**6), (500, 4), ("ExpiredToken", 1)]):
         expected = site.rehearse(command)[1]
         site.fail(range(point, point + requests), fault)
@@ -164,7 +164,7 @@ def test_persistent_store_error_records_no_verification_result(site: Site) -> No
         assert not command.startswith("take") or (4 in found) == (status == 0), "a complete backup is no failure"
 
 
-def test_concurrent_backup_commands_stay_consistent(site: Site) -> None:
+def test_concurrent_backup_commands_keep_backups_complete_and_respect_pins(site: Site) -> None:
     for command, point, rival in site.trials(RIVALS):
         statuses = site.race(command, rival, lambda _, point=point: len(site.s3.requests) > point)
         found = site.check()

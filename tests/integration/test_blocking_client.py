@@ -22,7 +22,9 @@ def broker(cluster: Cluster) -> Iterator[sybline.BlockingBroker]:
         yield broker
 
 
-async def test_broker_is_thread_safe_and_message_context_manager_acks_or_nacks(broker: sybline.BlockingBroker) -> None:
+async def test_blocking_client_is_thread_safe_and_message_context_manager_acks_or_nacks(
+    broker: sybline.BlockingBroker,
+) -> None:
     broker.create_queue("threads")
     bodies = [str(number).encode() for number in range(200)]
     with ThreadPoolExecutor(20) as threads:

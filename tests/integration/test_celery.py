@@ -186,7 +186,9 @@ async def test_no_task_is_lost_when_a_worker_is_killed(application: Application)
     await application.did({f"work {n}" for n in range(TASKS)} | {f"retried {n}" for n in range(10)} | {"work late"})
 
 
-async def test_a_worker_continues_when_its_member_dies(application: Application, cluster: Cluster) -> None:
+async def test_worker_keeps_running_tasks_after_the_leader_is_killed(
+    application: Application, cluster: Cluster
+) -> None:
     application.start_worker("alone", "-c", "2")
     await application.is_ready("alone")
     application.run("for n in range(10): work.delay(n)")
@@ -419,7 +421,9 @@ gevent.spawn(async_unsafe(print), "OK").get()
     assert counts(api) == (20, 0)
 
 
-async def test_celerys_retries_do_not_multiply_the_timeout(application: Application, cluster: Cluster) -> None:
+async def test_celery_publish_retries_do_not_multiply_the_transport_timeout(
+    application: Application, cluster: Cluster
+) -> None:
     timeout_s = 3
     application.configure(broker_url=f"sybline://{ADMIN}@{cluster[1].address}", task_default_queue="frozen")
     application.configure(broker_transport_options={"timeout": timeout_s})

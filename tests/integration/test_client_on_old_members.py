@@ -14,7 +14,7 @@ pytestmark = pytest.mark.integration
 NEW: Any = [(b"x", {"delay": 60}), (b"x", {"exchange": "e"}), (b"x", {"group": "g"}), (b"", {})]
 
 
-async def test_mixed_cluster_rejects_publish_options_and_stores_plain_messages_once(
+async def test_mixed_version_cluster_rejects_publish_options_and_stores_plain_messages_once(
     own_cluster: Callable[..., Cluster],
 ) -> None:
     cluster = own_cluster()

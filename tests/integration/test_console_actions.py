@@ -186,7 +186,7 @@ async def test_a_hanging_consumer_is_distinguished_from_a_busy_one(page: Page, a
         await expect(page.get_by_role("row", name="hangs")).to_have_count(0)
 
 
-async def test_an_amqp_connection_is_one_row_and_can_be_closed(page: Page, api: Api, client: Client) -> None:
+async def test_amqp_connection_is_listed_as_one_row_and_can_be_closed(page: Page, api: Api, client: Client) -> None:
     await client.create_queue("orders")
     await client.publish_batch([("orders", b"x")] * 2)
     login, holder = Caller(ADMIN, b"login...process1"), Caller(ADMIN, b"holder..process1")

@@ -139,7 +139,7 @@ async def test_policies_exchanges_and_users_are_listed_for_all_virtual_hosts(pag
     await expect(page.get_by_role("heading", level=1)).to_have_text("Sessions")
 
 
-async def test_the_traffic_is_the_sum_of_all_virtual_hosts(page: Page, amqp: Amqp) -> None:
+async def test_overall_publish_rate_is_the_sum_over_all_virtual_hosts(page: Page, amqp: Amqp) -> None:
     await fill_two_tenants(amqp)
     await page.get_by_label("Password").wait_for()  # This page takes no samples of its own.
     await page.request.post("/api/login", data={"user": ADMIN, "password": ADMIN_PASSWORD})
@@ -183,7 +183,7 @@ async def test_a_tenant_starts_in_its_virtual_host_and_sees_no_other(page: Page,
     await expect(page.get_by_role("heading", level=1)).to_have_text("No virtual host eu")
 
 
-async def test_a_queue_reports_which_policy_has_set_each_option(page: Page, amqp: Amqp) -> None:
+async def test_queue_page_shows_which_policy_set_each_option(page: Page, amqp: Amqp) -> None:
     channel = await amqp.channel()
     await channel.call("queue.declare", queue="orders", durable=True, arguments={"x-max-length": 500})
     await log_in(page)
@@ -227,7 +227,7 @@ async def test_length_limit_of_0_is_shown_as_a_limit(page: Page, amqp: Amqp) -> 
     await expect(page.get_by_text("Max messages: 0 ")).to_be_visible()
 
 
-async def test_a_connection_lists_its_channels_with_prefetch_and_confirm_mode(page: Page, amqp: Amqp) -> None:
+async def test_connections_page_lists_channels_with_prefetch_and_confirm_mode(page: Page, amqp: Amqp) -> None:
     connection = await amqp.connect(properties={"connection_name": HOSTILE})
     publisher, consumer = await connection.channel(1), await connection.channel(7)
     await publisher.call("confirm.select")
@@ -244,7 +244,7 @@ async def test_a_connection_lists_its_channels_with_prefetch_and_confirm_mode(pa
     )
 
 
-async def test_an_exchange_shows_its_rates(page: Page, amqp: Amqp) -> None:
+async def test_exchange_pages_show_routed_and_unroutable_rates(page: Page, amqp: Amqp) -> None:
     channel = await amqp.channel()
     await channel.call("exchange.declare", exchange="events", exchange_type="direct", durable=True)
     await channel.call("queue.declare", queue="orders", durable=True)
@@ -359,7 +359,7 @@ async def test_a_stream_is_created_and_browsed_and_its_reader_is_reset(page: Pag
     await fill(page, "Trim", "3 messages deleted.")
 
 
-async def test_a_stream_charts_its_messages_and_the_rates_of_its_readers(page: Page, amqp: Amqp) -> None:
+async def test_stream_page_charts_retained_messages_and_reader_rates(page: Page, amqp: Amqp) -> None:
     channel = await amqp.channel()
     await channel.call("queue.declare", queue="events", durable=True, arguments={"x-queue-type": "stream"})
     await channel.call("basic.qos", prefetch_count=100)

@@ -105,7 +105,7 @@ async def test_torn_write_is_truncated_without_data_loss(stored: StoredMember) -
     assert set((await outcomes(stored, damages)).values()) == {"served"}
 
 
-async def test_truncated_log_after_a_clean_stop_is_rejected(stored: StoredMember) -> None:
+async def test_zeroed_log_records_after_a_clean_shutdown_prevent_startup(stored: StoredMember) -> None:
     """The last record marks all earlier ones as durable, so zeros there are corruption and not a torn write."""
     newest = by_kind(stored)["log-#"][-1]
 

@@ -16,7 +16,7 @@ IDLE_S = 7.0  # Log time loses this, so without a correction the message is at l
 LATE_S_MAX = 3.0
 
 
-async def test_delay_includes_the_idle_time_before_a_rolling_restart(tmp_path: Path) -> None:
+async def test_nack_delay_is_not_extended_by_idle_time_and_a_rolling_restart(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         leader = await cluster.start_and_wait()
         async with sybline.connect(*cluster.addresses, username=ADMIN, password=ADMIN_PASSWORD) as broker:

@@ -177,7 +177,9 @@ def use_amqp(url: str, ca: Path | None = None) -> None:
         assert connection.channel().is_open
 
 
-async def test_guest_login_is_opt_in_per_run(dev: Callable[..., Dev], tmp_path: Path) -> None:
+async def test_guest_login_works_only_in_runs_started_with_the_guest_flag(
+    dev: Callable[..., Dev], tmp_path: Path
+) -> None:
     running = dev("--members=1", "--output=json", "--guest")
     await asyncio.to_thread(use_amqp, f"amqp://guest:guest@{(await running.members())[1]['amqp']}")
     assert (tmp_path / "data/has-guest").exists()
@@ -261,7 +263,7 @@ async def test_a_second_ctrl_c_stops_at_once(dev: Callable[..., Dev]) -> None:
     assert await running.wait_end() == 130
 
 
-async def test_members_do_not_outlive_a_killed_dev(dev: Callable[..., Dev]) -> None:
+async def test_members_exit_when_the_dev_process_is_killed(dev: Callable[..., Dev]) -> None:
     running = dev("--members=1", "--output=json")
     members = await running.members()
     running.process.kill()

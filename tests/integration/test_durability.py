@@ -132,7 +132,9 @@ async def publish_timed(client: Client, queue: str) -> float:
     return time.monotonic() - start
 
 
-async def test_a_leader_with_a_minority_confirms_nothing(own_cluster: Callable[..., Cluster]) -> None:
+async def test_leader_in_a_minority_partition_steps_down_and_confirms_no_publish(
+    own_cluster: Callable[..., Cluster],
+) -> None:
     cluster = own_cluster()
     await cluster.start_and_wait()
     cluster.kill_all()

@@ -89,7 +89,7 @@ async def finish(growing: ChangingCluster) -> None:
     assert report.counts["confirmed"] >= 5 * CONFIRMS
 
 
-async def test_all_three_members_are_replaced_by_new_disks_under_load(tmp_path: Path) -> None:
+async def test_replacing_all_three_members_under_load_loses_no_message(tmp_path: Path) -> None:
     with Cluster(tmp_path, settings=LEASES) as cluster:
         leader = await cluster.start_and_wait()
         followers = [number for number in cluster.members if number != leader]

@@ -80,7 +80,7 @@ async def test_moved_message_keeps_its_routing_key_and_properties_and_reaches_on
     assert target.depth("copies") == sent.count(rich)
 
 
-def test_unmovable_messages_stay_and_are_reported(source: Side, target: Side) -> None:
+def test_unmovable_messages_stay_at_the_source_and_are_reported(source: Side, target: Side) -> None:
     bodies, large = numbered(20), bytes(TARGET_BYTES_MAX + 1)
     source.fill("large", [*bodies[:7], large, *bodies[7:]], delivery_limit=0)
     for name in ("short", "small", "missing", "busy"):
@@ -109,7 +109,7 @@ def test_unmovable_messages_stay_and_are_reported(source: Side, target: Side) ->
         assert target.bodies(name) + source.bodies(name) == bodies
 
 
-def test_final_count_includes_unacked_and_late_messages(
+def test_final_count_of_remaining_messages_includes_unacked_and_newly_published_ones(
     source: Side, target: Side, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     source.fill("polled", numbered(3))
@@ -247,7 +247,7 @@ async def test_follow_mode_moves_only_queues_with_consumers_on_the_target_and_su
     assert source.bodies("abandoned") == [b"waits"]
 
 
-async def test_origin_header_needs_a_permission_and_never_evicts_a_message(
+async def test_migration_origin_header_needs_the_impersonator_tag_and_never_evicts_a_message(
     clusters: tuple[Cluster, Cluster], target: Side
 ) -> None:
     def publish(side: Side, origin: object, exchange: str = "") -> None:
@@ -305,7 +305,7 @@ async def test_a_moved_message_keeps_its_group(clusters: tuple[Cluster, Cluster]
     assert [each.headers for _, each, _ in target.drain("tenants")] == [{"x-sybline-group": "ann"}] * 2
 
 
-def test_tasks_are_not_moved_until_workers_may_publish_retries_to_the_new_exchange(
+def test_celery_tasks_are_not_moved_until_workers_may_publish_retries_to_the_new_exchange(
     source: Side, target: Side, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr("sybline.migration.publisher.ORIGIN_HEADER", "a capability that the target lacks")

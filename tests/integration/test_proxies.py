@@ -68,7 +68,7 @@ def _idle_timeouts() -> str:
     return f"grpc_read_timeout {IDLE_S}s; client_body_timeout {IDLE_S}s;"
 
 
-async def test_a_handler_may_work_for_longer_than_the_idle_timeout(
+async def test_handler_keeps_its_lease_beyond_the_proxy_idle_timeout(
     proxy: Proxy, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "STREAM_KEEPALIVE_S", 0.25)
@@ -83,7 +83,7 @@ async def test_a_handler_may_work_for_longer_than_the_idle_timeout(
         assert (await broker.queue_info("reports")).ready == 0
 
 
-async def test_stream_may_exceed_the_default_request_size_limit(proxy: Proxy) -> None:
+async def test_grpc_stream_may_exceed_the_default_nginx_request_size_limit(proxy: Proxy) -> None:
     bodies = [bytes([number]) * 2 * limits.MIB for number in range(3)]
     async with proxy.connect() as broker:
         await broker.create_queue("large")

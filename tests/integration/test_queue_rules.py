@@ -37,7 +37,7 @@ async def test_nack_at_the_retry_limit_deletes_the_message_if_there_is_no_dead_l
     assert await other.drain("q1") == [b"b"]
 
 
-async def test_batch_acks_free_exactly_their_capacity(client: Client) -> None:
+async def test_batch_ack_frees_one_queue_slot_per_message(client: Client) -> None:
     await client.create_queue("q2", size=5)
     for _ in range(3):
         for body in (b"1", b"2", b"3", b"4", b"5"):
@@ -148,7 +148,7 @@ async def test_dead_letter_queue_can_be_deleted_only_after_its_source_queue(clie
         await client.fetch("q8c-dlq")
 
 
-async def test_orphaned_dead_letter_queue_is_adopted_with_its_messages(client: Client) -> None:
+async def test_recreated_queue_reuses_its_old_dead_letter_queue_and_keeps_the_dead_letters(client: Client) -> None:
     await filled(client, "q9", b"a", retry_limit=1, dead_letter=True)
     [(message_id, _)] = await client.fetch("q9")
     await client.nack("q9", message_id)
@@ -271,7 +271,7 @@ async def test_idempotency_key_deduplicates(clients: list[Client]) -> None:
     assert await clients[0].drain("keyed") == [b"a"]
 
 
-async def test_every_member_serves_every_call(clients: list[Client]) -> None:
+async def test_every_member_serves_the_queue_and_message_rpcs(clients: list[Client]) -> None:
     for number, each in enumerate(clients):
         queue = f"served-{number}"
         await each.create_queue(queue, retry_limit=9)

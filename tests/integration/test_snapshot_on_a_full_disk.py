@@ -63,7 +63,7 @@ async def test_snapshot_waits_for_disk_space_without_stopping_the_member(tmp_pat
             assert len(await client.drain(QUEUE)) == 151
 
 
-async def test_follower_with_a_disk_full_of_purged_messages_recovers_with_its_id(tmp_path: Path) -> None:
+async def test_follower_with_a_full_disk_discards_purged_data_and_rejoins(tmp_path: Path) -> None:
     with (
         SmallDisks(tmp_path / "disks", 1, disk_bytes=3 * MIB) as disks,
         Cluster(tmp_path / "members", settings={SMALL_FILES: "1"}) as cluster,

@@ -14,7 +14,7 @@ from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 pytestmark = pytest.mark.integration
 
 
-def test_workers_and_readers_are_unaffected_by_timeouts_restarts_and_rotations(tmp_path: Path) -> None:
+def test_one_soak_round_with_timeouts_restarts_and_rotations_finds_no_violations(tmp_path: Path) -> None:
     command = sys.executable, "-m", run.__name__, "--rounds", "1", "--minutes", "0"
     subprocess.run(command, cwd=run.ROOT, env=os.environ | {"TMPDIR": str(tmp_path)}, check=True)
 

@@ -34,7 +34,7 @@ def sees_members(cluster: Cluster, tls: Certificates | None) -> bool:
         admin.close()
 
 
-async def test_members_respond_over_tls_only_if_both_sides_trust_each_other(tmp_path: Path) -> None:
+async def test_operator_reaches_members_over_tls_only_if_both_sides_trust_each_other(tmp_path: Path) -> None:
     pair = CA.issue(hosts=(HOST, "127.0.0.1", "localhost"))
     volume = SecretVolume(tmp_path / "tls", pair, CA)
     settings = {"TLS_ENABLED": "true", "TLS_CLIENT_AUTH": "required", "TLS_CERT_DIR": str(volume.directory)}

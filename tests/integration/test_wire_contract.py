@@ -62,7 +62,7 @@ async def test_login_response_has_exactly_two_metadata_keys(cluster: Cluster) ->
             assert dict(metadata)["username"] == ADMIN
 
 
-async def test_many_bad_ids_give_a_short_error(client: Client) -> None:
+async def test_batch_ack_with_many_unknown_ids_gives_a_summary_error(client: Client) -> None:
     await client.create_queue("w11")
     with refused("FAILED_PRECONDITION", "10000 of 10000 ids could not be settled"):
         await client.batch_ack("w11", [n.to_bytes(16, "big") for n in range(10_000)])

@@ -155,7 +155,7 @@ def test_the_status_keeps_the_last_success_and_reports_failure_and_age(kube: Kub
 
 
 @pytest.mark.slow
-def test_pending_backup_reports_what_it_waits_for(kube: Kube) -> None:
+def test_pending_backup_reports_missing_configuration_or_a_missing_or_unavailable_cluster(kube: Kube) -> None:
     def reason() -> str:
         reconcile(Context(KubernetesApi(kube.new_client()), "sybline:1", now=lambda: NOW), "shop", "orders")
         return kube.objects[REQUEST]["status"]["conditions"][0]["reason"]

@@ -83,7 +83,7 @@ def test_crd_is_protected_from_pruning() -> None:
 
 
 @pytest.mark.slow
-def test_view_and_edit_roles_include_clusters() -> None:
+def test_aggregated_view_and_edit_roles_grant_read_and_write_verbs() -> None:
     found = [body for body in yaml.safe_load_all(generate.MANIFEST.read_text()) if body["kind"] == "ClusterRole"]
     given = {
         label.rpartition("-")[2]: {verb for rule in body["rules"] for verb in rule["verbs"]}

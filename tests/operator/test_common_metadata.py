@@ -43,7 +43,7 @@ def test_every_object_and_template_has_the_common_metadata() -> None:
     assert [body["kind"] for body in objects if not all(map(has_common, all_metadata(body)))] == []
 
 
-def test_no_other_pod_matches_a_selector_of_the_members() -> None:
+def test_non_member_pods_do_not_have_the_member_selector_labels() -> None:
     for cluster, spec in specs().values():
         for body in children(cluster, {**spec, "console": {**spec.get("console", {}), "enabled": True}}):
             if body["kind"] != "StatefulSet" and "template" in body.get("spec", {}):
@@ -109,6 +109,6 @@ def test_invalid_and_reserved_entries_are_rejected(section: str, key: str, value
         wanted(commonMetadata={section: {key: value}})
 
 
-def test_certificates_keep_common_metadata_while_the_spec_is_invalid() -> None:
+def test_valid_common_metadata_is_still_parsed_from_an_otherwise_invalid_spec() -> None:
     assert parse_observable_spec({"commonMetadata": COMMON, "image": "a b"}).common_metadata.labels == COMMON["labels"]
     assert parse_observable_spec({"commonMetadata": {"labels": {"a b": ""}}}).common_metadata == CommonMetadata()

@@ -171,7 +171,7 @@ def test_every_variable_in_a_query_exists_and_has_values(path: Path) -> None:
         "sum by (queue) (max(sybline_queue_bytes))",
     ],
 )
-def test_query_for_an_unknown_metric_is_detected(query: str) -> None:
+def test_query_check_detects_an_unknown_metric_or_label(query: str) -> None:
     with pytest.raises(AssertionError, match=r"no program has|no label"):
         result_labels(query)
 

@@ -60,7 +60,7 @@ def waits(reason: str, text: str) -> Condition:
     return Condition("Progressing", True, reason, text)
 
 
-def test_blocked_step_emits_one_event_when_it_begins(resource: Resource) -> None:
+def test_step_that_stays_blocked_emits_only_one_event(resource: Resource) -> None:
     for lag in (9, 7, 5):
         resource.reconcile_once(waits(Refusal.NOT_SAFE_TO_STOP, f"lag {lag}"))
     assert resource.events() == [("NotSafeToStop", "lag 9", 1)]

@@ -93,7 +93,7 @@ def test_pod_is_deleted_if_the_disruption_budget_denies_eviction_in_a_healthy_cl
 
 
 @pytest.mark.parametrize(("code", "http_status"), [(403, 403), (500, 500), (500, 201)])
-def test_where_no_eviction_is_possible_the_pod_is_deleted(stub: ApiStub, code: int, http_status: int) -> None:
+def test_pod_is_deleted_if_its_eviction_fails_with_403_or_500(stub: ApiStub, code: int, http_status: int) -> None:
     refuse(stub, code, http_status=http_status)
     assert restart(stub, cluster(3))
     assert stub.asked == [EVICTION, DELETION]
@@ -106,7 +106,7 @@ def test_an_eviction_with_an_unknown_result_is_not_followed_by_a_deletion(stub: 
     assert stub.asked == [EVICTION]
 
 
-def test_budget_is_bypassed_without_spare_members_or_for_an_unready_pod(stub: ApiStub) -> None:
+def test_restart_bypasses_the_pdb_in_a_two_member_cluster_or_for_an_unready_pod(stub: ApiStub) -> None:
     three = cluster(3)
     unready = replace(three, pods=tuple(replace(pod, ready=False) for pod in three.pods))
     for seen in (cluster(2), unready):

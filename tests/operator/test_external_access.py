@@ -52,7 +52,7 @@ def test_obsolete_service_is_deleted_only_after_its_replacement_is_accepted(kube
         ({"loadBalancerSourceRanges": ["all"]}, "spec.externalService.loadBalancerSourceRanges"),
     ],
 )
-def test_ineffective_external_service_field_is_rejected(service: Json, words: str) -> None:
+def test_invalid_or_ineffective_external_service_field_is_rejected(service: Json, words: str) -> None:
     with pytest.raises(SpecError, match=words):
         parse_spec({"externalService": service})
 

@@ -67,7 +67,9 @@ def test_default_status_reports_progressing_before_the_first_reconcile(kind: str
         ("SyblineBackup", "Expired", True, "Degraded"),
     ],
 )
-def test_health_checks_assess_queues_users_and_backups(kind: str, reason: str, is_stalled: bool, expected: str) -> None:
+def test_argo_cd_health_check_maps_resource_conditions_to_health_states(
+    kind: str, reason: str, is_stalled: bool, expected: str
+) -> None:
     resource = {"metadata": {"generation": 1}}
     conditions = resource_conditions(resource, reason, "", is_ready=reason == "Applied", is_stalled=is_stalled, now=NOW)
     assert health(kind, {**resource, "status": {"observedGeneration": 1, "conditions": conditions}}) == expected
@@ -83,7 +85,9 @@ def test_health_checks_assess_queues_users_and_backups(kind: str, reason: str, i
         ({"replicas": 2}, "True", "Degraded"),
     ],
 )
-def test_health_check_assesses_a_cluster(kube: Kube, spec: Json, stalled: str, expected: str) -> None:
+def test_argo_cd_health_check_reports_a_cluster_as_progressing_suspended_or_degraded(
+    kube: Kube, spec: Json, stalled: str, expected: str
+) -> None:
     kube.objects[CLUSTER]["spec"] = spec
     for _ in range(2):  # This API server counts the changed spec only with the first write.
         told = reconcile_once(kube)

@@ -32,7 +32,7 @@ def ask(address: str, user: str, password: str) -> tuple[bool, bool]:
         admin.close()
 
 
-async def test_a_missing_account_is_distinguished_from_members_that_do_not_respond(
+async def test_rejected_login_is_distinguished_from_unreachable_members(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setitem(GrpcAdmin._call.__kwdefaults__, "timeout_s", HANG_S)  # a pause of the machine is no silence

@@ -67,7 +67,7 @@ def test_rejected_pod_creation_is_reported_with_a_debugging_hint(kube: Kube) -> 
         assert "kubectl describe statefulset orders" in text
 
 
-def test_volume_being_provisioned_is_not_a_problem(kube: Kube) -> None:
+def test_briefly_unbound_pvc_is_not_reported_as_a_storage_failure(kube: Kube) -> None:
     settle(kube)
     add_claim(kube)
     message = "0/3 nodes are available: pod has unbound immediate PersistentVolumeClaims."

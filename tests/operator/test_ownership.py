@@ -19,7 +19,7 @@ def owners(kube: Kube, path: str) -> list[tuple[str, str]]:
     return [(owner["kind"], owner["uid"]) for owner in found]
 
 
-def test_volumes_are_owned_by_the_cluster_on_request_and_never_by_the_statefulset(kube: Kube) -> None:
+def test_on_delete_policy_sets_the_cluster_as_pvc_owner_and_never_the_statefulset(kube: Kube) -> None:
     kube.objects[CLUSTER]["spec"] = {"storage": {"retention": {"onDelete": "Delete"}}}
     settle(kube)
     policy = kube.objects[WORKLOAD]["spec"]["persistentVolumeClaimRetentionPolicy"]
@@ -50,7 +50,7 @@ def test_retain_policy_applies_even_if_the_spec_is_invalid(kube: Kube) -> None:
 
 
 @pytest.mark.parametrize("end", ["is gone", "is being deleted", "is another one"])
-def test_a_resource_deleted_during_a_reconcile_gets_no_owner_references_again(kube: Kube, end: str) -> None:
+def test_owner_references_are_not_restored_if_the_cluster_is_deleted_during_a_reconcile(kube: Kube, end: str) -> None:
     """With `--cascade=orphan`, the owner references go first, then the resource, with objects that still have one."""
     settle(kube)
 
@@ -73,7 +73,7 @@ def test_a_resource_deleted_during_a_reconcile_gets_no_owner_references_again(ku
     assert {method for method, _ in kube.asked[before:]} == {"GET"}
 
 
-def test_user_provided_volume_is_not_deleted_with_the_cluster(kube: Kube) -> None:
+def test_unlabelled_unused_pvc_gets_no_owner_reference(kube: Kube) -> None:
     kube.objects[CLUSTER]["spec"] = {"storage": {"retention": {"onDelete": "Delete"}}}
     settle(kube)
     add_claim(kube)
@@ -84,7 +84,7 @@ def test_user_provided_volume_is_not_deleted_with_the_cluster(kube: Kube) -> Non
     assert other["metadata"]["ownerReferences"] == []
 
 
-def test_mounted_volume_gets_no_owner_reference_before_bootstrap(kube: Kube) -> None:
+def test_unlabelled_member_pvc_gets_an_owner_reference_only_after_bootstrap(kube: Kube) -> None:
     """The disk may belong to another program of the same name."""
     kube.objects[CLUSTER]["spec"] = {"storage": {"retention": {"onDelete": "Delete"}}}
     settle(kube)

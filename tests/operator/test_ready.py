@@ -29,7 +29,7 @@ def test_cluster_in_its_desired_state_is_ready() -> None:
 
 
 @pytest.mark.parametrize("kind", ["SpecValid", "Available", "TLSReady", "Degraded", "Progressing"])
-def test_first_failing_condition_sets_the_reason(kind: str) -> None:
+def test_failing_condition_sets_the_reason_of_the_ready_condition(kind: str) -> None:
     assert ready(**{kind: not WELL[kind]}) == (False, f"Because{kind}")
 
 
@@ -43,7 +43,7 @@ def test_first_failing_condition_sets_the_reason(kind: str) -> None:
         ({"Available": "NotServing", "Degraded": "PodsMissing", "Progressing": "Waiting"}, "NotServing"),
     ],
 )
-def test_reason_names_the_root_cause(amiss: dict[str, str], cause: str) -> None:
+def test_ready_reason_names_the_root_cause_if_several_conditions_fail(amiss: dict[str, str], cause: str) -> None:
     facts = [
         Condition(kind, not is_true if kind in amiss else is_true, amiss.get(kind, "x"))
         for kind, is_true in WELL.items()

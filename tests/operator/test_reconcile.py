@@ -43,7 +43,9 @@ def test_disruption_budget_covers_the_member_pods_and_allows_no_eviction_before_
     assert budget["minAvailable"] == 3
 
 
-def test_a_step_that_has_to_wait_is_neither_an_event_nor_an_error(kube: Kube, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_deferred_reconcile_step_reports_progressing_and_emits_no_event(
+    kube: Kube, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("sybline_operator.reconcile.execute_step", lambda *_: "")
     reconcile_once(kube)  # makes the certificate, which comes first
     assert reconcile_once(kube)["Progressing"]["reason"] == "PermitFounding"
@@ -134,7 +136,7 @@ def test_the_status_reports_where_clients_outside_kubernetes_connect(
 @pytest.mark.parametrize(
     ("change", "image"), [({}, "sybline:1"), ({"resources": {"requests": {"cpu": "2"}}}, "sybline:2")]
 )
-def test_only_scheduling_changes_reach_an_unschedulable_pod_without_approval(
+def test_unschedulable_pod_bypasses_restart_approval_only_if_scheduling_fields_change(
     kube: Kube, change: Json, image: str
 ) -> None:
     kube.objects[CLUSTER]["spec"] = {"restarts": {"policy": "Approval"}}
@@ -183,7 +185,7 @@ def test_admin_session_is_closed_even_if_the_api_server_fails(kube: Kube, monkey
     members.close.assert_called_once()
 
 
-def test_webhook_outage_for_a_service_blocks_nothing_else(kube: Kube) -> None:
+def test_webhook_outage_for_a_service_is_reported_and_does_not_block_certificate_renewal(kube: Kube) -> None:
     settle(kube)
     certificate = kube.objects[f"{ROOT}/secrets/orders-tls"]["data"]["tls.crt"]
     kube.objects[CLUSTER]["spec"] = {"replicas": 5, "service": {"type": "LoadBalancer"}}
@@ -242,7 +244,7 @@ def grow(kube: Kube) -> None:
     kube.objects[CLUSTER]["spec"] = {"storage": {"size": "20Gi"}, "service": {"type": "NodePort"}}
 
 
-def test_webhook_outage_for_a_volume_blocks_nothing_else(kube: Kube) -> None:
+def test_webhook_outage_for_a_pvc_is_reported_and_does_not_block_service_updates(kube: Kube) -> None:
     grow(kube)
     fail(kube, "PATCH", CLAIM)
     told = reconcile_once(kube)["Progressing"]
@@ -422,7 +424,9 @@ def test_paused_cluster_keeps_its_tls_secret_although_a_new_certificate_was_issu
 
 
 @pytest.mark.parametrize(("ordered_as", "is_kept"), [("shop-website", True), ("orders", False)])
-def test_foreign_cert_manager_certificate_is_not_overwritten(kube: Kube, ordered_as: str, *, is_kept: bool) -> None:
+def test_secret_of_another_cert_manager_certificate_is_not_overwritten(
+    kube: Kube, ordered_as: str, *, is_kept: bool
+) -> None:
     theirs: Json = {
         "apiVersion": "v1",
         "kind": "Secret",
@@ -441,7 +445,7 @@ def test_foreign_cert_manager_certificate_is_not_overwritten(kube: Kube, ordered
     assert (kube.objects[f"{ROOT}/secrets/orders-issued"]["data"] == theirs["data"]) is is_kept
 
 
-def test_leader_status_is_updated_before_slow_steps(kube: Kube, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_leader_in_the_status_is_updated_before_planning(kube: Kube, monkeypatch: pytest.MonkeyPatch) -> None:
     settle(kube)
     kube.objects[CLUSTER]["status"]["leader"] = "orders-0"
     later: list[str] = []

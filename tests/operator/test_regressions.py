@@ -39,7 +39,7 @@ def selectors(value: object) -> Iterator[dict[str, str]]:
             yield from selectors(inner)
 
 
-def test_two_clusters_in_a_namespace_share_nothing() -> None:
+def test_two_clusters_in_a_namespace_have_distinct_object_names_selectors_and_cluster_ids() -> None:
     both = [children(name, {}) for name in ("orders", "orders-2")]
     names = [{(each["kind"], each["metadata"]["name"]) for each in one} for one in both]
     assert names[0].isdisjoint(names[1])
@@ -52,7 +52,7 @@ def test_two_clusters_in_a_namespace_share_nothing() -> None:
     assert len(ids) == 2, "else members of one would join the other (C-11)"
 
 
-def test_the_data_of_a_member_outlives_its_pod() -> None:
+def test_member_data_directory_is_on_the_persistent_volume() -> None:
     objects = children("orders", {})
     workload = of_kind(objects, "StatefulSet")["spec"]
     [claim] = workload["volumeClaimTemplates"]

@@ -99,7 +99,7 @@ def test_invalid_session_store_error_names_the_field(spec: Json, words: str) -> 
         parse_spec(spec)
 
 
-def test_existing_user_volume_named_redis_is_kept() -> None:
+def test_user_volume_named_redis_is_allowed_without_a_redis_session_store() -> None:
     assert parse_spec({"podTemplate": {"volumes": [{"name": "redis", "emptyDir": {}}]}})
 
 

@@ -30,12 +30,12 @@ def test_management_port_matches_across_pods_services_and_network_policy(
 
 
 @pytest.mark.parametrize("rest", [{}, {"rest": True}])
-def test_load_balancer_exposes_the_management_port_only_with_rest(rest: Json) -> None:
+def test_load_balancer_exposes_the_management_port_only_if_it_exposes_the_rest_api(rest: Json) -> None:
     clients = objects(wanted(management=ON, service={"type": "LoadBalancer", **rest}))[1]
     assert ("management" in [port["name"] for port in clients["spec"]["ports"]]) == bool(rest)
 
 
-def test_only_enabling_management_restarts_members_and_the_main_config_is_unchanged() -> None:
+def test_enabling_management_restarts_members_and_leaves_the_main_config_file_unchanged() -> None:
     assert objects(wanted(management={"enabled": False})) == objects(wanted())
     pending = assess_restart(wish(wanted(management=ON)), running(wanted()), Restarts(), approved_with="", now=NOON)
     assert pending is not None

@@ -88,7 +88,7 @@ def test_low_memory_limit_in_the_spec_only_warns(kube: Kube) -> None:
         ({"min": {"memory": "64Mi"}, "default": {"memory": "1Gi"}}, {"cpu": "100m", "memory": "128Mi"}),
     ],
 )
-def test_default_requests_adapt_to_a_limit_range(item: Json, requests: Json) -> None:
+def test_default_resource_requests_that_conflict_with_a_limit_range_are_omitted(item: Json, requests: Json) -> None:
     template = pod_template(replace(wanted(), container_limits=(item,)))
     assert template["spec"]["containers"][0]["resources"] == {"requests": requests}
     assert template_hash(template) == template_hash(pod_template(wanted()))

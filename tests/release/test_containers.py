@@ -101,7 +101,7 @@ async def test_compose_cluster_keeps_messages_after_a_member_kill_and_container_
 
 
 @pytest.mark.parametrize("command", RUN_COMMANDS, ids=["with the console", "by variables alone"])
-async def test_a_single_container_serves_and_becomes_healthy(command: str, name: str, network: str) -> None:
+async def test_single_container_delivers_messages_and_becomes_healthy(command: str, name: str, network: str) -> None:
     options = f"--name {name} --network {network} --health-interval 10s"
     command, ports = localize(command.replace("--name sybline", options))
     run(*shlex.split(command))

@@ -55,7 +55,7 @@ def test_proposals_are_batched_until_the_previous_batch_commits() -> None:
     assert (len(second.entries), second.commit) == (3, last + 1), "with the news of the commit"
 
 
-def test_linger_is_bounded_without_a_majority() -> None:
+def test_batch_is_flushed_after_the_linger_time_even_if_the_previous_one_is_uncommitted() -> None:
     stage, node = leading_stage()
     last = node.journal.last
     for _ in range(3):
@@ -71,7 +71,7 @@ def rest(node: Hasty) -> None:
     node.group_commit._work_s = lambda: worked_s
 
 
-def test_idle_leader_does_not_linger_for_a_slow_majority() -> None:
+def test_idle_leader_flushes_without_waiting_for_the_previous_batch_to_commit() -> None:
     stage, node = leading_stage()
     last = node.journal.last
     propose(node)
@@ -104,7 +104,7 @@ def test_busy_leader_flushes_once_all_callers_have_proposed(callers: int) -> Non
     assert (node.journal.last, node.is_lingering) == (last + callers, False)
 
 
-def test_busy_leader_lingers_for_missing_callers_for_a_bounded_time() -> None:
+def test_busy_leader_flushes_after_the_linger_time_if_expected_proposals_do_not_arrive() -> None:
     stage, node = stage_after_callers()
     last = node.journal.last
     propose(node)
@@ -170,7 +170,7 @@ def test_commit_notification_gets_a_reply_only_if_rejected() -> None:
     assert not refusal.ok
 
 
-def test_append_reply_without_effect_requests_no_tick() -> None:
+def test_append_reply_requests_a_tick_only_if_it_advances_the_commit_index() -> None:
     stage, node = leading_stage()
     propose(node)
     wanted = []

@@ -97,7 +97,7 @@ def test_slow_entries_are_applied_in_small_batches_so_heartbeats_continue() -> N
     assert max(turns) == 2
 
 
-def test_a_large_entry_is_not_resent_before_it_can_have_arrived() -> None:
+def test_large_entry_is_not_resent_before_its_estimated_transfer_time() -> None:
     stage = Stage()
     stage.lead(1, 2, 3)
     stage.exchange(1, 2)

@@ -38,7 +38,7 @@ def must_pass(name: str, seed: int, seconds: float | None = None) -> None:
 
 @pytest.mark.parametrize("seeds", SEEDS, ids=["one seed", "more seeds"])
 @pytest.mark.parametrize("name", CONFIGURATIONS)
-def test_random_runs_keep_all_invariants(name: str, seeds: range) -> None:
+def test_random_simulation_runs_violate_no_invariant(name: str, seeds: range) -> None:
     seconds = round(CONFIGURATIONS[name].seconds * SHARE, 1)
     for seed in seeds[:DAMAGE_SEEDS_MAX] if CONFIGURATIONS[name].has_damage else seeds:
         must_pass(name, seed, seconds)
@@ -84,5 +84,5 @@ def test_a_seed_gives_the_same_run_in_every_process() -> None:
 
 
 @pytest.mark.parametrize("seed", [2001535, 2001725])
-def test_run_is_not_quiescent_while_a_disconnect_is_undetected(seed: int) -> None:
+def test_simulation_does_not_count_as_quiescent_while_a_disconnect_is_undetected(seed: int) -> None:
     assert simulate("membership-partitions", seed, 4.0).violation is None

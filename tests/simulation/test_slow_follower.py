@@ -35,7 +35,7 @@ def pass_time(stage: Stage, seconds: float) -> None:
     stage.nodes[LEADER].tick()
 
 
-def test_heartbeat_reply_does_not_resend_entries_being_written() -> None:
+def test_heartbeat_reply_keeps_a_follower_in_probe_mode_until_its_fsync_completes() -> None:
     stage, [(run, done)] = stage_with_a_slow_follower()
     progress = stage.nodes[LEADER].replicator.progress[SLOW]
     pass_time(stage, QUICK.heartbeat_s)

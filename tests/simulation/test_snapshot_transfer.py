@@ -118,7 +118,7 @@ def test_chunks_are_pipelined_and_not_resent_on_a_slow_link(stage: Stage) -> Non
     assert [chunk.offset for chunk in pass_heartbeats(stage, 1) if chunk.data] == [300, 600]
 
 
-def test_complete_files_are_synced_while_later_ones_arrive(stage: Stage) -> None:
+def test_received_snapshot_files_are_fsynced_during_the_transfer(stage: Stage) -> None:
     disk = stage.disks[BEHIND]
     pass_heartbeats(stage, 4)
     received, total = stage.nodes[BEHIND].snapshot_progress
@@ -138,7 +138,7 @@ def test_a_transfer_resumes_where_the_connection_broke(stage: Stage) -> None:
     assert installs(stage)
 
 
-def test_disconnected_member_pins_no_old_files_on_the_leader(stage: Stage) -> None:
+def test_leader_releases_the_snapshot_of_a_disconnected_member_after_the_resume_timeout(stage: Stage) -> None:
     pass_heartbeats(stage, 1)
     leader, images = stage.nodes[LEADER], stage.journal(LEADER)._snapshots
     before = len(images)
@@ -162,7 +162,7 @@ def test_member_catches_up_even_if_checkpoints_outpace_the_snapshot_transfer(sta
     assert stage.journal(LEADER).checkpoint_index >= leader.applied_index - 100, "and they go on"
 
 
-def test_a_disk_that_fills_up_during_a_snapshot_transfer_loses_only_the_snapshot(stage: Stage) -> None:
+def test_full_disk_during_a_snapshot_transfer_discards_the_partial_snapshot_and_retries_later(stage: Stage) -> None:
     disk = stage.disks[BEHIND]
     names = set(disk.durable_files(stage.journal(BEHIND)._path.parent))
     pass_heartbeats(stage, 1)  # begun
@@ -193,7 +193,7 @@ def test_new_snapshot_transfer_waits_until_files_of_the_superseded_one_are_delet
     assert installs(stage)
 
 
-def test_a_disk_that_is_full_when_the_snapshot_is_verified_loses_only_the_snapshot(stage: Stage) -> None:
+def test_full_disk_during_snapshot_verification_retries_the_transfer_later(stage: Stage) -> None:
     no_space = OSError(errno.ENOSPC, "No space left on device")
     pass_heartbeats(stage, 1)
     stage.exchange(LEADER, BEHIND)

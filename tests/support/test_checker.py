@@ -125,7 +125,9 @@ def test_overlapping_leases_are_reported() -> None:
         pytest.param(("c1", 4.5), id="session end"),
     ],
 )
-def test_nacked_message_may_go_to_another_consumer(ends_the_hold: Answer | tuple[str, float]) -> None:
+def test_redelivery_to_another_consumer_after_a_nack_or_session_end_is_not_a_violation(
+    ends_the_hold: Answer | tuple[str, float],
+) -> None:
     history = clean_history()
     history.answers[4] = replace(history.answers[4], consumer="c2", start=8.0, end=8.1)
     history.deliveries.append(replace(history.deliveries[4], consumer="c2", start=5.0, end=5.1))

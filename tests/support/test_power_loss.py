@@ -96,7 +96,7 @@ def test_blocks_and_sectors_of_a_write_are_lost_independently(shim: DiskShim) ->
     assert any(len({body[at : at + 1] == b"n" for at in range(0, 4096, 512)}) == 2 for body in mixed)
 
 
-def test_unsynced_growth_and_truncation_can_be_undone(shim: DiskShim) -> None:
+def test_unsynced_file_growth_and_truncation_can_be_lost(shim: DiskShim) -> None:
     longer = DURABLE + "os.posix_fallocate(file, 0, 9000); os.pwrite(file, b'x', 8999)"
     assert outcomes(shim, longer, kept=(NOTHING,), times=1) == {b"old" * 2000}
     cut = DURABLE + "os.ftruncate(file, 3)"

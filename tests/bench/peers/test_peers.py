@@ -137,7 +137,7 @@ def test_resource_costs_are_computed_per_delivered_message() -> None:
         flow_figures(counted | {"received": 0.0}, first, last)
 
 
-def test_paired_ratios_compare_only_clusters_that_ran_at_the_same_time() -> None:
+def test_paired_cpu_cost_ratios_compare_only_clusters_that_ran_concurrently() -> None:
     def run(*costs: float) -> paired.Figures:
         return {side: {"members_us": cost, "per_s": 1_000} for side, cost in zip(paired.SIDES, costs, strict=True)}
 
@@ -223,7 +223,7 @@ def test_a_missing_tool_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPa
 
 
 @pytest.mark.parametrize("arguments", [["--seconds", "0"], ["--seconds", "-1"], ["--series", "0"]])
-def test_run_with_nothing_to_measure_does_not_start(
+def test_non_positive_seconds_or_series_is_a_usage_error(
     arguments: list[str], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     async def measure(*_: object) -> None:

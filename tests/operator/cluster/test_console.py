@@ -61,7 +61,7 @@ def keep(server: Any, **console: Any) -> Any:
     return reconcile_console(server, wanted(console=console), NOW)
 
 
-def test_console_objects_are_created_and_deleted_with_the_spec() -> None:
+def test_console_objects_are_created_when_enabled_and_deleted_when_disabled() -> None:
     server = Server()
     assert keep(server, **HOST).reason == "ConsoleStarting"
     assert server.objects.keys() == {"Deployment", "Service", "Ingress"}

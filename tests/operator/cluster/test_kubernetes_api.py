@@ -108,7 +108,7 @@ def test_the_api_server_gets_a_shorter_timeout_so_that_it_reports_a_hanging_webh
     assert parse_qs(urlsplit(asked[0]).query)["timeout"] == ["48000ms"]  # of 60,000
 
 
-def test_same_failure_gives_the_same_error_text(stub: ApiStub, api: KubernetesApi) -> None:
+def test_error_text_is_stable_when_only_ports_timeouts_and_timestamps_differ(stub: ApiStub, api: KubernetesApi) -> None:
     """Otherwise each reconcile would write another status, which starts the next one."""
     answers = iter(
         f"failed calling webhook: Post https://hook:443/?timeout={left}s: {why}"

@@ -49,7 +49,7 @@ def keep(server: Any, *members: Json, asked: bool = True, running_s: float = 600
     return reconcile_pod_monitor(server, wanted(monitoring={"podMonitor": asked, "interval": interval}), seen)
 
 
-def test_missing_crd_gives_a_condition_and_an_event() -> None:
+def test_missing_pod_monitor_crd_is_reported_in_the_monitored_condition() -> None:
     fact = keep(Server(404))
     assert not fact.is_true
     assert fact.reason in REFUSALS, "so that it is told as an event"

@@ -39,7 +39,7 @@ def test_only_an_unschedulable_pod_has_a_scheduling_problem(reason: str, text: s
     assert _trouble({"conditions": [condition]}, {}) == text
 
 
-def test_container_creation_is_not_a_problem() -> None:
+def test_container_creating_state_is_not_reported_as_a_pod_failure() -> None:
     assert _trouble({}, waiting("ContainerCreating", "")) == ""
 
 

@@ -49,7 +49,7 @@ def test_recovery_record_round_trips_with_and_without_the_recovery_file() -> Non
 
 
 @pytest.mark.parametrize("data", [None, {}, {"record": "{}"}, {"record": "x"}, {"record": "[]"}, {ORDER_KEY: "{}"}])
-def test_invalid_record_is_reported_and_stops_the_reconcile(data: dict[str, str] | None) -> None:
+def test_invalid_recovery_record_is_reported_and_blocks_the_recovery(data: dict[str, str] | None) -> None:
     seen = seen_in({"data": data}, {})
     assert seen.is_unreadable
     assert seen.record is None

@@ -72,12 +72,12 @@ def test_empty_section_is_ignored() -> None:
 
 
 @pytest.mark.parametrize("name", ["mq.test:2221", "10.0.0.7:2221", "a..b", "-a", "fe80:::1"])
-def test_invalid_name_is_not_put_in_certificates(name: str) -> None:
+def test_invalid_tls_extra_name_is_rejected(name: str) -> None:
     with pytest.raises(SpecError, match="neither a host name in ASCII nor an address"):
         parse_spec({"tls": {"extraNames": [name]}})
 
 
-def test_dns_names_and_ip_addresses_are_put_in_certificates() -> None:
+def test_tls_extra_names_accept_dns_names_and_ip_addresses() -> None:
     names = ["mq", "*.shop.test", "10.0.0.7", "fd00::7", "a_b.test"]
     assert parse_spec({"tls": {"extraNames": names}}).tls.extra_names == names
 

@@ -106,7 +106,7 @@ def test_grace_period_exceeds_drain_time(chosen: dict[str, Any], grace_s: int) -
 @pytest.mark.parametrize(
     ("live", "joins_after", "waits_s", "status"), [("", 6, 240, 0), ("", 1_000_000, 0, 0), ("stuck", 0, 240, 1)]
 )
-async def test_the_startup_probe_waits_for_a_member_that_does_not_serve_yet(
+async def test_startup_probe_waits_for_a_member_that_is_live_but_not_ready(
     live: str, joins_after: int, waits_s: int, status: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise each failed probe would emit a Warning. The member is ready after `joins_after` checks."""
@@ -185,7 +185,7 @@ def test_user_labels_never_override_selector_labels() -> None:
     assert labels["team"] == "shop"
 
 
-def test_secrets_are_retained_like_volumes() -> None:
+def test_admin_and_peer_secrets_have_no_owner_reference_or_instance_label() -> None:
     for build in (configuration.admin_secret, configuration.peer_secret):
         about = build(wanted(), "x")["metadata"]
         assert "ownerReferences" not in about
@@ -219,12 +219,12 @@ def test_invalid_spec_error_names_the_field(spec: dict[str, Any], problem: str) 
 @pytest.mark.parametrize(
     ("pod", "ordinal"), [("orders-0", 0), ("orders-10", 10), ("orders-x", None), ("orders-01", None), ("other-1", None)]
 )
-def test_pod_is_matched_by_its_exact_name(pod: str, ordinal: int | None) -> None:
+def test_pod_ordinal_is_parsed_only_from_exact_member_pod_names(pod: str, ordinal: int | None) -> None:
     assert NAMES.ordinal(pod) == ordinal
 
 
 @pytest.mark.parametrize(("drain_s", "grace_s"), [(0, 40), (20, 40), (900, 920)])
-def test_the_grace_period_covers_the_drain_of_amqp(drain_s: int, grace_s: int) -> None:
+def test_termination_grace_period_covers_the_amqp_drain_time(drain_s: int, grace_s: int) -> None:
     desired = wanted(amqp={"enabled": True, "drainSeconds": drain_s})
     assert broker_settings(desired)["amqp"] == {"enabled": True, "drain_s": drain_s}
     pod = workload.pod_template(desired)["spec"]

@@ -83,7 +83,7 @@ def test_pod_is_restarted_to_release_an_empty_terminating_volume() -> None:
 
 
 @pytest.mark.parametrize("is_ours", [True, False])
-def test_preexisting_volume_is_deleted_only_if_a_member_used_it(is_ours: bool) -> None:
+def test_preexisting_blank_volume_is_recreated_only_if_it_has_the_cluster_labels(is_ours: bool) -> None:
     """A member knows only its own directory. Another program may have stored files beside it."""
     world = World("a", claims={0: Claim(1, 10, 10)})
     steps: list[Step | None] = []

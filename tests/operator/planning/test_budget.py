@@ -65,7 +65,7 @@ def evictable(seen: Observed, needed: int) -> int:
         (members(3, committed=False), 0),
     ],
 )
-def test_budget_allows_as_many_evictions_as_healthy_voters_can_spare(seen: Observed, away: int) -> None:
+def test_pdb_allows_only_evictions_that_keep_a_healthy_quorum(seen: Observed, away: int) -> None:
     needed = pods_needed(3, seen)
     assert needed is not None
     assert evictable(seen, needed) == away
@@ -144,7 +144,7 @@ def test_one_eviction_is_allowed_while_ready_members_reject_the_operators_passwo
 
 
 @pytest.mark.parametrize("voters", [1, 2])
-def test_drain_cannot_evict_a_pod_with_a_needed_terminating_volume(voters: int) -> None:
+def test_pdb_blocks_eviction_in_a_small_cluster_while_a_pvc_is_terminating(voters: int) -> None:
     seen = members(voters)
     claims = {NAMES.claim(0): ObservedClaim(NAMES.claim(0), "1", 1, 1, bound=True, deleting=True)}
     needed = pods_needed(voters, replace(seen, claims=claims))

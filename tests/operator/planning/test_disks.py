@@ -44,7 +44,7 @@ def test_equal_size_in_another_unit_changes_nothing() -> None:
     assert not disks.expansion_blocker("1Gi", found)
 
 
-def test_no_volume_is_expanded_if_one_cannot_be() -> None:
+def test_no_pvc_is_expanded_if_any_pvc_is_not_expandable() -> None:
     barred = replace(claim(2, 1), refused="the class does not allow it")
     found = seen(claim(0, 1), claim(1, 1), barred)
     assert disks.next_step("2Gi", found) is None
@@ -82,7 +82,7 @@ def test_only_a_new_statefulset_gets_the_expanded_claim_template() -> None:
     assert disks.template_size("2Gi", grown) == "2Gi"
 
 
-def test_new_statefulset_ignores_an_unfulfilled_size_request() -> None:
+def test_recreated_statefulset_uses_the_actual_pvc_capacity_not_the_requested_size() -> None:
     """The status has the real size, with or without pods of the last StatefulSet, and the spec may return to it."""
     asked = replace(seen(claim(0, 9, has=1), claim(1, 9, has=2)), workload=None)
     for pods in ((), (pod(0), pod(1))):
@@ -134,7 +134,7 @@ def test_blocked_expansion_is_reported_without_a_quorum() -> None:
     assert plan.refusal is Refusal.DISK_CANNOT_GROW
 
 
-def test_blocked_expansion_is_reported_and_blocks_nothing_else() -> None:
+def test_blocked_volume_expansion_is_reported_and_does_not_block_scaling_or_rollouts() -> None:
     world = World("a", may_grow=False)
     settle(world, Goal(3, "a"))
     goal = Goal(5, "b", storage_size="20Gi")

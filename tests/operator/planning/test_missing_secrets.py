@@ -39,13 +39,15 @@ def test_no_member_is_restarted_while_a_secret_that_pods_mount_is_missing() -> N
         world.execute_step(plan.step)
 
 
-def test_no_member_is_fenced_while_the_survivor_cannot_restart(settled: Observed) -> None:
+def test_quorum_recovery_does_not_start_while_the_peer_secret_is_missing(settled: Observed) -> None:
     begins = Plan(BeginRecovery(RecoveryRecord("r", "orders-0", "p", 1, 1, 77, 4, 100, ())))
     assert await_secrets(begins, ["the Secret orders-peer is gone"], settled).step is None
     assert await_secrets(begins, [], settled) == begins
 
 
-def test_peer_secret_is_regenerated_once_the_last_running_pod_is_deleted(settled: Observed) -> None:
+def test_missing_peer_secret_message_advises_pod_deletion_only_for_a_sole_pod_with_an_intact_pvc(
+    settled: Observed,
+) -> None:
     alone = replace(settled, pods=settled.pods[:1])
     advice = "delete the pod orders-0"
     assert advice in describe_lost_secret(NAMES.peer_secret, alone)

@@ -32,7 +32,7 @@ def test_changed_member_address_is_restored() -> None:
     assert step == UpdateMember(world.disks[1], NAMES.pod(1), world.version - 1)
 
 
-def test_member_address_is_restored_once_it_is_free() -> None:
+def test_member_address_is_restored_only_after_another_member_stops_using_it() -> None:
     world, goal = World("a"), Goal(5, "a")
     settle(world, goal)
     world.lead_astray(1)
@@ -55,7 +55,7 @@ def test_member_on_a_restored_volume_is_removed_and_rejoins_as_a_learner() -> No
     assert copied in {member.id for member in world.members}
 
 
-def test_learner_on_a_restored_volume_is_reset_before_promotion() -> None:
+def test_learner_on_a_restored_volume_is_removed_and_added_again_before_promotion() -> None:
     """Otherwise it would be removed as a voter, and one of two members would be left alone."""
     world, goal = World("a"), Goal(2, "a")
     while [member.voter for member in world.members] != [True, False]:
@@ -81,7 +81,7 @@ def test_members_on_restored_volumes_are_replaced_one_at_a_time(replicas: int) -
     settle(world, goal)
 
 
-def test_restored_volume_is_not_replaced_until_the_previous_member_returns() -> None:
+def test_member_on_a_restored_volume_is_not_replaced_until_the_previously_removed_one_rejoins() -> None:
     world, goal = World("a"), Goal(3, "a")
     settle(world, goal)
     for ordinal in range(3):
@@ -204,7 +204,7 @@ def test_other_members_join_although_a_learners_node_is_lost() -> None:
     settle(world, Goal(5, "a"))
 
 
-def test_next_restored_volume_is_not_replaced_while_the_previous_learner_is_unreachable() -> None:
+def test_member_on_a_restored_volume_is_not_replaced_while_a_learner_is_unreachable() -> None:
     """Otherwise only one full copy would be left."""
     world, goal = World("a"), Goal(3, "a")
     settle(world, goal)

@@ -86,7 +86,7 @@ def test_redis_failure_after_a_restart_halts_the_rollout() -> None:
 
 @pytest.mark.parametrize("template", ["bad", "ends", "mute", "idle"])
 @pytest.mark.parametrize("replicas", [0, 1, 2])
-def test_cluster_without_spare_members_recovers_with_a_fixed_template(template: str, replicas: int) -> None:
+def test_new_or_small_cluster_regains_quorum_once_a_broken_pod_template_is_fixed(template: str, replicas: int) -> None:
     """This applies to a new cluster, and to one of one or two members."""
     world = World("a")
     if replicas:
@@ -97,7 +97,7 @@ def test_cluster_without_spare_members_recovers_with_a_fixed_template(template: 
 
 
 @pytest.mark.parametrize("replicas", [1, 2, 3])
-def test_broken_sidecar_of_a_ready_broker_is_replaced_once_fixed(replicas: int) -> None:
+def test_pod_with_a_broken_sidecar_is_restarted_first_once_the_template_is_fixed(replicas: int) -> None:
     """Also if the member leads, or the cluster has no quorum without it."""
     world = World("a")
     settle(world, Goal(replicas, "a"))
@@ -132,7 +132,7 @@ def test_rejected_new_pods_are_created_once_the_template_is_fixed() -> None:
     assert [world.pods[ordinal].template for ordinal in range(5)] == ["a", "a", "a", "c", "c"]
 
 
-def test_new_cluster_with_rejected_claims_gets_the_fixed_template() -> None:
+def test_new_cluster_whose_pods_and_pvcs_were_rejected_gets_the_fixed_pod_template() -> None:
     world = World("a", refused={"a"})
     strive(world, Goal(3, "a"))
     seen = replace(world.observe(), claims={})
@@ -142,7 +142,7 @@ def test_new_cluster_with_rejected_claims_gets_the_fixed_template() -> None:
     assert make_plan(Goal(3, "c"), just_made).step is None, "the controller has not tried to create them yet"
 
 
-def test_deleting_a_pod_does_not_bypass_approval() -> None:
+def test_deleting_a_pod_does_not_bypass_restart_approval() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     seen = world.observe()
@@ -194,7 +194,7 @@ def test_member_needed_for_quorum_is_not_restarted_after_a_single_crash() -> Non
 
 
 @pytest.mark.parametrize("in_force", ["a", "b"])
-def test_pod_on_an_unreachable_node_is_never_restarted(in_force: str) -> None:
+def test_pod_on_an_unreachable_node_does_not_bypass_restart_approval(in_force: str) -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.template = in_force
@@ -211,7 +211,7 @@ def test_template_metadata_is_updated_without_a_restart() -> None:
     assert plan.step == WriteTemplate()
 
 
-def test_unschedulable_pod_does_not_bypass_approval() -> None:
+def test_unschedulable_pod_bypasses_restart_approval_only_if_the_change_affects_scheduling() -> None:
     """A drain causes such pods. Only a change of the scheduling rules can help them."""
     world = World("a")
     settle(world, Goal(3, "a"))
@@ -311,7 +311,7 @@ def test_last_running_member_of_two_does_not_get_a_broken_template(template: str
 
 
 # --- a change that lets members catch up, such as more CPU ---
-def test_lagging_member_is_restarted_first() -> None:
+def test_rollout_completes_if_a_lagging_member_can_catch_up_only_with_the_new_template() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.starved = {(1, "a")}

@@ -106,7 +106,7 @@ def test_scale_down_removes_one_member_and_then_its_pod() -> None:
     assert told == [NAMES.pod(4), 4, NAMES.pod(3), 3]
 
 
-def test_mounted_terminating_volume_does_not_block_scaling() -> None:
+def test_terminating_pvc_left_by_a_scale_down_blocks_neither_pvc_cleanup_nor_rollouts() -> None:
     world = World("a")
     settle(world, Goal(5, "a"))
     settle(world, Goal(3, "a"))
@@ -143,7 +143,7 @@ def test_scale_down_transfers_leadership_to_a_member_that_will_remain() -> None:
     assert plan.step.target == next(m.id for m in world.members if m.name == NAMES.pod(0))
 
 
-def test_volumes_of_departing_members_may_be_deleted_early() -> None:
+def test_scale_down_completes_if_the_pvcs_of_surplus_members_are_already_terminating() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.delete_claim(1)

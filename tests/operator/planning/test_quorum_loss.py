@@ -129,7 +129,7 @@ def test_survivors_are_ranked_by_term_and_then_log_length() -> None:
     assert [row["name"] for row in shown["survivors"]] == ["orders-0", "orders-1"]
 
 
-def test_quorum_loss_is_not_reported_prematurely() -> None:
+def test_quorum_loss_is_not_reported_before_the_recovery_delay_has_passed() -> None:
     world = LostWorld.of(3)
     world.destroy(1, 2)
     world.wait(limits.RECOVERY_OFFERED_AFTER_S / 2)
@@ -151,7 +151,7 @@ def test_bootstrapping_cluster_does_not_report_quorum_loss() -> None:
             world.execute_step(step)
 
 
-def test_restarting_members_are_awaited_and_reported() -> None:
+def test_no_recovery_is_offered_while_enough_members_for_a_quorum_are_starting() -> None:
     world = LostWorld.of(3)
     world.lose_node(1, 2)
     world.wait()
@@ -237,7 +237,7 @@ def test_without_a_quorum_no_running_member_is_restarted() -> None:
     assert plan_for(world, template_hash="b").step is None
 
 
-def test_without_a_quorum_no_claim_is_deleted() -> None:
+def test_no_pvc_is_deleted_without_a_quorum() -> None:
     world = lost(1, 2)
     assert plan_for(world, replicas=1, delete_claims=True).step is None
 
@@ -283,7 +283,7 @@ def test_empty_volumes_do_not_block_the_bootstrap() -> None:
     assert (world.founded, len(world.voters())) == (1, 3)
 
 
-def test_an_unreadable_disk_prevents_the_bootstrap() -> None:
+def test_existing_volumes_on_unreachable_nodes_prevent_the_bootstrap() -> None:
     world = LostWorld.of(3)
     world.lose_workload(with_pods=True)
     world.bootstrapped_uid, world.recorded = 0, {}

@@ -16,12 +16,12 @@ from tests.operator.recovery_world import LostWorld, facts, lost, plan_for, requ
 
 
 # --- the request ---
-def test_recovery_needs_a_request() -> None:
+def test_quorum_recovery_does_not_start_unless_requested() -> None:
     assert plan_for(lost(1, 2)).step is None
 
 
 @pytest.mark.parametrize("change", [lambda r: r + " ", lambda r: r[:-1], lambda _: "yes", str.upper])
-def test_mismatched_request_is_rejected_with_its_cause(change) -> None:
+def test_recovery_request_that_differs_from_the_offered_one_is_rejected_with_both_values(change) -> None:
     world = lost(1, 2)
     asked = change(request_of(world))
     assert plan_for(world, recovery=asked).step is None
@@ -31,7 +31,7 @@ def test_mismatched_request_is_rejected_with_its_cause(change) -> None:
     assert repr(request_of(world)) in message
 
 
-def test_recovery_request_is_rejected_if_premature_or_with_a_quorum() -> None:
+def test_recovery_request_is_rejected_before_it_is_offered_or_while_a_quorum_exists() -> None:
     world = lost(1, 2)
     request = request_of(world)
     world.without_quorum_s = 0.0
@@ -178,7 +178,7 @@ def test_recovery_fences_the_others_then_recovers_the_survivor_and_scales_up() -
     assert facts(world, recovery=goal.recovery)["Recovery"][:2] == (False, "NotNeeded")
 
 
-def test_other_survivors_are_fenced_too() -> None:
+def test_recovery_also_fences_surviving_members_that_were_not_chosen() -> None:
     world = lost(2, 3, 4, replicas=5)
     goal = Goal(5, "a", recovery=request_of(world))
     run(world, goal)
@@ -329,7 +329,7 @@ def test_recovery_ends_with_one_cluster_under_random_faults(
     assert (world.founded, world.record) == (1, None)
 
 
-def test_completion_is_recorded_before_the_recovery_file_is_deleted() -> None:
+def test_recovery_completes_after_an_operator_crash_during_its_final_step() -> None:
     world = lost(1, 2)
     goal = Goal(3, "a", recovery=request_of(world))
     for _ in range(ROUNDS_MAX):

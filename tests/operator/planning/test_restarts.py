@@ -81,7 +81,9 @@ MOMENTS = st.integers(0, 3 * 366 * 24 * 60).map(lambda minutes: datetime(2025, 1
 @settings(deadline=None, max_examples=60)
 @given(windows=st.lists(WINDOWS, min_size=1, max_size=3), now=MOMENTS)
 @example([window("02:30", 1, zone="Europe/Berlin")], datetime(2026, 3, 29, tzinfo=UTC))
-def test_next_opening_returns_the_earliest_maintenance_window_start(windows: list[Window], now: datetime) -> None:
+def test_next_window_start_returns_the_earliest_upcoming_maintenance_window(
+    windows: list[Window], now: datetime
+) -> None:
     opening = next_window_start(windows, now)
     assert opening is not None
     assert now < opening <= now + timedelta(days=8)
@@ -107,7 +109,7 @@ def test_maintenance_window_follows_local_time_and_weekdays(one: Window, now: da
     assert is_in_window([one], ends - MINUTE)
 
 
-def test_empty_window_list_never_opens() -> None:
+def test_empty_maintenance_window_list_has_no_current_or_next_window() -> None:
     assert not is_in_window([], NOON)
     assert next_window_start([], NOON) is None
 
@@ -264,7 +266,7 @@ def test_pod_template_change_from_an_operator_upgrade_waits_for_approval(monkeyp
     assert found.changes == ("the operator's own part of the pod template",)
 
 
-def test_operator_changes_roll_out_with_the_next_spec_change() -> None:
+def test_operator_caused_template_changes_roll_out_with_the_next_spec_change() -> None:
     after = wanted("sybline:2", resources={"requests": {"cpu": "1"}})
     found = pending(wanted("sybline:1"), after)
     assert (found.cause, found.may_restart) == (Cause.SPEC, True)
@@ -316,7 +318,7 @@ def test_stored_pending_restart_causes_no_further_status_write() -> None:
     assert not has_changed({"pendingRestart": None}, {})
 
 
-def test_started_rollout_continues_only_within_its_window() -> None:
+def test_started_rollout_pauses_outside_the_maintenance_window() -> None:
     old, new = wanted("sybline:1"), wanted("sybline:2")
     half = running(old, new, template=new)
     going = assess_restart(wish(new), half, Restarts(), approved_with="", now=NOON)
@@ -328,7 +330,7 @@ def test_started_rollout_continues_only_within_its_window() -> None:
     assert not waiting.may_restart
 
 
-def test_template_without_metadata_is_treated_as_a_spec_change() -> None:
+def test_template_without_a_summary_annotation_is_treated_as_a_spec_change() -> None:
     seen = running(wanted())
     assert seen.workload is not None
     silent = replace(seen, workload=replace(seen.workload, made_of=""))
@@ -385,7 +387,7 @@ def test_every_template_change_caused_by_the_spec_is_listed_in_the_pending_resta
     assert pending(before, after).changes not in ((), ("the operator's own part of the pod template",))
 
 
-def test_template_metadata_round_trips_and_is_not_hashed() -> None:
+def test_template_summary_annotation_round_trips_and_does_not_affect_the_template_hash() -> None:
     template = workload.pod_template(wanted())
     text = template["metadata"]["annotations"][MADE_OF_ANNOTATION]
     assert read_template_summary(text) == wish(wanted()).made_of

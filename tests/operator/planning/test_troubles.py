@@ -47,7 +47,7 @@ def claim(name: str, uid: str) -> ObservedClaim:
     return ObservedClaim(NAMES.claim_of(name), uid, 1, 1, True, node="node3")
 
 
-def test_deleted_claim_of_a_single_member_is_reported_before_its_pod_stops() -> None:
+def test_terminating_pvc_of_a_single_member_is_reported_while_its_pod_still_runs() -> None:
     seen = well(1)
     name = NAMES.claim(0)
     doomed = replace(seen, claims={name: replace(seen.claims[name], deleting=True)})
@@ -118,7 +118,7 @@ def test_pod_on_an_unreachable_node_is_reported_with_a_remedy() -> None:
     assert "lost for good, delete the claim data-orders-2" in trouble.text
 
 
-def test_drained_node_is_not_reported_as_a_lost_disk() -> None:
+def test_pod_whose_volume_is_on_a_drained_node_is_reported_with_advice_to_uncordon() -> None:
     [trouble] = troubles(with_pod(well(), 2, ready=False, running=False, node="", trouble=TIED), 3)
     assert trouble.reason is Refusal.DISK_UNREACHABLE
     assert trouble.text.startswith(
@@ -237,12 +237,12 @@ def test_member_status_keeps_the_original_pvc_uid_after_the_pvc_is_recreated() -
     assert "its claim was created again" in row(away, 1)["trouble"]
 
 
-def test_single_member_status_uses_its_current_volume() -> None:
+def test_status_of_a_sole_member_shows_its_current_pvc_uid() -> None:
     seen = replace(well(1), recorded={1: RecordedMember(NAMES.pod(0), "old")})
     assert row(seen, 0)["claimUid"] == "claim-orders-0"
 
 
-def test_response_with_another_member_id_is_ignored() -> None:
+def test_member_status_response_with_an_unexpected_member_id_is_ignored() -> None:
     known = {2: RecordedMember(NAMES.pod(1), "old")}
     other = replace(well(), recorded=known, statuses={NAMES.pod(1): own_status(9)})
     assert row(other, 1)["claimUid"] == "old"
@@ -335,7 +335,7 @@ def test_unmet_readiness_gate_is_not_reported_as_a_lost_node() -> None:
     assert found.trouble == "the gate lb.test/healthy is shut"
 
 
-def test_missing_pods_without_a_statefulset_are_reported() -> None:
+def test_missing_statefulset_degrades_the_cluster_unless_it_is_being_recreated() -> None:
     """For instance, the operator was paused after it had deleted the StatefulSet to enlarge disks."""
     goal = Goal(3, "a")
     gone = replace(well(), bootstrapped_uid=77)
@@ -355,7 +355,7 @@ def degraded(seen: Observed, plan: Plan, goal: Goal) -> Condition:
 @pytest.mark.parametrize(
     ("deleted", "advice"), [(1, "or wait for its next restart"), (2, "one by one"), (3, "one by one")]
 )
-def test_a_deleted_claim_is_reported_while_its_disk_is_in_use(deleted: int, advice: str) -> None:
+def test_terminating_pvc_is_reported_while_its_volume_is_in_use(deleted: int, advice: str) -> None:
     seen = well(3)
     claims = {name: replace(found, deleting=at < deleted) for at, (name, found) in enumerate(seen.claims.items())}
     found = troubles(replace(seen, claims=claims), 3)
@@ -365,7 +365,7 @@ def test_a_deleted_claim_is_reported_while_its_disk_is_in_use(deleted: int, advi
     assert [bool(row["trouble"]) for row in rows] == [at < deleted for at in range(3)]
 
 
-def test_just_deleted_pod_is_not_reported_as_rejected() -> None:
+def test_just_deleted_pod_is_reported_as_missing_before_it_counts_as_unable_to_start() -> None:
     gone = replace(well(), bootstrapped_uid=77, workload=ObservedStatefulSet(3, {}, "a", "10Gi"), degraded_s=3_600.0)
     gone = replace(gone, pods=gone.pods[:2])
     for before, reason in (("NodeLost", DegradedReason.PODS_MISSING), ("PodsMissing", Refusal.POD_CANNOT_START)):

@@ -89,7 +89,7 @@ def test_suspended_operator_detects_lost_leadership(stub: ApiStub, clock: Clock)
     assert two.try_acquire()
 
 
-def test_holder_gives_up_after_the_renew_deadline(stub: ApiStub, clock: Clock) -> None:
+def test_lease_holder_loses_leadership_if_renewals_fail_past_the_deadline(stub: ApiStub, clock: Clock) -> None:
     one = candidate(stub, "one")
     assert one.try_acquire()
     stub.instead = lambda *_: (503, {"message": "away"})
@@ -137,7 +137,7 @@ def test_restarted_operator_in_the_same_pod_reacquires_its_lease_immediately(stu
     assert stub.objects[PATH]["spec"]["leaseTransitions"] == 0
 
 
-async def test_standby_can_be_stopped(stub: ApiStub) -> None:
+async def test_standby_stops_waiting_for_the_lease_on_shutdown(stub: ApiStub) -> None:
     assert candidate(stub, "one").try_acquire()
     stop = asyncio.Event()
     waiting = asyncio.create_task(acquire(candidate(stub, "two"), stop))

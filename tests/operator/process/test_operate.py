@@ -63,7 +63,7 @@ async def until(condition: Callable[[], bool]) -> None:
             await asyncio.sleep(0.001)
 
 
-async def test_operator_waits_for_the_crd_and_reports_it(stub: ApiStub, watches: Watches) -> None:
+async def test_operator_is_unready_and_starts_no_watch_until_the_crd_exists(stub: ApiStub, watches: Watches) -> None:
     one = process()
     running = asyncio.create_task(one.run())
     await until(lambda: stub.asked.count(("GET", CLUSTERS)) > 2)
@@ -85,7 +85,9 @@ async def test_a_missing_namespace_does_not_prevent_watches_of_the_others(stub: 
     await asyncio.wait_for(running, HANG_S)
 
 
-async def test_operator_does_not_lead_while_the_crds_are_newer(stub: ApiStub, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_operator_does_not_lead_while_the_crds_are_from_a_newer_release(
+    stub: ApiStub, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "CRD_CHECK_S", 0.01)
     schema = {"title": "SyblineQueue 0.100.0"}
     stub.objects["/openapi/v3/apis/sybline.io/v1alpha1"] = {"components": {"schemas": {"queue": schema}}}
@@ -109,7 +111,7 @@ async def test_operator_is_not_ready_without_lease_permission(stub: ApiStub) -> 
     await asyncio.wait_for(running, HANG_S)
 
 
-async def test_operator_can_be_stopped_while_waiting(stub: ApiStub, watches: Watches) -> None:
+async def test_sigterm_stops_the_operator_while_it_waits_for_the_crd(stub: ApiStub, watches: Watches) -> None:
     running = asyncio.create_task(process().run())
     await until(lambda: bool(stub.asked))
     os.kill(os.getpid(), signal.SIGTERM)
@@ -117,7 +119,9 @@ async def test_operator_can_be_stopped_while_waiting(stub: ApiStub, watches: Wat
     assert not watches.begun.is_set()
 
 
-async def test_signal_during_cluster_listing_is_handled(stub: ApiStub, watches: Watches) -> None:
+async def test_sigterm_during_the_initial_cluster_listing_exits_without_starting_watches(
+    stub: ApiStub, watches: Watches
+) -> None:
     stub.objects[CLUSTERS] = {"items": [], "metadata": {}}
     asked, answers = threading.Event(), threading.Event()
 
@@ -137,7 +141,7 @@ async def test_signal_during_cluster_listing_is_handled(stub: ApiStub, watches: 
     assert not watches.begun.is_set()
 
 
-def test_cluster_listing_continues_after_a_denial_but_not_a_timeout(stub: ApiStub) -> None:
+def test_cluster_listing_skips_a_forbidden_namespace_but_aborts_if_the_api_is_unreachable(stub: ApiStub) -> None:
     one = process("gone", "here")
     stub.objects[CLUSTERS] = {"items": [{"metadata": {"namespace": "here", "name": "orders"}}]}
     stub.instead = lambda _, path: (403, {}) if "/gone/" in path else None

@@ -131,7 +131,7 @@ async def test_recreated_resource_is_reconciled_but_never_concurrently(seen: See
     assert not seen.twice_at_once
 
 
-async def test_a_cluster_that_does_not_exist_leaves_the_queue_until_it_changes(
+async def test_nonexistent_cluster_leaves_the_reconcile_queue_until_it_is_added_again(
     seen: Seen, queue: ReconcileQueue
 ) -> None:
     seen.gone.add("ghost")

@@ -116,7 +116,9 @@ async def test_stream_is_active_rpc_sends_activations_and_fails_when_the_cluster
         ({"traget": "5"}, "unknown key 'traget'; known: queue, target, activationTarget"),
     ],
 )
-async def test_invalid_metadata_is_reported(scaler: Scaler, given: dict[str, str], named: str) -> None:
+async def test_invalid_trigger_metadata_fails_with_invalid_argument_and_names_the_cause(
+    scaler: Scaler, given: dict[str, str], named: str
+) -> None:
     for method in ("GetMetricSpec", "GetMetrics", "IsActive"):
         with pytest.raises(grpc.aio.AioRpcError) as raised:
             await scaler.call(method, reference(**given))

@@ -193,7 +193,7 @@ def test_x509_v1_root_is_accepted_as_a_ca() -> None:
     check(make_material(authority, terms(), now).to_data())
 
 
-def test_ca_round_trips() -> None:
+def test_ca_certificate_and_key_round_trip_through_secret_data() -> None:
     authority = make_authority(terms(), NOW)
     again = read_authority(authority_data(authority))
     assert again.certificate == authority.certificate

@@ -146,7 +146,7 @@ def test_a_certificate_that_cannot_be_verified_is_reported(serves: Material, tro
     assert seen.trouble.startswith(trouble)
 
 
-def test_a_member_that_does_not_respond_is_reported_and_does_not_delay_the_others() -> None:
+def test_probe_reports_a_separate_error_for_each_failing_member() -> None:
     serves = material(OLD)
     with (
         member(serves, page(serves, serves)) as good,

@@ -73,7 +73,7 @@ def rotate(kube: Kube, pod: ObservedPod, *members: ObservedMember, replicas: int
 @pytest.mark.parametrize(
     "pod", [PENDING, replace(PENDING, node="node"), EVICTED], ids=["pending", "stopped", "evicted"]
 )
-def test_ca_rotation_skips_and_reports_a_crash_looping_pod(kube: Kube, pod: ObservedPod) -> None:
+def test_ca_rotation_skips_and_reports_a_pending_stopped_or_evicted_pod(kube: Kube, pod: ObservedPod) -> None:
     assert rotate(kube, pod, CUT_OFF) == ("Serving", True)
     told = {e["reason"]: e["message"] for path, e in kube.objects.items() if "/events/" in path}
     for reason in ("CertificateReplaced", "CADropped"):

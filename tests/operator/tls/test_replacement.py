@@ -52,7 +52,7 @@ def test_a_certificate_of_the_same_ca_is_replaced_at_once() -> None:
     assert settle(world) == [CertificateStep.REPLACE]
 
 
-def test_a_renewal_does_not_wait_because_every_member_trusts_its_ca_already() -> None:
+def test_renewal_with_the_same_ca_does_not_wait_for_an_unresponsive_member() -> None:
     world = serving(material(1))
     world.members[NAMES[1]].answers = False
     world.source = material(1, leaf=2)
@@ -68,7 +68,7 @@ def test_changed_intermediates_reach_the_members() -> None:
     assert world.composed.material.certificate == world.source.certificate
 
 
-def test_certificate_without_its_intermediate_waits_until_that_is_trusted() -> None:
+def test_certificate_without_a_chain_is_served_only_once_members_trust_its_intermediate_ca() -> None:
     world = serving(through(0, BELOW, trusting=(ROOT,)))
     world.source = through(1, trusting=(BELOW,))
     assert world.act(world.look()).act == CertificateStep.EXTEND
@@ -76,7 +76,7 @@ def test_certificate_without_its_intermediate_waits_until_that_is_trusted() -> N
     assert settle(world) == [CertificateStep.REPLACE, CertificateStep.REDUCE]
 
 
-def test_ca_rotation_trusts_then_serves_then_removes_the_old_ca() -> None:
+def test_ca_rotation_trusts_the_new_ca_then_replaces_certificates_then_removes_the_old_ca() -> None:
     world = serving(material(1))
     world.source = material(2)
     assert settle(world) == [CertificateStep.EXTEND, CertificateStep.REPLACE, CertificateStep.REDUCE]
@@ -175,7 +175,7 @@ def test_near_expiry_rotation_proceeds_with_a_quorum_and_reports_the_unresponsiv
     assert plan.behind == {NAMES[1]: "does not respond"}
 
 
-def test_rotation_never_proceeds_without_a_quorum() -> None:
+def test_ca_rotation_waits_for_a_quorum_of_voters_even_near_certificate_expiry() -> None:
     world = waiting_for(*NAMES[1:], had_s=3600.0, left_s=60.0)
     look = world.look()
     learner = replace(look.members[NAMES[0]], votes=False)
@@ -227,7 +227,7 @@ def test_rotation_converges_if_the_source_certificate_changes_in_any_phase() -> 
 
 
 @pytest.mark.parametrize("is_expired", [True, False])
-def test_only_an_expired_certificate_switches_ca_without_waiting(is_expired: bool) -> None:
+def test_ca_rotation_skips_the_trust_phase_only_if_the_current_certificate_has_expired(is_expired: bool) -> None:
     world = serving(material(1))
     assert world.composed is not None
     world.source = material(2)

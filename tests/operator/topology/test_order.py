@@ -43,7 +43,7 @@ async def test_a_user_and_the_access_list_that_names_it_are_applied_together(wor
     assert ({*map(world.reason, paths)}, world.events()) == ({"Applied"}, [])
 
 
-async def test_a_slow_resource_blocks_neither_the_others_nor_later_rounds(
+async def test_resource_that_times_out_does_not_block_reconciling_other_resources(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     time_out(monkeypatch, "Exchanges.CreateExchange")

@@ -63,7 +63,7 @@ async def test_existing_queue_is_adopted_with_its_messages_unless_its_options_co
     assert (world.reason(path), world.status(path)["backlog"], "Adopted" in world.events()) == ("Applied", 1, True)
 
 
-async def test_duplicate_resource_never_deletes_the_queue_and_later_inherits_it(world: World) -> None:
+async def test_duplicate_resource_never_deletes_the_queue_and_adopts_it_once_the_owner_is_deleted(world: World) -> None:
     first = world.queue("orders", onDelete="Delete")
     second = world.queue("a-rival", name=QUEUE, onDelete="Delete")
     await world.settle()
@@ -109,7 +109,7 @@ async def test_nonempty_queue_is_deleted_only_if_a_watch_saw_its_resource_delete
     assert await world.settle() is None, "nothing is left to manage"
 
 
-async def test_restored_queue_is_kept_until_its_resource_is_applied(world: World) -> None:
+async def test_restored_queue_and_user_without_resources_are_not_deleted(world: World) -> None:
     paths = world.queue("orders", onDelete="Delete"), world.user("app")
     await world.settle()
     for path in paths:
@@ -120,7 +120,7 @@ async def test_restored_queue_is_kept_until_its_resource_is_applied(world: World
 
 
 @pytest.mark.parametrize("status", [403, 404])
-async def test_failed_listing_causes_no_changes(world: World, status: int) -> None:
+async def test_queue_keeps_its_owner_if_listing_queue_resources_fails(world: World, status: int) -> None:
     world.queue("orders", onDelete="Delete")
     await world.settle()
     world.kube.instead = lambda _, path: (status, {}) if path.endswith("/syblinequeues") else None
@@ -128,7 +128,9 @@ async def test_failed_listing_causes_no_changes(world: World, status: int) -> No
     assert world.machine.queue_owner(QUEUE).name == "SyblineQueue shop/orders"
 
 
-async def test_unreachable_cluster_sets_a_condition(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unreachable_outdated_or_missing_cluster_is_reported_in_the_queue_status(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     path = world.queue("orders", onDelete="Delete")
     await world.settle()
 
@@ -180,7 +182,7 @@ async def test_queue_gets_its_options_and_manual_changes_are_reverted(world: Wor
     assert "message_ttl_ms: 0 -> 90s" in world.status(path)["lastDrift"]["message"]
 
 
-async def test_options_that_cannot_apply_are_reported(world: World) -> None:
+async def test_invalid_forbidden_or_conflicting_queue_options_are_reported(world: World) -> None:
     exclusive = QueueFeatures(exclusive=True, overflow="skip")
     world.by_hand(DeclareQueue(world.api.admin, "shop.taken", "shop.taken", 5, -1, False, features=exclusive))
     paths = (

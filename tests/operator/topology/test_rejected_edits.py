@@ -115,7 +115,7 @@ async def read_state(world: World) -> Json:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_test_edits_cover_every_mutable_field(kind: str) -> None:
+def test_edit_fixtures_cover_every_mutable_crd_field(kind: str) -> None:
     schema, spec = SCHEMAS[kind], SCHEMAS[kind]["properties"]["spec"]
     rules = " ".join(rule["rule"] for each in (schema, spec) for rule in each.get("x-kubernetes-validations", ()))
     fixed = set(re.findall(r"oldSelf\.(?:spec\.)?(\w+)", rules))
@@ -151,7 +151,9 @@ async def test_a_rejected_edit_changes_nothing(world: World, kind: str, field: s
 
 
 @pytest.mark.parametrize("ending", ["deleted", "prefix lost"])
-async def test_binding_kept_after_an_invalid_edit_is_still_deleted_normally(world: World, ending: str) -> None:
+async def test_binding_with_a_rejected_edit_is_removed_on_resource_deletion_or_prefix_revocation(
+    world: World, ending: str
+) -> None:
     world.set_cluster(tenants=WHOLE)
     world.queue("orders")
     for match in ("all", "ALL"):

@@ -79,7 +79,9 @@ async def test_existing_exchange_is_adopted_only_if_its_type_matches(world: Worl
     )
 
 
-async def test_duplicate_resource_never_deletes_the_exchange_and_later_inherits_it(world: World) -> None:
+async def test_duplicate_resource_never_deletes_the_exchange_and_adopts_it_once_the_owner_is_deleted(
+    world: World,
+) -> None:
     first = world.exchange("events", onDelete="Delete")
     second = world.exchange("rival", name=EVENTS, onDelete="Delete")
     await world.settle()

@@ -93,7 +93,9 @@ async def test_user_without_a_resource_is_disabled_after_the_cluster_is_recreate
     assert (world.reason(path), (await find(world)).roles) == ("Applied", [f"user.{USER}"])
 
 
-async def test_the_operators_own_login_is_never_demoted(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_operators_own_user_keeps_the_root_role_when_its_resource_is_deleted(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     path = world.user("app")
     await world.settle()
     promote(world)
@@ -136,7 +138,7 @@ async def test_tenant_cannot_give_its_users_cluster_wide_tags(world: World, pref
     assert not (await find(world) or pb.User()).tags
 
 
-async def test_tenant_cannot_create_a_user_name_of_another_namespace(world: World) -> None:
+async def test_tenant_cannot_create_a_user_whose_name_has_the_prefix_of_another_namespace(world: World) -> None:
     world.set_cluster(tenants=WHOLE)
     earlier = world.user("earlier", username="billing.earlier")
     await world.settle()

@@ -53,7 +53,7 @@ async def test_a_vhost_gets_its_settings_and_manual_changes_are_undone(world: Wo
     assert "defaultQueueType: none -> quorum" in world.status(path)["lastDrift"]["message"]
 
 
-async def test_secret_url_gives_access_only_to_its_vhost(tenant: World) -> None:
+async def test_connection_url_in_the_user_secret_gives_access_only_to_its_vhost(tenant: World) -> None:
     queue = tenant.queue("orders", name="orders", vhost=SHOP)
     tenant.user("app", vhost=SHOP, publish=["*"])
     await tenant.settle()
@@ -163,7 +163,7 @@ async def test_a_tenant_cannot_adopt_a_user_of_another_vhost(tenant: World) -> N
     assert await roles(tenant, name="billing") == ["CONSUMER"]
 
 
-async def test_a_role_in_another_vhost_is_drift(tenant: World) -> None:
+async def test_role_assigned_manually_in_another_vhost_is_removed_unless_it_is_deny(tenant: World) -> None:
     path = tenant.user("app", vhost=SHOP)
     await tenant.settle()
     await tenant.call("Accounts.AssignRole", accounts_pb2.AssignRoleRequest(username=USER, role="ADMIN"))
@@ -200,7 +200,9 @@ async def test_vhost_access_of_a_user_follows_the_tenant_grant(tenant: World) ->
 
 
 @pytest.mark.parametrize("is_held_by_broker", [True, False], ids=["restore", "recovery"])
-async def test_a_restored_user_is_disabled_and_gains_no_other_vhost(tenant: World, *, is_held_by_broker: bool) -> None:
+async def test_restored_user_without_a_resource_is_disabled_and_gains_no_access_to_other_vhosts(
+    tenant: World, *, is_held_by_broker: bool
+) -> None:
     path = tenant.user("app", vhost=SHOP, publish=["*"])
     await tenant.settle()
     tenant.delete(path, is_seen=False)
