@@ -77,7 +77,10 @@ async def _play(conversation: list[bytes]) -> list[bytes]:
     api, loop = Api(port=1), asyncio.get_running_loop()
     assert isinstance(loop, VirtualLoop)
     loop.follow(api.clock)
-    with mock.patch.object(api.hasher, "_run", _hash_inline), mock.patch.object(api.server, "start", _start_nothing):
+    with (
+        mock.patch.object(api.hasher, "_run_in_pool", _hash_inline),
+        mock.patch.object(api.server, "start", _start_nothing),
+    ):
         await api.start()
         scene = _Scene(api)
         try:

@@ -6,13 +6,13 @@ import pytest
 
 from sybline.api.admin.member_views import show_membership
 from sybline.cli.commands.member_tables import format_membership
-from sybline.console.members import _show
+from sybline.console.members import _build_member_card
 from sybline.membership.configuration import MemberInfo, first_configuration
 from sybline.membership.integrity import Integrity
 from sybline.replication.interface import Membership, MemberView
 from sybline.v1 import admin_pb2 as admin
-from sybline_operator.cluster.broker_admin import _membership
-from sybline_operator.planning.troubles import troubles
+from sybline_operator.cluster.broker_admin import _parse_membership
+from sybline_operator.planning.troubles import list_cluster_problems
 from sybline_operator.status import member_rows
 from tests.operator.planning.test_troubles import well
 
@@ -35,7 +35,7 @@ def test_member_list_shows_scrub_age_damage_and_repairs() -> None:
 
 
 def test_console_member_card_shows_an_integrity_alarm() -> None:
-    card = _show(listed(DAMAGED).members[0], None, admin.MayStopResponse())
+    card = _build_member_card(listed(DAMAGED).members[0], None, admin.MayStopResponse())
     assert card["alarms"] == ["Damaged files that wait for their repair: 2"]
     assert (card["integrity"]["repairs"], card["integrity"]["scrub_age_s"]) == (3, 7_200)
 
@@ -53,6 +53,6 @@ def test_console_member_card_shows_an_integrity_alarm() -> None:
 def test_damaged_member_is_reported_as_a_cluster_problem_until_repaired(
     integrity: Integrity | None, reasons: list[str]
 ) -> None:
-    seen = replace(well(1), membership=_membership(listed(integrity)))
-    assert [each.reason for each in troubles(seen, 1)] == reasons
+    seen = replace(well(1), membership=_parse_membership(listed(integrity)))
+    assert [each.reason for each in list_cluster_problems(seen, 1)] == reasons
     assert member_rows(seen)[0].get("integrity", {}).get("repairs") == (integrity and integrity.repairs)

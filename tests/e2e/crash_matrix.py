@@ -48,7 +48,7 @@ CONNECT_S: Final = 5.0
 
 def left_out() -> list[str]:
     """Return the crash points that no workflow reaches."""
-    literal = re.compile(r'reach\(\s*"([A-Za-z-]+)"')
+    literal = re.compile(r'reach_crash_point\(\s*"([A-Za-z-]+)"')
     sources = (ROOT / "operator/src/sybline_operator").rglob("*.py")
     named = {name for source in sources for name in literal.findall(source.read_text())}
     stepped = set(around(*STEPS))

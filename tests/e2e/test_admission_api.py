@@ -2,7 +2,7 @@
 
 import pytest
 
-from sybline_operator.cluster.idempotent_apply import refusal
+from sybline_operator.cluster.idempotent_apply import try_write
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.names import Names
 from tests.e2e.api_server import cluster
@@ -40,7 +40,7 @@ def test_cluster_passes_an_admission_policy_that_requires_labels(api: Kubernetes
     probe_about = {"name": "probe", "namespace": names.namespace, "labels": names.selector}
 
     def is_enforced() -> bool:
-        return refusal(lambda: api.create({**probe, "metadata": probe_about}, dry_run=True)) is not None
+        return try_write(lambda: api.create({**probe, "metadata": probe_about}, dry_run=True)) is not None
 
     api.create({**about, "kind": "ValidatingAdmissionPolicy", "spec": spec})
     api.create({**about, "kind": "ValidatingAdmissionPolicyBinding", "spec": binding})

@@ -449,7 +449,7 @@ def test_operator_converges_despite_crashing_after_every_write(
         if point == "after-write":
             raise SimulatedCrash
 
-    monkeypatch.setattr("sybline_operator.cluster.kubernetes_api.reach", ends_after_a_write)
+    monkeypatch.setattr("sybline_operator.cluster.kubernetes_api.reach_crash_point", ends_after_a_write)
     with contextlib.suppress(SimulatedCrash):
         api.apply(cluster(names, image=IMAGE))
 

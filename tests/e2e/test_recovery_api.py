@@ -12,7 +12,7 @@ from sybline_operator.manifests.common import Owner, Wanted
 from sybline_operator.manifests.configuration import ORDER_KEY
 from sybline_operator.names import CLUSTER_LABEL, GROUP, KIND, VERSION, Names
 from sybline_operator.planning import recovery
-from sybline_operator.planning.observation import FenceTarget, Observed, ObservedRecovery, RecoveryRecord
+from sybline_operator.planning.observation import FenceTarget, ObservedCluster, ObservedRecovery, RecoveryRecord
 from sybline_operator.planning.steps import (
     BeginRecovery,
     CancelRecovery,
@@ -41,7 +41,7 @@ class Place:
         self.pod_uid, self.claim_uid = self._make_pod(), self._make_claim()
 
     def do(self, step: Step) -> str:
-        return execute_step(step, self.api, None, self.wanted, Observed(self.names, None))
+        return execute_step(step, self.api, None, self.wanted, ObservedCluster(self.names, None))
 
     def seen(self) -> ObservedRecovery:
         return read_recovery(self.api, self.names, {}, NOW)
@@ -138,7 +138,7 @@ def test_beginning_a_quorum_recovery_does_not_yet_instruct_the_survivor_to_recov
 
 
 def test_crd_schema_preserves_the_recovery_status(place: Place) -> None:
-    told = recovery.show_completed("orders-0/5/9223372036854775807/4-100")
+    told = recovery.completed_recovery_status("orders-0/5/9223372036854775807/4-100")
     told["survivors"] = [{"name": "orders-0", "memberId": "1", "lastTerm": 4, "lastIndex": 1 << 60, "commitIndex": 100}]
     told["missing"] = ["orders-1"]
     key = (f"{GROUP}/{VERSION}", KIND, place.names.namespace, place.names.cluster)

@@ -318,7 +318,7 @@ def test_expansion_resumes_after_a_crash_at_any_write(site: Site, monkeypatch: p
     for gibibytes, at in enumerate(range(1, 9), start=2):
         site.apply(f"{gibibytes}Gi")
         with monkeypatch.context() as patched:
-            patched.setattr("sybline_operator.cluster.kubernetes_api.reach", Crashing(point, at))
+            patched.setattr("sybline_operator.cluster.kubernetes_api.reach_crash_point", Crashing(point, at))
             with pytest.raises(Crash):
                 site.settle(f"{gibibytes}Gi")
         site.settle(f"{gibibytes}Gi")

@@ -18,7 +18,7 @@ from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.names import GROUP, KIND, VERSION, Names
 from sybline_operator.reconcile import Context, reconcile
 from sybline_operator.tls.material import Material, read_material
-from sybline_operator.tls.sources import put
+from sybline_operator.tls.sources import create_or_update
 from tests.e2e.api_server import cluster
 from tests.e2e.certificates import ISSUER, ORDERS, cert_manager_defined, cert_manager_reserved, issue, secret, sign
 from tests.e2e.definitions import is_defined
@@ -185,7 +185,7 @@ def test_update_based_on_a_stale_secret_is_not_written(world: World) -> None:
     body["metadata"] = {"name": world.names.tls_secret, "namespace": world.names.namespace}
     for found in (old, None):
         with pytest.raises(ApiError) as refused:
-            put(world.api, body, found)
+            create_or_update(world.api, body, found)
         assert refused.value.status == 409
     assert world.in_force().leaf.serial != read_material(old["data"]).leaf.serial
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from sybline_operator import limits
 from sybline_operator.planning import recovery
 from sybline_operator.planning.decision import Goal, Plan
-from sybline_operator.planning.observation import FenceTarget, Observed, ObservedRecovery, RecoveryRecord
+from sybline_operator.planning.observation import FenceTarget, ObservedCluster, ObservedRecovery, RecoveryRecord
 from sybline_operator.planning.plan import make_plan
 from sybline_operator.planning.steps import (
     BeginRecovery,
@@ -18,7 +18,7 @@ from sybline_operator.planning.steps import (
     OrderRecovery,
     Step,
 )
-from sybline_operator.status import describe
+from sybline_operator.status import build_cluster_status
 from tests.operator.planner_loop import run
 from tests.operator.world import NAMES, ROUND_S, Member, World
 
@@ -116,7 +116,7 @@ class LostWorld(World):
         self.leader = 0
 
     # --- what the operator sees and does ---
-    def observe(self) -> Observed:
+    def observe(self) -> ObservedCluster:
         seen = super().observe()
         pods = tuple(
             replace(
@@ -179,7 +179,7 @@ def lost(*ordinals: int, replicas: int = 3) -> LostWorld:
 
 def request_of(world: LostWorld) -> str:
     """Return the request that an administrator has to make."""
-    loss = recovery.assess(world.observe())
+    loss = recovery.assess_quorum_loss(world.observe())
     assert loss is not None
     return loss.request
 
@@ -193,5 +193,5 @@ def facts(world: LostWorld, **goal: object) -> dict[str, tuple[bool, str, str]]:
     """Return the resulting conditions, by type."""
     seen = world.observe()
     wish = replace(Goal(3, "a"), **goal)
-    _, found = describe(seen, make_plan(wish, seen), wish, generation=1)
+    _, found = build_cluster_status(seen, make_plan(wish, seen), wish, generation=1)
     return {fact.type: (fact.is_true, fact.reason, fact.message) for fact in found}

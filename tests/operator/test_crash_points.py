@@ -9,10 +9,10 @@ import pytest
 from sybline_operator.crash_points import EXIT_STATUS, VARIABLE
 
 PROGRAM = """
-from sybline_operator.crash_points import reach
+from sybline_operator.crash_points import reach_crash_point
 try:
     for name in ("before-AddMember", "after-AddMember", "before-AddMember"):
-        reach(name)
+        reach_crash_point(name)
         print(name, flush=True)
 finally:
     print("tidied up", flush=True)

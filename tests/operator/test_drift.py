@@ -4,13 +4,13 @@ from collections.abc import Iterator
 
 import pytest
 
-from sybline_operator.cluster.execute import repair_workload
+from sybline_operator.cluster.execute import repair_stateful_set
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
-from sybline_operator.cluster.observe import _workload
+from sybline_operator.cluster.observe import _parse_stateful_set
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import workload
 from sybline_operator.names import LEFT_ANNOTATION
-from sybline_operator.planning.observation import Observed
+from sybline_operator.planning.observation import ObservedCluster
 from tests.operator.api_stub import ApiStub
 from tests.operator.desired import NAMES, OWNER, wanted
 
@@ -45,9 +45,9 @@ def store(stub: ApiStub, generation: int) -> Json:
 
 
 def mend(stub: ApiStub, found: Json) -> None:
-    seen = Observed(NAMES, _workload(found, OWNER.uid))
+    seen = ObservedCluster(NAMES, _parse_stateful_set(found, OWNER.uid))
     template = workload.pod_template(wanted())
-    repair_workload(KubernetesApi(stub.new_client()), wanted(), seen, template=template)
+    repair_stateful_set(KubernetesApi(stub.new_client()), wanted(), seen, template=template)
 
 
 def test_drift_repair_removes_pod_template_additions_but_keeps_statefulset_annotations(stub: ApiStub) -> None:

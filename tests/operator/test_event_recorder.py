@@ -11,7 +11,7 @@ from sybline.telemetry.logging import configure_logging
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.event_recorder import EventRecorder
 from sybline_operator.metrics import Metrics
-from sybline_operator.planning.reasons import REFUSALS, STEPS, Refusal, refused
+from sybline_operator.planning.reasons import REFUSALS, STEPS, Refusal, rejected_step_reason
 from sybline_operator.status import Condition, merge_conditions
 from tests.operator.api_stub import ApiStub
 
@@ -73,8 +73,8 @@ def test_repeatedly_blocked_step_increments_the_existing_event_count(resource: R
 
 
 def test_different_block_reason_emits_a_separate_event(resource: Resource) -> None:
-    resource.reconcile_once(waits(refused("AddMember"), "FAILED_PRECONDITION"))
-    resource.reconcile_once(waits(refused("PromoteMember"), "FAILED_PRECONDITION"))
+    resource.reconcile_once(waits(rejected_step_reason("AddMember"), "FAILED_PRECONDITION"))
+    resource.reconcile_once(waits(rejected_step_reason("PromoteMember"), "FAILED_PRECONDITION"))
     assert [reason for reason, *_ in resource.events()] == ["AddMemberRefused", "PromoteMemberRefused"]
 
 

@@ -10,7 +10,7 @@ from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.common import Wanted
 from sybline_operator.planning.decision import Goal
-from sybline_operator.planning.observation import Observed
+from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.planning.steps import RestartPod
 from sybline_operator.resource.parsing import parse_spec
 from tests.operator.api_stub import Answer, ApiStub
@@ -31,13 +31,13 @@ def stub() -> Iterator[ApiStub]:
         yield stub
 
 
-def cluster(replicas: int) -> Observed:
+def cluster(replicas: int) -> ObservedCluster:
     world = World("a")
     settle(world, Goal(replicas, "a"))
     return world.observe()
 
 
-def restart(stub: ApiStub, seen: Observed) -> str:
+def restart(stub: ApiStub, seen: ObservedCluster) -> str:
     step = RestartPod("orders-1", seen.pods[1].uid, "a new image")
     wanted = Wanted(parse_spec({}), NAMES, OWNER, "sybline:1", "")
     return execute_step(step, KubernetesApi(stub.new_client()), None, wanted, seen)

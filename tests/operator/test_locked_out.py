@@ -9,10 +9,10 @@ from sybline_operator.cluster.broker_admin import GrpcAdmin
 from sybline_operator.cluster.broker_session import Credentials
 from sybline_operator.cluster.observe import _describe_lockout
 from sybline_operator.planning.decision import Goal
-from sybline_operator.planning.observation import Observed
+from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.planning.plan import make_plan
 from sybline_operator.planning.reasons import Refusal
-from sybline_operator.status import Condition, describe
+from sybline_operator.status import Condition, build_cluster_status
 from tests.operator.planner_loop import settle
 from tests.operator.world import NAMES, World
 from tests.support.api_server import serving_api
@@ -50,7 +50,7 @@ async def test_rejected_login_is_distinguished_from_unreachable_members(
 
 
 @pytest.fixture
-def locked_out() -> Observed:
+def locked_out() -> ObservedCluster:
     """Return a healthy cluster whose members reject the operator's login."""
     world = World("a")
     settle(world, Goal(3, "a"))
@@ -58,12 +58,12 @@ def locked_out() -> Observed:
     return replace(seen, membership=None, statuses={}, locked_out="members refuse the password")
 
 
-def facts(seen: Observed) -> dict[str, Condition]:
+def facts(seen: ObservedCluster) -> dict[str, Condition]:
     goal = Goal(3, "a")
-    return {fact.type: fact for fact in describe(seen, make_plan(goal, seen), goal, generation=1)[1]}
+    return {fact.type: fact for fact in build_cluster_status(seen, make_plan(goal, seen), goal, generation=1)[1]}
 
 
-def test_wrong_password_is_reported_without_marking_the_cluster_unavailable(locked_out: Observed) -> None:
+def test_wrong_password_is_reported_without_marking_the_cluster_unavailable(locked_out: ObservedCluster) -> None:
     told = facts(locked_out)
     assert told["Available"].is_true
     assert told["QuorumHealthy"].is_true
@@ -71,7 +71,7 @@ def test_wrong_password_is_reported_without_marking_the_cluster_unavailable(lock
         assert (told[kind].reason, told[kind].message) == (Refusal.LOGIN_REFUSED, "members refuse the password")
 
 
-def test_locked_out_cluster_without_ready_pods_is_reported_unavailable(locked_out: Observed) -> None:
+def test_locked_out_cluster_without_ready_pods_is_reported_unavailable(locked_out: ObservedCluster) -> None:
     pods = tuple(replace(pod, ready=False) for pod in locked_out.pods)
     told = facts(replace(locked_out, pods=pods))
     assert not told["Available"].is_true

@@ -8,7 +8,7 @@ import pytest
 
 from sybline_operator.planning.decision import Goal
 from sybline_operator.planning.plan import make_plan
-from sybline_operator.status import describe, member_rows, settings_state_of
+from sybline_operator.status import build_cluster_status, member_rows, settings_state_of
 from tests.operator.planner_loop import settle
 from tests.operator.world import World, own_status
 
@@ -39,7 +39,7 @@ def test_next_step_is_reported_before_it_runs() -> None:
     settle(world, Goal(3, "a"))
     goal, seen = Goal(3, "b"), world.observe()
     plan = make_plan(goal, seen)
-    assert describe(seen, plan, goal, generation=1)[0]["nextStep"] == "WriteTemplate"
+    assert build_cluster_status(seen, plan, goal, generation=1)[0]["nextStep"] == "WriteTemplate"
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from sybline_operator.event_recorder import EventRecorder
 from sybline_operator.json_object import Json
 from sybline_operator.metrics import Metrics
 from sybline_operator.planning.decision import Plan
-from sybline_operator.planning.observation import Observed, ObservedMember, ObservedMembership
+from sybline_operator.planning.observation import ObservedCluster, ObservedMember, ObservedMembership
 from sybline_operator.planning.steps import PromoteMember, RestartPod, Step
 from sybline_operator.reconcile import Context, reconcile
 from sybline_operator.tls.reconciler import CertificateReconciler
@@ -375,7 +375,7 @@ def test_ca_rotation_does_not_wait_for_an_external_member(kube: Kube) -> None:
     """The operator does not know where such a member gets its certificates."""
     settle(kube)
     guest = ObservedMember(9, "vm-1", "vm-1:1111", True, False, True, True, True, 0)
-    seen = Observed(NAMES, None, membership=ObservedMembership(1, 77, True, 1, (guest,)))
+    seen = ObservedCluster(NAMES, None, membership=ObservedMembership(1, 77, True, 1, (guest,)))
     api, asked = KubernetesApi(kube.new_client()), wanted(tls={"rotateCA": "please"})
     for minutes in (0, 5, 10, 15):
         now = datetime.fromisoformat(NOW) + timedelta(minutes=minutes)

@@ -6,12 +6,12 @@ from typing import Any
 import pytest
 import yaml
 
-from sybline.config import check_tree
+from sybline.config import validate_settings_tree
 from sybline.config.redis_options import store_options
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import workload
 from sybline_operator.manifests.configuration import restart_settings, settings_file
-from sybline_operator.manifests.made_of import made_of
+from sybline_operator.manifests.made_of import summarise_template
 from sybline_operator.planning.decision import Plan
 from sybline_operator.planning.restarts import describe_changes
 from sybline_operator.planning.steps import WriteTemplate
@@ -69,7 +69,7 @@ def test_sentinel_and_redis_cluster_settings_follow_the_spec() -> None:
     for mode, more in (("Sentinel", {"masterName": "main", "sentinelUsername": "watcher"}), ("Cluster", {})):
         asked["redis"] = {"addresses": addresses, "mode": mode, **more}
         tree = yaml.safe_load(settings_file(wanted(sessions=asked), starting_with=None, present=""))
-        options = store_options(check_tree(tree, under="sybline.yaml"))
+        options = store_options(validate_settings_tree(tree, under="sybline.yaml"))
         assert options.mode == mode.lower()
         assert [host for host, _ in options.addresses] == ["sentinel-0", "sentinel-1"]
         assert (options.master_name, options.sentinel_username) == (
@@ -110,7 +110,9 @@ def test_redis_settings_cannot_reference_an_operator_managed_secret() -> None:
 
 
 def test_session_store_change_is_reported_as_a_spec_change() -> None:
-    before, after = (made_of(each, restart_settings(each)) for each in (wanted(), wanted(sessions=sessions())))
+    before, after = (
+        summarise_template(each, restart_settings(each)) for each in (wanted(), wanted(sessions=sessions()))
+    )
     assert before.spec != after.spec
     assert {"config: sessions.store", "config: redis.addresses"} <= set(describe_changes(before, after))
 

@@ -20,12 +20,12 @@ from sybline_operator.manifests.configuration import (
     settings_file,
 )
 from sybline_operator.planning.decision import Goal, Plan
-from sybline_operator.planning.observation import Observed
-from sybline_operator.planning.restarts import Cause, assess_restart
+from sybline_operator.planning.observation import ObservedCluster
+from sybline_operator.planning.restarts import RestartCause, assess_restart
 from sybline_operator.planning.steps import RestartPod
 from sybline_operator.resource.parsing import SpecError, parse_spec
 from sybline_operator.resource.spec import Restarts
-from sybline_operator.status import describe
+from sybline_operator.status import build_cluster_status
 from tests.operator import kube as api
 from tests.operator.desired import wanted
 from tests.operator.planner_loop import settle
@@ -96,7 +96,7 @@ def test_amqp_change_restarts_every_member_and_is_reported(before: Json, after: 
     old, new = wanted(amqp=before), wanted(amqp=after)
     pending = assess_restart(wish(new), running(old), Restarts(), approved_with="", now=NOON)
     assert pending is not None
-    assert (pending.cause, pending.changes, pending.may_restart) == (Cause.SPEC, (f"config: {change}",), True)
+    assert (pending.cause, pending.changes, pending.may_restart) == (RestartCause.SPEC, (f"config: {change}",), True)
     world = World(wish(old).hash)
     settle(world, Goal(3, wish(old).hash))
     assert sum(isinstance(step, RestartPod) for step in settle(world, Goal(3, wish(new).hash))) == 3
@@ -121,7 +121,7 @@ def test_amqp_config_and_endpoint_follow_the_applied_template_while_a_restart_is
     assert kube.objects[api.CLUSTER]["status"]["endpoints"]["amqp"] == "orders.shop.svc:5671"
 
 
-def observe(desired: Wanted, version: str, *, is_restarted: bool = True) -> Observed:
+def observe(desired: Wanted, version: str, *, is_restarted: bool = True) -> ObservedCluster:
     """Return a cluster whose StatefulSet is as desired, and whose members report this version."""
     template = workload.pod_template(desired)
     world = World("before")
@@ -137,8 +137,8 @@ def observe(desired: Wanted, version: str, *, is_restarted: bool = True) -> Obse
     )
 
 
-def degraded(seen: Observed) -> str:
-    _, conditions = describe(seen, Plan(), Goal(3, "a", may_share_nodes=True), generation=1)
+def degraded(seen: ObservedCluster) -> str:
+    _, conditions = build_cluster_status(seen, Plan(), Goal(3, "a", may_share_nodes=True), generation=1)
     return next(f"{each.reason}: {each.message}" for each in conditions if each.type == "Degraded")
 
 

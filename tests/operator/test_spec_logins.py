@@ -6,7 +6,7 @@ from sybline.config import load_settings
 from sybline.config.values import split_role_mappings
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import console
-from sybline_operator.planning.restarts import Cause, assess_restart
+from sybline_operator.planning.restarts import RestartCause, assess_restart
 from sybline_operator.resource.parsing import SpecError, parse_spec
 from sybline_operator.resource.spec import Restarts
 from tests.operator.desired import wanted
@@ -31,7 +31,7 @@ def test_members_get_the_login_settings_and_their_files() -> None:
     assert (str(settings.service_accounts.directory), token["serviceAccountToken"]["path"]) == (mount, "token")
     pending = assess_restart(wish(desired), running(wanted()), Restarts(), approved_with="", now=NOON)
     assert pending is not None
-    assert pending.cause is Cause.SPEC
+    assert pending.cause is RestartCause.SPEC
 
 
 def test_console_gets_the_oidc_provider_and_client_secret() -> None:

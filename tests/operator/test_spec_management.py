@@ -6,7 +6,7 @@ import pytest
 
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.configuration import CONFIG_KEY
-from sybline_operator.planning.restarts import Cause, assess_restart
+from sybline_operator.planning.restarts import RestartCause, assess_restart
 from sybline_operator.resource.parsing import SpecError, parse_spec
 from sybline_operator.resource.spec import Restarts
 from tests.operator.desired import wanted
@@ -39,7 +39,7 @@ def test_enabling_management_restarts_members_and_leaves_the_main_config_file_un
     assert objects(wanted(management={"enabled": False})) == objects(wanted())
     pending = assess_restart(wish(wanted(management=ON)), running(wanted()), Restarts(), approved_with="", now=NOON)
     assert pending is not None
-    assert (pending.cause, pending.changes) == (Cause.SPEC, ("config: management.enabled",))
+    assert (pending.cause, pending.changes) == (RestartCause.SPEC, ("config: management.enabled",))
     assert files(wanted(management=ON))[CONFIG_KEY] == files(wanted())[CONFIG_KEY]
 
 

@@ -10,7 +10,7 @@ from sybline_operator.cluster.observe import parse_pod
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.workload import pod_template, template_hash
 from sybline_operator.planning.memory import find_memory_warning
-from sybline_operator.planning.observation import Observed
+from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.planning.troubles import diagnose_pod
 from sybline_operator.reconcile import Context, reconcile
 from tests.operator.desired import NAMES, wanted
@@ -20,14 +20,14 @@ from tests.operator.kube import CLUSTER, NOW, ROOT, WORKLOAD, Kube, reconcile_on
 KILLED = {"reason": "OOMKilled", "exitCode": 137, "startedAt": "2025-12-31T20:00:00Z", "finishedAt": NOW}
 
 
-def seen_with(container: Json, *, limit: str = "", now: str = NOW) -> Observed:
+def seen_with(container: Json, *, limit: str = "", now: str = NOW) -> ObservedCluster:
     declared = {"name": "broker", "resources": {"limits": {"memory": limit}} if limit else {}}
     pod = {
         "metadata": {"name": "orders-0", "uid": "p"},
         "spec": {"containers": [declared]},
         "status": {"containerStatuses": [{"name": "broker", **container}]},
     }
-    return Observed(NAMES, None, (parse_pod(pod, 0, now),))
+    return ObservedCluster(NAMES, None, (parse_pod(pod, 0, now),))
 
 
 def test_an_unchanged_status_is_written_once_a_minute(kube: Kube) -> None:

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from functools import cache
 
 from sybline_operator.tls.material import Ca, Material, read_material
-from sybline_operator.tls.replacement import MemberTls, MountedMaterial, Replacement, plan_replacement
+from sybline_operator.tls.replacement import MemberTls, MountedMaterial, RotationPlan, plan_rotation
 from tests.support.certificates import DAY_S, Authority
 
 CLIENTS_FOLLOW_S = 100.0
@@ -93,12 +93,12 @@ class TlsWorld:
         seen = {name: member.seen() for name, member in self.members.items()}
         return Look(self.version, self.source, self.composed, seen, self.now_s)
 
-    def decide(self, look: Look) -> Replacement:
-        return plan_replacement(
+    def decide(self, look: Look) -> RotationPlan:
+        return plan_rotation(
             look.source, look.composed, look.members, now_s=self.now_s, clients_follow_s=CLIENTS_FOLLOW_S
         )
 
-    def act(self, look: Look) -> Replacement:
+    def act(self, look: Look) -> RotationPlan:
         """Decide by these facts and write the result, unless the Secret has changed since.
 
         A member that did not run then may run now. The operator uses the time at which the reconcile began, so a late
@@ -175,4 +175,4 @@ class TlsWorld:
 @cache
 def accepts(trusted: frozenset[Ca], shown: Material) -> bool:
     """Return whether a certificate comes from one of these CAs."""
-    return bool(shown.trusting(trusted).anchors)
+    return bool(shown.with_trusted_cas(trusted).anchors)

@@ -69,7 +69,7 @@ class World:
         self._reconciler = TopologyReconciler(self.brokers, self.index, lambda: NOW)
         for body in self.kube.objects.values():
             if body.get("kind") in KINDS:
-                self.index.note(Resource(body))
+                self.index.record_resource(Resource(body))
 
     def close(self) -> None:
         self.brokers.close(KEY)
@@ -108,13 +108,13 @@ class World:
         about = {"namespace": namespace, "name": name, "creationTimestamp": f"{self._created:04}"}
         before = self.kube.objects.get(path, {"apiVersion": API_VERSION, "kind": kind, "metadata": about})
         cluster = {"namespace": KEY[0], "name": KEY[1]}
-        self.index.note(Resource(self.kube._store(path, {**before, "spec": {"cluster": cluster, **spec}})))
+        self.index.record_resource(Resource(self.kube._store(path, {**before, "spec": {"cluster": cluster, **spec}})))
         return path
 
     def delete(self, path: str, *, is_seen: bool = True) -> None:
         body = self.kube.objects.pop(path)
         if is_seen:
-            self.index.note(Resource(body), is_deleted=True)
+            self.index.record_resource(Resource(body), is_deleted=True)
         else:
             self.restart_operator()
 

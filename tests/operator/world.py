@@ -8,12 +8,12 @@ It refuses steps that the broker or the API server would refuse, and raises Asse
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from sybline_operator.cluster.claims import recorded
+from sybline_operator.cluster.claims import read_recorded_members
 from sybline_operator.names import Names
 from sybline_operator.planning.observation import (
     ConfiguredMember,
-    Observed,
     ObservedClaim,
+    ObservedCluster,
     ObservedIdentity,
     ObservedMember,
     ObservedMembership,
@@ -259,7 +259,7 @@ class World:
             self.pods.clear()
 
     # --- what the operator sees and does ---
-    def observe(self) -> Observed:
+    def observe(self) -> ObservedCluster:
         membership = None
         if self.has_quorum and self.leader:
             membership = ObservedMembership(
@@ -270,7 +270,7 @@ class World:
             workload = ObservedStatefulSet(
                 self.replicas, {}, self.template, f"{self.template_gib}Gi", str(self.workloads)
             )
-        seen = Observed(
+        seen = ObservedCluster(
             names=NAMES,
             workload=workload,
             pods=tuple(self._pod_seen(o, pod) for o, pod in sorted(self.pods.items())),
@@ -290,7 +290,7 @@ class World:
             recovery=ObservedRecovery(without_quorum_s=min(self.leaderless * ROUND_S, 60.0)),
             degraded_s=1_000.0 if self.template in self.refused else 0.0,
         )
-        self.recorded = recorded({"members": member_rows(seen)})
+        self.recorded = read_recorded_members({"members": member_rows(seen)})
         return seen
 
     def _status(self, ordinal: int) -> ObservedMemberStatus:

@@ -14,7 +14,7 @@ from sybline.api.server import ApiServer
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.session_store import SessionStore, StoreOptions
 from sybline.auth.throttle import LoginThrottle
-from sybline.config import check_tree
+from sybline.config import validate_settings_tree
 from sybline.config.common import EffectiveSettings
 from sybline.config.login_settings import load_token_verifier
 from sybline.delivery.in_flight import InFlight
@@ -92,7 +92,7 @@ class Api:
             "0.1.0", "", log_bytes=3 << 20, log_live_bytes=1 << 20, disk_free_bytes=5 << 30
         )
         self.has_shared_address = False
-        self.settings = check_tree(  # of this member
+        self.settings = validate_settings_tree(  # of this member
             {
                 "development": True,
                 "sessions": {"token_duration_s": TOKEN_S},

@@ -1,7 +1,7 @@
 """Named points at which a test kills the operator without any cleanup.
 
 SYBLINE_OPERATOR_CRASH_AT=NAME exits when the point is first reached, and NAME:N at the N-th time. Without the variable,
-`reach` does nothing.
+`reach_crash_point` does nothing.
 """
 
 import os
@@ -17,7 +17,7 @@ _reached: Counter[str] = Counter()
 _lock = Lock()
 
 
-def reach(name: str) -> None:
+def reach_crash_point(name: str) -> None:
     """Exit the process if SYBLINE_OPERATOR_CRASH_AT selects this crash point."""
     wanted, _, times = os.environ.get(VARIABLE, "").partition(":")
     if wanted != name:

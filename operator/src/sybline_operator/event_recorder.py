@@ -37,7 +37,7 @@ class EventRecorder:
         assert step in STEPS, step
         self._log.info("step_taken", step=step, reason=text)
         self._metrics.steps.labels(step).inc()
-        self._write("Normal", step, text)
+        self._write_event("Normal", step, text)
 
     def record_refusals(self, facts: Iterable[Condition]) -> None:
         """Emit a warning event, metric and log line for each blocking reason that is new in the conditions."""
@@ -48,15 +48,15 @@ class EventRecorder:
                 reported.add(fact.reason)
                 self._log.warning("refused", step=fact.reason, reason=fact.message)
                 self._metrics.refusals.labels(fact.reason).inc()
-                self._write("Warning", fact.reason, fact.message)
+                self._write_event("Warning", fact.reason, fact.message)
 
-    def _write(self, kind: str, reason: str, text: str) -> None:
+    def _write_event(self, kind: str, reason: str, text: str) -> None:
         write_event(self._api, self._body, kind, reason, text, self._now())
 
 
 def write_event(api: KubernetesApi, about: Json, kind: str, reason: str, text: str, now: str) -> None:
-    """Create an event, or increment the count of an identical one. The arguments are those of `event`."""
-    body = event(about, kind, reason, text, now)
+    """Create an event, or increment the count of an identical one. The arguments are those of `build_event`."""
+    body = build_event(about, kind, reason, text, now)
     namespace, name = body["metadata"]["namespace"], body["metadata"]["name"]
     where = (body["apiVersion"], body["kind"], namespace)
     try:
@@ -69,7 +69,7 @@ def write_event(api: KubernetesApi, about: Json, kind: str, reason: str, text: s
         log.warning("event_not_written", namespace=namespace, event_name=name, step=reason, reason=str(error))
 
 
-def event(about: Json, kind: str, reason: str, text: str, now: str) -> Json:
+def build_event(about: Json, kind: str, reason: str, text: str, now: str) -> Json:
     """Return an event about an object; `kind` is Normal or Warning, `now` RFC 3339."""
     metadata = about["metadata"]
     reported = hashlib.sha256(f"{metadata['uid']} {reason} {text}".encode()).hexdigest()[:12]

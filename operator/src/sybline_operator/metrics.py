@@ -39,7 +39,7 @@ disable_created_metrics()  # type: ignore[no-untyped-call]  # not annotated
 
 
 class Metrics:
-    """The metrics. Their names begin with `sybline_operator_`."""
+    """The operator's Prometheus metrics. Their names begin with `sybline_operator_`."""
 
     def __init__(self) -> None:
         self.registry = CollectorRegistry()
@@ -69,7 +69,7 @@ class Metrics:
         )
         self.acts = self._gauge("acts", "1 if this replica is active, 0 if it stands by")
         self._gauge("build_info", "Always 1; the label has the version", "version").labels(version("sybline")).set(1)
-        self.clusters = _Clusters()
+        self.clusters = _ClusterStatusCollector()
         self.registry.register(self.clusters)
 
     def count_request(self, verb: str, status: int) -> None:
@@ -87,7 +87,7 @@ class Metrics:
         return Gauge(f"sybline_operator_{name}", text, labels, registry=self.registry)
 
 
-class _Clusters(Collector):
+class _ClusterStatusCollector(Collector):
     """Exports the last status of each cluster, and its age."""
 
     def __init__(self) -> None:

@@ -217,7 +217,7 @@ class Names:
 
     @property
     def labels(self) -> dict[str, str]:
-        """Return the labels of every child.
+        """Return the labels of every object that the operator creates for the cluster.
 
         INSTANCE_LABEL is left out: an Argo CD application would take objects with that label and without an owner for
         its own, and prune the Secrets that outlive the resource.

@@ -13,12 +13,12 @@ from http import HTTPStatus
 from typing import Final
 
 from sybline_operator import limits
-from sybline_operator.cluster.backup_requests import Requests
+from sybline_operator.cluster.backup_requests import BackupRequests
 from sybline_operator.cluster.backups import BackupReport, Backups, too_old_for_backups
 from sybline_operator.cluster.broker_admin import AdminError, BrokerAdmin
 from sybline_operator.cluster.common_metadata import common_metadata_writes
 from sybline_operator.cluster.console import POLLED_REASONS, console_condition, reconcile_console
-from sybline_operator.cluster.execute import execute_step, repair_workload
+from sybline_operator.cluster.execute import execute_step, repair_stateful_set
 from sybline_operator.cluster.given_definitions import GivenDefinitions, read_definitions
 from sybline_operator.cluster.given_secrets import find_secret_problems
 from sybline_operator.cluster.idempotent_apply import (
@@ -26,7 +26,7 @@ from sybline_operator.cluster.idempotent_apply import (
     delete_if_owned,
     is_rejection,
     protect_from_pruning,
-    refusal,
+    try_write,
 )
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.cluster.limit_ranges import read_container_limits
@@ -38,17 +38,17 @@ from sybline_operator.event_recorder import EventRecorder
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import configuration, disruption, network, workload
 from sybline_operator.manifests.common import Owner, Wanted, is_ours
-from sybline_operator.manifests.made_of import made_of, read_template_summary
+from sybline_operator.manifests.made_of import read_template_summary, summarise_template
 from sybline_operator.metrics import Metrics
 from sybline_operator.names import APPROVE_ANNOTATION, GROUP, HTTP_PORT, KIND, RECOVER_ANNOTATION, VERSION, Names
 from sybline_operator.planning.decision import Goal, Plan
 from sybline_operator.planning.disks import owner_patches
-from sybline_operator.planning.losses import may_accept_clients, pods_needed
+from sybline_operator.planning.losses import may_accept_clients, pdb_min_available
 from sybline_operator.planning.missing_secrets import await_secrets, describe_lost_secret
-from sybline_operator.planning.observation import Observed
+from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.planning.plan import make_plan
 from sybline_operator.planning.reasons import FOR_THE_USER, Refusal
-from sybline_operator.planning.recovery import show_completed
+from sybline_operator.planning.recovery import completed_recovery_status
 from sybline_operator.planning.restarts import DesiredTemplate, PendingRestart, assess_restart
 from sybline_operator.planning.steps import (
     AddMember,
@@ -64,7 +64,7 @@ from sybline_operator.resource.parsing import SpecError, check_references, parse
 from sybline_operator.resource.spec import ClusterSpec
 from sybline_operator.status import (
     Condition,
-    describe,
+    build_cluster_status,
     has_changed,
     merge_conditions,
     ready_condition,
@@ -105,7 +105,9 @@ def reconcile(context: Context, namespace: str, name: str) -> float | None:
     body = context.api.get(API_VERSION, KIND, namespace, name)
     names = Names(namespace, name)
     if body is None:
-        Requests(context.api, names, context.now()).hold("ClusterNotFound", f"there is no {KIND} {name} in {namespace}")
+        BackupRequests(context.api, names, context.now()).mark_all_pending(
+            "ClusterNotFound", f"there is no {KIND} {name} in {namespace}"
+        )
         return None
     if "deletionTimestamp" in body["metadata"]:
         return limits.RECONCILE_IDLE_S
@@ -159,14 +161,14 @@ class _Reconcile:
         self._wanted = wanted
         self._template = workload.pod_template(wanted)
         self._wish = DesiredTemplate(
-            workload.template_hash(self._template), made_of(wanted, configuration.restart_settings(wanted))
+            workload.template_hash(self._template), summarise_template(wanted, configuration.restart_settings(wanted))
         )
         self._recorder = EventRecorder(context.api, context.metrics, body, context.now)
         self._unwritten = ""  # why the API server could not write some objects
 
     def run(self) -> float:
         wanted, spec = self._wanted, self._wanted.spec
-        certificates = self._certificates()
+        certificates = self._build_certificate_reconciler()
         certificates.prepare()
         names = wanted.names
         observing = observe(
@@ -183,20 +185,22 @@ class _Reconcile:
             if not self._resource_still_exists(as_read=True):
                 return limits.REQUEUE_S
             if self._body.get("status", {}).get("leader"):
-                self._record({"leader": seen.leader})  # the rest of a reconcile may take seconds while a node is lost
+                self._patch_status_early(
+                    {"leader": seen.leader}
+                )  # the rest of a reconcile may take seconds while a node is lost
             pending = self._pending_restart(seen)
             goal = self._goal(spec, pending)
-            missing = list(self._why_no_pod_starts(seen)) if self._may_act else []
+            missing = list(self._ensure_pod_prerequisites(seen)) if self._may_act else []
             children = self._apply_children(seen, missing) if self._may_act else self._report_children(seen)
             plan = await_secrets(make_plan(goal, seen), missing, seen, has_certificate=self._has_certificate(seen))
             if self._may_act:
-                restore = Restore(self._api, wanted, now=self._context.now(), record=self._record)
+                restore = Restore(self._api, wanted, now=self._context.now(), record=self._patch_status_early)
                 plan = restore.advance(plan, seen, partial(self._why_blocked, PermitFounding()))
             done, error, is_invalid = self._execute_step(plan, admin, seen)
         if not self._resource_still_exists():  # the step may have taken seconds
             return limits.REQUEUE_S
         report = certificates.finish(seen)
-        status, facts = describe(
+        status, facts = build_cluster_status(
             seen,
             plan,
             goal,
@@ -209,7 +213,7 @@ class _Reconcile:
         if isinstance(plan.step, RecordFounding | FinishRecovery):
             status |= _bootstrap_status(plan.step)
         if not self._refused:
-            status["amqp"] = spec.amqp.row()
+            status["amqp"] = spec.amqp.to_status()
         report.add_to(status, facts)
         facts += children
         backups = self._reconcile_backups(seen, facts)
@@ -232,7 +236,7 @@ class _Reconcile:
         waits_for_user = goal.paused or is_invalid or plan.refusal in FOR_THE_USER
         return min(refresh_s, requeue_after_s(facts, is_done=plan.is_done, waits_for_user=waits_for_user))
 
-    def _reconcile_backups(self, seen: Observed, facts: list[Condition]) -> BackupReport:
+    def _reconcile_backups(self, seen: ObservedCluster, facts: list[Condition]) -> BackupReport:
         before = self._body.get("status", {}).get("backup") or {}
         backups = Backups(self._api, self._wanted, before, now=self._context.now())
         if not self._may_act:
@@ -257,7 +261,7 @@ class _Reconcile:
             and not (as_read and now["metadata"]["generation"] != metadata["generation"])
         )
 
-    def _certificates(self) -> CertificateReconciler:
+    def _build_certificate_reconciler(self) -> CertificateReconciler:
         """Return the certificate reconciler. It runs even with an invalid spec, because certificates still expire."""
         spec = self._wanted.spec
         return CertificateReconciler(
@@ -269,7 +273,7 @@ class _Reconcile:
             may_write=not spec.paused and spec is not _UNKNOWN,
         )
 
-    def _pending_restart(self, seen: Observed) -> PendingRestart | None:
+    def _pending_restart(self, seen: ObservedCluster) -> PendingRestart | None:
         if self._refused:
             return None
         annotations = self._body["metadata"].get("annotations", {})
@@ -299,12 +303,12 @@ class _Reconcile:
             recovery=self._body["metadata"].get("annotations", {}).get(RECOVER_ANNOTATION, ""),
         )
 
-    def _execute_step(self, plan: Plan, admin: BrokerAdmin | None, seen: Observed) -> tuple[str, str, bool]:
+    def _execute_step(self, plan: Plan, admin: BrokerAdmin | None, seen: ObservedCluster) -> tuple[str, str, bool]:
         """Execute the step. Return its message, its error, and whether the API server rejected it as invalid."""
         if plan.step is None:
             return "", "", False
         if isinstance(plan.step, RecordFounding | FinishRecovery):
-            self._record(_bootstrap_status(plan.step))
+            self._patch_status_early(_bootstrap_status(plan.step))
         try:
             if held_up := self._why_blocked(plan.step):
                 return "", held_up, False
@@ -331,7 +335,7 @@ class _Reconcile:
                 return f"without the NetworkPolicy {names.network_policy} every pod could connect"
         return self._unwritten if isinstance(step, _NEEDS_ALL_WRITTEN) else ""
 
-    def _record(self, status: Json) -> None:
+    def _patch_status_early(self, status: Json) -> None:
         """Patch changed status fields immediately, instead of at the end of the reconcile.
 
         The cluster UID is stored before its step runs. Otherwise a crash after the step could allow a second bootstrap.
@@ -366,21 +370,21 @@ class _Reconcile:
             API_VERSION, KIND, metadata["namespace"], metadata["name"], status, version=metadata["resourceVersion"]
         )
 
-    def _has_certificate(self, seen: Observed) -> bool:
+    def _has_certificate(self, seen: ObservedCluster) -> bool:
         """Return whether the TLS Secret exists. This is checked only before the first pods are created."""
         names = self._wanted.names
         if seen.workload is not None or not self._wanted.spec.tls.enabled:
             return True
         return self._api.get("v1", "Secret", names.namespace, names.tls_secret) is not None
 
-    def _why_no_pod_starts(self, seen: Observed) -> Iterator[str]:
+    def _ensure_pod_prerequisites(self, seen: ObservedCluster) -> Iterator[str]:
         """Create the generated Secrets, and yield each missing or invalid input that would keep pods from starting."""
         yield from self._apply_secrets(seen)
         yield from find_secret_problems(self._api, self._wanted)
         yield from self._wrong_definitions
 
     # --- objects whose changes restart no member ---
-    def _apply_secrets(self, seen: Observed) -> Iterator[str]:
+    def _apply_secrets(self, seen: ObservedCluster) -> Iterator[str]:
         """Create the generated Secrets once, and yield why one is missing.
 
         They are never generated again. A new password would lock users out, and members that restart with a new peer
@@ -397,17 +401,17 @@ class _Reconcile:
                 yield describe_lost_secret(name, seen)
                 continue
             body = build(self._wanted, secrets.token_urlsafe(limits.PASSWORD_BYTES))
-            if error := refusal(partial(self._api.create, body)):
+            if error := try_write(partial(self._api.create, body)):
                 yield str(error)
 
-    def _config_map(self, seen: Observed) -> Json:
+    def _config_map(self, seen: ObservedCluster) -> Json:
         """Return the configuration ConfigMap. Restart-only settings keep their old values until the rollout begins."""
         applied = None if seen.workload is None else read_template_summary(seen.workload.made_of)
         starting_with = None if applied is None else applied.settings
         file = configuration.settings_file(self._wanted, starting_with=starting_with, present=seen.settings_file)
         return configuration.config_map(self._wanted, file, starting_with=starting_with)
 
-    def _apply_children(self, seen: Observed, missing: list[str]) -> list[Condition]:
+    def _apply_children(self, seen: ObservedCluster, missing: list[str]) -> list[Condition]:
         """Apply the objects whose change restarts no member, and return conditions about them.
 
         `missing` explains the Secrets that pods need but cannot use.
@@ -421,10 +425,10 @@ class _Reconcile:
         console = reconcile_console(self._api, self._wanted, self._context.now())
         return [*wrong, reconcile_pod_monitor(self._api, self._wanted, seen), console]
 
-    def _apply_objects(self, seen: Observed) -> Iterator[ApiError]:
+    def _apply_objects(self, seen: ObservedCluster) -> Iterator[ApiError]:
         """Apply the objects and yield the errors. An object that cannot be written does not hold up the others."""
         api, wanted = self._api, self._wanted
-        needed = pods_needed(wanted.spec.replicas, seen)
+        needed = pdb_min_available(wanted.spec.replicas, seen)
         policy = wanted.spec.network_policy
         writes: list[Callable[[], object]] = [
             partial(apply_if_changed, api, wanted.names, body)
@@ -440,26 +444,29 @@ class _Reconcile:
             writes.append(partial(delete_if_owned, api, wanted, *disruption.BUDGET, wanted.names.disruption_budget))
         if not policy.enabled:
             writes.append(partial(delete_if_owned, api, wanted, *network.POLICY, wanted.names.network_policy))
-        writes += self._owner_writes(seen)  # first, because they fail if a claim has changed since it was read
+        writes += self._pvc_owner_writes(seen)  # first, because they fail if a claim has changed since it was read
         writes += common_metadata_writes(api, wanted)
         writes += [partial(protect_from_pruning, api, wanted.names, secret) for secret in wanted.names.retained_secrets]
-        writes.append(partial(repair_workload, api, wanted, seen, template=self._template))
-        return filter(None, map(refusal, writes))
+        writes.append(partial(repair_stateful_set, api, wanted, seen, template=self._template))
+        return filter(None, map(try_write, writes))
 
-    def _owner_writes(self, seen: Observed) -> list[Callable[[], object]]:
+    def _pvc_owner_writes(self, seen: ObservedCluster) -> list[Callable[[], object]]:
         patch = partial(self._api.patch, "v1", "PersistentVolumeClaim", self._wanted.names.namespace)
         return [partial(patch, claim, body) for claim, body in owner_patches(self._wanted, seen)]
 
-    def _report_children(self, seen: Observed) -> list[Condition]:
+    def _report_children(self, seen: ObservedCluster) -> list[Condition]:
         """Return the conditions about the objects of a cluster that is paused or has an invalid spec."""
-        return [*self._release_disks(seen), console_condition(self._api, self._wanted.names, self._context.now())]
+        return [
+            *self._orphan_retained_pvcs(seen),
+            console_condition(self._api, self._wanted.names, self._context.now()),
+        ]
 
-    def _release_disks(self, seen: Observed) -> list[Condition]:
+    def _orphan_retained_pvcs(self, seen: ObservedCluster) -> list[Condition]:
         """Remove the PVCs' owner references if the spec retains volumes, even if the rest of it is invalid."""
         spec = self._wanted.spec
         if spec.paused or spec is _UNKNOWN or spec.storage.retention.on_delete == "Delete":
             return []
-        refused = [str(error) for error in map(refusal, self._owner_writes(seen)) if error]
+        refused = [str(error) for error in map(try_write, self._pvc_owner_writes(seen)) if error]
         return [_invalid_spec_condition([self._refused, *refused])] if refused else []
 
 
@@ -485,5 +492,5 @@ def _bootstrap_status(step: RecordFounding | FinishRecovery) -> Json:
     """Return the part of the status that records the bootstrap."""
     status: Json = {"clusterUid": str(step.cluster_uid)}
     if isinstance(step, FinishRecovery):
-        status["recovery"] = show_completed(step.request)
+        status["recovery"] = completed_recovery_status(step.request)
     return status

@@ -20,20 +20,20 @@ from sybline_operator.planning.decision import Goal, Plan
 from sybline_operator.planning.losses import TOO_FEW_VOTERS, majority, may_accept_clients, tolerance
 from sybline_operator.planning.memory import find_memory_warning
 from sybline_operator.planning.observation import (
-    Observed,
+    ObservedCluster,
     ObservedIntegrity,
     ObservedMember,
     ObservedMemberStatus,
     RecordedMember,
 )
-from sybline_operator.planning.reasons import REFUSALS, Refusal, refused
+from sybline_operator.planning.reasons import REFUSALS, Refusal, rejected_step_reason
 from sybline_operator.planning.restarts import PendingRestart
 from sybline_operator.planning.troubles import (
     DegradedReason,
     Trouble,
     diagnose_pod,
+    list_cluster_problems,
     report_missing_stateful_set,
-    troubles,
 )
 
 CONDITIONS: Final = (
@@ -65,8 +65,8 @@ class Condition:
     message: str = ""
 
 
-def describe(
-    seen: Observed,
+def build_cluster_status(
+    seen: ObservedCluster,
     plan: Plan,
     goal: Goal,
     *,
@@ -82,7 +82,7 @@ def describe(
     why.
     """
     membership = seen.membership
-    ready = seen.serving
+    ready = seen.serving_count
     news = last_error or plan.waiting
     amqp_port = None if seen.workload is None else amqp_port_of(seen.workload.template)
     if plan.refusal is Refusal.RESTART_WAITS and pending is not None:
@@ -99,12 +99,12 @@ def describe(
         # The size in the claim template, which changes only when every disk has grown.
         "storageSize": None if seen.workload is None else seen.workload.storage_size,
         "leader": seen.leader,
-        "tolerates": tolerance(seen).row(),
+        "tolerates": tolerance(seen).to_status(),
         "stateVersion": membership.state_version or None if membership else None,
         "stateVersionHeldBackBecause": membership.state_version_held_back_because if membership else "",
         "configurationVersion": membership.version if membership else None,
-        "pendingRestart": None if pending is None else pending.row(),
-        "recovery": recovery.show(seen),
+        "pendingRestart": None if pending is None else pending.to_status(),
+        "recovery": recovery.recovery_status(seen),
         "members": member_rows(seen),
         "endpoints": {
             "clients": f"{seen.names.client_host}:{CLIENT_PORT}",
@@ -113,7 +113,7 @@ def describe(
         },
         "secrets": {"admin": seen.names.admin_secret},
     }
-    found = troubles(seen, goal.replicas, may_share_nodes=goal.may_share_nodes)
+    found = list_cluster_problems(seen, goal.replicas, may_share_nodes=goal.may_share_nodes)
     if plan.step is None:  # otherwise this step creates the StatefulSet
         found = [*report_missing_stateful_set(seen), *found]
     if unwritten:
@@ -242,7 +242,7 @@ def _as_stored(value: Any) -> Any:
     return {key: _as_stored(inner) for key, inner in value.items() if inner is not None}
 
 
-def _phase(seen: Observed, plan: Plan, goal: Goal, last_error: str, done: str) -> str:
+def _phase(seen: ObservedCluster, plan: Plan, goal: Goal, last_error: str, done: str) -> str:
     if goal.paused:
         return "Paused"
     if goal.spec_refused:
@@ -253,29 +253,31 @@ def _phase(seen: Observed, plan: Plan, goal: Goal, last_error: str, done: str) -
         return _truncate(done or f"In progress: {type(plan.step).__name__}")
     if plan.waiting:
         return _truncate(f"Waiting: {plan.waiting}")
-    serving = f"{seen.serving} of {goal.replicas} members serve"
+    serving = f"{seen.serving_count} of {goal.replicas} members serve"
     return f"{serving}; a restart is pending" if plan.refusal is Refusal.RESTART_WAITS else serving
 
 
-def _conditions(seen: Observed, plan: Plan, goal: Goal, ready: int, news: str, *, has_failed: bool) -> list[Condition]:
+def _conditions(
+    seen: ObservedCluster, plan: Plan, goal: Goal, ready: int, news: str, *, has_failed: bool
+) -> list[Condition]:
     return [
         _spec_condition(seen, goal),
         Condition("Paused", goal.paused, "Paused" if goal.paused else "Running"),
         _quorum_condition(seen, goal),
         _recovery_condition(seen, goal),
         _available_condition(seen, goal, ready),
-        Condition("Progressing", not plan.is_done, _progress(plan, has_failed=has_failed), news),
+        Condition("Progressing", not plan.is_done, _progressing_reason(plan, has_failed=has_failed), news),
     ]
 
 
-def _spec_condition(seen: Observed, goal: Goal) -> Condition:
+def _spec_condition(seen: ObservedCluster, goal: Goal) -> Condition:
     if goal.spec_refused:
         return Condition("SpecValid", False, Refusal.SPEC_REFUSED, goal.spec_refused)
     leader = seen.statuses.get(seen.leader)  # The leader's settings and definitions are the effective ones.
     return Condition("SpecValid", True, "Accepted", "" if leader is None else "; ".join(leader.settings_outweighed))
 
 
-def _available_condition(seen: Observed, goal: Goal, ready: int) -> Condition:
+def _available_condition(seen: ObservedCluster, goal: Goal, ready: int) -> Condition:
     if not may_accept_clients(goal.replicas, seen):
         return Condition("Available", False, TOO_FEW_VOTERS, _describe_voter_wait(seen, goal))
     serves = ready > 0 and seen.is_open  # a member is ready only under a leader
@@ -284,7 +286,7 @@ def _available_condition(seen: Observed, goal: Goal, ready: int) -> Condition:
     )
 
 
-def _describe_voter_wait(seen: Observed, goal: Goal) -> str:
+def _describe_voter_wait(seen: ObservedCluster, goal: Goal) -> str:
     voters = len(seen.voters)
     return (
         f"clients can connect when {majority(goal.replicas)} of {goal.replicas} members vote, now {voters} "
@@ -292,33 +294,33 @@ def _describe_voter_wait(seen: Observed, goal: Goal) -> str:
     )
 
 
-def _quorum_condition(seen: Observed, goal: Goal) -> Condition:
+def _quorum_condition(seen: ObservedCluster, goal: Goal) -> Condition:
     if seen.membership is not None and not may_accept_clients(goal.replicas, seen):
         return Condition("QuorumHealthy", False, TOO_FEW_VOTERS, _describe_voter_wait(seen, goal))
     if seen.membership is not None:
         return Condition("QuorumHealthy", True, "LeaderConfirmed")
     if seen.locked_out:
         return Condition("QuorumHealthy", seen.has_leader, Refusal.LOGIN_REFUSED, seen.locked_out)
-    loss = recovery.assess(seen)
+    loss = recovery.assess_quorum_loss(seen)
     if loss is None:
         return Condition("QuorumHealthy", False, "NotFounded", "the cluster has not been bootstrapped yet")
     reason = Refusal.QUORUM_LOST if loss.is_offered else "NoLeader"
     return Condition("QuorumHealthy", False, reason, loss.text)
 
 
-def _recovery_condition(seen: Observed, goal: Goal) -> Condition:
+def _recovery_condition(seen: ObservedCluster, goal: Goal) -> Condition:
     """Return whether a recovery is in progress, or why a request for one is rejected."""
     if seen.recovery.record is not None:
         return Condition("Recovery", True, "UnderWay", f"as requested: {seen.recovery.record.request}")
     wrong = recovery.why_rejected(goal.recovery, seen)
     if wrong:
         return Condition("Recovery", False, Refusal.RECOVERY_REFUSED, wrong)
-    loss = recovery.assess(seen)
+    loss = recovery.assess_quorum_loss(seen)
     is_offered = loss is not None and loss.is_offered
     return Condition("Recovery", False, "Offered" if is_offered else "NotNeeded")
 
 
-def _memory_condition(seen: Observed, goal: Goal) -> Condition:
+def _memory_condition(seen: ObservedCluster, goal: Goal) -> Condition:
     trouble = find_memory_warning(seen, goal.memory_limit)
     if trouble is None:
         return Condition("MemorySufficient", True, "NoWarning")
@@ -330,10 +332,10 @@ def _degraded_condition(found: list[Trouble]) -> Condition:
     return Condition("Degraded", bool(found), reason, "; ".join(trouble.text for trouble in found))
 
 
-def _progress(plan: Plan, *, has_failed: bool) -> str:
+def _progressing_reason(plan: Plan, *, has_failed: bool) -> str:
     if plan.step is not None:
         step = type(plan.step).__name__
-        return refused(step) if has_failed else step
+        return rejected_step_reason(step) if has_failed else step
     if plan.refusal is not None:
         return plan.refusal
     return "Waiting" if plan.waiting else "Done"
@@ -343,17 +345,17 @@ def _truncate(text: str) -> str:
     return text[: limits.STATUS_TEXT_CHARACTERS_MAX]
 
 
-def member_rows(seen: Observed) -> list[Json]:
+def member_rows(seen: ObservedCluster) -> list[Json]:
     """Return one row for each member, then one for each other pod. Without a leader, use the last known members."""
     if seen.membership is not None:
-        rows = [_member(seen, member) for member in seen.members]
+        rows = [_member_row(seen, member) for member in seen.members]
     else:
         rows = [_unconfirmed_row(seen, each.name, member, each) for member, each in seen.recorded.items()]
     named = {row["name"] for row in rows}
     return rows + [_unconfirmed_row(seen, pod.name) for pod in seen.pods if pod.name not in named]
 
 
-def _integrity(seen: ObservedIntegrity) -> Json:
+def _integrity_status(seen: ObservedIntegrity) -> Json:
     return {
         "damagedFiles": seen.damaged_files,
         "repairs": seen.repairs,
@@ -364,7 +366,7 @@ def _integrity(seen: ObservedIntegrity) -> Json:
     }
 
 
-def _member(seen: Observed, member: ObservedMember) -> Json:
+def _member_row(seen: ObservedCluster, member: ObservedMember) -> Json:
     verdict = seen.verdicts.get(member.id)
     lag_entries = 0 if member.caught_up else member.rough_lag
     blocked_by = "NO_VERDICT" if verdict is None else ("" if verdict.allowed else verdict.reason)
@@ -374,23 +376,23 @@ def _member(seen: Observed, member: ObservedMember) -> Json:
         "role": "leader" if member.leads else ("voter" if member.voter else "learner"),
         "caughtUp": member.caught_up,
         **({} if lag_entries is None else {"lagEntries": lag_entries}),
-        **({} if member.integrity is None else {"integrity": _integrity(member.integrity)}),
+        **({} if member.integrity is None else {"integrity": _integrity_status(member.integrity)}),
         **_pod_fields(seen, member.id, member.name),
         "safeToStop": not blocked_by,
         "blockedBy": blocked_by,
     }
 
 
-def _unconfirmed_row(seen: Observed, name: str, member: int = 0, known: RecordedMember | None = None) -> Json:
+def _unconfirmed_row(seen: ObservedCluster, name: str, member: int = 0, known: RecordedMember | None = None) -> Json:
     """Return a `status.members` entry with role "unknown", for a leaderless member or a pod that has not joined."""
     own = {"memberId": str(member)} if known is not None else {}
     return {"name": name, "role": "unknown", **own, **_pod_fields(seen, member, name)}
 
 
-def _pod_fields(seen: Observed, member: int, name: str) -> Json:
+def _pod_fields(seen: ObservedCluster, member: int, name: str) -> Json:
     """Return the status fields about a member's pod, version and disk."""
     pod = seen.pod_named(name)
-    status = seen.own_status(member, name)
+    status = seen.self_reported_status(member, name)
     return {
         "version": status.version if status is not None else "",
         "node": pod.node if pod is not None else "",
@@ -411,7 +413,7 @@ def settings_state_of(status: ObservedMemberStatus | None, file: str) -> str:
     return "pending" if status.config_sha256 != digest or status.settings_pending else "inForce"
 
 
-def _claim_uid(seen: Observed, member: int, name: str) -> str:
+def _claim_uid(seen: ObservedCluster, member: int, name: str) -> str:
     """Return the PVC UID to record for a member in `status.members`.
 
     It is recorded once the member responds from that volume. A single-member cluster accepts a replaced PVC, because
@@ -421,12 +423,12 @@ def _claim_uid(seen: Observed, member: int, name: str) -> str:
     is_alone = len(seen.members) == 1
     if known is not None and known.claim_uid and not is_alone:
         return known.claim_uid
-    if claim is not None and seen.own_status(member, name) is not None:
+    if claim is not None and seen.self_reported_status(member, name) is not None:
         return claim.uid
     return known.claim_uid if known is not None else ""
 
 
-def _describe_problems(seen: Observed, member: int, name: str) -> str:
+def _describe_problems(seen: ObservedCluster, member: int, name: str) -> str:
     pod = seen.pod_named(name)
     trouble = None if pod is None else diagnose_pod(pod, seen)
     texts = ["it has no pod"] if pod is None else ([trouble.text] if trouble else [])

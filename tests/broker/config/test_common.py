@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from sybline.config import check_tree, common
+from sybline.config import common, validate_settings_tree
 from sybline.config.common import COMMON_KEYS, EffectiveSettings, check_value
 from sybline.queue_options.setting_names import documented_setting_name
 from sybline.service.context import InvalidSetting, SettingSource
@@ -27,7 +27,7 @@ class Member:
 
     def configure(self, **queues: Any) -> None:
         """Change the member's configuration file."""
-        self._own = check_tree({"development": True, "queues": queues}, under="file")
+        self._own = validate_settings_tree({"development": True, "queues": queues}, under="file")
 
 
 def test_leaders_configuration_applies_until_an_administrator_sets_a_value() -> None:

@@ -10,8 +10,8 @@ from structlog.typing import EventDict
 
 from sybline import limits
 from sybline.config import ConfigError, load_settings
-from sybline.config.loader import check_tree
-from sybline.config.reload import LiveSettings, split_change
+from sybline.config.loader import validate_settings_tree
+from sybline.config.reload import LiveSettings, split_live_and_pending
 from sybline.config.settings import KEYS, Settings, with_values
 from tests.support.volumes import MountedVolume
 
@@ -146,20 +146,20 @@ async def test_reload_error_text_is_truncated_at_the_limit(running: Running) -> 
 
 
 def test_reloadable_key_waits_for_a_restart_if_it_depends_on_a_pending_key() -> None:
-    running = check_tree(
+    running = validate_settings_tree(
         {"development": True, "limits": {"body_bytes_max": "32MiB", "memory_high_mark_bytes": "1GiB"}}, under="x"
     )
     wanted = with_values(
         running, {"limits.body_bytes_max": 1 << 20, "limits.memory_high_mark_bytes": 1 << 28, "queues.lease_s": 5.0}
     )
-    split = split_change(running, wanted)
+    split = split_live_and_pending(running, wanted)
     assert split.live == {"queues.lease_s": 5.0}
     assert split.pending == ("limits.body_bytes_max", "limits.memory_high_mark_bytes")
 
 
 def test_embedded_settings_are_validated_with_their_path_in_errors() -> None:
     with pytest.raises(ConfigError) as refused:
-        check_tree(
+        validate_settings_tree(
             {"queues": {"lease_s": 0}, "raft": {"heartbeat_s": 9}, "logs": {}, "development": True}, under="spec.config"
         )
     problems = refused.value.problems

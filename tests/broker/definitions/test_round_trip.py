@@ -11,7 +11,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from structlog.testing import capture_logs
 
-from sybline.auth.tokens import hash_token, new_consumer
+from sybline.auth.tokens import hash_token, new_consumer_id
 from sybline.cli.output import CommandResult, format_result
 from sybline.definitions.file import parse_text
 from sybline.definitions.in_process_client import InProcessClient
@@ -117,7 +117,7 @@ STEPS = st.one_of(
 def log_in(api: Api, name: str) -> InProcessClient:
     client = InProcessClient(api.server.dispatch, source="test")
     epoch = api.log.machine.credential(name).epoch
-    api.log.apply(OpenSession(name, epoch, hash_token(client.token), new_consumer(), 10**9))
+    api.log.apply(OpenSession(name, epoch, hash_token(client.token), new_consumer_id(), 10**9))
     return client
 
 

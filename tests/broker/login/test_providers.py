@@ -14,7 +14,7 @@ from sybline.auth.https import HttpsClient, ProviderError
 from sybline.cli.commands import console
 from sybline.client.access import Access
 from sybline.clock import SystemClock
-from sybline.config import ConfigError, check_tree
+from sybline.config import ConfigError, validate_settings_tree
 from sybline.config.login_settings import load_token_verifier
 from sybline.console.app import Console
 from sybline.console.gateway import Gateway
@@ -65,12 +65,12 @@ async def test_documented_settings_work_for_applications_and_the_console(tmp_pat
         settings, flags = row.replace("https://HOST", provider.url).split("|")[2:4]
         oidc = provider.as_provider() | dict(re.findall(r"`(\w+): (\S+)`", settings))
         oidc |= {"issuer": person.get("iss", provider.url), "roles": "ops=ROOT", "scope_permissions": False}
-        verifier = load_token_verifier(check_tree({"development": True, "oidc": oidc}, under=""), clock)
+        verifier = load_token_verifier(validate_settings_tree({"development": True, "oidc": oidc}, under=""), clock)
         sign_on = SingleSignOn(read_flags(provider, flags.replace("`", "")), clock)
         asked = query_of(await sign_on.build_login_url("https://console.example/", "verifier"))
         assert all(value in asked[key].split() for key, value in needed.items())
         provider.token_response = {"id_token" if name == "Google" else "access_token": provider.token(**person)}
-        found = await verifier.verify((await sign_on.redeem("", "verifier", asked | {"code": "c"})).jwt)
+        found = await verifier.verify((await sign_on.redeem_code("", "verifier", asked | {"code": "c"})).jwt)
         assert (found.identity.subject, len(found.claimed.roles)) == ("ann", name != "Google")
         assert (await verifier.verify(provider.token(**{"sub": "APP"} | application))).identity.subject == "APP"
         for other in ("other", None):
@@ -89,7 +89,7 @@ async def test_documented_settings_work_for_applications_and_the_console(tmp_pat
 def test_invalid_settings_are_rejected(wrong: dict[str, Any]) -> None:
     oidc = {"issuer": "https://login.example", "audience": "a"} | wrong
     with pytest.raises(ConfigError, match=next(iter(wrong))):
-        check_tree({"development": True, "oidc": oidc}, under="settings")
+        validate_settings_tree({"development": True, "oidc": oidc}, under="settings")
 
 
 async def test_with_scope_permissions_disabled_only_groups_grant_access(tmp_path: Path) -> None:

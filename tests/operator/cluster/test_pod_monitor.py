@@ -7,7 +7,7 @@ import pytest
 from sybline_operator.cluster.kubernetes_api import ApiError
 from sybline_operator.cluster.pod_monitor import reconcile_pod_monitor
 from sybline_operator.json_object import Json
-from sybline_operator.planning.observation import Observed, ObservedPod
+from sybline_operator.planning.observation import ObservedCluster, ObservedPod
 from sybline_operator.planning.reasons import REFUSALS
 from tests.operator.desired import NAMES, wanted
 from tests.operator.world import own_status
@@ -45,7 +45,7 @@ def keep(server: Any, *members: Json, asked: bool = True, running_s: float = 600
         ObservedPod(name, at, "", "", "", ready=True, terminating=False, running=True, template="", running_s=running_s)
         for at, name in enumerate(statuses)
     )
-    seen = Observed(NAMES, None, pods, statuses=statuses)
+    seen = ObservedCluster(NAMES, None, pods, statuses=statuses)
     return reconcile_pod_monitor(server, wanted(monitoring={"podMonitor": asked, "interval": interval}), seen)
 
 

@@ -4,12 +4,14 @@ from typing import Any
 
 import pytest
 
-from sybline_operator.cluster.pod_trouble import pod_trouble
+from sybline_operator.cluster.pod_trouble import why_pod_is_not_running
 from sybline_operator.json_object import Json
 
 
 def _trouble(status: Json, container: Json) -> str:
-    return pod_trouble({"status": {**status, "containerStatuses": [{"name": "broker", **container}]}}, "broker")
+    return why_pod_is_not_running(
+        {"status": {**status, "containerStatuses": [{"name": "broker", **container}]}}, "broker"
+    )
 
 
 def waiting(reason: str, message: str, **more: Any) -> Json:

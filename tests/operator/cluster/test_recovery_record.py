@@ -66,6 +66,6 @@ def test_quorum_loss_duration_is_read_from_the_condition() -> None:
 
 
 def test_recovery_request_is_read_from_the_status_only_if_completed() -> None:
-    told = recovery.show_completed("r")
+    told = recovery.completed_recovery_status("r")
     assert seen_in(None, {"recovery": told}).completed == "r"
     assert seen_in(None, {"recovery": {**told, "phase": "Offered"}}).completed == ""

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 import yaml
 
-from sybline.config import check_tree
+from sybline.config import validate_settings_tree
 from sybline_operator.manifests import workload
 from sybline_operator.manifests.common import Wanted
 from sybline_operator.manifests.configuration import CONFIG_KEY, config_map, restart_settings, settings_file
@@ -21,7 +21,7 @@ def written(wanted: Wanted, before: Wanted | None = None, present: str = "") -> 
     """Return the configuration for members whose pods still have the spec `before`."""
     starting_with = None if before is None else restart_settings(before)
     tree: dict[str, Any] = yaml.safe_load(settings_file(wanted, starting_with=starting_with, present=present))
-    check_tree(tree, under="file")
+    validate_settings_tree(tree, under="file")
     return tree
 
 

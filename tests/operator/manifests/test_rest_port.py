@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 import yaml
 
-from sybline.config.loader import check_tree, optional_file
+from sybline.config.loader import optional_config_path, validate_settings_tree
 from sybline_operator.manifests import network, workload
 from sybline_operator.manifests.common import Wanted
 from sybline_operator.manifests.configuration import CONFIG_KEY, config_map, settings_file
@@ -18,8 +18,8 @@ PROMETHEUS = {"podSelector": {"matchLabels": {"app": "prometheus"}}}
 
 
 def optional_settings(desired: Wanted) -> Any:
-    text = config_map(desired, "")["data"][str(optional_file(Path(CONFIG_KEY)))]
-    return check_tree({"development": True, **yaml.safe_load(text)}, under="optional")
+    text = config_map(desired, "")["data"][str(optional_config_path(Path(CONFIG_KEY)))]
+    return validate_settings_tree({"development": True, **yaml.safe_load(text)}, under="optional")
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ import pytest
 
 from sybline_operator import limits
 from sybline_operator.planning.decision import Goal
-from sybline_operator.planning.observation import Observed
+from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.planning.plan import make_plan
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import PermitFounding, RecordFounding, RenewBlankDisk, RestartPod, Step
@@ -17,23 +17,23 @@ GOAL = Goal(3, "a")
 
 
 @pytest.fixture
-def made_again() -> Observed:
+def made_again() -> ObservedCluster:
     """A running cluster whose resource was recreated without its status."""
     world = World("a")
     settle(world, GOAL)
     return replace(world.observe(), bootstrapped_uid=0, recorded={})
 
 
-def with_claims_deleted(seen: Observed) -> Observed:
+def with_claims_deleted(seen: ObservedCluster) -> ObservedCluster:
     going = {name: replace(claim, deleting=True) for name, claim in seen.claims.items()}
     return replace(seen, claims=going)
 
 
-def test_bootstrapped_cluster_is_recorded_in_the_status(made_again: Observed) -> None:
+def test_bootstrapped_cluster_is_recorded_in_the_status(made_again: ObservedCluster) -> None:
     assert make_plan(GOAL, made_again).step == RecordFounding(77)
 
 
-def test_volume_of_a_removed_member_does_not_set_the_cluster_uid(made_again: Observed) -> None:
+def test_volume_of_a_removed_member_does_not_set_the_cluster_uid(made_again: ObservedCluster) -> None:
     """After scaling down, disks stay. The other disks may be deleted before the resource is made again."""
     no_leader = replace(made_again, membership=None)
     assert make_plan(GOAL, no_leader).step == RecordFounding(77)
@@ -44,7 +44,7 @@ def test_volume_of_a_removed_member_does_not_set_the_cluster_uid(made_again: Obs
         assert "delete the claims that are not needed" in plan.waiting
 
 
-def test_volume_deletion_is_not_advised_before_members_can_respond(made_again: Observed) -> None:
+def test_volume_deletion_is_not_advised_before_members_can_respond(made_again: ObservedCluster) -> None:
     """When the resource was deleted, these disks were kept because of their messages."""
     starting = tuple(replace(pod, ready=False, unready_s=5.0) for pod in made_again.pods)
     silent = replace(made_again, membership=None, statuses={}, identities={}, pods=starting)
@@ -54,7 +54,7 @@ def test_volume_deletion_is_not_advised_before_members_can_respond(made_again: O
     assert "delete the claims" in make_plan(GOAL, replace(silent, pods=late)).waiting
 
 
-def test_cluster_uid_is_not_recorded_while_volumes_are_terminating(made_again: Observed) -> None:
+def test_cluster_uid_is_not_recorded_while_volumes_are_terminating(made_again: ObservedCluster) -> None:
     assert made_again.workload is not None
     leaving = replace(made_again, workload=replace(made_again.workload, deleting=True))
     for seen in (
@@ -66,7 +66,7 @@ def test_cluster_uid_is_not_recorded_while_volumes_are_terminating(made_again: O
         plan = make_plan(GOAL, seen)
         assert plan.step is None
         assert "being deleted" in plan.waiting
-    gone = Observed(NAMES, None)
+    gone = ObservedCluster(NAMES, None)
     assert make_plan(GOAL, gone).step == PermitFounding()
 
 

@@ -4,11 +4,11 @@ from dataclasses import replace
 
 from sybline_operator.planning import disks
 from sybline_operator.planning.decision import Goal, Plan
-from sybline_operator.planning.observation import Observed, ObservedClaim, ObservedPod, ObservedStatefulSet
+from sybline_operator.planning.observation import ObservedClaim, ObservedCluster, ObservedPod, ObservedStatefulSet
 from sybline_operator.planning.plan import make_plan
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import ExpandClaim, ReplaceWorkload, SetReplicas
-from sybline_operator.status import describe
+from sybline_operator.status import build_cluster_status
 from tests.operator.planner_loop import settle, strive
 from tests.operator.world import NAMES, World
 
@@ -21,9 +21,9 @@ def claim(ordinal: int, asked: int, has: int | None = None) -> ObservedClaim:
     return ObservedClaim(NAMES.claim(ordinal), f"uid-{ordinal}", asked * GIB, has_gib * GIB, True)
 
 
-def seen(*claims: ObservedClaim, template: str = "1Gi", replicas: int = 3) -> Observed:
+def seen(*claims: ObservedClaim, template: str = "1Gi", replicas: int = 3) -> ObservedCluster:
     """Return an observation of a StatefulSet with its pods and claims."""
-    return Observed(
+    return ObservedCluster(
         NAMES,
         ObservedStatefulSet(replicas, {}, "a", template, uid="first"),
         claims={each.name: each for each in claims},
@@ -159,7 +159,7 @@ def test_failed_expansion_can_be_reverted() -> None:
         plan = make_plan(mistyped, found)
         assert plan.step is None
         assert not plan.is_done
-        assert describe(found, plan, mistyped, generation=1)[0]["storageSize"] == "10Gi"
+        assert build_cluster_status(found, plan, mistyped, generation=1)[0]["storageSize"] == "10Gi"
         assert make_plan(before, found) == Plan()
 
 

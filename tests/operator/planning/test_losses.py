@@ -13,11 +13,11 @@ from sybline_operator.cluster.observe import observe
 from sybline_operator.manifests import network
 from sybline_operator.planning.decision import Goal, Plan
 from sybline_operator.planning.losses import TOO_FEW_VOTERS, Tolerance, may_accept_clients, tolerance
-from sybline_operator.planning.observation import Observed
+from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.planning.plan import make_plan
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import TakeMessages
-from sybline_operator.status import Condition, describe
+from sybline_operator.status import Condition, build_cluster_status
 from tests.operator.kube import CLUSTER, ROOT, Kube, reconcile_once, settle
 from tests.operator.planner_loop import run, strive
 from tests.operator.planning.test_budget import members
@@ -28,12 +28,12 @@ SERVICE = f"{ROOT}/services/orders"
 
 
 @pytest.fixture
-def see(monkeypatch: pytest.MonkeyPatch) -> Callable[[Observed], None]:
+def see(monkeypatch: pytest.MonkeyPatch) -> Callable[[ObservedCluster], None]:
     """Return a function that sets the members which later reconciles observe."""
 
-    def show(members: Observed) -> None:
+    def show(members: ObservedCluster) -> None:
         @contextmanager
-        def observed(*args: Any, **named: Any) -> Iterator[tuple[Observed, None]]:
+        def observed(*args: Any, **named: Any) -> Iterator[tuple[ObservedCluster, None]]:
             with observe(*args, **named) as (found, _):
                 yield replace(found, membership=members.membership, pods=members.pods, bootstrapped_uid=77), None
 
@@ -42,8 +42,8 @@ def see(monkeypatch: pytest.MonkeyPatch) -> Callable[[Observed], None]:
     return show
 
 
-def facts(seen: Observed, goal: Goal = GOAL) -> dict[str, Condition]:
-    return {fact.type: fact for fact in describe(seen, Plan(), goal, generation=1)[1]}
+def facts(seen: ObservedCluster, goal: Goal = GOAL) -> dict[str, Condition]:
+    return {fact.type: fact for fact in build_cluster_status(seen, Plan(), goal, generation=1)[1]}
 
 
 def founded_alone() -> World:
@@ -84,7 +84,7 @@ def test_new_cluster_that_is_scaled_down_accepts_messages_with_fewer_voters() ->
 
 @pytest.mark.slow
 def test_client_service_selects_pods_only_once_a_majority_have_become_voters(
-    kube: Kube, see: Callable[[Observed], None]
+    kube: Kube, see: Callable[[ObservedCluster], None]
 ) -> None:
     alone, whole = founded_alone(), World("a")
     run(whole, GOAL)
@@ -103,7 +103,7 @@ def test_client_service_selects_pods_only_once_a_majority_have_become_voters(
     assert kube.objects[SERVICE]["spec"]["selector"] == NAMES.selector
 
 
-def test_cluster_stays_reachable_during_an_operator_upgrade(kube: Kube, see: Callable[[Observed], None]) -> None:
+def test_cluster_stays_reachable_during_an_operator_upgrade(kube: Kube, see: Callable[[ObservedCluster], None]) -> None:
     told = {"type": "Available", "status": "True", "reason": "Serving", "lastTransitionTime": "2026-01-01T00:00:00Z"}
     kube.objects[CLUSTER]["status"] = {"clusterUid": "77", "conditions": [told]}
     see(replace(founded_alone().observe(), membership=None))
@@ -117,13 +117,13 @@ def test_status_reports_the_state_version_and_what_blocks_its_upgrade() -> None:
     assert seen.membership is not None
     because = "orders-2 knows only version 1"
     newer = replace(seen.membership, state_version=1, state_version_held_back_because=because)
-    status, _ = describe(replace(seen, membership=newer), Plan(), GOAL, generation=1)
+    status, _ = build_cluster_status(replace(seen, membership=newer), Plan(), GOAL, generation=1)
     assert (status["stateVersion"], status["stateVersionHeldBackBecause"]) == (1, because)
-    status, _ = describe(seen, Plan(), GOAL, generation=1)
+    status, _ = build_cluster_status(seen, Plan(), GOAL, generation=1)
     assert status["stateVersion"] is None, "members of an earlier release do not tell"
 
 
-def placed(*nodes: int, down: int = 0) -> Observed:
+def placed(*nodes: int, down: int = 0) -> ObservedCluster:
     """Return a cluster of one member for each of these nodes."""
     seen = members(len(nodes), down=down)
     pods = tuple(replace(pod, node=f"node{node}") for pod, node in zip(seen.pods, nodes, strict=True))
@@ -145,8 +145,8 @@ def placed(*nodes: int, down: int = 0) -> Observed:
         (replace(placed(1, 2, 3), membership=None), 0, 0),
     ],
 )
-def test_status_reports_tolerated_node_and_disk_failures(seen: Observed, nodes: int, disks: int) -> None:
-    status, _ = describe(seen, Plan(), GOAL, generation=1)
+def test_status_reports_tolerated_node_and_disk_failures(seen: ObservedCluster, nodes: int, disks: int) -> None:
+    status, _ = build_cluster_status(seen, Plan(), GOAL, generation=1)
     assert (status["tolerates"]["nodes"], status["tolerates"]["disks"]) == (nodes, disks)
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from sybline_operator.planning.decision import Goal, Plan
 from sybline_operator.planning.missing_secrets import await_secrets, describe_lost_secret
-from sybline_operator.planning.observation import Observed, RecoveryRecord
+from sybline_operator.planning.observation import ObservedCluster, RecoveryRecord
 from sybline_operator.planning.plan import make_plan
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import BeginRecovery, RestartPod, WriteTemplate
@@ -17,7 +17,7 @@ GOAL = Goal(3, "a")
 
 
 @pytest.fixture
-def settled() -> Observed:
+def settled() -> ObservedCluster:
     """Return a healthy cluster."""
     world = World("a")
     settle(world, GOAL)
@@ -39,14 +39,14 @@ def test_no_member_is_restarted_while_a_secret_that_pods_mount_is_missing() -> N
         world.execute_step(plan.step)
 
 
-def test_quorum_recovery_does_not_start_while_the_peer_secret_is_missing(settled: Observed) -> None:
+def test_quorum_recovery_does_not_start_while_the_peer_secret_is_missing(settled: ObservedCluster) -> None:
     begins = Plan(BeginRecovery(RecoveryRecord("r", "orders-0", "p", 1, 1, 77, 4, 100, ())))
     assert await_secrets(begins, ["the Secret orders-peer is gone"], settled).step is None
     assert await_secrets(begins, [], settled) == begins
 
 
 def test_missing_peer_secret_message_advises_pod_deletion_only_for_a_sole_pod_with_an_intact_pvc(
-    settled: Observed,
+    settled: ObservedCluster,
 ) -> None:
     alone = replace(settled, pods=settled.pods[:1])
     advice = "delete the pod orders-0"

@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from sybline_operator.planning.decision import Goal
-from sybline_operator.planning.observation import Observed
+from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.planning.plan import make_plan
 from sybline_operator.planning.steps import RemoveMember, RestartPod, Step, WriteTemplate
 from tests.operator.planner_loop import settle
@@ -78,7 +78,7 @@ def _never_shrinking(goals: list[Goal]) -> list[Goal]:
 )
 def test_planner_converges_and_keeps_quorum_under_random_faults(rounds: list[Round], goals: list[Goal]) -> None:
     world = World("a")
-    stale: Observed = world.observe()
+    stale: ObservedCluster = world.observe()
     for at, turn in enumerate(rounds):
         goal = goals[at * len(goals) // len(rounds)]
         world.wanted_template = goal.template_hash
@@ -98,7 +98,7 @@ def test_planner_converges_and_keeps_quorum_under_random_faults(rounds: list[Rou
         settle(world, replace(goals[-1], template_hash="c", may_restart=True, may_repair=True))
 
 
-def _check_restarts(goal: Goal, seen: Observed, step: Step | None) -> None:
+def _check_restarts(goal: Goal, seen: ObservedCluster, step: Step | None) -> None:
     """Without an approval, no member that serves is restarted, or would get another template after a loss."""
     if goal.may_restart:
         return

@@ -10,7 +10,7 @@ from sybline_operator.planning.decision import Goal
 from sybline_operator.planning.plan import make_plan
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import PermitFounding
-from sybline_operator.status import describe
+from sybline_operator.status import build_cluster_status
 from tests.operator.planner_loop import ROUNDS_MAX, run
 from tests.operator.recovery_world import LostWorld, facts, lost, plan_for, request_of
 
@@ -27,7 +27,7 @@ def test_status_advises_checking_nodes_that_are_down() -> None:
             for pod in seen.pods
         )
         only = {name: status for name, status in seen.statuses.items() if name == "orders-0"}
-        loss = recovery.assess(replace(seen, membership=None, pods=pods, statuses=only))
+        loss = recovery.assess_quorum_loss(replace(seen, membership=None, pods=pods, statuses=only))
         assert loss is not None
         assert loss.text.endswith("check whether node2, node3 are off, and switch them on")
         assert not loss.is_offered
@@ -65,7 +65,7 @@ def test_a_lost_quorum_is_reported_with_the_members_that_respond_and_those_that_
 def test_status_explains_how_to_start_over_if_all_volumes_are_empty() -> None:
     world = lost(0, 1, 2)
     assert "empty status.clusterUid" in facts(world)["QuorumHealthy"][2]
-    backed_up = recovery.assess(replace(world.observe(), last_backup="20260101T030000Z-9"))
+    backed_up = recovery.assess_quorum_loss(replace(world.observe(), last_backup="20260101T030000Z-9"))
     assert all(text in backed_up.text for text in ("20260101T030000Z-9", "spec.bootstrap.from"))
     assert plan_for(world).step is None
     world.bootstrapped_uid = 0
@@ -76,7 +76,7 @@ def test_disks_whose_pods_were_removed_for_a_backup_are_not_reported_as_empty() 
     seen = lost(1, 2).observe()
     assert seen.workload is not None
     away = replace(seen, pods=(), statuses={}, workload=replace(seen.workload, replicas=0))
-    loss = recovery.assess(away)
+    loss = recovery.assess_quorum_loss(away)
     assert loss is not None
     assert "empty disks" not in loss.text
 
@@ -101,14 +101,14 @@ def test_status_advises_reverting_a_pod_template_that_only_lost_members_run() ->
     world = lost(1, 2)
     seen = world.observe()
     pods = tuple(replace(pod, template="b", running=True) if pod.ordinal else pod for pod in seen.pods)
-    loss = recovery.assess(replace(seen, pods=pods))
+    loss = recovery.assess_quorum_loss(replace(seen, pods=pods))
     assert loss is not None
     assert "these run another pod template: undo the last change of the spec; or, to" in loss.text
 
 
 def test_status_lists_survivors_missing_members_and_the_suggested_recovery() -> None:
     world = lost(1, 2)
-    shown = recovery.show(world.observe())
+    shown = recovery.recovery_status(world.observe())
     assert shown == {
         "survivors": [{"name": "orders-0", "memberId": "1", "lastTerm": 4, "lastIndex": 100, "commitIndex": 100}],
         "missing": ["orders-1", "orders-2"],
@@ -124,7 +124,7 @@ def test_survivors_are_ranked_by_term_and_then_log_length() -> None:
     assert request_of(world).startswith("orders-1/")
     world.positions = {world.disks[0]: (5, 11), world.disks[1]: (5, 10)}
     assert request_of(world).startswith("orders-0/")
-    shown = recovery.show(world.observe())
+    shown = recovery.recovery_status(world.observe())
     assert shown is not None
     assert [row["name"] for row in shown["survivors"]] == ["orders-0", "orders-1"]
 
@@ -136,7 +136,7 @@ def test_quorum_loss_is_not_reported_before_the_recovery_delay_has_passed() -> N
     told = facts(world)
     assert told["QuorumHealthy"][:2] == (False, "NoLeader")
     assert told["Recovery"][:2] == (False, "NotNeeded")
-    assert recovery.show(world.observe()) is None
+    assert recovery.recovery_status(world.observe()) is None
 
 
 def test_bootstrapping_cluster_does_not_report_quorum_loss() -> None:
@@ -145,7 +145,7 @@ def test_bootstrapping_cluster_does_not_report_quorum_loss() -> None:
     for _ in range(3):
         told = facts(world)
         assert told["QuorumHealthy"][:2] == (False, "NotFounded")
-        assert recovery.show(world.observe()) is None
+        assert recovery.recovery_status(world.observe()) is None
         step = make_plan(Goal(3, "a"), world.observe()).step
         if step is not None:
             world.execute_step(step)
@@ -158,7 +158,7 @@ def test_no_recovery_is_offered_while_enough_members_for_a_quorum_are_starting()
     assert request_of(world)
     world.node_is_back(1)
     world._create(1)  # a new pod with the old disk, not running yet
-    loss = recovery.assess(world.observe())
+    loss = recovery.assess_quorum_loss(world.observe())
     assert loss is not None
     assert not loss.is_offered
     assert "orders-1 (its pod starts)" in loss.text
@@ -169,7 +169,7 @@ def test_status_advises_waiting_if_a_majority_responds_but_has_no_leader() -> No
     world = lost(2)
     world.leader = 0
     world.without_quorum_s = 10_000.0
-    loss = recovery.assess(world.observe())
+    loss = recovery.assess_quorum_loss(world.observe())
     assert loss is not None
     assert not loss.is_offered
     assert "2 of 3 voters respond, 2 are needed; missing: orders-2" in loss.text
@@ -179,7 +179,7 @@ def test_status_advises_waiting_if_a_majority_responds_but_has_no_leader() -> No
 def test_no_recovery_is_offered_if_no_member_with_data_responds() -> None:
     world = lost(1, 2)
     world.lose_node(0)
-    loss = recovery.assess(world.observe())
+    loss = recovery.assess_quorum_loss(world.observe())
     assert loss is not None
     assert (loss.text, loss.request) == ("no member that has a disk of this cluster responds", "")
 
@@ -187,12 +187,12 @@ def test_no_recovery_is_offered_if_no_member_with_data_responds() -> None:
 def test_ready_but_unreachable_members_are_reported() -> None:
     seen = LostWorld.of(3).observe()
     unreached = replace(seen, membership=None, statuses={})
-    loss = recovery.assess(unreached)
+    loss = recovery.assess_quorum_loss(unreached)
     assert loss is not None
     assert not loss.is_offered
     assert "none responds to the operator" in loss.text
     wish = Goal(3, "a")
-    _, found = describe(unreached, make_plan(wish, unreached), wish, generation=1)
+    _, found = build_cluster_status(unreached, make_plan(wish, unreached), wish, generation=1)
     assert {fact.type: fact.is_true for fact in found}["Available"], "clients are served"
 
 
@@ -201,7 +201,7 @@ def test_no_recovery_is_offered_if_members_belong_to_different_clusters() -> Non
     seen = world.observe()
     stranger = replace(seen.statuses["orders-0"], cluster_uid=9)
     seen = replace(seen, statuses={**seen.statuses, "orders-1": stranger}, bootstrapped_uid=0)
-    loss = recovery.assess(seen)
+    loss = recovery.assess_quorum_loss(seen)
     assert loss is not None
     assert not loss.is_offered
     assert "different clusters" in loss.text
@@ -209,16 +209,16 @@ def test_no_recovery_is_offered_if_members_belong_to_different_clusters() -> Non
 
 def test_status_is_stable_while_nothing_changes() -> None:
     world = lost(1, 2)
-    before = (facts(world), recovery.show(world.observe()))
+    before = (facts(world), recovery.recovery_status(world.observe()))
     world.wait(1_000.0)
-    assert (facts(world), recovery.show(world.observe())) == before
+    assert (facts(world), recovery.recovery_status(world.observe())) == before
 
 
 def test_ready_member_implies_a_leader_even_if_the_operator_cannot_reach_it() -> None:
     world = lost(1, 2)
     seen = world.observe()
     serving = replace(seen.statuses["orders-0"], ready=True)
-    loss = recovery.assess(replace(seen, statuses={"orders-0": serving}))
+    loss = recovery.assess_quorum_loss(replace(seen, statuses={"orders-0": serving}))
     assert loss is not None
     assert not loss.is_offered
     assert "orders-0 serves, so there is a leader" in loss.text
@@ -318,7 +318,7 @@ def test_members_with_a_different_cluster_uid_are_not_modified() -> None:
 
 def test_no_recovery_is_offered_while_a_member_rejects_the_operators_credentials() -> None:
     seen = lost(1, 2).observe()
-    loss = recovery.assess(replace(seen, shut=frozenset({"orders-1"})))
+    loss = recovery.assess_quorum_loss(replace(seen, shut=frozenset({"orders-1"})))
     assert loss is not None
     assert not loss.is_offered
     assert "orders-1 reject the username and password in the Secret orders-admin" in loss.text

@@ -172,7 +172,7 @@ def test_recovery_fences_the_others_then_recovers_the_survivor_and_scales_up() -
     assert survivor in {member.id for member in world.members}
     assert len(world.voters()) == 3
     assert run(world, goal) == [], "the annotation that stays asks for nothing more"
-    shown = recovery.show(world.observe())
+    shown = recovery.recovery_status(world.observe())
     assert shown is not None
     assert (shown["phase"], shown["request"]) == ("Completed", goal.recovery)
     assert facts(world, recovery=goal.recovery)["Recovery"][:2] == (False, "NotNeeded")
@@ -245,7 +245,7 @@ def test_no_recovery_is_offered_while_a_member_with_a_possibly_newer_log_is_star
     world.node_is_back(1)
     assert request_of(world).startswith("orders-1/")
     world.kill(1)  # its pod is made again, its disk stays
-    assert not recovery.assess(world.observe()).is_offered
+    assert not recovery.assess_quorum_loss(world.observe()).is_offered
 
 
 @pytest.mark.parametrize("make", [lambda: lost(2, 3, 4, replicas=5), _with_more_on_a_silent_node])

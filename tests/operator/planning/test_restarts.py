@@ -13,13 +13,13 @@ from hypothesis import strategies as st
 from sybline_operator.manifests import workload
 from sybline_operator.manifests.common import Wanted
 from sybline_operator.manifests.configuration import restart_settings
-from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION, made_of, read_template_summary
-from sybline_operator.planning.observation import Observed, ObservedPod, ObservedStatefulSet
+from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION, read_template_summary, summarise_template
+from sybline_operator.planning.observation import ObservedCluster, ObservedPod, ObservedStatefulSet
 from sybline_operator.planning.restarts import (
     DAYS,
-    Cause,
     DesiredTemplate,
     PendingRestart,
+    RestartCause,
     assess_restart,
     is_in_window,
     next_window_start,
@@ -119,14 +119,14 @@ def test_empty_maintenance_window_list_has_no_current_or_next_window() -> None:
 
 def wish(wanted: Wanted) -> DesiredTemplate:
     template = workload.pod_template(wanted)
-    return DesiredTemplate(workload.template_hash(template), made_of(wanted, restart_settings(wanted)))
+    return DesiredTemplate(workload.template_hash(template), summarise_template(wanted, restart_settings(wanted)))
 
 
-def running(*pods: Wanted, template: Wanted | None = None) -> Observed:
+def running(*pods: Wanted, template: Wanted | None = None) -> ObservedCluster:
     """Return three pods built from `pods`, repeating the last. The applied template defaults to the first."""
     in_force = wish(template or pods[0])
     made = [wish(pods[min(ordinal, len(pods) - 1)]) for ordinal in range(3)]
-    return Observed(
+    return ObservedCluster(
         NAMES,
         ObservedStatefulSet(3, {}, in_force.hash, "1Gi", made_of=in_force.made_of.annotation()),
         tuple(
@@ -174,7 +174,7 @@ def test_up_to_date_pods_have_no_pending_restart() -> None:
 )
 def test_spec_change_is_reported_and_rolls_out_immediately(spec: dict[str, Any], change: str) -> None:
     found = pending(wanted(), wanted(**spec))
-    assert (found.cause, found.changes) == (Cause.SPEC, (change,))
+    assert (found.cause, found.changes) == (RestartCause.SPEC, (change,))
     assert found.pods == ("orders-0", "orders-1", "orders-2")
     assert found.may_restart
 
@@ -186,7 +186,7 @@ def test_reloadable_setting_causes_no_restart() -> None:
 
 def test_new_default_image_is_an_operator_change_and_waits_for_approval() -> None:
     found = pending(wanted("sybline:1"), wanted("sybline:2"))
-    assert (found.cause, found.may_restart, found.may_repair) == (Cause.OPERATOR, False, False)
+    assert (found.cause, found.may_restart, found.may_repair) == (RestartCause.OPERATOR, False, False)
     assert found.changes == ("broker image sybline:1 -> sybline:2",)
     assert f"sybline.io/approve-restart={found.approve_with}" in found.waits_for()
 
@@ -197,7 +197,7 @@ def test_operator_upgrade_does_not_stop_a_running_rollout() -> None:
     half_done = running(before, before, after, template=after)
     found = assess_restart(wish(wanted("sybline:2", resources=cpu)), half_done, Restarts(), approved_with="", now=NOON)
     assert found is not None
-    assert (found.cause, found.may_restart) == (Cause.SPEC, True)
+    assert (found.cause, found.may_restart) == (RestartCause.SPEC, True)
     assert found.changes == ("broker image sybline:1 -> sybline:2", "resources")
 
 
@@ -209,7 +209,7 @@ def test_operator_caused_restart_still_needs_approval_after_a_no_op_spec_change(
     monkeypatch.setattr(workload, "STOP_S", 41)
     found = assess_restart(wish(said), same_pods, Restarts(), approved_with="", now=NOON)
     assert found is not None
-    assert (found.cause, found.may_restart) == (Cause.OPERATOR, False)
+    assert (found.cause, found.may_restart) == (RestartCause.OPERATOR, False)
 
 
 def test_operator_caused_restart_still_needs_approval_while_the_last_outdated_pod_terminates() -> None:
@@ -220,7 +220,7 @@ def test_operator_caused_restart_still_needs_approval_while_the_last_outdated_po
     upgraded = wish(wanted("sybline:2", resources=cpu))
     found = assess_restart(upgraded, last, Restarts(), approved_with="", now=NOON)
     assert found is not None
-    assert (found.cause, found.may_restart) == (Cause.OPERATOR, False)
+    assert (found.cause, found.may_restart) == (RestartCause.OPERATOR, False)
 
 
 def test_second_operator_upgrade_needs_approval_despite_a_no_op_spec_change(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -232,14 +232,14 @@ def test_second_operator_upgrade_needs_approval_despite_a_no_op_spec_change(monk
     monkeypatch.setattr(workload, "STOP_S", 42)
     found = assess_restart(wish(said), begun, Restarts(), approved_with="", now=NOON)
     assert found is not None
-    assert (found.cause, found.may_restart) == (Cause.OPERATOR, False)
+    assert (found.cause, found.may_restart) == (RestartCause.OPERATOR, False)
 
 
 def test_new_cluster_picks_up_a_corrected_default_image() -> None:
     unfounded = replace(running(wanted("sybline:mistyped")), bootstrapped_uid=0)
     found = assess_restart(wish(wanted("sybline:1")), unfounded, Restarts(), approved_with="", now=NOON)
     assert found is not None
-    assert (found.cause, found.may_restart, found.may_repair) == (Cause.OPERATOR, False, True)
+    assert (found.cause, found.may_restart, found.may_repair) == (RestartCause.OPERATOR, False, True)
 
 
 @pytest.mark.parametrize(
@@ -262,14 +262,14 @@ def test_pod_template_change_from_an_operator_upgrade_waits_for_approval(monkeyp
     assert before.hash != after.hash
     found = assess_restart(after, seen, Restarts(), approved_with="", now=NOON)
     assert found is not None
-    assert (found.cause, found.may_restart) == (Cause.OPERATOR, False)
+    assert (found.cause, found.may_restart) == (RestartCause.OPERATOR, False)
     assert found.changes == ("the operator's own part of the pod template",)
 
 
 def test_operator_caused_template_changes_roll_out_with_the_next_spec_change() -> None:
     after = wanted("sybline:2", resources={"requests": {"cpu": "1"}})
     found = pending(wanted("sybline:1"), after)
-    assert (found.cause, found.may_restart) == (Cause.SPEC, True)
+    assert (found.cause, found.may_restart) == (RestartCause.SPEC, True)
 
 
 @pytest.mark.parametrize("approved", [True, False])
@@ -301,15 +301,15 @@ def test_change_waits_for_the_next_maintenance_window(policy: str) -> None:
     rules = {"policy": policy, "windows": [night]}
     by_day = pending(wanted(), wanted(image="sybline:2"), **rules)
     assert not by_day.may_restart
-    assert by_day.row()["nextWindow"] == "2026-11-25T21:00:00Z"
+    assert by_day.to_status()["nextWindow"] == "2026-11-25T21:00:00Z"
     late = NOON.replace(hour=23)
     by_night = pending(wanted(), wanted(image="sybline:2"), now=late, **rules)
     assert by_night.may_restart
-    assert by_night.row()["nextWindow"] is None
+    assert by_night.to_status()["nextWindow"] is None
 
 
 def test_stored_pending_restart_causes_no_further_status_write() -> None:
-    status = {"pendingRestart": pending(wanted("sybline:1"), wanted("sybline:2")).row()}
+    status = {"pendingRestart": pending(wanted("sybline:1"), wanted("sybline:2")).to_status()}
     assert has_changed(status, {})
     stored = {key: value for key, value in status["pendingRestart"].items() if value is not None}
     assert "nextWindow" not in stored, "a merge patch takes it away"
@@ -323,7 +323,7 @@ def test_started_rollout_pauses_outside_the_maintenance_window() -> None:
     half = running(old, new, template=new)
     going = assess_restart(wish(new), half, Restarts(), approved_with="", now=NOON)
     assert going is not None
-    assert (going.pods, going.cause, going.may_restart) == (("orders-0",), Cause.OPERATOR, True)
+    assert (going.pods, going.cause, going.may_restart) == (("orders-0",), RestartCause.OPERATOR, True)
     night = Restarts(windows=[window("22:00", 4)])
     waiting = assess_restart(wish(new), half, night, approved_with="", now=NOON)
     assert waiting is not None
@@ -336,7 +336,7 @@ def test_template_without_a_summary_annotation_is_treated_as_a_spec_change() -> 
     silent = replace(seen, workload=replace(seen.workload, made_of=""))
     found = assess_restart(wish(wanted(image="sybline:2")), silent, Restarts(), approved_with="", now=NOON)
     assert found is not None
-    assert found.cause is Cause.SPEC
+    assert found.cause is RestartCause.SPEC
 
 
 def test_a_downgrade_of_the_operator_restarts_no_member_for_unknown_fields() -> None:
@@ -349,7 +349,7 @@ def test_a_downgrade_of_the_operator_restarts_no_member_for_unknown_fields() -> 
         wish(wanted()), replace(seen, workload=other, pods=pods), Restarts(), approved_with="", now=NOON
     )
     assert found is not None
-    assert (found.cause, found.may_restart) == (Cause.OPERATOR, False)
+    assert (found.cause, found.may_restart) == (RestartCause.OPERATOR, False)
 
 
 SPECS = st.fixed_dictionaries(
@@ -372,7 +372,7 @@ SPECS = st.fixed_dictionaries(
 def test_an_upgrade_of_the_operator_alone_restarts_no_member(spec: dict[str, Any], images: tuple[str, str]) -> None:
     before, after = (wanted(image, **spec) for image in images)
     found = assess_restart(wish(after), running(before), Restarts(), approved_with="", now=NOON)
-    assert found is None or (found.cause, found.may_restart) == (Cause.OPERATOR, False)
+    assert found is None or (found.cause, found.may_restart) == (RestartCause.OPERATOR, False)
 
 
 @pytest.mark.slow

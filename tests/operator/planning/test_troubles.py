@@ -6,21 +6,21 @@ from typing import Any, cast
 
 import pytest
 
-from sybline_operator.cluster.observe import _client_addresses, _statuses, parse_pod
+from sybline_operator.cluster.observe import _client_addresses, _fetch_member_statuses, parse_pod
 from sybline_operator.names import Names
 from sybline_operator.planning.decision import Goal, Plan
 from sybline_operator.planning.observation import (
-    Observed,
     ObservedClaim,
+    ObservedCluster,
     ObservedPod,
     ObservedStatefulSet,
     RecordedMember,
 )
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import SetReplicas
-from sybline_operator.planning.troubles import DegradedReason, troubles
+from sybline_operator.planning.troubles import DegradedReason, list_cluster_problems
 from sybline_operator.reconcile import requeue_after_s
-from sybline_operator.status import Condition, describe, member_rows
+from sybline_operator.status import Condition, build_cluster_status, member_rows
 from tests.operator.planning.test_budget import members
 from tests.operator.world import NAMES, own_status
 
@@ -32,7 +32,7 @@ TIED = (
 )
 
 
-def well(voters: int = 3) -> Observed:
+def well(voters: int = 3) -> ObservedCluster:
     """Return a healthy cluster in which each member reports its status."""
     seen = members(voters)
     names = [NAMES.pod(ordinal) for ordinal in range(voters)]
@@ -51,15 +51,15 @@ def test_terminating_pvc_of_a_single_member_is_reported_while_its_pod_still_runs
     seen = well(1)
     name = NAMES.claim(0)
     doomed = replace(seen, claims={name: replace(seen.claims[name], deleting=True)})
-    [trouble] = troubles(doomed, 1)
+    [trouble] = list_cluster_problems(doomed, 1)
     assert trouble.reason is Refusal.DISK_DELETED
     assert "scale up to 3" in trouble.text
-    [*_, trouble] = troubles(replace(doomed, membership=None, bootstrapped_uid=77), 1)
+    [*_, trouble] = list_cluster_problems(replace(doomed, membership=None, bootstrapped_uid=77), 1)
     assert trouble.reason is Refusal.DISK_DELETED
     assert "do not delete the pod" in trouble.text
 
 
-def with_pod(seen: Observed, ordinal: int, **changed: Any) -> Observed:
+def with_pod(seen: ObservedCluster, ordinal: int, **changed: Any) -> ObservedCluster:
     """Return the observation with another state of one pod, which does not answer."""
     pods = tuple(replace(pod, **changed) if pod.ordinal == ordinal else pod for pod in seen.pods)
     statuses = {k: v for k, v in seen.statuses.items() if k != NAMES.pod(ordinal)}
@@ -67,37 +67,39 @@ def with_pod(seen: Observed, ordinal: int, **changed: Any) -> Observed:
 
 
 def test_healthy_cluster_reports_no_problem() -> None:
-    assert troubles(well(), 3) == []
+    assert list_cluster_problems(well(), 3) == []
 
 
 def test_a_full_disk_is_reported_with_the_name_of_its_member() -> None:
     full = "disk is almost full on member 2"
     seen = replace(well(), statuses={NAMES.pod(0): own_status(1, publishes_refused_because=full)})
-    [trouble] = troubles(seen, 3)
+    [trouble] = list_cluster_problems(seen, 3)
     assert trouble.reason is Refusal.PUBLISHES_REFUSED
     assert trouble.text == "publishes are rejected: disk is almost full on orders-1"
 
 
 def test_resource_alarms_of_a_single_member_are_reported() -> None:
     seen = replace(well(), statuses={NAMES.pod(1): own_status(2, alarms=("disk", "open_files"))})
-    [trouble] = troubles(seen, 3)
+    [trouble] = list_cluster_problems(seen, 3)
     assert trouble.text == "orders-1 is low on disk and open files"
 
 
 def test_a_configuration_that_a_member_rejects_is_reported_with_its_reason() -> None:
     refusing = own_status(2, settings_refused_because="limits.x: unknown key")
-    [trouble] = troubles(replace(well(), statuses={NAMES.pod(1): refusing}), 3)
+    [trouble] = list_cluster_problems(replace(well(), statuses={NAMES.pod(1): refusing}), 3)
     assert trouble.reason is Refusal.SETTINGS_REFUSED
     assert trouble.text == "orders-1 rejects its configuration: limits.x: unknown key"
     new = ObservedStatefulSet(replicas=3, template={}, template_hash="new", storage_size="1Gi")
-    assert troubles(replace(well(), workload=new, statuses={NAMES.pod(1): refusing}), 3) == [], "it is restarted soon"
+    assert list_cluster_problems(replace(well(), workload=new, statuses={NAMES.pod(1): refusing}), 3) == [], (
+        "it is restarted soon"
+    )
 
 
 def test_overridden_settings_are_reported_without_degrading_the_cluster() -> None:
     statuses = {NAMES.pod(at): own_status(at + 1, settings_outweighed=(f"as {at} sees it", "b")) for at in range(3)}
     seen = replace(well(), statuses=statuses)
     leader = NAMES.ordinal(seen.leader)
-    _, facts = describe(seen, Plan(), Goal(3, "a"), generation=1)
+    _, facts = build_cluster_status(seen, Plan(), Goal(3, "a"), generation=1)
     assert facts[0] == Condition("SpecValid", True, "Accepted", f"as {leader} sees it; b")
     assert not facts[-1].is_true, "it may be what an administrator wants, so nothing is degraded"
 
@@ -105,21 +107,21 @@ def test_overridden_settings_are_reported_without_degrading_the_cluster() -> Non
 def test_members_that_cannot_use_redis_are_reported_with_its_reason() -> None:
     said = {NAMES.pod(0): "wrong password", NAMES.pod(1): "", NAMES.pod(2): "wrong password"}
     statuses = {name: own_status(1, session_store_unreachable_because=why) for name, why in said.items()}
-    [trouble] = troubles(replace(well(), statuses=statuses), 3)
+    [trouble] = list_cluster_problems(replace(well(), statuses=statuses), 3)
     assert trouble.reason is Refusal.SESSION_STORE_UNREACHABLE
     assert trouble.text == "orders-0, orders-2: logins are rejected, because Redis cannot be used: wrong password"
 
 
 def test_pod_on_an_unreachable_node_is_reported_with_a_remedy() -> None:
     seen = with_pod(well(), 2, ready=False, is_lost=True, trouble="node3 does not respond")
-    [trouble] = troubles(seen, 3)
+    [trouble] = list_cluster_problems(seen, 3)
     assert trouble.reason is Refusal.NODE_LOST
     assert "orders-2: node3 does not respond" in trouble.text
     assert "lost for good, delete the claim data-orders-2" in trouble.text
 
 
 def test_pod_whose_volume_is_on_a_drained_node_is_reported_with_advice_to_uncordon() -> None:
-    [trouble] = troubles(with_pod(well(), 2, ready=False, running=False, node="", trouble=TIED), 3)
+    [trouble] = list_cluster_problems(with_pod(well(), 2, ready=False, running=False, node="", trouble=TIED), 3)
     assert trouble.reason is Refusal.DISK_UNREACHABLE
     assert trouble.text.startswith(
         "orders-2: its disk is on node3, which accepts no pods now: after a drain, run `kubectl uncordon node3`; "
@@ -129,7 +131,7 @@ def test_pod_whose_volume_is_on_a_drained_node_is_reported_with_advice_to_uncord
 
 def test_drain_blocked_by_colocated_members_is_reported_with_a_remedy() -> None:
     seen = with_pod(well(), 2, ready=False, running=False, node="", trouble=TIED)
-    [trouble] = troubles(with_pod(seen, 0, node="node3"), 3)
+    [trouble] = list_cluster_problems(with_pod(seen, 0, node="node3"), 3)
     assert trouble.text.startswith(
         "orders-2: its disk is on node3, which accepts no pods now; a drain of node3 cannot end, because orders-0 must "
         "serve there until orders-2 does: run `kubectl uncordon node3`"
@@ -144,7 +146,7 @@ def test_member_unreachable_from_the_leader_is_unready_despite_its_pod_status() 
     silent = tuple(replace(each, healthy=each.id != 2) for each in seen.membership.members)
     seen = replace(seen, membership=replace(seen.membership, members=silent))
     assert all(pod.ready for pod in seen.pods)
-    status, _ = describe(seen, Plan(), Goal(3, "a"), generation=1)
+    status, _ = build_cluster_status(seen, Plan(), Goal(3, "a"), generation=1)
     assert status["readyReplicas"] == 2
     assert status["phase"] == "2 of 3 members serve"
 
@@ -155,28 +157,28 @@ def test_member_unreachable_from_the_leader_is_unready_despite_its_pod_status() 
 def test_without_a_leader_there_is_no_advice_to_delete_a_disk(state: dict[str, Any]) -> None:
     """The disk may have messages that no other disk has, for instance in a cluster of one member."""
     seen = replace(with_pod(well(), 2, ready=False, **state), membership=None)
-    [trouble] = troubles(seen, 3)
+    [trouble] = list_cluster_problems(seen, 3)
     assert "delete the claim" not in trouble.text
     assert "do not delete its claim" in trouble.text
     assert "by force" not in trouble.text
 
 
 def test_there_is_no_advice_to_delete_the_only_disk_of_a_leader_on_an_unreachable_node() -> None:
-    [trouble] = troubles(with_pod(well(1), 0, ready=False, is_lost=True, trouble="silent"), 1)
+    [trouble] = list_cluster_problems(with_pod(well(1), 0, ready=False, is_lost=True, trouble="silent"), 1)
     assert "do not delete its claim" in trouble.text
 
 
 def test_status_warns_against_deleting_a_pod_with_a_terminating_pvc_on_an_unreachable_node() -> None:
     lost = with_pod(well(1), 0, ready=False, is_lost=True, trouble="node3 does not respond")
     claims = {name: replace(claim, deleting=True) for name, claim in lost.claims.items()}
-    told = troubles(replace(lost, claims=claims, membership=None, bootstrapped_uid=77), 1)
+    told = list_cluster_problems(replace(lost, claims=claims, membership=None, bootstrapped_uid=77), 1)
     assert [trouble.reason for trouble in told] == [Refusal.DISK_DELETED, Refusal.NODE_LOST]
     assert all("do not delete the pod" in trouble.text for trouble in told)
 
 
 def test_a_pod_whose_disk_is_on_a_lost_node_is_reported_with_the_node() -> None:
     seen = with_pod(well(), 2, ready=False, running=False, node="", trouble=TIED)
-    [trouble] = troubles(seen, 3)
+    [trouble] = list_cluster_problems(seen, 3)
     assert trouble.reason is Refusal.DISK_UNREACHABLE
     assert "its disk, created on node3, is lost for good, delete the claim data-orders-2" in trouble.text
 
@@ -184,13 +186,13 @@ def test_a_pod_whose_disk_is_on_a_lost_node_is_reported_with_the_node() -> None:
 def test_volume_deletion_is_not_advised_when_nodes_lack_capacity() -> None:
     seen = with_pod(well(), 1, ready=False, running=False, node="", trouble=NO_ROOM)
     seen = with_pod(seen, 2, ready=False, running=False, node="", trouble=NO_ROOM)
-    [trouble] = troubles(seen, 3)
+    [trouble] = list_cluster_problems(seen, 3)
     assert trouble.reason is Refusal.POD_CANNOT_START
     assert trouble.text == f"orders-1, orders-2: {NO_ROOM}"
 
 
 def test_a_voter_that_lags_is_reported_although_its_pod_is_ready() -> None:
-    [trouble] = troubles(members(3, lagging=1), 3)
+    [trouble] = list_cluster_problems(members(3, lagging=1), 3)
     assert trouble.reason is DegradedReason.MEMBERS_UNFIT
     assert trouble.text == "orders-2 lags"
 
@@ -199,14 +201,14 @@ def test_unhealthy_voter_is_reported_with_its_reason() -> None:
     seen = well()
     stalled = replace(seen.members[2], healthy=False, unhealthy_because="the disk hangs or is very slow")
     seen = replace(seen, membership=replace(seen.membership, members=(*seen.members[:2], stalled)))
-    [trouble] = troubles(seen, 3)
+    [trouble] = list_cluster_problems(seen, 3)
     assert trouble.text == "orders-2 is unhealthy: the disk hangs or is very slow"
 
 
 def test_all_problems_are_reported_and_the_worst_sets_the_reason() -> None:
     seen = with_pod(well(5), 1, ready=False, running=False)
     seen = with_pod(seen, 4, ready=False, is_lost=True, trouble="node3 does not respond")
-    found = troubles(seen, 5)
+    found = list_cluster_problems(seen, 5)
     assert [trouble.reason for trouble in found] == [Refusal.NODE_LOST, DegradedReason.PODS_MISSING]
 
 
@@ -217,7 +219,7 @@ def test_a_degraded_cluster_is_reconciled_more_often() -> None:
 
 
 # --- rows ---
-def row(seen: Observed, ordinal: int) -> dict[str, Any]:
+def row(seen: ObservedCluster, ordinal: int) -> dict[str, Any]:
     return next(each for each in member_rows(seen) if each["name"] == NAMES.pod(ordinal))
 
 
@@ -347,8 +349,8 @@ def test_missing_statefulset_degrades_the_cluster_unless_it_is_being_recreated()
     assert not degraded(whole, Plan(), goal).is_true
 
 
-def degraded(seen: Observed, plan: Plan, goal: Goal) -> Condition:
-    _, facts = describe(seen, plan, goal, generation=1)
+def degraded(seen: ObservedCluster, plan: Plan, goal: Goal) -> Condition:
+    _, facts = build_cluster_status(seen, plan, goal, generation=1)
     return next(fact for fact in facts if fact.type == "Degraded")
 
 
@@ -358,7 +360,7 @@ def degraded(seen: Observed, plan: Plan, goal: Goal) -> Condition:
 def test_terminating_pvc_is_reported_while_its_volume_is_in_use(deleted: int, advice: str) -> None:
     seen = well(3)
     claims = {name: replace(found, deleting=at < deleted) for at, (name, found) in enumerate(seen.claims.items())}
-    found = troubles(replace(seen, claims=claims), 3)
+    found = list_cluster_problems(replace(seen, claims=claims), 3)
     assert [trouble.reason for trouble in found] == [Refusal.DISK_DELETED]
     assert advice in found[0].text
     rows = member_rows(replace(seen, claims=claims))
@@ -369,15 +371,15 @@ def test_just_deleted_pod_is_reported_as_missing_before_it_counts_as_unable_to_s
     gone = replace(well(), bootstrapped_uid=77, workload=ObservedStatefulSet(3, {}, "a", "10Gi"), degraded_s=3_600.0)
     gone = replace(gone, pods=gone.pods[:2])
     for before, reason in (("NodeLost", DegradedReason.PODS_MISSING), ("PodsMissing", Refusal.POD_CANNOT_START)):
-        [trouble] = troubles(replace(gone, degraded_as=before), 3)
+        [trouble] = list_cluster_problems(replace(gone, degraded_as=before), 3)
         assert trouble.reason is reason
 
 
 def test_pod_that_never_starts_is_reported_with_a_debugging_hint() -> None:
     starts = with_pod(well(), 2, ready=False, running=False, stuck_s=10.0)
-    [trouble] = troubles(starts, 3)
+    [trouble] = list_cluster_problems(starts, 3)
     assert trouble.text == "orders-2: not ready"
-    [trouble] = troubles(with_pod(starts, 2, stuck_s=3_600.0), 3)
+    [trouble] = list_cluster_problems(with_pod(starts, 2, stuck_s=3_600.0), 3)
     assert trouble.reason is Refusal.POD_CANNOT_START
     assert "its events say why" in trouble.text
 
@@ -387,7 +389,7 @@ def test_unprovisioned_volume_is_reported_with_its_claim() -> None:
     seen = with_pod(well(), 2, ready=False, running=False, stuck_s=3_600.0)
     name = NAMES.claim(2)
     unmade = replace(seen.claims[name], bound=False, capacity_bytes=0)
-    [trouble] = troubles(replace(seen, claims={**seen.claims, name: unmade}), 3)
+    [trouble] = list_cluster_problems(replace(seen, claims={**seen.claims, name: unmade}), 3)
     assert trouble.text == f"orders-2: it does not start: the events of its claim {name} say why"
 
 
@@ -395,14 +397,17 @@ def test_unready_member_is_reported_with_its_own_reason() -> None:
     seen = with_pod(well(), 2, ready=False, stuck_s=3_600.0)
     waiting = own_status(3, ready=False, not_ready_because="no leader is known")
     seen = replace(seen, statuses={**seen.statuses, NAMES.pod(2): waiting})
-    [trouble] = troubles(seen, 3)
+    [trouble] = list_cluster_problems(seen, 3)
     assert trouble.text == "orders-2: it runs, but is not ready: no leader is known"
 
 
 def test_lost_node_takes_precedence_over_a_pod_that_cannot_start() -> None:
     seen = with_pod(well(), 1, ready=False, running=False, trouble="ImagePullBackOff: x")
     seen = with_pod(seen, 2, ready=False, is_lost=True, trouble="node3 does not respond")
-    assert [trouble.reason for trouble in troubles(seen, 3)] == [Refusal.NODE_LOST, Refusal.POD_CANNOT_START]
+    assert [trouble.reason for trouble in list_cluster_problems(seen, 3)] == [
+        Refusal.NODE_LOST,
+        Refusal.POD_CANNOT_START,
+    ]
 
 
 def test_ready_member_is_queried_again_after_one_timeout() -> None:
@@ -411,5 +416,5 @@ def test_ready_member_is_queried_again_after_one_timeout() -> None:
     admin = SimpleNamespace(refused_at=set(), member_status=lambda address: answers[int(address[3])].pop(0))
     ready = ObservedPod("orders-0", 0, "p", "10.1.0.1", "n", True, False, True, "a")
     starts = replace(ready, name="orders-1", ip="10.2.0.1", ready=False)
-    assert _statuses(cast(Any, admin), (ready, starts)) == {"orders-0": own_status(1)}
+    assert _fetch_member_statuses(cast(Any, admin), (ready, starts)) == {"orders-0": own_status(1)}
     assert answers == {1: [], 2: [None]}

@@ -8,7 +8,7 @@ import pytest
 from sybline_operator import limits
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.process import lease as lease_module
-from sybline_operator.process.lease import Candidate, Lease, NotLeaseHolderError, acquire, keep
+from sybline_operator.process.lease import Candidate, Lease, NotLeaseHolderError, acquire, renew_until_lost
 from tests.operator.api_stub import ApiStub
 
 PATH = "/apis/coordination.k8s.io/v1/namespaces/here/leases/operator"
@@ -46,9 +46,9 @@ def test_exactly_one_of_two_operators_acquires_the_lease(stub: ApiStub, clock: C
     assert one.try_acquire()
     assert not two.try_acquire()
     assert two.holder == "one"
-    one.check()
+    one.raise_unless_held()
     with pytest.raises(NotLeaseHolderError):
-        two.check()
+        two.raise_unless_held()
 
 
 def test_renewed_lease_is_never_taken_regardless_of_its_timestamp(stub: ApiStub, clock: Clock) -> None:
@@ -84,7 +84,7 @@ def test_suspended_operator_detects_lost_leadership(stub: ApiStub, clock: Clock)
     clock.now_s += limits.LEASE_S + 1
     assert two.try_acquire()
     with pytest.raises(NotLeaseHolderError):
-        one.check()
+        one.raise_unless_held()
     assert not one.try_acquire()
     assert two.try_acquire()
 
@@ -149,7 +149,7 @@ async def test_renewal_loop_ends_when_the_lease_is_lost(stub: ApiStub, monkeypat
     monkeypatch.setattr(limits, "LEASE_RETRY_S", 0.01)
     one = candidate(stub, "one")
     assert await acquire(one, asyncio.Event())
-    keeping = asyncio.create_task(keep(one))
+    keeping = asyncio.create_task(renew_until_lost(one))
     stub.objects[PATH] = {
         **stub.objects[PATH],
         "spec": {**stub.objects[PATH]["spec"], "holderIdentity": "two"},

@@ -145,10 +145,10 @@ def test_cluster_listing_skips_a_forbidden_namespace_but_aborts_if_the_api_is_un
     one = process("gone", "here")
     stub.objects[CLUSTERS] = {"items": [{"metadata": {"namespace": "here", "name": "orders"}}]}
     stub.instead = lambda _, path: (403, {}) if "/gone/" in path else None
-    assert one._clusters() == [("here", "orders")]
+    assert one._list_clusters() == [("here", "orders")]
     stub.asked.clear()
     stub.instead = lambda *_: (0, {})
-    assert one._clusters() == []
+    assert one._list_clusters() == []
     assert len(stub.asked) == 1
 
 

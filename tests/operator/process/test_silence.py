@@ -29,7 +29,7 @@ async def test_change_in_member_reachability_triggers_one_reconcile(monkeypatch:
             await detector.check(lambda *key: woken.append(key))
         return len(woken)
 
-    detector.follow(KEY, [("127.0.0.1", port) for port in ports])
+    detector.set_members(KEY, [("127.0.0.1", port) for port in ports])
     assert await check() == 0
     servers[0].close()
     await servers[0].wait_closed()

@@ -11,9 +11,9 @@ from sybline_operator import limits
 from sybline_operator.json_object import Json
 from sybline_operator.names import KIND
 from sybline_operator.planning.decision import Goal, Plan
-from sybline_operator.planning.observation import Observed
+from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.resource.definitions import build_crds
-from sybline_operator.status import describe
+from sybline_operator.status import build_cluster_status
 from tests.operator.desired import NAMES
 from tests.support.releases import FIFTH, FOURTH, THIRD, installed
 
@@ -73,7 +73,7 @@ def test_no_item_of_a_list_has_a_default() -> None:
 
 def test_every_status_field_is_in_the_crd() -> None:
     """The API server silently drops fields that are not in it."""
-    status, _ = describe(Observed(NAMES, None), Plan(), Goal(3, "a"), generation=1)
+    status, _ = build_cluster_status(ObservedCluster(NAMES, None), Plan(), Goal(3, "a"), generation=1)
     assert set(status) <= set(SCHEMA["properties"]["status"]["properties"])
 
 

@@ -17,8 +17,8 @@ from sybline.tls import signing
 from sybline.tls.certificates import parse_certificates
 from sybline.tls.files import TlsFileError
 from sybline.tls.signing import is_signed_by, new_ca_name, sign_ca
-from sybline_operator.manifests.certificates import certificate, host_names, needed_names
-from sybline_operator.tls.checking import SOURCE_AUTHORITIES_MAX, check_usable, has_name
+from sybline_operator.manifests.certificates import certificate, host_names, required_host_names
+from sybline_operator.tls.checking import SOURCE_AUTHORITIES_MAX, check_usable, is_valid_for_host
 from sybline_operator.tls.material import Material, read_material
 from sybline_operator.tls.self_signed import (
     CertificateParameters,
@@ -62,7 +62,7 @@ def check(found: dict[str, str]) -> Material:
     check_usable(
         material,
         identity=NAMES.peer_identity,
-        hosts=needed_names(wanted()),
+        hosts=required_host_names(wanted()),
         now_s=datetime.now(UTC).timestamp(),  # noqa: TID251 - OpenSSL looks at the real time, too
     )
     return material
@@ -139,7 +139,7 @@ def test_secret_may_contain_additional_cas() -> None:
 )
 def test_host_names_are_matched_by_tls_rules(host: str, has_it: bool) -> None:
     pair = issue(hosts=(*HOSTS, "10.1.2.3"))
-    assert has_name(x509.load_pem_x509_certificate(pair.certificate), host) is has_it
+    assert is_valid_for_host(x509.load_pem_x509_certificate(pair.certificate), host) is has_it
 
 
 def test_cert_manager_request_has_all_required_names() -> None:

@@ -13,7 +13,7 @@ from sybline_operator.event_recorder import EventRecorder
 from sybline_operator.json_object import Json
 from sybline_operator.metrics import Metrics
 from sybline_operator.planning.observation import (
-    Observed,
+    ObservedCluster,
     ObservedMember,
     ObservedMembership,
     ObservedPod,
@@ -57,7 +57,7 @@ def rotate(kube: Kube, pod: ObservedPod, *members: ObservedMember, replicas: int
     api = KubernetesApi(kube.new_client())
     membership = ObservedMembership(1, 77, True, 1, members) if members else None
     workload = ObservedStatefulSet(replicas, {}, "", "1Gi")
-    seen = Observed(NAMES, workload, (pod,), membership)
+    seen = ObservedCluster(NAMES, workload, (pod,), membership)
     tell = EventRecorder(api, Metrics(), CLUSTER, lambda: NOW)
     for minutes in range(0, 20, 3):
         now = datetime.fromisoformat(NOW) + timedelta(minutes=minutes)
@@ -113,7 +113,7 @@ def test_pem_copied_by_an_earlier_operator_is_normalized(kube: Kube) -> None:
     def reconcile() -> dict[str, str]:
         upkeep = CertificateReconciler(api, wanted(), tell, now=datetime.fromisoformat(NOW), before={}, may_write=True)
         upkeep.prepare()
-        upkeep.finish(Observed(NAMES, ObservedStatefulSet(1, {}, "", "1Gi"), (PENDING,), None))
+        upkeep.finish(ObservedCluster(NAMES, ObservedStatefulSet(1, {}, "", "1Gi"), (PENDING,), None))
         return dict(kube.objects[path]["data"])
 
     plain = reconcile()
@@ -128,5 +128,5 @@ def test_probe_verifies_with_the_current_cas_until_the_new_certificate_chain_is_
     given = through(0, trusting=(BELOW,))
     assert given.leaf == in_force.leaf
     assert verifying_authorities(given, in_force) == in_force.authorities
-    follows = given.trusting(given.authorities | in_force.authorities)
+    follows = given.with_trusted_cas(given.authorities | in_force.authorities)
     assert verifying_authorities(given, follows) == given.authorities

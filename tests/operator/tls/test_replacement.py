@@ -211,7 +211,7 @@ def test_old_ca_stays_while_any_member_serves_its_certificate() -> None:
 def test_trusted_cas_follow_additions_and_removals_in_the_source() -> None:
     world = serving(material(1))
     first = world.source
-    world.source = first.trusting(material(1, others=(2,)).authorities)
+    world.source = first.with_trusted_cas(material(1, others=(2,)).authorities)
     assert settle(world) == [CertificateStep.EXTEND]
     world.source = first
     assert settle(world) == [CertificateStep.REDUCE]
@@ -239,7 +239,7 @@ def test_number_of_trusted_cas_is_bounded() -> None:
     world = serving(material(1))
     assert world.composed is not None
     many = material(1, others=tuple(range(2, TRUSTED_AUTHORITIES_MAX + 1)))
-    current = world.composed.material.trusting(many.authorities)
+    current = world.composed.material.with_trusted_cas(many.authorities)
     world.composed = MountedMaterial(current, 0.0)
     world.source = material(TRUSTED_AUTHORITIES_MAX + 1)
     plan = world.decide(world.look())
@@ -254,7 +254,7 @@ def test_expired_cas_are_removed_from_a_full_trust_bundle() -> None:
     current = world.composed.material
     many = material(1, others=tuple(range(2, TRUSTED_AUTHORITIES_MAX + 1))).authorities
     ended = {replace(ca, mark=replace(ca.mark, not_after_s=0)) for ca in many - current.authorities}
-    world.composed = MountedMaterial(current.trusting(current.authorities | ended), 0.0)
+    world.composed = MountedMaterial(current.with_trusted_cas(current.authorities | ended), 0.0)
     world.source = material(TRUSTED_AUTHORITIES_MAX + 1)
     plan = world.decide(world.look())
     assert plan.act == CertificateStep.EXTEND

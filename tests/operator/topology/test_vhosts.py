@@ -7,7 +7,7 @@ import pytest
 
 import sybline
 from sybline.v1 import accounts_pb2, queues_pb2, vhosts_pb2
-from sybline_operator.scaler.backlogs import Backlogs
+from sybline_operator.scaler.backlogs import BacklogReader
 from sybline_operator.scaler.errors import ScalerError
 from sybline_operator.topology import observed
 from tests.operator.topology_world import World
@@ -77,7 +77,7 @@ async def test_the_scaler_reads_the_vhost_of_the_queue_only_while_it_is_granted(
     tenant.queue("orders", name="orders", vhost=SHOP)
     tenant.queue("theirs", name="orders")
     await tenant.settle()
-    backlogs = Backlogs(tenant.brokers)
+    backlogs = BacklogReader(tenant.brokers)
     try:
         assert await backlogs.read("shop", "orders") == 0
         with pytest.raises(ScalerError, match="does not allow shop"):
@@ -96,7 +96,7 @@ async def test_a_resource_declares_a_stream_and_the_scaler_reads_the_lag_of_its_
             await broker.publish("events", b"x")
         async with broker.consume("events", start="first", reader="billing") as reader:
             await (await anext(reader)).ack()
-    backlogs = Backlogs(tenant.brokers)
+    backlogs = BacklogReader(tenant.brokers)
     try:
         assert [await backlogs.read("shop", "events", name) for name in ("billing", "new")] == [2, 1]
         with pytest.raises(ScalerError, match="is a stream"):

@@ -136,7 +136,7 @@ class MemberProcess:
                 await self._redis.store.check_health()  # Check Redis before anyone can request this member's status.
                 self._tasks.append(supervise(self._redis.watch_files(), name="files for Redis", die=end_process))
             self._tasks += [
-                supervise(each.follow(), name="signing keys", die=end_process) for each in self._signing_keys
+                supervise(each.refresh_forever(), name="signing keys", die=end_process) for each in self._signing_keys
             ]
             await self._api.start()
             undo.pop_all()

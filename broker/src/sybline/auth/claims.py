@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import quote, unquote
 
 from sybline import limits
-from sybline.auth.https import show
+from sybline.auth.https import quote_for_log
 from sybline.state_machine.accounts.expressions import EVERYTHING, escape_name
 from sybline.state_machine.accounts.scopes import NO_KEY, VHOST_VARIABLE, fill_in_vhost, worst_case_regexes
 from sybline.state_machine.commands import Expressions, Scope
@@ -59,7 +59,7 @@ class ClaimRules:
     def read(self, claims: Mapping[str, Any], subject: str) -> ClaimedPermissions:
         """Return a token's permissions, or raise LoginRejectedError if they exceed a limit."""
         texts = (*_find_claim_strings(claims, "scope"), *_find_claim_strings(claims, self.scopes_claim))
-        parsed = {each: self._parse(each, claims) for text in texts for each in text.split()}
+        parsed = {each: self._parse_scope(each, claims) for text in texts for each in text.split()}
         scopes = tuple(each for each in parsed.values() if isinstance(each, Scope))
         _check_scope_limits(scopes)
         groups = dict.fromkeys(_find_claim_strings(claims, self.roles_claim))
@@ -76,16 +76,16 @@ class ClaimRules:
         )
 
     def _explain_claim_mapping(self, claims: Mapping[str, Any], groups: Sequence[str], scopes: Sequence[str]) -> str:
-        mapped = _show_truncated([*dict.fromkeys(each.value for each in self.roles)])
+        mapped = _format_truncated_list([*dict.fromkeys(each.value for each in self.roles)])
         wanted = (
             f"oidc.scope_prefix is {self.scope_prefix!a}" if self.uses_scopes else "oidc.scope_permissions is false"
         )
         parts = [
-            f"its claim {self.roles_claim} has {_show_truncated(groups)}, and oidc.roles maps {mapped}",
-            f"its scopes are {_show_truncated(scopes)}, and {wanted}",
+            f"its claim {self.roles_claim} has {_format_truncated_list(groups)}, and oidc.roles maps {mapped}",
+            f"its scopes are {_format_truncated_list(scopes)}, and {wanted}",
         ]
         if not groups:
-            parts.append(f"its claims are {_show_truncated([*claims])}")
+            parts.append(f"its claims are {_format_truncated_list([*claims])}")
         if self.uses_scopes and "scp" in claims and not self.scopes_claim:
             parts.append("to read the scopes in scp, set oidc.scopes_claim")
         if not groups and ("_claim_names" in claims or "hasgroups" in claims):
@@ -96,10 +96,10 @@ class ClaimRules:
         name = subject if self.username_claim == "sub" else next(_find_claim_strings(claims, self.username_claim), None)
         if name is None:  # Another token may have this subject as its name. In a name, "!" is percent-encoded.
             return token_account_name(subject) + "!sub"
-        check_name(name, self.username_claim)
+        check_identity_name(name, self.username_claim)
         return token_account_name(name)
 
-    def _parse(self, text: str, claims: Mapping[str, Any]) -> Scope | str | None:
+    def _parse_scope(self, text: str, claims: Mapping[str, Any]) -> Scope | str | None:
         """Return a scope, a tag, or None for a scope that is malformed or meant for another service."""
         kind, _, rest = text.removeprefix(self.scope_prefix).partition(":")
         if not (self.uses_scopes and text.startswith(self.scope_prefix) and rest):
@@ -112,9 +112,9 @@ class ClaimRules:
         return Scope(kind, vhost, name, key[0] if key else NO_KEY)
 
 
-def _show_truncated(values: Sequence[str]) -> str:
+def _format_truncated_list(values: Sequence[str]) -> str:
     rest = len(values) - _SHOWN_VALUES_MAX
-    return f"[{', '.join(map(show, values[:_SHOWN_VALUES_MAX]))}{f' and {rest} more' if rest > 0 else ''}]"
+    return f"[{', '.join(map(quote_for_log, values[:_SHOWN_VALUES_MAX]))}{f' and {rest} more' if rest > 0 else ''}]"
 
 
 def token_account_name(name: str) -> str:
@@ -122,8 +122,8 @@ def token_account_name(name: str) -> str:
     return TOKEN_ACCOUNT_PREFIX + quote(name, safe="@+|=")
 
 
-def check_name(name: str, claim: str) -> None:
-    """Raise LoginRejectedError unless a text can identify a client."""
+def check_identity_name(name: str, claim: str) -> None:
+    """Raise LoginRejectedError unless `name` is printable, not empty and within the size limit."""
     if not name.isprintable() or not 0 < len(name.encode()) <= limits.SUBJECT_BYTES_MAX:
         raise LoginRejectedError(f"{claim} must have 1 to {limits.SUBJECT_BYTES_MAX} bytes of printable text")
 
@@ -170,4 +170,4 @@ def _check_scope_limits(scopes: Sequence[Scope]) -> None:
         for each in keys:
             compile_pattern(each, limits.TOPIC_EXPRESSION_WEIGHT_MAX)
     except ValueError as error:
-        raise LoginRejectedError(f"the scopes cannot be joined into one expression: {error}") from error
+        raise LoginRejectedError(f"the scopes cannot be joined into one regular expression: {error}") from error

@@ -20,7 +20,7 @@ _LOW_PRIORITY: Final = 10  # Added to the niceness.
 
 
 class CpuShare:
-    """A token bucket of CPU time. Any thread may use it."""
+    """A token bucket of CPU time. It is thread-safe."""
 
     def __init__(self, clock: Clock | None = None, cpu_s: Callable[[], float] = time.thread_time) -> None:
         self._now_s, self._cpu_s = (clock or SystemClock()).monotonic_s, cpu_s
@@ -28,7 +28,7 @@ class CpuShare:
         self._paid_until_s = self._now_s()  # When the share will have covered the work so far.
 
     def run(self, work: Callable[[], T]) -> T:
-        """Do the work, and return its result."""
+        """Call `work` and return its result. On Linux it runs at low priority once the CPU budget is spent."""
         if IS_LINUX and self._paid_until_s - self._now_s() >= BURST_S / SHARE:
             # Only Linux can renice a single thread, and that cannot get its priority back.
             with ThreadPoolExecutor(1, "password-hash", os.nice, (_LOW_PRIORITY,)) as thread:

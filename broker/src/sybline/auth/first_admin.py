@@ -30,11 +30,11 @@ def load_or_create_password_file(path: Path, *, new: str = "") -> str:
     """
     if not path.exists():
         path.parent.mkdir(parents=True, exist_ok=True)
-        _create(path, new or secrets.token_urlsafe(_PASSWORD_RANDOM_BYTES))
+        _create_password_file(path, new or secrets.token_urlsafe(_PASSWORD_RANDOM_BYTES))
     return read_password_file(path)
 
 
-def _create(path: Path, password: str) -> None:
+def _create_password_file(path: Path, password: str) -> None:
     """Create the file atomically by linking a temporary file. An existing file is kept."""
     aside = path.with_name(f".{path.name}.{secrets.token_hex(_TEMPORARY_RANDOM_BYTES)}")
     descriptor = os.open(aside, os.O_WRONLY | os.O_CREAT | os.O_EXCL, _OWNER_ONLY)

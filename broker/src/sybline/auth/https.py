@@ -25,10 +25,10 @@ _JWT_START: Final = re.compile(r"eyJ[\w.-]+")
 
 
 class ProviderError(Exception):
-    """A provider cannot be reached, or its response cannot be used. The text has no token."""
+    """A provider cannot be reached, or its response cannot be used. The message never contains a token."""
 
 
-def show(value: object) -> str:
+def quote_for_log(value: object) -> str:
     """Return a value that a client or a provider has sent, shortened and escaped for a log."""
     return ascii(value)[:_SHOWN_CHARACTERS_MAX]
 
@@ -39,10 +39,10 @@ def describe_error(response: Mapping[str, Any], secrets: Iterable[str] = ()) -> 
     for each in filter(None, secrets):
         text = text.replace(each, "[hidden]")
     text = _JWT_START.sub("[hidden]", text)[:_DESCRIPTION_CHARACTERS_MAX]
-    return show(response.get("error")) + (f": {text!a}" if text else "")
+    return quote_for_log(response.get("error")) + (f": {text!a}" if text else "")
 
 
-def parse_object(raw: bytes, source: object) -> dict[str, Any]:
+def parse_json_object(raw: bytes, source: object) -> dict[str, Any]:
     """Return a JSON object, or raise a ProviderError that names its source."""
     try:
         found = json.loads(raw)
@@ -66,7 +66,9 @@ class HttpsClient:
         """Return the discovery document of an issuer."""
         found = await self.request(issuer.rstrip("/") + DISCOVERY_PATH)
         if found.get("issuer") != issuer:
-            raise ProviderError(f"the provider reports the issuer {show(found.get('issuer'))}, not {show(issuer)}")
+            raise ProviderError(
+                f"the provider reports the issuer {quote_for_log(found.get('issuer'))}, not {quote_for_log(issuer)}"
+            )
         return found
 
     async def request(
@@ -74,7 +76,7 @@ class HttpsClient:
     ) -> dict[str, Any]:
         """Return the JSON object from a GET, or from a POST of `form`."""
         if not isinstance(url, str) or not url.startswith("https://"):
-            raise ProviderError(f"{show(url)} is not an https URL")
+            raise ProviderError(f"{quote_for_log(url)} is not an https URL")
         outcome: Future[bytes] = Future()
         outcome.set_running_or_notify_cancel()
 
@@ -87,7 +89,7 @@ class HttpsClient:
         # A thread of a pool would delay the exit of the process while a provider or a name server hangs.
         threading.Thread(target=run, name="identity provider", daemon=True).start()
         try:
-            return parse_object(await asyncio.wait_for(asyncio.wrap_future(outcome), REQUEST_S), url)
+            return parse_json_object(await asyncio.wait_for(asyncio.wrap_future(outcome), REQUEST_S), url)
         except TimeoutError as error:
             raise ProviderError(f"{url}: no response within {REQUEST_S:g} s") from error
 
@@ -112,5 +114,5 @@ class HttpsClient:
                 authorization.partition(" ")[2],
                 *(form.get(each, "") for each in _SECRET_FIELDS),
             )
-            raise ProviderError(f"{status}, {describe_error(parse_object(body, status), secrets)}")
+            raise ProviderError(f"{status}, {describe_error(parse_json_object(body, status), secrets)}")
         return body

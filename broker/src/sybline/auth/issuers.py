@@ -13,8 +13,14 @@ import jwt
 import msgspec
 
 from sybline import limits
-from sybline.auth.claims import ClaimedPermissions, ClaimRules, KeysUnavailableError, LoginRejectedError, check_name
-from sybline.auth.https import show
+from sybline.auth.claims import (
+    ClaimedPermissions,
+    ClaimRules,
+    KeysUnavailableError,
+    LoginRejectedError,
+    check_identity_name,
+)
+from sybline.auth.https import quote_for_log
 from sybline.auth.signing_keys import ALGORITHMS, KeyCache, SigningKey
 from sybline.auth.tokens import hash_token
 from sybline.clock import Clock
@@ -30,7 +36,7 @@ _UNVERIFIED: Final[Any] = {"verify_signature": False}
 
 @dataclass(frozen=True, slots=True)
 class TrustedIssuer:
-    """A trusted issuer."""
+    """A token issuer's signing keys, and the rules for validating its claims."""
 
     keys: KeyCache
     audiences: Sequence[str]  # A token must have one of them.
@@ -63,20 +69,22 @@ class TokenVerifier:
         verified, keys = self._cached.get(digest, (None, None))
         if verified is None or keys is not verified.issuer.keys.keys:
             await UNDER_WAY.wait_for_turn()
-            verified = await self._verify_new(token)
+            verified = await self._verify_uncached(token)
             self._cached[digest] = verified, verified.issuer.keys.keys
             if len(self._cached) > _CACHED_MAX:
                 self._cached.popitem(last=False)
         if verified.expires_at_ms <= self._clock.wall_ms():
-            subject, when = show(verified.identity.subject), _show_time(verified.expires_at_ms)
+            subject, when = quote_for_log(verified.identity.subject), _format_time(verified.expires_at_ms)
             raise LoginRejectedError(f"the token of {subject} expired at {when}")
         return verified
 
-    async def _verify_new(self, token: str) -> VerifiedToken:
-        header, claims = _parse(token)
+    async def _verify_uncached(self, token: str) -> VerifiedToken:
+        header, claims = _decode_unverified(token)
         if header.get("alg") not in ALGORITHMS:
-            raise LoginRejectedError(f"the algorithm {show(header.get('alg'))} is not one of {', '.join(ALGORITHMS)}")
-        issuer = self._select(claims)
+            raise LoginRejectedError(
+                f"the algorithm {quote_for_log(header.get('alg'))} is not one of {', '.join(ALGORITHMS)}"
+            )
+        issuer = self._select_issuer(claims)
         if issuer.keys.issuers and claims.get("iss") not in issuer.keys.issuers:  # Kubernetes may have a new URL.
             await issuer.keys.refresh_on_demand()
         try:
@@ -85,9 +93,9 @@ class TokenVerifier:
             await issuer.keys.refresh_on_demand()
             await UNDER_WAY.wait_for_turn()
             _check_signature(token, header, issuer.keys)
-        return self._read_claims(claims, issuer)
+        return self._validate_claims(claims, issuer)
 
-    def _select(self, claims: Mapping[str, Any]) -> TrustedIssuer:
+    def _select_issuer(self, claims: Mapping[str, Any]) -> TrustedIssuer:
         """Select the token's issuer.
 
         Kubernetes tokens are recognised by their subject, because the issuer URL is unknown until the API server has
@@ -101,32 +109,36 @@ class TokenVerifier:
                     return each
         if own is None:
             trusted = ", ".join(each.keys.name for each in self.issuers)
-            raise LoginRejectedError(f"the issuer {show(named)} is not trusted; trusted: {trusted}")
+            raise LoginRejectedError(f"the issuer {quote_for_log(named)} is not trusted; trusted: {trusted}")
         return own
 
-    def _read_claims(self, claims: Mapping[str, Any], issuer: TrustedIssuer) -> VerifiedToken:
+    def _validate_claims(self, claims: Mapping[str, Any], issuer: TrustedIssuer) -> VerifiedToken:
         if claims.get("iss") not in issuer.keys.issuers:
-            raise LoginRejectedError(f"the issuer {show(claims.get('iss'))} is not {show(issuer.keys.issuer)}")
+            raise LoginRejectedError(
+                f"the issuer {quote_for_log(claims.get('iss'))} is not {quote_for_log(issuer.keys.issuer)}"
+            )
         if (claim := next((each for each in issuer.subject_claims if each in claims), None)) is None:
             expected = f"{'neither' if issuer.subject_claims[1:] else 'no'} {' nor '.join(issuer.subject_claims)}"
-            raise LoginRejectedError(f"the token has {expected}, only {show([*claims])}; see oidc.subject_claims")
+            raise LoginRejectedError(
+                f"the token has {expected}, only {quote_for_log([*claims])}; see oidc.subject_claims"
+            )
         if not isinstance(subject := claims[claim], str):
-            raise LoginRejectedError(f"{claim} must be a string, not {show(subject)}")
-        check_name(subject, claim)
-        about, audience = f"the token of {show(subject)}", claims.get(issuer.audience_claim)
+            raise LoginRejectedError(f"{claim} must be a string, not {quote_for_log(subject)}")
+        check_identity_name(subject, claim)
+        about, audience = f"the token of {quote_for_log(subject)}", claims.get(issuer.audience_claim)
         if not any(each in issuer.audiences for each in (audience if isinstance(audience, list) else [audience])):
-            expected = f"{' or '.join(map(show, issuer.audiences))}, in the claim {issuer.audience_claim}"
-            raise LoginRejectedError(f"{about} has the audience {show(audience)}, not {expected}")
+            expected = f"{' or '.join(map(quote_for_log, issuer.audiences))}, in the claim {issuer.audience_claim}"
+            raise LoginRejectedError(f"{about} has the audience {quote_for_log(audience)}, not {expected}")
         expires_at_ms = _read_time_ms(claims.get("exp"), f"{about} has no valid exp")
         valid_from_ms = _read_time_ms(claims.get("nbf", 0), f"{about} has an invalid nbf")
         if valid_from_ms > self._clock.wall_ms() + _SKEW_MS:
-            raise LoginRejectedError(f"{about} is not valid yet: its nbf is {_show_time(valid_from_ms)}")
+            raise LoginRejectedError(f"{about} is not valid yet: its nbf is {_format_time(valid_from_ms)}")
         claimed = None if issuer.rules is None else issuer.rules.read(claims, subject)
         return VerifiedToken(issuer, ClientIdentity(issuer.keys.name, subject), expires_at_ms, claimed)
 
 
-def _parse(token: str) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Return the unverified header and claims. msgspec rejects the lone surrogates that no log entry could hold."""
+def _decode_unverified(token: str) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return the unverified header and claims. msgspec rejects the lone surrogates that the log cannot store."""
     try:
         parts = jwt.api_jws.decode_complete(token, options=_UNVERIFIED)
         return parts["header"], msgspec.json.decode(parts["payload"], type=dict[str, Any])
@@ -141,9 +153,9 @@ def _check_signature(token: str, header: Mapping[str, Any], cache: KeyCache) -> 
     keys = [each.key for each in cache.keys if algorithm in each.algorithms and (not kid or each.kid in (kid, None))]
     if not keys:
         stale = f"; the last refresh failed: {cache.problem}" if cache.problem else ""
-        raise LoginRejectedError(f"{cache.name} has no key {show(kid)} for {algorithm}{stale}")
+        raise LoginRejectedError(f"{cache.name} has no key {quote_for_log(kid)} for {algorithm}{stale}")
     if not any(_is_signed_by(token, key, algorithm) for key in keys):
-        raise LoginRejectedError(f"the signature does not match the key {show(kid)} of {cache.name}")
+        raise LoginRejectedError(f"the signature does not match the key {quote_for_log(kid)} of {cache.name}")
 
 
 def _is_signed_by(token: str, key: Any, algorithm: str) -> bool:
@@ -160,6 +172,6 @@ def _read_time_ms(seconds: object, problem: str) -> int:
     return int(seconds * 1000)
 
 
-def _show_time(time_ms: int) -> str:
+def _format_time(time_ms: int) -> str:
     """Format an absolute time. A relative one would defeat the log's suppression of repeated messages."""
     return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time_ms // 1000))  # `datetime` ends with the year 9999.

@@ -40,15 +40,15 @@ class BadPasswordHash(ValueError):
 def write_password_hash(stored: PasswordHash) -> str:
     """Return a hash as text."""
     if stored.is_imported:
-        return f"${stored.scheme}${_encode(stored.salt)}${_encode(stored.digest)}"
-    pepper = f",keyid={write_pepper_id(stored.pepper_check)}" if stored.pepper_check else ""
+        return f"${stored.scheme}${_encode_base64(stored.salt)}${_encode_base64(stored.digest)}"
+    pepper = f",keyid={format_pepper_id(stored.pepper_check)}" if stored.pepper_check else ""
     costs = f"ln={stored.cost_n.bit_length() - 1},r={stored.cost_r},p={stored.cost_p}"
-    return f"${stored.scheme}${costs}{pepper}${_encode(stored.salt)}${_encode(stored.digest)}"
+    return f"${stored.scheme}${costs}{pepper}${_encode_base64(stored.salt)}${_encode_base64(stored.digest)}"
 
 
-def write_pepper_id(pepper_check: bytes) -> str:
+def format_pepper_id(pepper_check: bytes) -> str:
     """Return the `keyid` of a pepper, or "" if there is no pepper."""
-    return _encode(pepper_check)
+    return _encode_base64(pepper_check)
 
 
 def read_password_hash(text: str) -> PasswordHash:
@@ -59,7 +59,7 @@ def read_password_hash(text: str) -> PasswordHash:
     """
     for function, form in _RABBITMQ_FORMS.items():
         if imported := form.fullmatch(text):
-            return rabbitmq_hashes.build_hash(function, *map(_decode, imported.groups()))
+            return rabbitmq_hashes.build_hash(function, *map(_decode_base64, imported.groups()))
     found = _FORM.fullmatch(text)
     if found is None:
         raise BadPasswordHash("password hash must have the form $scrypt$ln=15,r=8,p=3$SALT$DIGEST, as exported")
@@ -69,18 +69,18 @@ def read_password_hash(text: str) -> PasswordHash:
         raise BadPasswordHash(f"password hash has unsupported scrypt parameters; the maximum is {most}")
     return PasswordHash(
         scheme=SCHEME,
-        salt=_decode(found["salt"]),
+        salt=_decode_base64(found["salt"]),
         cost_n=cost_n,
         cost_r=cost_r,
         cost_p=cost_p,
-        digest=_decode(found["digest"]),
-        pepper_check=_decode(found["pepper"] or ""),
+        digest=_decode_base64(found["digest"]),
+        pepper_check=_decode_base64(found["pepper"] or ""),
     )
 
 
-def _encode(raw: bytes) -> str:
+def _encode_base64(raw: bytes) -> str:
     return b64encode(raw).decode().rstrip("=")
 
 
-def _decode(text: str) -> bytes:
+def _decode_base64(text: str) -> bytes:
     return b64decode(text + "=" * (-len(text) % 4))

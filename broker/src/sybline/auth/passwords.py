@@ -57,7 +57,7 @@ class PasswordHasher:
         one it used.
         """
         self._pepper = pepper
-        self._peppers = {_pepper_check(each): each for each in (*earlier_peppers, pepper)}
+        self._peppers = {_pepper_fingerprint(each): each for each in (*earlier_peppers, pepper)}
         self._cost_n = cost_n
         self._pool = ThreadPoolExecutor(at_once, thread_name_prefix="password-hash")
         self._share = CpuShare()
@@ -70,7 +70,7 @@ class PasswordHasher:
     @property
     def pepper_check(self) -> bytes:
         """Return a few bytes that identify the pepper without revealing it, or b"" without a pepper."""
-        return _pepper_check(self._pepper)
+        return _pepper_fingerprint(self._pepper)
 
     @property
     def pepper_checks(self) -> frozenset[bytes]:
@@ -85,22 +85,22 @@ class PasswordHasher:
         """Hash a password with a new salt. If `beside`, a stored hash, is given, use the same pepper.
 
         Raises:
-            HashingOverloaded: too many passwords wait already.
-            NotProposed: the deadline passed while the password waited.
+            HashingOverloaded: the hashing queue is full.
+            NotProposed: the deadline passed before the hash was computed.
         """
         salt = secrets.token_bytes(SALT_BYTES)
         wanted = self._build_hash(salt, digest=b"")
         if beside is not None and not beside.is_imported and self.knows_pepper_of(beside):
             wanted = replace(wanted, pepper_check=beside.pepper_check)
-        digest = await self._run(partial(_scrypt, self._apply_pepper(password, wanted), wanted), deadline_s)
+        digest = await self._run_in_pool(partial(_scrypt, self._apply_pepper(password, wanted), wanted), deadline_s)
         return replace(wanted, digest=digest)
 
     async def verify(self, password: str, stored: PasswordHash | None, *, deadline_s: float) -> bool:
         """Return whether a password matches the stored hash. If `stored` is None, take as long and return False.
 
         Raises:
-            HashingOverloaded: too many passwords wait already.
-            NotProposed: the deadline passed while the password waited.
+            HashingOverloaded: the hashing queue is full.
+            NotProposed: the deadline passed before the hash was computed.
             ValueError: a newer version stored the hash, with a scheme that this one does not know.
         """
         asked = self._dummy if stored is None else stored
@@ -109,7 +109,7 @@ class PasswordHasher:
         peppered = self._apply_pepper(password, asked)
         if self._cache_key(peppered, asked) in self._verified:
             return True
-        return await self._run(partial(self._compare, peppered, asked), deadline_s)
+        return await self._run_in_pool(partial(self._verify_and_cache, peppered, asked), deadline_s)
 
     @staticmethod
     def matches_imported(password: str, stored: PasswordHash) -> bool:
@@ -117,7 +117,7 @@ class PasswordHasher:
 
         After False, the caller must still call `verify`, for constant timing.
         """
-        return hmac.compare_digest(rabbitmq_hashes.derive(password.encode(), stored), stored.digest)
+        return hmac.compare_digest(rabbitmq_hashes.compute_digest(password.encode(), stored), stored.digest)
 
     def is_outdated(self, stored: PasswordHash) -> bool:
         """Return whether a hash has a lower cost than new hashes."""
@@ -142,7 +142,7 @@ class PasswordHasher:
         """Return the cache key of a password and its hash. It is keyed with a secret of this process."""
         return hmac.digest(self._cache_secret, stored.salt + stored.digest + password, "sha256")
 
-    def _compare(self, password: bytes, stored: PasswordHash) -> bool:
+    def _verify_and_cache(self, password: bytes, stored: PasswordHash) -> bool:
         """Verify a password in a hashing thread, and cache a success even if the caller has gone."""
         name = self._cache_key(password, stored)
         if name in self._verified:  # Another call verified it while this one was queued.
@@ -157,14 +157,14 @@ class PasswordHasher:
 
     def _derive_with_time_padding(self, password: bytes, like: PasswordHash) -> bytes:
         """Return the digest with the salt and cost of `like`, padding the time to that of the current cost."""
-        digest = rabbitmq_hashes.derive(password, like) if like.is_imported else _scrypt(password, like)
+        digest = rabbitmq_hashes.compute_digest(password, like) if like.is_imported else _scrypt(password, like)
         today = self._dummy
         missing = (_cost(today) - _cost(like)) * today.cost_p // _cost(today)
         if missing > 0:  # The time of scrypt is proportional to p.
             _scrypt(password, replace(today, cost_p=missing))
         return digest
 
-    async def _run(self, function: Callable[[], T], deadline_s: float) -> T:
+    async def _run_in_pool(self, function: Callable[[], T], deadline_s: float) -> T:
         """Run a function in a hashing thread, and return its result."""
         work = self._submit(function)
         try:
@@ -189,7 +189,7 @@ class PasswordHasher:
         return work
 
     def _on_work_done(self, _work: "Future[T] | None" = None) -> None:
-        """Count finished work. This runs in a hashing thread, or in the thread that cancelled the work."""
+        """Free a queue slot. This runs in a hashing thread, or in the thread that cancelled the work."""
         with self._lock:
             self._in_flight -= 1
 
@@ -199,7 +199,7 @@ class PasswordHasher:
         return hmac.digest(pepper, raw, "sha256") if pepper and not like.is_imported else raw
 
 
-def _pepper_check(pepper: bytes) -> bytes:
+def _pepper_fingerprint(pepper: bytes) -> bytes:
     return hmac.digest(pepper, _PEPPER_CHECK_TEXT, "sha256")[:PEPPER_CHECK_BYTES] if pepper else b""
 
 

@@ -26,17 +26,19 @@ class NameSet:
         return bool(self.names or self.prefixes)
 
     def __contains__(self, name: str) -> bool:
-        return name in self.names or self.covers(name)
+        return name in self.names or self.covers_prefix(name)
 
     def __and__(self, other: "NameSet") -> "NameSet":
         names = (name for name in self.names | other.names if name in self and name in other)
-        prefixes = (each for each in self.prefixes | other.prefixes if self.covers(each) and other.covers(each))
+        prefixes = (
+            each for each in self.prefixes | other.prefixes if self.covers_prefix(each) and other.covers_prefix(each)
+        )
         return NameSet(frozenset(names), frozenset(prefixes))
 
     def __le__(self, other: "NameSet") -> bool:
-        return all(name in other for name in self.names) and all(map(other.covers, self.prefixes))
+        return all(name in other for name in self.names) and all(map(other.covers_prefix, self.prefixes))
 
-    def covers(self, prefix: str) -> bool:
+    def covers_prefix(self, prefix: str) -> bool:
         """Return whether the set contains all names that begin with the prefix."""
         return any(prefix[:length] in self.prefixes for length in range(len(prefix) + 1))
 
@@ -56,11 +58,11 @@ def compile_expression(expression: str) -> re.Pattern[bytes] | None:
             return None
 
 
-def translate(expression: str) -> tuple[NameSet, bool]:
+def regex_to_name_set(expression: str) -> tuple[NameSet, bool]:
     """Return a subset of the names that an expression matches, and whether that subset is complete."""
     if not expression:  # RabbitMQ reads it as `^$`.
         return NameSet(frozenset({""})), True
-    branches = _expand(_TOKEN.findall(expression)[::-1], 0) if compile_expression(expression) else None
+    branches = _expand_alternatives(_TOKEN.findall(expression)[::-1], 0) if compile_expression(expression) else None
     if branches is None:
         return NameSet(), False
     names, prefixes, is_exact = set[str](), set[str](), True
@@ -79,7 +81,7 @@ def translate(expression: str) -> tuple[NameSet, bool]:
     return NameSet(frozenset(names), frozenset(prefixes)), is_exact
 
 
-def _expand(tokens: list[str], depth: int) -> list[_Branch] | None:
+def _expand_alternatives(tokens: list[str], depth: int) -> list[_Branch] | None:
     """Pop the tokens up to the end of a group, and return its alternatives, or None if they cannot be listed."""
     done: list[_Branch] = []
     current: list[_Branch] = [()]
@@ -88,7 +90,7 @@ def _expand(tokens: list[str], depth: int) -> list[_Branch] | None:
             done, current = done + current, [()]
             continue
         if token in ("(", "(?:"):
-            choices = _expand(tokens, depth + 1) if depth < _NESTING_MAX else None
+            choices = _expand_alternatives(tokens, depth + 1) if depth < _NESTING_MAX else None
         elif re.fullmatch(r"\[[A-Za-z0-9_.]+-?]", token):
             choices = [("\\" + character,) for character in token[1:-1]]
         else:

@@ -1,6 +1,6 @@
 """RabbitMQ's password hashes: one round of a hash function over a 4-byte salt and the password.
 
-They are quick to guess, so a user keeps an imported one only until the first login.
+They are cheap to brute-force, so a user keeps an imported one only until the first login.
 """
 
 import hashlib
@@ -27,7 +27,7 @@ def read_exported_hash(text: str, algorithm: str) -> PasswordHash:
     """Parse the `password_hash` of a user in an export. Without a `hashing_algorithm`, infer it from the length.
 
     Raises:
-        ValueError: no password matches it. The text does not quote it.
+        ValueError: the hash is malformed or its algorithm is unknown. The message does not quote the hash.
     """
     if algorithm and algorithm.removeprefix(_ALGORITHM_PREFIX) not in DIGEST_BYTES:
         raise ValueError(f"its hashing_algorithm {algorithm} is not one of SHA-256, SHA-512 and MD5")
@@ -46,6 +46,6 @@ def is_rabbitmq_hash(stored: PasswordHash) -> bool:
     return stored.scheme.startswith(SCHEME_PREFIX) and stored.scheme.removeprefix(SCHEME_PREFIX) in DIGEST_BYTES
 
 
-def derive(password: bytes, like: PasswordHash) -> bytes:
+def compute_digest(password: bytes, like: PasswordHash) -> bytes:
     """Return the digest of a password with the function and the salt of a stored hash."""
     return hashlib.new(like.scheme.removeprefix(SCHEME_PREFIX), like.salt + password, usedforsecurity=False).digest()

@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple, Protocol
 from msgspec import structs
 
 from sybline import limits
-from sybline.auth.rabbitmq_expressions import NameSet, compile_expression, translate
+from sybline.auth.rabbitmq_expressions import NameSet, compile_expression, regex_to_name_set
 from sybline.auth.role_documents import BadRoleDocument, parse_role_document, write_role_document
 from sybline.exchange_kinds import BY_QUEUE_NAME, PREDECLARED
 from sybline.state_machine.accounts.expressions import matches
@@ -34,7 +34,7 @@ _SHARED_CHARACTERS_MAX: Final = 1_000
 SHARED_ROLE_PREFIX: Final = "rabbitmq-"
 
 
-class ExportedTopic(Protocol):
+class ExportedTopicPermission(Protocol):
     """The topic permissions of a user on an exchange."""
 
     exchange: str
@@ -62,13 +62,13 @@ def build_shared_role(expressions: Expressions) -> SharedRole:
     for what, expression in structs.asdict(expressions).items():
         if len(expression) > _SHARED_CHARACTERS_MAX:
             raise ValueError(f"{what} exceeds the limit of {_SHARED_CHARACTERS_MAX} characters")
-        if expression not in _ALL_NAMES and not translate(expression)[1]:
+        if expression not in _ALL_NAMES and not regex_to_name_set(expression)[1]:
             raise ValueError(
                 f"{what} must be a list of names and prefixes, such as ^(orders|mail\\..*)$: begin it with ^, and "
                 "escape its dots"
             )
     converted = RoleConverter(expressions, (), queues=(), exchanges=PREDECLARED, internal=(), is_shared=True)
-    if BY_QUEUE_NAME in translate(expressions.write)[0] and Action.SUBMIT_MESSAGE.value not in converted.rights:
+    if BY_QUEUE_NAME in regex_to_name_set(expressions.write)[0] and Action.SUBMIT_MESSAGE.value not in converted.rights:
         raise ValueError(f"the write pattern must match the destination queues as well as {BY_QUEUE_NAME}")
     permissions = (
         Permission(action, tuple(right["allow"]), tuple(right.get("deny", ())))
@@ -87,7 +87,7 @@ def may_embed_topic_permissions(
     in place of `*`, or from a topic exchange that the expressions match but the role omits.
     """
     grants = Grants(Role("", "", permissions).rules)
-    (write, is_exact), (read, _) = translate(expressions.write), translate(expressions.read)
+    (write, is_exact), (read, _) = regex_to_name_set(expressions.write), regex_to_name_set(expressions.read)
     sides = [(Action.SUBMIT_MESSAGE, expressions.write, write)]
     if not (is_exact and write <= NameSet(frozenset({"", BY_QUEUE_NAME}))):  # Otherwise it can bind nothing.
         sides.append((Action.ADD_ROUTING_KEY, expressions.read, write & read))
@@ -98,7 +98,7 @@ def may_embed_topic_permissions(
         matched = (name for name in unknown if _may_match(expression, name))
         if (
             any(slash and key != ANY and exchange not in known for exchange, slash, key in keys)
-            or (names.covers("") and ANY not in allowed and not known)
+            or (names.covers_prefix("") and ANY not in allowed and not known)
             or any(action not in grants or not grants[action].allows_any_with_prefix(f"{name}/") for name in matched)
         ):
             return True
@@ -118,7 +118,7 @@ class RoleConverter:
     def __init__(
         self,
         permission: Expressions,
-        topic_permissions: Sequence[ExportedTopic],
+        topic_permissions: Sequence[ExportedTopicPermission],
         *,
         queues: Iterable[str],
         exchanges: Mapping[str, str],
@@ -134,8 +134,8 @@ class RoleConverter:
         self.notes: dict[str, None] = {}
         self._queues = frozenset(queues)
         self._exchanges = exchanges
-        configure = self._resolve("configure", permission.configure)
-        write, read = self._resolve("write", permission.write), self._resolve("read", permission.read)
+        configure = self._matching_names("configure", permission.configure)
+        write, read = self._matching_names("write", permission.write), self._matching_names("read", permission.read)
         # RabbitMQ checks topic permissions only on topic exchanges.
         topics = [each for each in topic_permissions if exchanges.get(each.exchange, "topic") == "topic"]
         self._allow((Action.GET_MESSAGES, Action.ACK, Action.BATCH_ACK, Action.PURGE_QUEUE), read)
@@ -143,34 +143,38 @@ class RoleConverter:
         # CreateQueue also lets a user dead-letter from and to that name.
         self._allow((Action.CREATE_QUEUE,), configure & write & read)
         if not configure <= write & read:
-            self._note("it may create only the queues and exchanges that it may also write and read")
+            self._note_restriction("it may create only the queues and exchanges that it may also write and read")
         keys = {each.exchange: each.write for each in topics if each.exchange not in internal}
-        self._allow_publishing(write, self._restrict("write", keys), internal)
-        self._allow_binding(write, read, self._restrict("read", {each.exchange: each.read for each in topics}))
+        self._allow_publishing(write, self._allowed_keys_by_exchange("write", keys), internal)
+        self._allow_binding(
+            write, read, self._allowed_keys_by_exchange("read", {each.exchange: each.read for each in topics})
+        )
 
-    def _note(self, restriction: str) -> None:
+    def _note_restriction(self, restriction: str) -> None:
         self.notes[f"{restriction}; add what it needs with a role of your own"] = None
 
-    def _resolve(self, what: str, expression: str) -> NameSet:
+    def _matching_names(self, what: str, expression: str) -> NameSet:
         """Return the names of queues and exchanges that an expression matches, as far as they can be listed."""
-        found, is_exact = (_EVERYTHING, True) if expression in _ALL_NAMES else translate(expression)
+        found, is_exact = (_EVERYTHING, True) if expression in _ALL_NAMES else regex_to_name_set(expression)
         if not is_exact:
             pattern = compile_expression(expression)
             known = (*self._queues, *self._exchanges, BY_QUEUE_NAME)
             found = found.with_names(name for name in known if pattern and pattern.search(name.encode()))
             effect = "may miss later queues and exchanges" if pattern else "cannot be read, so it allows nothing"
-            self._note(f"its {what} expression {expression} is not a list of names and prefixes, and {effect}")
+            self._note_restriction(
+                f"its {what} expression {expression} is not a list of names and prefixes, and {effect}"
+            )
         return NameSet(found.names - {""}, found.prefixes)
 
-    def _restrict(self, what: str, expressions: Mapping[str, str]) -> dict[str, NameSet]:
+    def _allowed_keys_by_exchange(self, what: str, expressions: Mapping[str, str]) -> dict[str, NameSet]:
         """Return the allowed routing keys for each exchange that topic permissions restrict."""
         restricted = {}
         for exchange, expression in expressions.items():
-            keys, is_exact = translate(expression)
-            if not keys.covers(""):
+            keys, is_exact = regex_to_name_set(expression)
+            if not keys.covers_prefix(""):
                 restricted[exchange] = keys
             if not is_exact:
-                self._note(
+                self._note_restriction(
                     f"its topic permission to {what} {expression} on {exchange} is not a list of keys and prefixes, so "
                     f"it allows fewer keys, or none"
                 )
@@ -180,15 +184,17 @@ class RoleConverter:
         reaches_queues = BY_QUEUE_NAME in write
         safe = _EVERYTHING if reaches_queues or self._is_shared else NameSet()
         allowed = self._routing_key_entities("publish to", write, safe, restricted)
-        denied = NameSet(prefixes=frozenset(key for name in internal if allowed.covers(key := f"{name}/")))
+        denied = NameSet(prefixes=frozenset(key for name in internal if allowed.covers_prefix(key := f"{name}/")))
         if not reaches_queues:
             denied = denied.with_names(name for name in self._queues if name in allowed)  # such as `events/failed`
-        elif self._is_shared and not allowed.covers(""):
+        elif self._is_shared and not allowed.covers_prefix(""):
             allowed = allowed.with_names(name for name in write.names - {BY_QUEUE_NAME} if "/" not in name)
-            self._note("through the default exchange, it may publish only to the queues that `write` matches")
-        elif not allowed.covers(""):
+            self._note_restriction(
+                "through the default exchange, it may publish only to the queues that `write` matches"
+            )
+        elif not allowed.covers_prefix(""):
             allowed = allowed.with_names(name for name in self._queues if "/" not in name)
-            self._note(
+            self._note_restriction(
                 "through the default exchange, it may publish only to the imported queues without / in their names"
             )
         self._allow(KEY_ACTIONS, allowed, denied)
@@ -203,7 +209,7 @@ class RoleConverter:
         if destinations != both:
             destinations = destinations.with_names(name for name in (*self._queues, *self._exchanges) if name in both)
         if read and not write <= destinations.with_names([BY_QUEUE_NAME]):
-            self._note("it may bind only the queues and exchanges that it may both write and read")
+            self._note_restriction("it may bind only the queues and exchanges that it may both write and read")
         if destinations and (sources := self._routing_key_entities("bind to", read, both, restricted)):
             names = (name for name in destinations.names if "/" not in name or name in sources)
             allowed = NameSet(sources.names.union(names), sources.prefixes | destinations.prefixes)
@@ -214,9 +220,9 @@ class RoleConverter:
         self, verb: str, exchanges: NameSet, safe: NameSet, restricted: Mapping[str, NameSet]
     ) -> NameSet:
         """Return the role entries for the routing keys of these exchanges. Only `safe` prefixes remain wildcards."""
-        kept = frozenset(filter(safe.covers, self._exclude_exchanges(exchanges, restricted).prefixes))
+        kept = frozenset(filter(safe.covers_prefix, self._exclude_exchanges(exchanges, restricted).prefixes))
         if kept != exchanges.prefixes:
-            self._note(f"it may {verb} the imported exchanges that it matches, but not later ones")
+            self._note_restriction(f"it may {verb} the imported exchanges that it matches, but not later ones")
         names, prefixes = set(), set(kept)
         listed = (name for name in exchanges.names if name not in self._queues and name != BY_QUEUE_NAME)
         for exchange in (name for name in (*self._exchanges, *listed) if name in exchanges and "/" not in name):
@@ -248,22 +254,22 @@ class RoleConverter:
         """Return the entities of a permission, omitting names that a role would misinterpret."""
         entities = []
         for text, suffix in _drop_covered_names(names):
-            if not text.endswith(ANY) and _is_entity(text + suffix):
+            if not text.endswith(ANY) and _is_valid_role_entity(text + suffix):
                 entities.append(text + suffix)
             else:
-                self._note(f"a role cannot name {text}{suffix}, so the permissions on it are left out")
+                self._note_restriction(f"a role cannot name {text}{suffix}, so the permissions on it are left out")
         return entities
 
 
 def _drop_covered_names(names: NameSet) -> list[tuple[str, str]]:
     """Return the names and prefixes that no shorter prefix covers, each with its suffix in a role."""
-    prefixes = (each for each in names.prefixes if not (each and names.covers(each[:-1])))
-    whole = (name for name in names.names if not names.covers(name))
+    prefixes = (each for each in names.prefixes if not (each and names.covers_prefix(each[:-1])))
+    whole = (name for name in names.names if not names.covers_prefix(name))
     return sorted([*((name, "") for name in whole), *((prefix, ANY) for prefix in prefixes)])
 
 
 @lru_cache(maxsize=limits.QUEUES_MAX)  # Many users list the same queues.
-def _is_entity(entity: str) -> bool:
+def _is_valid_role_entity(entity: str) -> bool:
     permission = Permission(Action.GET_MESSAGES.value, (entity,), ())
     try:
         return parse_role_document(write_role_document("role", [permission])).permissions == (permission,)

@@ -41,7 +41,7 @@ class BadRoleDocument(Exception):
 
 @dataclass(frozen=True, slots=True)
 class RoleDocument:
-    """The content of a document."""
+    """A parsed role document: the role's name and permissions."""
 
     name: str
     permissions: tuple[Permission, ...]  # One per action, in document order.
@@ -67,9 +67,9 @@ def parse_role_document(raw: str) -> RoleDocument:
     found = document.values_of("actions")
     if not found:
         raise BadRoleDocument("missing actions")
-    if not all(isinstance(each, _Object) for each in found):
+    if not all(isinstance(each, _JsonObjectPairs) for each in found):
         raise BadRoleDocument("invalid actions: must be a JSON object")
-    actions = _Object(pair for each in found for pair in each)
+    actions = _JsonObjectPairs(pair for each in found for pair in each)
     if not actions:
         raise BadRoleDocument("no actions provided under actions")
     given = {field: actions.values_of(field) for field, _ in actions}
@@ -80,10 +80,10 @@ def parse_role_document(raw: str) -> RoleDocument:
 
 def show_permission(permission: Permission) -> str:
     """Return a permission as one line, such as `deny:q1,allow:*`."""
-    return ",".join(_write_entries(permission))
+    return ",".join(_format_entries(permission))
 
 
-def _write_entries(permission: Permission) -> list[str]:
+def _format_entries(permission: Permission) -> list[str]:
     return [*(f"{_DENY}:{each}" for each in permission.deny), *(f"{_ALLOW}:{each}" for each in permission.allow)]
 
 
@@ -98,7 +98,7 @@ def write_role_document(name: str, permissions: Iterable[Permission]) -> str:
         entries = actions.setdefault(permission.action, [])
         action, is_any = _ACTIONS.get(permission.action), {*permission.allow, *permission.deny} == {ANY}
         if action not in ADMIN_ACTIONS or (action in NAMED_ACTIONS and not is_any):
-            entries += _write_entries(permission) or [""]  # The parser rejects a permission without entries.
+            entries += _format_entries(permission) or [""]  # The parser rejects a permission without entries.
         elif not is_any:
             raise BadRoleDocument("invalid entity: {} is allowed or denied on '*', on nothing else", permission.action)
         else:
@@ -112,7 +112,7 @@ def _join_entries(entries: list[str]) -> str | list[str]:
 
 
 # --- JSON, strictly ---
-class _Object(tuple[tuple[str, Any], ...]):
+class _JsonObjectPairs(tuple[tuple[str, Any], ...]):
     """A JSON object as a tuple of pairs, which preserves duplicate keys."""
 
     __slots__ = ()
@@ -122,9 +122,9 @@ class _Object(tuple[tuple[str, Any], ...]):
         return [value for each, value in self if each == key]
 
 
-def _parse_json(raw: str) -> _Object:
+def _parse_json(raw: str) -> _JsonObjectPairs:
     try:
-        document = parse_json(raw.encode(errors="surrogatepass"), build_object=_Object)
+        document = parse_json(raw.encode(errors="surrogatepass"), build_object=_JsonObjectPairs)
     except DocumentError as error:
         # The reason quotes nothing from the text, because duplicate keys are allowed here.
         reason = error.reason.removeprefix("not valid JSON: ")
@@ -132,13 +132,13 @@ def _parse_json(raw: str) -> _Object:
             raise BadRoleDocument(f"role is not valid JSON: {reason}") from error
         template = f"role is not valid JSON: cannot be read at line {{}} column {{}}; {reason}"
         raise BadRoleDocument(template, error.line, error.column) from error
-    if not isinstance(document, _Object):
+    if not isinstance(document, _JsonObjectPairs):
         raise BadRoleDocument("role is not valid JSON: must be an object")
     return document
 
 
 # --- names ---
-def _parse_name(document: _Object) -> str:
+def _parse_name(document: _JsonObjectPairs) -> str:
     names = document.values_of("role")
     if not names or not all(isinstance(name, str) for name in names):
         raise BadRoleDocument("missing role name")
@@ -173,7 +173,7 @@ def _parse_permission(field: str, values: Sequence[object]) -> Permission:
         elif not isinstance(value, str):
             raise BadRoleDocument("invalid permission: {} must be a string", field)
         elif action in ADMIN_ACTIONS and not (action in NAMED_ACTIONS and ":" in value):
-            entries.append((_check_verdict(value, action), ANY))
+            entries.append((_check_allow_or_deny(value, action), ANY))
         else:
             entries += [_parse_entry(each, action) for each in value.split(",")]
     # The dicts remove duplicates and keep the document order.
@@ -185,7 +185,7 @@ def _parse_permission(field: str, values: Sequence[object]) -> Permission:
 
 
 def _parse_entry(entry: str, action: Action) -> tuple[str, str]:
-    """Return verdict and entity of `allow:<entity>` or `deny:<entity>`; the entity may contain `:`."""
+    """Split `allow:<entity>` or `deny:<entity>` at the first colon, and validate both parts."""
     verdict, separator, entity = entry.strip().partition(":")
     if not separator:
         raise BadRoleDocument("invalid number of parts: {} of {} is not allow:<name> or deny:<name>", entry, action)
@@ -204,10 +204,10 @@ def _parse_entry(entry: str, action: Action) -> tuple[str, str]:
         raise BadRoleDocument("invalid entity: {} contains a second entry; give each name separately", entity)
     if _FOREIGN_PATTERN.search(entity):
         raise BadRoleDocument("invalid entity: {} is not understood; write a name, or a prefix followed by '*'", entity)
-    return _check_verdict(verdict.strip(), action), entity
+    return _check_allow_or_deny(verdict.strip(), action), entity
 
 
-def _check_verdict(verdict: str, action: Action) -> str:
+def _check_allow_or_deny(verdict: str, action: Action) -> str:
     if verdict not in (_ALLOW, _DENY):
         raise BadRoleDocument("action can only be: deny or allow, for {} it is {}", action, verdict)
     return verdict

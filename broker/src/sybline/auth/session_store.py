@@ -99,7 +99,7 @@ class SessionStore:
         self._prefix = f"{options.realm}:session:"
         self._options = options
         self._tls = tls or tls_context(options)
-        self._redis, self._sentinels = _connect(options, self._tls)
+        self._redis, self._sentinels = _build_clients(options, self._tls)
         # The client fails, instead of waiting, when its pool is exhausted.
         self._connections = asyncio.Semaphore(_CONNECTIONS_MAX)
         self._running: set[asyncio.Future[None]] = set()  # One per command, done when the command ends.
@@ -144,28 +144,28 @@ class SessionStore:
         await self._execute(lambda: self._redis.delete(self._key(token_hash)))
 
     async def check_health(self) -> None:
-        """Run the health check.
+        """Check that every Redis primary can write, read and delete a key.
 
         Only this clears `trouble`, because a Redis that serves reads may still reject writes.
         """
-        is_healthy = (bool(self.trouble) and await self._rediscover()) or await self._is_healthy(self._redis)
+        is_healthy = (bool(self.trouble) and await self._rediscover_nodes()) or await self._is_healthy(self._redis)
         if is_healthy and self.trouble:
             self.trouble = ""
             log.info("session_store_reached_again")
 
-    async def _rediscover(self) -> bool:
+    async def _rediscover_nodes(self) -> bool:
         """Switch to a new client if it passes the health check, and return whether it did.
 
-        The current client only knows the nodes that it discovered last, which may all be gone. It is kept otherwise,
-        because those nodes may be the only ones left.
+        The current client only knows the nodes that it discovered last, which may all be gone. If the check fails,
+        the current client is kept, because its nodes may be the only ones left.
         """
-        redis, sentinels = _connect(self._options, self._tls)
+        redis, sentinels = _build_clients(self._options, self._tls)
         try:
             if await self._is_healthy(redis):
-                await self._switch_to(redis, sentinels)
+                await self._switch_client(redis, sentinels)
         finally:
             if self._redis is not redis:
-                await _close((redis, *sentinels))
+                await _close_clients((redis, *sentinels))
         return self._redis is redis
 
     async def _is_healthy(self, redis: Any) -> bool:
@@ -205,9 +205,9 @@ class SessionStore:
     async def reconnect(self, options: StoreOptions, tls: ssl.SSLContext | None) -> None:
         """Use new connections with other options. `tls` is the result of `tls_context` for them."""
         self._options, self._tls = options, tls
-        await self._switch_to(*_connect(options, tls))
+        await self._switch_client(*_build_clients(options, tls))
 
-    async def _switch_to(self, redis: Any, sentinels: list[Any]) -> None:
+    async def _switch_client(self, redis: Any, sentinels: list[Any]) -> None:
         """Use another client, and close the old one once its commands have finished."""
         old = (self._redis, *self._sentinels)
         self._redis, self._sentinels = redis, sentinels
@@ -216,11 +216,11 @@ class SessionStore:
             if self._running:
                 await asyncio.wait(self._running)  # Each has a timeout.
         finally:
-            await _close(old)
+            await _close_clients(old)
 
     async def close(self) -> None:
         """Close all connections."""
-        await _close((self._redis, *self._sentinels))
+        await _close_clients((self._redis, *self._sentinels))
 
     def _key(self, token_hash: bytes) -> str:
         return self._prefix + token_hash.hex()
@@ -244,15 +244,15 @@ class SessionStore:
                 return await command()
         except _ERRORS as error:
             if not self.trouble:
-                log.warning("session_store_unreachable", error=_describe(error))
-            self.trouble = _describe(error)
+                log.warning("session_store_unreachable", error=_describe_error(error))
+            self.trouble = _describe_error(error)
             raise StoreUnreachable(self.trouble) from error
         finally:
             self._running.remove(running)
             running.set_result(None)
 
 
-class _Sentinels(Sentinel):
+class _SerializedSentinel(Sentinel):
     """Serializes master discovery.
 
     The package moves the Sentinel that responded to the front of its list. If discoveries run concurrently while one
@@ -268,18 +268,18 @@ class _Sentinels(Sentinel):
             return await super().discover_master(service_name)
 
 
-def _describe(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     # Redis 5 does not know HELLO, and echoes its arguments in the error. One of them is the password.
     text = str(error).partition(", with args beginning with")[0]
     return text or f"no response within {ANSWER_S:g} s"
 
 
-async def _close(clients: Iterable[Any]) -> None:
+async def _close_clients(clients: Iterable[Any]) -> None:
     for each in clients:
         await each.aclose()
 
 
-def _connect(options: StoreOptions, tls: ssl.SSLContext | None) -> tuple[Any, list[Any]]:
+def _build_clients(options: StoreOptions, tls: ssl.SSLContext | None) -> tuple[Any, list[Any]]:
     """Return the client for commands, and the clients of the Sentinels. They have no common base class."""
     transport: dict[str, Any] = {"socket_timeout": _SOCKET_S, "socket_connect_timeout": _SOCKET_S}
     if tls is not None:
@@ -307,7 +307,7 @@ def _connect(options: StoreOptions, tls: ssl.SSLContext | None) -> tuple[Any, li
             "retry": Retry(NoBackoff(), 0),  # Try the next Sentinel instead, because ANSWER_S is short.
             **transport,
         }
-        sentinel: Any = _Sentinels(options.addresses, sentinel_kwargs=sentinel_own)
+        sentinel: Any = _SerializedSentinel(options.addresses, sentinel_kwargs=sentinel_own)
         redis, sentinels = sentinel.master_for(options.master_name, db=options.database, **common), sentinel.sentinels
         pools = [client.connection_pool for client in (redis, *sentinels)]
     else:

@@ -10,7 +10,7 @@ import jwt
 import structlog
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
-from sybline.auth.https import DISCOVERY_PATH, HttpsClient, ProviderError, parse_object, show
+from sybline.auth.https import DISCOVERY_PATH, HttpsClient, ProviderError, parse_json_object, quote_for_log
 from sybline.clock import Clock
 from sybline.tls.files import TlsFileError, read_file
 
@@ -62,7 +62,7 @@ def _parse_key(jwk: dict[str, Any]) -> Iterator[SigningKey]:
 # --- sources ---
 async def read_key_file(issuer: str, path: Path) -> tuple[str, Mapping[str, Any]]:
     """Read the keys from a file."""
-    return issuer, parse_object(await asyncio.to_thread(read_file, path), path)
+    return issuer, parse_json_object(await asyncio.to_thread(read_file, path), path)
 
 
 async def fetch_keys(issuer: str, url: str, client: HttpsClient) -> tuple[str, Mapping[str, Any]]:
@@ -83,7 +83,9 @@ async def fetch_kubernetes_keys(
     if not isinstance(issuer, str):
         raise ProviderError(f"{base}: the discovery document names no issuer")
     if audience in (issuer, *(own if isinstance(own, list) else [own])):
-        raise ProviderError(f"service_accounts.audience {show(audience)} must differ from the API server's audience")
+        raise ProviderError(
+            f"service_accounts.audience {quote_for_log(audience)} must differ from the API server's audience"
+        )
     return issuer, await client.request(f"{base}/openid/v1/jwks", authorization=f"Bearer {token}")
 
 
@@ -101,7 +103,7 @@ class KeyCache:
         self._demanded_s = -math.inf
         self._loading: asyncio.Task[None] | None = None
 
-    async def follow(self) -> None:
+    async def refresh_forever(self) -> None:
         """Refresh the keys until cancelled."""
         while True:
             await self._begin_loading()
@@ -117,10 +119,10 @@ class KeyCache:
 
     def _begin_loading(self) -> "asyncio.Task[None]":
         if self._loading is None or self._loading.done():
-            self._loading = asyncio.create_task(self._load(), name="signing keys")
+            self._loading = asyncio.create_task(self._load_keys(), name="signing keys")
         return self._loading
 
-    async def _load(self) -> None:
+    async def _load_keys(self) -> None:
         try:
             loaded = await self._source()
             if is_new := loaded != self._loaded:

@@ -31,7 +31,7 @@ class _Failures:
         self.blocked_until_s = 0.0
         self.known: list[bytes] = []  # Digests of wrong passwords, the most recent last.
 
-    def is_new(self, digests: Sequence[bytes]) -> bool:
+    def remember_passwords(self, digests: Sequence[bytes]) -> bool:
         """Remember these wrong passwords, and return whether one of them is new."""
         is_new = any(each not in self.known for each in digests)
         others = [each for each in self.known if each not in digests]
@@ -75,11 +75,11 @@ class LoginThrottle:
         return failures is not None and self._digest(password) in failures.known
 
     def failed(self, user: str, source: str, *passwords: str) -> None:
-        """Count a login as failed. `passwords` are all that the call tried."""
+        """Count a login as failed. `passwords` holds every password that the request tried."""
         pair = (user, source)
         failures = self._table.setdefault(pair, _Failures())
         self._table.move_to_end(pair)
-        if failures.is_new([self._digest(password) for password in passwords]):
+        if failures.remember_passwords([self._digest(password) for password in passwords]):
             failures.add(self._clock.monotonic_s())
         if len(self._table) > limits.FAILED_LOGIN_TABLE_MAX:
             self._table.popitem(last=False)

@@ -28,6 +28,6 @@ def hash_token(token: str) -> bytes:
     return hashlib.sha256(token.encode()).digest()
 
 
-def new_consumer() -> bytes:
+def new_consumer_id() -> bytes:
     """Return a new random consumer id of CONSUMER_BYTES bytes."""
     return secrets.token_bytes(CONSUMER_BYTES)

@@ -481,10 +481,10 @@ def _read_server_name(path: Path) -> str:
 
     from sybline.tls.certificates import parse_certificates
     from sybline.tls.files import TlsFileError, read_file
-    from sybline.tls.signing import names_of
+    from sybline.tls.signing import read_subject_alt_names
 
     try:
-        names = names_of(parse_certificates(read_file(path), path)[0])
+        names = read_subject_alt_names(parse_certificates(read_file(path), path)[0])
     except TlsFileError as error:
         raise UsageError(str(error)) from error
     if names is None:

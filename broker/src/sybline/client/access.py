@@ -145,7 +145,7 @@ def parse_client_certificates(
     ca: bytes, source: Path, pair: tuple[Path, Path] | None, *, server_name: str = ""
 ) -> Certificates:
     """Like `load_certificates`, for CAs that were read from `source` already."""
-    from sybline.tls.certificates import check_key, encode_certificates, parse_certificates
+    from sybline.tls.certificates import check_key_matches_certificate, encode_certificates, parse_certificates
     from sybline.tls.files import read_file
 
     trusted = encode_certificates(parse_certificates(ca, source))
@@ -153,6 +153,6 @@ def parse_client_certificates(
         return Certificates(trusted, server_name=server_name, digest=_digest(ca))
     cert, key = pair
     chain = parse_certificates(cert_pem := read_file(cert), cert)
-    checked = check_key(key_pem := read_file(key), chain[0], key)
+    checked = check_key_matches_certificate(key_pem := read_file(key), chain[0], key)
     paths, digest = (cert.absolute(), key.absolute()), _digest(ca, cert_pem, key_pem)
     return Certificates(trusted, encode_certificates(chain), checked, server_name, pair=paths, digest=digest)

@@ -4,9 +4,17 @@
 combines them. `reload` applies changes while a member runs. `compat` supports the names and paths of earlier releases.
 """
 
-from sybline.config.loader import LoadedSettings, check_tree, load_settings
+from sybline.config.loader import LoadedSettings, load_settings, validate_settings_tree
 from sybline.config.problems import ConfigError
 from sybline.config.settings import KEYS, Settings
 from sybline.config.values import read_secret_text
 
-__all__ = ["KEYS", "ConfigError", "LoadedSettings", "Settings", "check_tree", "load_settings", "read_secret_text"]
+__all__ = [
+    "KEYS",
+    "ConfigError",
+    "LoadedSettings",
+    "Settings",
+    "load_settings",
+    "read_secret_text",
+    "validate_settings_tree",
+]

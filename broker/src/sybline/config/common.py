@@ -11,7 +11,7 @@ from typing import Final
 import structlog
 from pydantic import ValidationError
 
-from sybline.config.problems import not_allowed
+from sybline.config.problems import format_invalid_value
 from sybline.config.settings import KEYS, Settings, show_setting, value_of, with_values
 from sybline.queue_options import LIMITS, QueueOptions
 from sybline.queue_options.setting_names import documented_setting_name
@@ -35,7 +35,7 @@ class EffectiveSettings:
         self._cache_key: tuple[CommonSettings, Settings] | None = None
         self._cached = own()
 
-    def _settings(self) -> Settings:
+    def _merged_settings(self) -> Settings:
         """Return this member's settings with the cluster's values. The result is cached, as each fetch needs it."""
         common, own = self._machine().settings, self._own()
         if self._cache_key is None or self._cache_key[0] is not common or self._cache_key[1] is not own:
@@ -46,11 +46,11 @@ class EffectiveSettings:
     # --- for the API ---
     def token_ms(self) -> int:
         """Return how long a token is valid."""
-        return int(self._settings().sessions.token_duration_s * 1000)
+        return int(self._merged_settings().sessions.token_duration_s * 1000)
 
     def lease_ms(self) -> int:
         """Return how long a fetched message is leased."""
-        return int(self._settings().queues.lease_s * 1000)
+        return int(self._merged_settings().queues.lease_s * 1000)
 
     def retention_grace_ms(self) -> int:
         """Return the grace period before a lowered retention takes effect, used while this member is the leader."""
@@ -58,12 +58,12 @@ class EffectiveSettings:
 
     def queue_defaults(self) -> QueueOptions:
         """Return the options of a queue that is created without any."""
-        settings = self._settings()
+        settings = self._merged_settings()
         return QueueOptions.from_settings({each.setting: value_of(settings, each.setting) for each in LIMITS})
 
     def list_settings(self) -> list[CommonSetting]:
         """Return all cluster-wide settings, sorted by name."""
-        common, effective, own = self._machine().settings, self._settings(), self._own()
+        common, effective, own = self._machine().settings, self._merged_settings(), self._own()
         return [
             CommonSetting(name, _setting_text(effective, name), _setting_text(own, name), _find_source(common, name))
             for name in sorted(COMMON_KEYS)
@@ -81,12 +81,12 @@ class EffectiveSettings:
         return tuple((name, value) for name, value in values.items() if adopted.get(name) != value)
 
     def differences(self, *, leads: bool) -> tuple[str, ...]:
-        """Describe each of this member's values that is overridden, with the command that changes that.
+        """Describe each of this member's values that is overridden, with the CLI command that resolves it.
 
         If `leads` is true, only an administrator's values count, because the cluster is about to adopt the leader's.
         """
         return tuple(
-            _describe(each)
+            _describe_override(each)
             for each in self.list_settings()
             if each.value != each.own and not (leads and each.source is SettingSource.LEADER)
         )
@@ -118,7 +118,7 @@ def check_value(name: str, text: str) -> str:
     Raises:
         InvalidSetting: the value is not allowed.
     """
-    return show_setting(_parse(name, text))
+    return show_setting(_parse_setting(name, text))
 
 
 def _find_source(common: CommonSettings, name: str) -> SettingSource:
@@ -133,13 +133,13 @@ def _with_cluster_values(own: Settings, common: CommonSettings) -> Settings:
     for name, text in {**common.adopted, **common.chosen}.items():
         if name in COMMON_KEYS:
             try:
-                values[name] = _parse(name, text)
+                values[name] = _parse_setting(name, text)
             except InvalidSetting as error:  # a member of another release stored it, so this one uses its own value
                 log.warning("cluster_setting_not_usable", problem=str(error))
     return with_values(own, values)
 
 
-def _parse(name: str, text: str) -> object:
+def _parse_setting(name: str, text: str) -> object:
     key, (section, _, field) = KEYS[name], name.partition(".")
     if not text and not key.default:
         return None
@@ -148,14 +148,14 @@ def _parse(name: str, text: str) -> object:
     try:
         return getattr(model.model_validate({field: text}), field)
     except ValidationError as error:
-        raise InvalidSetting(not_allowed(key.name, text, key.allowed)) from error
+        raise InvalidSetting(format_invalid_value(key.name, text, key.allowed)) from error
 
 
 def _setting_text(settings: Settings, name: str) -> str:
     return show_setting(value_of(settings, name))
 
 
-def _describe(setting: CommonSetting) -> str:
+def _describe_override(setting: CommonSetting) -> str:
     name, here, there = documented_setting_name(setting.name), setting.own or "none", setting.value or "none"
     if setting.source is SettingSource.ADMINISTRATOR:
         return (

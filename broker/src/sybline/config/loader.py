@@ -17,23 +17,23 @@ from pydantic_core import ErrorDetails
 from sybline import limits
 from sybline.addresses import split_address
 from sybline.config.compat.original_names import NAMES, check_member_id_is_set, read_original_names, settings_implied_by
-from sybline.config.compat.stored_paths import DATA_KEY, choose_paths
-from sybline.config.problems import UNKNOWN_KEY, ConfigError, not_allowed
+from sybline.config.compat.stored_paths import DATA_KEY, resolve_legacy_paths
+from sybline.config.problems import UNKNOWN_KEY, ConfigError, format_invalid_value
 from sybline.config.settings import KEYS, Settings, value_of, with_values
 from sybline.config.sources import (
     ALTERNATIVES,
     CONFIG_VARIABLE,
     RawSetting,
     SourceValues,
-    merge,
-    read_content,
+    merge_sources,
+    read_config_file,
     read_defaults,
     read_environment,
     read_overrides,
     read_tree,
     read_yaml,
 )
-from sybline.config.validation import find_conflicts, missing
+from sybline.config.validation import find_conflicts, format_missing_key
 from sybline.config.values import SECRET_FILE_BYTES_MAX, read_secret_text
 from sybline.util.text import trim, trim_path
 
@@ -47,7 +47,7 @@ _FOR_TLS: Final = ("tls.", "metrics.", "member.cluster_id")
 PLAIN_TEXT_WARNING = "TLS is off: clients and members communicate in plaintext"
 
 
-def optional_file(file: Path) -> Path:
+def optional_config_path(file: Path) -> Path:
     """Return the path of the optional file that belongs to a configuration file.
 
     Its unknown keys are warnings, and older releases do not read it at all. So a tool such as the operator can provide
@@ -79,8 +79,8 @@ class Source:
         """
         if self.file is None:
             raise ConfigError(("no file was given",))
-        optional = optional_file(self.file)
-        return ConfigContents(read_content(self.file), read_content(optional) if optional.exists() else b"")
+        optional = optional_config_path(self.file)
+        return ConfigContents(read_config_file(self.file), read_config_file(optional) if optional.exists() else b"")
 
     def load(self, content: ConfigContents) -> "LoadedSettings":
         """Return the settings for these file contents.
@@ -92,7 +92,7 @@ class Source:
             reading = SourceValues() if self.file is None else _read_files(self.file, content)
         except ConfigError as error:
             reading = _unreadable_source(error)
-        return _load(self, content, reading)
+        return _merge_and_validate(self, content, reading)
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,11 +130,11 @@ def load_settings(
     try:
         content = source.read()
     except ConfigError as error:
-        return _load(source, ConfigContents(), _unreadable_source(error))
+        return _merge_and_validate(source, ConfigContents(), _unreadable_source(error))
     return source.load(content)
 
 
-def check_tree(tree: Mapping[str, Any], *, under: str) -> Settings:
+def validate_settings_tree(tree: Mapping[str, Any], *, under: str) -> Settings:
     """Return the settings that a file with this tree would yield, without reading secret files.
 
     `under` is the path of the tree in its document, which error messages use as a prefix.
@@ -142,8 +142,8 @@ def check_tree(tree: Mapping[str, Any], *, under: str) -> Settings:
     Raises:
         ConfigError: the settings are invalid. It lists every problem.
     """
-    given, problems = merge([read_tree(tree, under)])
-    settings, wrong, found = _parse(given, unusable=frozenset())
+    given, problems = merge_sources([read_tree(tree, under)])
+    settings, wrong, found = _parse_settings(given, unusable=frozenset())
     problems += [*found, *_find_conflicts(settings, given, wrong)]
     if problems:
         raise ConfigError(tuple(problems))
@@ -152,7 +152,7 @@ def check_tree(tree: Mapping[str, Any], *, under: str) -> Settings:
 
 def _read_files(file: Path, content: ConfigContents) -> SourceValues:
     """Return the keys of the configuration file, and those of the optional file that it does not set."""
-    reading, optional = read_yaml(file, content.main), read_yaml(optional_file(file), content.optional)
+    reading, optional = read_yaml(file, content.main), read_yaml(optional_config_path(file), content.optional)
     reading.warnings += [f"{each} (ignored)" for each in optional.problems if UNKNOWN_KEY in each]
     reading.given = {**optional.given, **reading.given}
     reading.problems += [each for each in optional.problems if UNKNOWN_KEY not in each]
@@ -164,18 +164,20 @@ def _unreadable_source(error: ConfigError) -> SourceValues:
     return SourceValues(problems=list(error.problems), is_unread=True)
 
 
-def _load(source: Source, content: ConfigContents, file: SourceValues) -> LoadedSettings:
+def _merge_and_validate(source: Source, content: ConfigContents, file: SourceValues) -> LoadedSettings:
     own = read_environment(source.environment, also_known=NAMES)
     defaults = read_defaults(source.environment)
     overrides = read_overrides(source.overrides)
     store = next((each.given[_STORE] for each in (overrides, own, file, defaults) if _STORE in each.given), None)
     original = read_original_names(source.environment, with_redis=store is not None and store.value == "redis")
-    given, problems = merge([defaults, settings_implied_by(original), file, original, own, overrides])
+    given, problems = merge_sources([defaults, settings_implied_by(original), file, original, own, overrides])
     problems += [] if file.is_unread else check_member_id_is_set(given)
-    choice = choose_paths(given, overriding=_find_overriding_default(given, defaults, file))
+    choice = resolve_legacy_paths(given, overriding=_find_overriding_default(given, defaults, file))
     given = choice.given
     problems += choice.problems
-    settings, wrong, found = _parse(given, unusable=frozenset((file.unusable | original.unusable) - given.keys()))
+    settings, wrong, found = _parse_settings(
+        given, unusable=frozenset((file.unusable | original.unusable) - given.keys())
+    )
     settings, lowered = _clamp_heartbeat(settings, given, wrong)
     problems += found
     earlier_secrets: dict[str, tuple[str, ...]] = {
@@ -188,7 +190,7 @@ def _load(source: Source, content: ConfigContents, file: SourceValues) -> Loaded
     warnings = (
         *file.warnings,
         *original.warnings,
-        *_find_overridden(original.given, own.given),
+        *_overridden_variable_warnings(original.given, own.given),
         *choice.warnings,
         *lowered,
         *(() if settings.development or settings.tls.enabled or file.is_unread else (PLAIN_TEXT_WARNING,)),
@@ -210,12 +212,12 @@ def _find_conflicts(settings: Settings, given: Mapping[str, RawSetting], wrong: 
     """Return the conflicts between keys, skipping keys that are invalid by themselves."""
     return [
         problem.text
-        for problem in find_conflicts(settings, lambda key: _name_of(key, given))
+        for problem in find_conflicts(settings, lambda key: _name_as_written(key, given))
         if not problem.keys & wrong
     ]
 
 
-def _find_overridden(original: Mapping[str, RawSetting], own: Mapping[str, RawSetting]) -> list[str]:
+def _overridden_variable_warnings(original: Mapping[str, RawSetting], own: Mapping[str, RawSetting]) -> list[str]:
     """Return a warning for each variable of an earlier version that a newer name overrides."""
     return [
         f"{original[key].name}: has no effect: {own[key].name} is set, too"
@@ -248,20 +250,22 @@ def _clamp_heartbeat(
         return settings, ()
     warning = (
         f"HEARTBEAT_TIMEOUT: {settings.raft.heartbeat_s:g} is more than 1/{beats} of "
-        f"{_name_of('raft.election_timeout_s', given)}, {election:g}; {most:g} is used"
+        f"{_name_as_written('raft.election_timeout_s', given)}, {election:g}; {most:g} is used"
     )
     return with_values(settings, {key: most}), (warning,) if is_earlier else ()
 
 
-def _name_of(key: str, given: Mapping[str, RawSetting]) -> str:
+def _name_as_written(key: str, given: Mapping[str, RawSetting]) -> str:
     return given[key].name if key in given else key
 
 
 # --- parsing ---
-def _parse(given: Mapping[str, RawSetting], *, unusable: frozenset[str]) -> tuple[Settings, frozenset[str], list[str]]:
+def _parse_settings(
+    given: Mapping[str, RawSetting], *, unusable: frozenset[str]
+) -> tuple[Settings, frozenset[str], list[str]]:
     """Return settings, the keys that could not be parsed (they keep their defaults), and the problems.
 
-    `unusable` are keys whose problem is known already.
+    `unusable` holds the keys that were already reported as invalid.
     """
     problems: list[str] = []
     wrong = set(unusable)
@@ -273,7 +277,7 @@ def _parse(given: Mapping[str, RawSetting], *, unusable: frozenset[str]) -> tupl
         for details in error.errors(include_url=False, include_context=False):
             key = ".".join(str(part) for part in details["loc"][:2])
             wrong.add(key)
-            problems.append(_describe(key, details, given))
+            problems.append(_describe_validation_error(key, details, given))
     usable = {key: each for key, each in given.items() if key not in wrong}
     usable |= {key: RawSetting(key, value) for key, value in _PLACEHOLDERS.items() if key in wrong}
     return Settings.model_validate(_build_tree(usable)), frozenset(wrong), problems
@@ -287,11 +291,11 @@ def _build_tree(given: Mapping[str, RawSetting]) -> dict[str, Any]:
     return tree
 
 
-def _describe(key: str, details: ErrorDetails, given: Mapping[str, RawSetting]) -> str:
+def _describe_validation_error(key: str, details: ErrorDetails, given: Mapping[str, RawSetting]) -> str:
     allowed = KEYS[key].allowed
     if details["type"] == "missing":
-        return missing(key, f"allowed: {allowed}")
-    return not_allowed(given[key].name, details["input"], allowed, is_secret=KEYS[key].is_secret)
+        return format_missing_key(key, f"allowed: {allowed}")
+    return format_invalid_value(given[key].name, details["input"], allowed, is_secret=KEYS[key].is_secret)
 
 
 # --- secret files ---
@@ -319,7 +323,7 @@ def _read_secret_files(
             if text != secret:
                 earlier_secrets[key] = (_without_line_break(text), text)
             continue
-        problems.append(f"{_name_of(file_key, given)}: {str(path)!a} cannot be used: {reason}")
+        problems.append(f"{_name_as_written(file_key, given)}: {str(path)!a} cannot be used: {reason}")
         wrong |= {key, file_key}
     return settings, frozenset(wrong), problems
 

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 
 from sybline.clock import Clock
 from sybline.config.settings import OidcSection, ServiceAccountsSection, Settings
-from sybline.config.values import split_claim_texts, split_role_mappings
+from sybline.config.values import split_claim_values, split_role_mappings
 from sybline.identities import KUBERNETES
 from sybline.tls.files import TlsFileError, read_file
 
@@ -21,9 +21,9 @@ def load_token_verifier(settings: Settings, clock: Clock) -> "TokenVerifier | No
     Raises:
         TlsFileError: a file is missing, or cannot be used.
     """
-    issuers = [_load_provider(settings.oidc, clock)] if settings.oidc.issuer else []
+    issuers = [_load_oidc_issuer(settings.oidc, clock)] if settings.oidc.issuer else []
     if settings.service_accounts.audience:
-        issuers.append(_load_kubernetes(settings.service_accounts, clock))
+        issuers.append(_load_kubernetes_issuer(settings.service_accounts, clock))
     if not issuers:
         return None
     from sybline.auth.issuers import TokenVerifier
@@ -31,7 +31,7 @@ def load_token_verifier(settings: Settings, clock: Clock) -> "TokenVerifier | No
     return TokenVerifier(issuers, clock)
 
 
-def _load_provider(oidc: OidcSection, clock: Clock) -> "TrustedIssuer":
+def _load_oidc_issuer(oidc: OidcSection, clock: Clock) -> "TrustedIssuer":
     from sybline.auth import claims, https, issuers, signing_keys
     from sybline.tls.certificates import parse_certificates
 
@@ -42,7 +42,7 @@ def _load_provider(oidc: OidcSection, clock: Clock) -> "TrustedIssuer":
         keys = signing_keys.KeyCache(oidc.issuer, source, clock)
     else:
         try:
-            signing_keys.parse_keys(https.parse_object(read_file(path), "oidc.jwks_file"))
+            signing_keys.parse_keys(https.parse_json_object(read_file(path), "oidc.jwks_file"))
         except https.ProviderError as error:
             raise TlsFileError(f"{path}: {error}") from error
         source = partial(signing_keys.read_key_file, oidc.issuer, path)
@@ -52,11 +52,11 @@ def _load_provider(oidc: OidcSection, clock: Clock) -> "TrustedIssuer":
     rules = claims.ClaimRules(
         prefix, oidc.scopes_claim, oidc.username_claim, oidc.roles_claim, roles, oidc.scope_permissions
     )
-    audiences, subject_claims = split_claim_texts(oidc.extra_audiences), split_claim_texts(oidc.subject_claims)
+    audiences, subject_claims = split_claim_values(oidc.extra_audiences), split_claim_values(oidc.subject_claims)
     return issuers.TrustedIssuer(keys, (oidc.audience, *audiences), rules, oidc.audience_claim, subject_claims)
 
 
-def _load_kubernetes(section: ServiceAccountsSection, clock: Clock) -> "TrustedIssuer":
+def _load_kubernetes_issuer(section: ServiceAccountsSection, clock: Clock) -> "TrustedIssuer":
     from sybline.auth import https, issuers, signing_keys
 
     client = https.HttpsClient(section.directory / "ca.crt", uses_proxy=False)

@@ -26,7 +26,7 @@ VOTERS_NAME: Final = "voters"  # The name of the file beside `member.bootstrap_s
 
 
 def member_settings(settings: Settings, tls: "PeerTls | None", *, earlier_secrets: Sequence[str]) -> MemberSettings:
-    """Return the replication settings. `earlier_secrets` are the forms in which 0.1.0 may have read the secret.
+    """Return the replication settings. `earlier_secrets[0]`, if any, is the peer secret as 0.1.0 parsed it.
 
     Raises:
         OSError: a seed file cannot be read.

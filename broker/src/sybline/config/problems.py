@@ -44,7 +44,7 @@ class Problem:
     keys: frozenset[str] = frozenset()
 
 
-def show(value: object) -> str:
+def quote_value(value: object) -> str:
     """Return a value for an error line: quoted, printable and short."""
     if not isinstance(value, str | int | float):
         return "a group of keys" if isinstance(value, dict) else "a list"
@@ -53,13 +53,13 @@ def show(value: object) -> str:
     return ascii(text) if len(text) <= most else f"{text[:most]!a}…"
 
 
-def not_allowed(name: str, value: object, allowed: str, *, is_secret: bool = False) -> str:
+def format_invalid_value(name: str, value: object, allowed: str, *, is_secret: bool = False) -> str:
     """Return the error line for a value that is out of range or malformed."""
     is_hidden = is_secret or _PASSWORD_IN_URL.search(str(value)) is not None
-    return f"{name}: {HIDDEN if is_hidden else show(value)} is not allowed; allowed: {allowed}"
+    return f"{name}: {HIDDEN if is_hidden else quote_value(value)} is not allowed; allowed: {allowed}"
 
 
-def unknown(name: str, word: str, known: Iterable[str]) -> str:
+def format_unknown_key(name: str, word: str, known: Iterable[str]) -> str:
     """Return the error line for an unknown key, suggesting the closest known one."""
     nearest = difflib.get_close_matches(word, list(known), n=1, cutoff=0.6)
     return f"{name}{UNKNOWN_KEY}" + (f"; did you mean {nearest[0]}?" if nearest else "")

@@ -36,7 +36,7 @@ class ReloadingSessionStore:
             TlsFileError: one of them cannot be used.
         """
         self._settings = settings
-        self._watched = WatchedFiles(self._read, self._build, _log_rejected_files)
+        self._watched = WatchedFiles(self._read_files, self._build_options, _log_rejected_files)
         self._pause = Pause()
         store_options(settings)  # Called for its errors, which name the setting.
         self._watched.load()
@@ -55,11 +55,11 @@ class ReloadingSessionStore:
         """Make `watch_files` check the files at once."""
         self._pause.end()
 
-    def _read(self) -> Mapping[str, bytes]:
+    def _read_files(self) -> Mapping[str, bytes]:
         paths = {key: value_of(self._settings, key) for key in _FILES}
         return {key: read_file(Path(str(path))) for key, path in paths.items() if path is not None}
 
-    def _build(self, files: Mapping[str, bytes]) -> tuple[StoreOptions, ssl.SSLContext | None]:
+    def _build_options(self, files: Mapping[str, bytes]) -> tuple[StoreOptions, ssl.SSLContext | None]:
         passwords = {}
         for key in _PASSWORDS:
             if (content := files.get(f"{key}_file")) is not None:
@@ -99,13 +99,13 @@ def store_options(settings: Settings) -> StoreOptions:
         sentinel_username=redis.sentinel_username,
         sentinel_password=redis.sentinel_password.get_secret_value(),
         has_tls=redis.tls or any(has_tls for _, _, has_tls, _ in parts),
-        ca="" if redis.ca_file is None else _read_authorities(redis.ca_file),
+        ca="" if redis.ca_file is None else _read_ca_bundle(redis.ca_file),
         cert_file=redis.cert_file,
         key_file=redis.key_file,
     )
 
 
-def _read_authorities(path: Path) -> str:
+def _read_ca_bundle(path: Path) -> str:
     """Return the CAs in a file as normalised PEM that every TLS library can read."""
     from sybline.tls.certificates import encode_certificates, parse_certificates  # The import costs 10 MB.
 

@@ -31,7 +31,7 @@ class SettingsChange:
     pending: tuple[str, ...]  # The keys that need a restart.
 
 
-def split_change(running: Settings, wanted: Settings) -> SettingsChange:
+def split_live_and_pending(running: Settings, wanted: Settings) -> SettingsChange:
     """Return which of the new values a running member can apply.
 
     A live key also waits for the restart if its new value conflicts with a key that needs one.
@@ -39,7 +39,7 @@ def split_change(running: Settings, wanted: Settings) -> SettingsChange:
     changed = {
         path: value_of(wanted, path)
         for path in KEYS
-        if value_of(wanted, path) != value_of(running, path) and not _comes_from_file(path, running, wanted)
+        if value_of(wanted, path) != value_of(running, path) and not _is_secret_from_file(path, running, wanted)
     }
     live = {path: value for path, value in changed.items() if KEYS[path].is_live}
     conflicts: set[str] = set()
@@ -49,7 +49,7 @@ def split_change(running: Settings, wanted: Settings) -> SettingsChange:
     return SettingsChange(live, tuple(path for path in changed if path not in live))
 
 
-def _comes_from_file(path: str, running: Settings, wanted: Settings) -> bool:
+def _is_secret_from_file(path: str, running: Settings, wanted: Settings) -> bool:
     """Return whether a secret is read from its own file, which is not watched."""
     sibling = ALTERNATIVES.get(path)
     return sibling is not None and None not in (value_of(s, sibling) for s in (running, wanted))
@@ -80,7 +80,7 @@ class LiveSettings:
         refusal = self._watched.refusal  # Read it once, because another thread checks the file.
         if refusal is None:
             return ""
-        text = "; ".join(_problems(refusal))
+        text = "; ".join(_problem_lines(refusal))
         return text[: limits.SETTINGS_REFUSAL_CHARACTERS_MAX]
 
     @property
@@ -106,27 +106,27 @@ class LiveSettings:
     async def check(self) -> None:
         """Apply the file if it has changed and is valid. Otherwise keep the effective settings."""
         if self.has_file and await asyncio.to_thread(self._watched.reload_if_changed):
-            self._apply(self._watched.current.settings)
+            self._apply_live_settings(self._watched.current.settings)
 
-    def _apply(self, wanted: Settings) -> None:
-        split = split_change(self.effective, wanted)
+    def _apply_live_settings(self, wanted: Settings) -> None:
+        split = split_live_and_pending(self.effective, wanted)
         before, self.effective = self.effective, with_values(self.effective, split.live)
         self.pending = split.pending
         if split.live:
             self._on_change(self.effective)
-        changes = [_describe(path, before, self.effective) for path in split.live]
+        changes = [_describe_change(path, before, self.effective) for path in split.live]
         log.info("settings_in_force", changes=changes, sha256=self.sha256)
         if split.pending:
             log.warning("settings_need_restart", keys=list(split.pending))
 
     def _log_rejection(self, error: InvalidContentError) -> None:
-        log.error("settings_refused", problems=_problems(error), kept_sha256=self.sha256)
+        log.error("settings_refused", problems=_problem_lines(error), kept_sha256=self.sha256)
 
 
-def _describe(path: str, before: Settings, after: Settings) -> str:
+def _describe_change(path: str, before: Settings, after: Settings) -> str:
     old, new = (show_setting(value_of(settings, path)) for settings in (before, after))
     return f"{path}: {old or 'none'} -> {new or 'none'}"
 
 
-def _problems(error: InvalidContentError) -> list[str]:
+def _problem_lines(error: InvalidContentError) -> list[str]:
     return [*error.problems] if isinstance(error, ConfigError) else [str(error)]

@@ -541,7 +541,7 @@ class Key:
 
     @property
     def environment_name(self) -> str:
-        """Return the variable that sets it."""
+        """Return the name of this setting's environment variable."""
         return variable_of(self.name)
 
 

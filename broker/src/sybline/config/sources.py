@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from sybline import limits
-from sybline.config.problems import ConfigError, show, unknown
+from sybline.config.problems import ConfigError, format_unknown_key, quote_value
 from sybline.config.settings import KEYS, PREFIX, SECTIONS, variable_of
 from sybline.documents.document import DocumentError, KeyPath, cut_unknown_key
 from sybline.documents.yaml_reader import read_json_or_yaml
@@ -66,7 +66,7 @@ class SourceValues:
     unusable: set[str] = field(default_factory=set)  # The keys whose value has the wrong structure.
     is_unread: bool = False  # The source could not be read, so it might set any key.
 
-    def take(self, key: str, name: str, text: str) -> None:
+    def record_value(self, key: str, name: str, text: str) -> None:
         """Record the value of a key, unless it is empty."""
         given = RawSetting.read(name, text)
         if not given.value:
@@ -77,8 +77,8 @@ class SourceValues:
         self.given[key] = given
 
 
-def merge(readings: Sequence[SourceValues]) -> tuple[dict[str, RawSetting], list[str]]:
-    """Merge the readings and their problems. Later readings override earlier ones."""
+def merge_sources(readings: Sequence[SourceValues]) -> tuple[dict[str, RawSetting], list[str]]:
+    """Merge the values and problems of several sources. Later sources override earlier ones."""
     merged: dict[str, RawSetting] = {}
     problems = []
     for reading in readings:
@@ -105,10 +105,10 @@ def read_environment(environment: Mapping[str, str], also_known: frozenset[str])
         if not name.startswith(PREFIX) or is_read_elsewhere or is_service_link(name, value):
             continue
         if name in _BY_VARIABLE:
-            reading.take(_BY_VARIABLE[name], name, value)
+            reading.record_value(_BY_VARIABLE[name], name, value)
         else:
             known = (*_BY_VARIABLE, *also_known, CONFIG_VARIABLE)
-            reading.problems.append(unknown(name, name, known))
+            reading.problems.append(format_unknown_key(name, name, known))
     return reading
 
 
@@ -116,14 +116,14 @@ def read_defaults(environment: Mapping[str, str]) -> SourceValues:
     """Return the keys set as SYBLINE_DEFAULT__<SECTION>__<KEY>, and the defaults for a Kubernetes pod."""
     reading = SourceValues()
     if _IN_POD in environment:
-        reading.take("grpc.shared_address", _IN_POD, "true")
+        reading.record_value("grpc.shared_address", _IN_POD, "true")
     for name, value in environment.items():
         if name.startswith(DEFAULT_PREFIX):
             key = PREFIX + name.removeprefix(DEFAULT_PREFIX)
             if key in _BY_VARIABLE:
-                reading.take(_BY_VARIABLE[key], name, value)
+                reading.record_value(_BY_VARIABLE[key], name, value)
             else:
-                reading.problems.append(unknown(name, key, _BY_VARIABLE))
+                reading.problems.append(format_unknown_key(name, key, _BY_VARIABLE))
     return reading
 
 
@@ -133,12 +133,12 @@ def read_overrides(overrides: Mapping[str, str]) -> SourceValues:
     for written, value in overrides.items():
         name, path = f"--set {written}", stored_setting_name(written)
         if path not in KEYS:
-            reading.problems.append(unknown(name, path, _NAMES))
+            reading.problems.append(format_unknown_key(name, path, _NAMES))
         elif KEYS[path].is_secret:
             advice = f"use {ALTERNATIVES[path]}"
             reading.problems.append(f"{name}: a secret on the command line shows in the process list; {advice}")
         else:
-            reading.take(path, name, value)
+            reading.record_value(path, name, value)
     return reading
 
 
@@ -149,7 +149,7 @@ def is_service_link(name: str, value: str) -> bool:
 
 
 # --- file ---
-def read_content(path: Path) -> bytes:
+def read_config_file(path: Path) -> bytes:
     """Return the content of a configuration file.
 
     Raises:
@@ -169,7 +169,7 @@ def read_yaml(path: Path, content: bytes) -> SourceValues:
     """Return the keys in the content of a YAML or JSON file.
 
     Raises:
-        ConfigError: it is neither.
+        ConfigError: the content cannot be parsed.
     """
     try:
         document = read_json_or_yaml(content, path.name)
@@ -208,29 +208,29 @@ class _TreeReader:
         self._name_of = name_of
 
     def read(self, root: object, whole: str) -> None:
-        for name, value in self._entries(root, whole, "sections"):
+        for name, value in self._mapping_items(root, whole, "sections"):
             if name not in SECTIONS:
-                self._take((name,), value)
+                self._read_setting((name,), value)
             elif value is not None:
-                for key, inner in self._entries(value, self._name_of(name, (name,)), "keys"):
-                    self._take((name, key), inner)
+                for key, inner in self._mapping_items(value, self._name_of(name, (name,)), "keys"):
+                    self._read_setting((name, key), inner)
 
-    def _take(self, path: tuple[str, ...], value: object) -> None:
+    def _read_setting(self, path: tuple[str, ...], value: object) -> None:
         written, given = ".".join(path), self._reading.given
         key = stored_setting_name(written)
         if key not in KEYS:
             known = _NAMES if "." in key else (*SECTIONS, *_NAMES)
             shown = cut_unknown_key(key)[:_SHOWN_KEY_CHARACTERS_MAX]
             name = self._name_of(shown if shown.isprintable() and shown.isascii() else ascii(shown), path)
-            self._reading.problems.append(unknown(name, shown, known) + explain_invisible_character(key))
+            self._reading.problems.append(format_unknown_key(name, shown, known) + explain_invisible_character(key))
             return
         name, text = self._name_of(written, path), _as_text(value)
         if key in given:
             self._reading.problems.append(f"{name}: given twice")
         elif text is not None:
-            self._reading.take(key, name, text)
+            self._reading.record_value(key, name, text)
         elif key == "member.peers":
-            addresses = dict(self._texts(value, name))
+            addresses = dict(self._peer_addresses(value, name))
             if isinstance(value, Mapping):
                 given[key] = RawSetting(name, addresses)
             else:
@@ -239,14 +239,14 @@ class _TreeReader:
             self._reading.unusable.add(key)
             self._reading.problems.append(f"{name}: one value is expected; allowed: {KEYS[key].allowed}")
 
-    def _texts(self, group: object, name: str) -> Iterator[tuple[str, str]]:
-        for member, value in self._entries(group, name, "members"):
+    def _peer_addresses(self, group: object, name: str) -> Iterator[tuple[str, str]]:
+        for member, value in self._mapping_items(group, name, "members"):
             if (text := _as_text(value)) is not None:
                 yield member, trim(text)
             else:
-                self._reading.problems.append(f"{name}: member {show(member)} needs one address")
+                self._reading.problems.append(f"{name}: member {quote_value(member)} needs one address")
 
-    def _entries(self, group: object, name: str, kind: str) -> Iterator[tuple[str, object]]:
+    def _mapping_items(self, group: object, name: str, kind: str) -> Iterator[tuple[str, object]]:
         if isinstance(group, Mapping):
             yield from ((str(key), value) for key, value in group.items())
         else:

@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 from sybline import limits
 from sybline.addresses import split_address
 from sybline.config.compat.original_names import original_name_of
-from sybline.config.problems import Problem, show
+from sybline.config.problems import Problem, quote_value
 from sybline.config.settings import KEYS, Settings, show_setting, value_of
 from sybline.config.values import split_redis_address
 from sybline.identities import CERTIFICATES, KUBERNETES
@@ -15,7 +15,7 @@ from sybline.identities import CERTIFICATES, KUBERNETES
 Names = Callable[[str], str]  # Maps a key to the name under which it was set.
 
 
-def missing(key: str, why: str) -> str:
+def format_missing_key(key: str, why: str) -> str:
     """Return the error line for a required key that is missing."""
     return f"{key} ({original_name_of(key) or KEYS[key].environment_name}): missing; {why}"
 
@@ -27,7 +27,7 @@ def find_conflicts(settings: Settings, name_of: Names) -> Iterator[Problem]:
     yield from _check_peers(settings, name_of)
     yield from _check_secrets(settings)
     yield from _check_tls(settings, name_of)
-    yield from _check_logins(settings, name_of)
+    yield from _check_login_methods(settings, name_of)
     yield from _check_max_body_size(settings, name_of)
     if settings.sessions.store == "redis":
         yield from _check_redis(settings, name_of)
@@ -72,7 +72,7 @@ def _check_peers(settings: Settings, name_of: Names) -> Iterator[Problem]:
     key, own = "member.peers", settings.member.id
     if settings.member.bootstrap and own is None:
         yield Problem(
-            missing("member.id", "with member.bootstrap each initial member needs an id"),
+            format_missing_key("member.id", "with member.bootstrap each initial member needs an id"),
             frozenset({"member.id", "member.bootstrap"}),
         )
     if own in settings.member.peers:
@@ -86,14 +86,14 @@ def _check_peers(settings: Settings, name_of: Names) -> Iterator[Problem]:
         host, port = split_address(address)
         if port == client_port:
             yield Problem(
-                f"{name_of(key)}: {show(address)} is not allowed: {client_port} is the client port "
+                f"{name_of(key)}: {quote_value(address)} is not allowed: {client_port} is the client port "
                 "(SERVER_PORT); allowed: host[:peer port], the RAFT_PORT of the other member",
                 frozenset({key, "listen.grpc_port"}),
             )
         first = owners.setdefault((host, port or settings.listen.peer_port), member)
         if first != member:
             yield Problem(
-                f"{name_of(key)}: {show(address)} is not allowed for members {first} and {member}; "
+                f"{name_of(key)}: {quote_value(address)} is not allowed for members {first} and {member}; "
                 "allowed: a different address for each",
                 frozenset({key, "listen.peer_port"}),
             )
@@ -105,7 +105,7 @@ def _check_secrets(settings: Settings) -> Iterator[Problem]:
     has_password = bool(admin.password.get_secret_value() or admin.password_file)
     if admin.generate_password and not has_password:
         yield Problem(
-            missing("admin.password_file", "admin.generate_password needs a file to write the password to"),
+            format_missing_key("admin.password_file", "admin.generate_password needs a file to write the password to"),
             frozenset({"admin.password_file", "admin.generate_password"}),
         )
     if settings.development:
@@ -114,13 +114,13 @@ def _check_secrets(settings: Settings) -> Iterator[Problem]:
     is_alone = settings.member.bootstrap and not settings.member.peers
     if not (is_alone or has_proof):
         yield Problem(
-            missing("peer.secret", "a shared secret or TLS is required to have peers or to join a cluster"),
+            format_missing_key("peer.secret", "a shared secret or TLS is required to have peers or to join a cluster"),
             # `member.peers` is left out, because the secret is required even if the peers are invalid.
             frozenset({"peer.secret", "peer.secret_file", "member.bootstrap", "tls.enabled", "development"}),
         )
     if not (has_password or admin.generate_password):
         yield Problem(
-            missing(
+            format_missing_key(
                 "admin.password",
                 "the first administrator needs a password: set it, or admin.password_file "
                 "(SYBLINE_ADMIN_PASSWORD_FILE), or admin.generate_password",
@@ -160,32 +160,34 @@ def _check_tls(settings: Settings, name_of: Names) -> Iterator[Problem]:
         )
 
 
-def _check_logins(settings: Settings, name_of: Names) -> Iterator[Problem]:
+def _check_login_methods(settings: Settings, name_of: Names) -> Iterator[Problem]:
     oidc, issuer, audience, login = settings.oidc, "oidc.issuer", "service_accounts.audience", "tls.client_login"
     for section, switch in (("oidc.", issuer), ("service_accounts.", audience)):
         keys = (key for key in KEYS if key.startswith(section) and not value_of(settings, switch))
         if given := [key for key in keys if show_setting(value_of(settings, key)) != KEYS[key].default]:
-            yield Problem(missing(switch, f"{name_of(given[0])} has no effect without it"), frozenset({switch, *given}))
+            yield Problem(
+                format_missing_key(switch, f"{name_of(given[0])} has no effect without it"), frozenset({switch, *given})
+            )
     if oidc.issuer and not oidc.audience:
         why = "without it, the tokens for any other service would be valid here"
-        yield Problem(missing("oidc.audience", why), frozenset({issuer, "oidc.audience"}))
+        yield Problem(format_missing_key("oidc.audience", why), frozenset({issuer, "oidc.audience"}))
     if oidc.issuer in (KUBERNETES, CERTIFICATES) or (
         oidc.issuer and not (oidc.jwks_file or oidc.jwks_url or _is_https_url(oidc.issuer))
     ):
         yield Problem(
-            f"{name_of(issuer)}: {show(oidc.issuer)} is not allowed; "
+            f"{name_of(issuer)}: {quote_value(oidc.issuer)} is not allowed; "
             "allowed: an https URL, or any URL with oidc.jwks_file or oidc.jwks_url",
             frozenset({issuer, "oidc.jwks_file", "oidc.jwks_url"}),
         )
     if oidc.jwks_url and (oidc.jwks_file or not _is_https_url(oidc.jwks_url)):
         yield Problem(
-            f"{name_of('oidc.jwks_url')}: {show(oidc.jwks_url)} is not allowed; "
+            f"{name_of('oidc.jwks_url')}: {quote_value(oidc.jwks_url)} is not allowed; "
             "allowed: an https URL, unless the keys come from a file",
             frozenset({"oidc.jwks_url", "oidc.jwks_file"}),
         )
     for key in ("oidc.audience_claim", "oidc.subject_claims"):
         if not value_of(settings, key):
-            yield Problem(missing(key, "every token needs an audience and a subject"), frozenset({key}))
+            yield Problem(format_missing_key(key, "every token needs an audience and a subject"), frozenset({key}))
     for key in () if oidc.scope_permissions else ("oidc.scope_prefix", "oidc.scopes_claim"):
         if value_of(settings, key):
             text = f"{name_of(key)}: has no effect while {name_of('oidc.scope_permissions')} is false"
@@ -217,7 +219,7 @@ def _check_both_or_neither(settings: Settings, name_of: Names, certificate: str,
     if len(given) == 1:
         lacking = key if given == [certificate] else certificate
         why = f"{name_of(given[0])} is set, and a certificate and its key go together"
-        yield Problem(missing(lacking, why), frozenset({certificate, key}))
+        yield Problem(format_missing_key(lacking, why), frozenset({certificate, key}))
 
 
 def _check_redis(settings: Settings, name_of: Names) -> Iterator[Problem]:
@@ -225,11 +227,11 @@ def _check_redis(settings: Settings, name_of: Names) -> Iterator[Problem]:
     redis, store = settings.redis, "sessions.store"
     if not settings.sessions.realm:
         why = "clusters with the same realm accept each other's sessions, so choose a name"
-        yield Problem(missing("sessions.realm", why), frozenset({store, "sessions.realm"}))
+        yield Problem(format_missing_key("sessions.realm", why), frozenset({store, "sessions.realm"}))
     where = "redis.addresses"
     addresses = [split_redis_address(each.strip()) for each in redis.addresses.split(",") if each.strip()]
     if not addresses:
-        yield Problem(missing(where, f"{name_of(store)} is redis"), frozenset({store, where}))
+        yield Problem(format_missing_key(where, f"{name_of(store)} is redis"), frozenset({store, where}))
     if redis.mode == "single" and len(addresses) > 1:
         yield Problem(
             f"{name_of(where)}: {len(addresses)} addresses are not allowed; allowed: one, "
@@ -238,7 +240,7 @@ def _check_redis(settings: Settings, name_of: Names) -> Iterator[Problem]:
         )
     if redis.mode == "sentinel" and not redis.master_name:
         why = "Sentinel needs the name of the master"
-        yield Problem(missing("redis.master_name", why), frozenset({"redis.master_name", "redis.mode"}))
+        yield Problem(format_missing_key("redis.master_name", why), frozenset({"redis.master_name", "redis.mode"}))
     databases = {redis.database, *(database for *_, database in addresses if database is not None)}
     if redis.mode == "cluster" and databases != {0}:
         yield Problem(

@@ -97,7 +97,7 @@ def _parse_peers(value: object) -> object:
     for item in value.split(","):
         member, equals, address = item.partition("=")
         if not equals:
-            raise ValueError("no address")
+            raise ValueError("a peer must be ID=ADDRESS")
         if member.strip() in peers:
             raise ValueError("a member is listed twice")
         peers[member.strip()] = address.strip()
@@ -159,8 +159,8 @@ def _check_redis_addresses(text: str) -> str:
     return text
 
 
-def split_claim_texts(text: str) -> tuple[str, ...]:
-    """Return the values of a valid `ClaimTexts`."""
+def split_claim_values(text: str) -> tuple[str, ...]:
+    """Split a comma-separated setting, such as `oidc.extra_audiences`, into its values."""
     return tuple(text.replace(",", " ").split())
 
 
@@ -168,14 +168,14 @@ def split_role_mappings(text: str) -> list[tuple[str, str, str]]:
     """Return the value, the role and the virtual host of each `VALUE=ROLE[@VHOST]`. Parts may be percent-encoded.
 
     Raises:
-        ValueError: one is malformed.
+        ValueError: a mapping is malformed.
     """
     found = []
     for item in text.split(",") if text else ():
         value, _, target = (each.strip() for each in item.rpartition("="))
         role, at, vhost = (each.strip() for each in target.partition("@"))
         if not value or not role or (at and not vhost):
-            raise ValueError("not a mapping")
+            raise ValueError("a role mapping must be VALUE=ROLE or VALUE=ROLE@VHOST")
         found.append((unquote(value), unquote(role), unquote(vhost)))
     return found
 

@@ -30,15 +30,15 @@ from sybline.console.browser import (
     StripPathPrefix,
     explain_plain_http,
     find_cookie,
-    read_small_body,
+    read_login_body,
 )
 from sybline.console.gateway import CALL_S, Gateway, UserSession
-from sybline.console.history import Histories, History, ShownQueue, add_series
-from sybline.console.members import show_members
+from sybline.console.history import Histories, History, ShownQueue, sum_series
+from sybline.console.members import fetch_members_overview
 from sybline.console.sign_on_routes import REFRESH_SUFFIX, SignOnRoutes, report_provider_error
 from sybline.console.single_sign_on import SignOnOptions, SingleSignOn
-from sybline.console.troubles import describe_vhost_limits, severity
-from sybline.console.vhosts import Listing, list_queues_in_all_vhosts, list_queues_in_selected_vhost, list_vhosts
+from sybline.console.troubles import describe_vhost_limits, severity_sort_key
+from sybline.console.vhosts import VhostQueues, list_queues_in_all_vhosts, list_queues_in_selected_vhost, list_vhosts
 from sybline.documents.document import DocumentError
 from sybline.documents.json_reader import parse_json
 from sybline.rest.calls import SERVICES, STATUSES, read_body
@@ -113,14 +113,14 @@ class Console:
         api = {
             "/login": {"POST": operation(self._log_in, reads_body=True)},
             "/logout": {"POST": operation(self._log_out)},
-            "/me": {"GET": operation(self._me)},
-            "/members": {"GET": operation(self._members)},
-            "/traffic": {"GET": operation(self._traffic, query=(_ALL, _VHOST))},
-            "/queues": {"GET": operation(self._queues, query=(_ALL, _VHOST))},
+            "/me": {"GET": operation(self._get_current_user)},
+            "/members": {"GET": operation(self._get_members)},
+            "/traffic": {"GET": operation(self._get_traffic, query=(_ALL, _VHOST))},
+            "/queues": {"GET": operation(self._get_queues, query=(_ALL, _VHOST))},
             "/first-queues": {"GET": operation(self._first_queue_page)},
-            "/dead-letters": {"GET": operation(self._dead_letters, query=(_ALL, _VHOST))},
-            "/queue": {"GET": operation(self._queue, query=("name", _VHOST))},
-            "/call/{service}/{method}": {"POST": operation(self._call, reads_body=True)},
+            "/dead-letters": {"GET": operation(self._get_dead_letter_queues, query=(_ALL, _VHOST))},
+            "/queue": {"GET": operation(self._get_queue, query=("name", _VHOST))},
+            "/call/{service}/{method}": {"POST": operation(self._forward_rpc, reads_body=True)},
         }
         if self._sign_on is not None:
             api["/sso-begin"] = {"POST": operation(self._sign_on.begin)}
@@ -134,7 +134,7 @@ class Console:
                 Middleware(StripPathPrefix),
             ],
             exception_handlers={
-                grpc.aio.AioRpcError: _rpc_error,
+                grpc.aio.AioRpcError: _on_rpc_error,
                 CallError: _on_malformed_request,
                 ProviderError: partial(report_provider_error, RateLimitedWarnings()),
                 HTTPException: _on_http_error,
@@ -143,7 +143,7 @@ class Console:
                 *build_routes({f"/api{path}": operations for path, operations in api.items()}),
                 Route("/assets/{name}", assets.serve),
                 Route("/assets-{digest}/{name}", assets.serve),
-                Route("/{path:path}", partial(_page, assets)),
+                Route("/{path:path}", partial(_serve_page, assets)),
             ],
         )
 
@@ -176,11 +176,11 @@ class Console:
         _delete_refresh_cookie(request, response, cookie)
         return response
 
-    async def _me(self, request: Request) -> Response:
+    async def _get_current_user(self, request: Request) -> Response:
         """Return the cluster's name, and the session's user with its permissions and virtual hosts.
 
-        Without a session, the user is "". In a virtual host that it may not use, its permissions in the default one are
-        returned.
+        Without a session, the user is "". If the user may not use the selected virtual host, the default one's
+        permissions are returned.
         """
         session, vhosts = self._session(request), []
         try:
@@ -214,20 +214,20 @@ class Console:
 
         Call it only after a member has confirmed access to that virtual host.
         """
-        return self._histories.of(vhost, self._clock.monotonic_s())
+        return self._histories.for_vhost(vhost, self._clock.monotonic_s())
 
     # --- reads ---
-    async def _members(self, request: Request) -> Response:
+    async def _get_members(self, request: Request) -> Response:
         session = self._session(request).for_cluster()
         try:
-            return JSONResponse(await show_members(session))
+            return JSONResponse(await fetch_members_overview(session))
         except grpc.aio.AioRpcError as error:
             if error.code() is not grpc.StatusCode.PERMISSION_DENIED:
                 raise
         await session.call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())  # fails without a leader
         return JSONResponse({"members": [], "has_leader": True})
 
-    async def _list(self, request: Request) -> list[Listing]:
+    async def _list_queues_by_vhost(self, request: Request) -> list[VhostQueues]:
         session = self._session(request)
         return (
             await list_queues_in_all_vhosts(session)
@@ -236,9 +236,13 @@ class Console:
         )
 
     async def _list_rows(self, request: Request) -> list[ShownQueue]:
-        return [row for each in await self._list(request) for row in self._sample_rows(each.selector, each.queues)]
+        return [
+            row
+            for each in await self._list_queues_by_vhost(request)
+            for row in self._sample_rows(each.selector, each.queues)
+        ]
 
-    async def _queues(self, request: Request) -> Response:
+    async def _get_queues(self, request: Request) -> Response:
         rows = await self._list_rows(request)
         return JSONResponse({"queues": rows, "total": len(rows)})
 
@@ -251,27 +255,29 @@ class Console:
     def _sample_rows(self, vhost: str, queues: Sequence[pb.Queue]) -> list[ShownQueue]:
         """Sample these queues and return their rows."""
         history = self._history(vhost)
-        history.take(queues, self._clock.monotonic_s())
-        return [history.show(queue) | {"vhost": vhost} for queue in queues]
+        history.record_samples(queues, self._clock.monotonic_s())
+        return [history.build_row(queue) | {"vhost": vhost} for queue in queues]
 
-    async def _dead_letters(self, request: Request) -> Response:
+    async def _get_dead_letter_queues(self, request: Request) -> Response:
         """Return the queues that hold dead letters."""
         shown = await self._list_rows(request)
         holding = [each for each in shown if each["ready"] and (each["origin"] is not None or each["dead_letters"])]
         return JSONResponse({"queues": holding, "total": len(shown)})
 
-    async def _traffic(self, request: Request) -> Response:
-        """Return the recent traffic of all queues combined, those that most need attention, and each virtual host."""
-        listings = await self._list(request)
+    async def _get_traffic(self, request: Request) -> Response:
+        """Return the combined recent traffic, the queues with the worst problems, and a summary per virtual host."""
+        listings = await self._list_queues_by_vhost(request)
         rows = [self._sample_rows(each.selector, each.queues) for each in listings]
         troubled = [shown for some in rows for shown in some if shown["trouble"]]
-        troubled.sort(key=lambda shown: (severity([shown["trouble"]]), -shown["ready"]))
-        ready, rates_in, rates_out = add_series([self._history(each.selector).sums(each.queues) for each in listings])
+        troubled.sort(key=lambda shown: (severity_sort_key([shown["trouble"]]), -shown["ready"]))
+        ready, rates_in, rates_out = sum_series(
+            [self._history(each.selector).summed_series(each.queues) for each in listings]
+        )
         queues = {"total": sum(map(len, rows)), "troubled": len(troubled), "first": troubled[:_TROUBLED_MAX]}
-        vhosts = list(map(_summarise, listings, rows))
+        vhosts = list(map(_summarise_vhost, listings, rows))
         return JSONResponse({**queues, "vhosts": vhosts, "ready": ready, "ins": rates_in, "outs": rates_out})
 
-    async def _queue(self, request: Request) -> Response:
+    async def _get_queue(self, request: Request) -> Response:
         call_request = pb.GetQueueRequest(name=request.query_params.get("name", ""), with_consumers=True)
         session = self._session(request)
         response: pb.GetQueueResponse = await session.call("Queues.GetQueue", call_request)
@@ -281,7 +287,7 @@ class Console:
         return JSONResponse({"shown": shown, "queue": queue, "ready": ready, "ins": rates_in, "outs": rates_out})
 
     # --- changes ---
-    async def _call(self, request: Request) -> Response:
+    async def _forward_rpc(self, request: Request) -> Response:
         """Call a method of the gRPC API with JSON, as REST does."""
         service = SERVICES.get(request.path_params["service"])
         method = None if service is None else service.methods_by_name.get(request.path_params["method"])
@@ -296,7 +302,7 @@ class Console:
         return JSONResponse(message_to_json(await session.call(name, call_request, within_s=CALL_S)))
 
 
-def _summarise(listing: Listing, rows: Sequence[ShownQueue]) -> dict[str, object]:
+def _summarise_vhost(listing: VhostQueues, rows: Sequence[ShownQueue]) -> dict[str, object]:
     """Return the sums and the problems of a virtual host."""
     return {
         "name": listing.vhost.name,
@@ -315,7 +321,7 @@ def _delete_refresh_cookie(request: Request, response: Response, cookie: Session
 async def _read_login(request: Request) -> tuple[str, str]:
     """Return the user and the password."""
     try:
-        given = parse_json(await read_small_body(request), values_max=_LOGIN_VALUES_MAX)
+        given = parse_json(await read_login_body(request), values_max=_LOGIN_VALUES_MAX)
     except DocumentError as error:
         raise invalid("request", "the body must be JSON: {}", TrustedText(str(error))) from error
     if not isinstance(given, dict) or {name: type(value) for name, value in given.items()} != _LOGIN_FIELDS:
@@ -343,7 +349,7 @@ async def _on_malformed_request(_: Request, error: Exception) -> Response:
     return JSONResponse({"message": error.text, "reason": error.reason}, status_code=400)
 
 
-async def _rpc_error(_: Request, error: Exception) -> Response:
+async def _on_rpc_error(_: Request, error: Exception) -> Response:
     assert isinstance(error, grpc.aio.AioRpcError)
     reason = read_reason(error)
     text = _UNAVAILABLE if reason in ("", "NO_LEADER") else " ".join((error.details() or "").split())
@@ -351,8 +357,8 @@ async def _rpc_error(_: Request, error: Exception) -> Response:
 
 
 # --- pages ---
-async def _page(assets: Assets, request: Request) -> Response:
-    """Return the one HTML file. Its URLs are relative, so the console's own address must end with a slash."""
+async def _serve_page(assets: Assets, request: Request) -> Response:
+    """Serve index.html. Its URLs are relative, so the console's own address must end with a slash."""
     path = request.scope["path"]
     if path.startswith("/api/") and path.count("/") == 2 and not path.endswith("/"):
         raise HTTPException(404, "there is no such route")
@@ -372,10 +378,10 @@ class _SecurityHeaders:
         self._app = app
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        async def sent(message: Message) -> None:
+        async def send_with_headers(message: Message) -> None:
             if message["type"] == "http.response.start":
                 is_cached = _NO_CACHE[0] in dict(message["headers"])
                 message["headers"] = [*message["headers"], *_HEADERS, *([] if is_cached else [_NO_CACHE])]
             await send(message)
 
-        await self._app(scope, receive, sent)
+        await self._app(scope, receive, send_with_headers)

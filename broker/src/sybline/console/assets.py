@@ -1,4 +1,4 @@
-"""The files of the pages. Their URLs contain a digest of all of them, so a browser fetches them once per release."""
+"""The console's static files. Their URLs contain a content digest, so a browser fetches them once per release."""
 
 import gzip
 import hashlib
@@ -25,16 +25,16 @@ _FOREVER: Final = "max-age=31536000, immutable"
 
 
 class Assets:
-    """The files, in memory."""
+    """The console's static files, held in memory."""
 
     def __init__(self) -> None:
         self._files = {path.name: path.read_bytes() for path in sorted(_STATIC.iterdir()) if path.suffix in _TYPES}
-        self._files["queue_fields.js"] = _write_queue_fields().encode()
+        self._files["queue_fields.js"] = _render_queue_fields_js().encode()
         self._folder = f"assets-{hashlib.sha256(b''.join(self._files.values())).hexdigest()[:12]}"
         self._index = (_STATIC / "index.html").read_text().replace('"assets/', f'"{self._folder}/')
 
     def index(self) -> Response:
-        """Return the one HTML file."""
+        """Return index.html, which all pages share."""
         return HTMLResponse(self._index)
 
     async def serve(self, request: Request) -> Response:
@@ -53,7 +53,7 @@ def _compress(content: bytes) -> bytes:
     return gzip.compress(content, mtime=0)
 
 
-def _write_queue_fields() -> str:
+def _render_queue_fields_js() -> str:
     """Return the tables of queue options and of policies as a JavaScript module."""
     limit_keys = ("name", "key", "flags", "setting", "label", "help", "unit", "minimum", "maximum")
     tables = {

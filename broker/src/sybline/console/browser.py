@@ -83,7 +83,7 @@ def explain_plain_http(headers: Headers) -> str:
     )
 
 
-async def read_small_body(request: Request) -> bytes:
+async def read_login_body(request: Request) -> bytes:
     """Return the body of a login. Anyone may send such a request, so its size and its time are limited."""
     try:
         async with asyncio.timeout(limits.UNAUTHENTICATED_REQUEST_S_MAX):
@@ -93,7 +93,7 @@ async def read_small_body(request: Request) -> bytes:
 
 
 class SameOriginOnly:
-    """Middleware that rejects changes that a page of another origin requests (CSRF). SameSite is a second defence."""
+    """Middleware that rejects cross-origin requests except GET and HEAD (CSRF). SameSite is a second defence."""
 
     def __init__(self, app: ASGIApp) -> None:
         self._app = app

@@ -32,7 +32,7 @@ def _new_ring_buffer() -> deque[float]:
 
 
 @dataclass(slots=True)
-class _Queue:
+class _QueueSamples:
     at_s: float
     published: int
     acked: int
@@ -54,9 +54,9 @@ class History:
     """The samples of the queues of one virtual host, by queue name."""
 
     def __init__(self) -> None:
-        self._queues: dict[str, _Queue] = {}
+        self._queues: dict[str, _QueueSamples] = {}
 
-    def take(self, queues: Iterable[pb.Queue], now_s: float) -> None:
+    def record_samples(self, queues: Iterable[pb.Queue], now_s: float) -> None:
         """Add a sample of each queue whose last one is old enough.
 
         Where samples are missing, the charts get a straight line and the mean rates.
@@ -67,7 +67,7 @@ class History:
             known = self._queues.get(queue.name)
             # A queue is new, was created again, or was last sampled so long ago that a mean rate would mislead.
             if known is None or published < known.published or now_s - known.at_s > _FORGOTTEN_S:
-                known = self._queues[queue.name] = _Queue(now_s, published, out, count_rejected(queue))
+                known = self._queues[queue.name] = _QueueSamples(now_s, published, out, count_rejected(queue))
                 known.ready.append(depth)  # A rate needs a second sample.
                 continue
             passed_s = now_s - known.at_s
@@ -83,7 +83,7 @@ class History:
         for name in [name for name, known in self._queues.items() if now_s - known.at_s > _FORGOTTEN_S]:
             del self._queues[name]
 
-    def show(self, queue: pb.Queue) -> ShownQueue:
+    def build_row(self, queue: pb.Queue) -> ShownQueue:
         """Return the row of a queue that has been sampled.
 
         `origin` is the source queue of a dead-letter queue, "" if the source was deleted, and None for other queues.
@@ -135,15 +135,15 @@ class History:
         known = self._queues[name]
         return list(known.ready), list(known.rates_in), list(known.rates_out)
 
-    def sums(self, queues: Iterable[pb.Queue]) -> Series:
+    def summed_series(self, queues: Iterable[pb.Queue]) -> Series:
         """Return the series of these queues, summed. A queue counts as empty before its first sample.
 
         Streams are left out. Their reads are not in the log, so they would look like a growing backlog.
         """
-        return add_series([self.time_series(queue.name) for queue in queues if not queue.HasField("stream")])
+        return sum_series([self.time_series(queue.name) for queue in queues if not queue.HasField("stream")])
 
 
-def add_series(series: Sequence[Series]) -> Series:
+def sum_series(series: Sequence[Series]) -> Series:
     """Return the sums of series that end at the same time."""
     ready, rates_in, rates_out = (
         [round(sum(samples), 1) for samples in zip_longest(*(reversed(each[column]) for each in series), fillvalue=0.0)]
@@ -158,7 +158,7 @@ class Histories:
     def __init__(self) -> None:
         self._vhosts: dict[str, tuple[float, History]] = {}  # With the time of the last use, the oldest first.
 
-    def of(self, vhost: str, now_s: float) -> History:
+    def for_vhost(self, vhost: str, now_s: float) -> History:
         """Return the history of a virtual host, and evict histories that have not been viewed recently."""
         history = self._vhosts.pop(vhost)[1] if vhost in self._vhosts else History()
         self._vhosts[vhost] = now_s, history

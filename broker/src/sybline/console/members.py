@@ -14,7 +14,7 @@ Shown = dict[str, Any]
 _TRANSFER_FIRST: Final = "Transfer leadership before stopping it"
 
 
-async def show_members(session: UserSession) -> Shown:
+async def fetch_members_overview(session: UserSession) -> Shown:
     """Return the members, the last backup and whether there is a leader. Without one, use a member's local view.
 
     All calls run concurrently, because without a leader each of them runs into its timeout.
@@ -35,13 +35,13 @@ async def show_members(session: UserSession) -> Shown:
     view = by_leader.result() if has_leader else own
     stoppable = {one.member.id: verdict for one, verdict in zip(own.members, verdicts, strict=True)}
     members = [
-        _show(one, states.get(one.member.id), stoppable.get(one.member.id, admin.MayStopResponse()))
+        _build_member_card(one, states.get(one.member.id), stoppable.get(one.member.id, admin.MayStopResponse()))
         for one in view.members
     ]
-    return {"members": members, "has_leader": has_leader, "backup": _show_backup(states.values())}
+    return {"members": members, "has_leader": has_leader, "backup": _describe_newest_backup(states.values())}
 
 
-def _show_backup(states: Iterable[admin.MemberStatusResponse]) -> Shown | None:
+def _describe_newest_backup(states: Iterable[admin.MemberStatusResponse]) -> Shown | None:
     """Return the newest backup that any member reports. A member that has just started may report none."""
     known = [each.last_backup for each in states if each.HasField("last_backup")]
     newest = min(known, key=lambda each: each.age_ms, default=None)
@@ -87,7 +87,7 @@ async def _may_stop(session: UserSession, member: int) -> admin.MayStopResponse:
     return response
 
 
-def _show_integrity(integrity: admin.MemberIntegrity) -> Shown:
+def _integrity_to_json(integrity: admin.MemberIntegrity) -> Shown:
     return {
         "damaged_files": integrity.damaged_files,
         "lost_messages": integrity.lost_messages,
@@ -98,7 +98,9 @@ def _show_integrity(integrity: admin.MemberIntegrity) -> Shown:
     }
 
 
-def _show(view: admin.MemberView, state: admin.MemberStatusResponse | None, verdict: admin.MayStopResponse) -> Shown:
+def _build_member_card(
+    view: admin.MemberView, state: admin.MemberStatusResponse | None, verdict: admin.MayStopResponse
+) -> Shown:
     """Return a member's card. `state` is None if the member did not respond."""
     status = state or admin.MemberStatusResponse()
     because = status.session_store_unreachable_because
@@ -121,7 +123,7 @@ def _show(view: admin.MemberView, state: admin.MemberStatusResponse | None, verd
             {"usage": each.usage, "left_s": each.ends_in_ms / 1000, "ends_soon": each.ends_soon}
             for each in status.certificates
         ],
-        "integrity": _show_integrity(view.integrity) if view.HasField("integrity") else None,
+        "integrity": _integrity_to_json(view.integrity) if view.HasField("integrity") else None,
         "alarms": [
             *(each[0].upper() + each[1:] for each in view.integrity.warnings),
             *(

@@ -12,7 +12,7 @@ from urllib.parse import parse_qsl
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from sybline.console.browser import BASE_HEADER, SessionCookie, read_small_body
+from sybline.console.browser import BASE_HEADER, SessionCookie, read_login_body
 from sybline.console.gateway import Gateway
 from sybline.console.single_sign_on import SingleSignOn, Tokens
 from sybline.service.validation import invalid
@@ -40,9 +40,9 @@ class SignOnRoutes:
 
     async def finish(self, request: Request) -> Response:
         """Log in. The body is the query of the provider's redirect."""
-        cookie, returned = self._find_cookie(request), (await read_small_body(request)).decode(errors="replace")
+        cookie, returned = self._find_cookie(request), (await read_login_body(request)).decode(errors="replace")
         verifier = request.cookies.get(cookie.name + _VERIFIER_SUFFIX, "")
-        tokens = await self._provider.redeem(_read_redirect_uri(request), verifier, dict(parse_qsl(returned)))
+        tokens = await self._provider.redeem_code(_read_redirect_uri(request), verifier, dict(parse_qsl(returned)))
         response = await self._log_in(cookie, tokens)
         response.delete_cookie(cookie.name + _VERIFIER_SUFFIX, **cookie.attributes)
         return response

@@ -26,7 +26,7 @@ _REQUESTS_MAX: Final = 16  # Anyone can cause a request to the provider.
 
 @dataclass(frozen=True, slots=True)
 class SignOnOptions:
-    """The flags `--oidc-…`."""
+    """The single sign-on settings, from the console's `--oidc-…` flags."""
 
     issuer: str
     client_id: str
@@ -51,7 +51,7 @@ class Tokens(NamedTuple):
     refresh_token: str  # It is empty if the provider has issued none.
 
 
-def _digest(text: str) -> str:
+def _sha256_base64url(text: str) -> str:
     return base64.urlsafe_b64encode(hashlib.sha256(text.encode()).digest()).decode().rstrip("=")
 
 
@@ -71,17 +71,17 @@ class SingleSignOn:
             "client_id": self._options.client_id,
             "redirect_uri": redirect_uri,
             "scope": self._options.scope,
-            "state": _digest(f"state {verifier}"),
-            "code_challenge": _digest(verifier),
+            "state": _sha256_base64url(f"state {verifier}"),
+            "code_challenge": _sha256_base64url(verifier),
             "code_challenge_method": "S256",
         }
         endpoint = await self._find_endpoint("authorization_endpoint")
         return f"{endpoint}{'&' if '?' in endpoint else '?'}{urlencode([*query.items(), *self._options.parameters])}"
 
-    async def redeem(self, redirect_uri: str, verifier: str, returned: Mapping[str, str]) -> Tokens:
+    async def redeem_code(self, redirect_uri: str, verifier: str, returned: Mapping[str, str]) -> Tokens:
         """Exchange the authorization code in the provider's redirect for tokens."""
         if not verifier or not hmac.compare_digest(
-            returned.get("state", "").encode(), _digest(f"state {verifier}").encode()
+            returned.get("state", "").encode(), _sha256_base64url(f"state {verifier}").encode()
         ):
             raise ProviderError("the login has expired, or was not started in this browser; try again")
         if "code" not in returned:
@@ -112,7 +112,7 @@ class SingleSignOn:
         else:
             form["client_id"] = options.client_id
         endpoint = await self._find_endpoint("token_endpoint")
-        async with self._take_slot():
+        async with self._request_slot_or_raise():
             found = await self._new_client().request(endpoint, authorization=authorization, form=form)
         if not is_jwt(token := str(found.get(f"{options.token}_token"))):
             raise ProviderError(
@@ -122,14 +122,14 @@ class SingleSignOn:
 
     async def _find_endpoint(self, name: str) -> str:
         if self._clock.monotonic_s() - self._discovered_s >= _DISCOVERY_S:
-            async with self._take_slot():
+            async with self._request_slot_or_raise():
                 self._discovered = await self._new_client().discover(self._options.issuer)
             self._discovered_s = self._clock.monotonic_s()
         if not (endpoint := str(self._discovered.get(name))).startswith("https://"):
             raise ProviderError(f"the provider's {name} is not an https URL")
         return endpoint
 
-    def _take_slot(self) -> asyncio.Semaphore:
+    def _request_slot_or_raise(self) -> asyncio.Semaphore:
         if self._slots.locked():
             raise ProviderError("too many logins are waiting for the provider; try again")
         return self._slots

@@ -71,7 +71,7 @@ def find_troubles(queue: pb.Queue, trend: Trend | None = None) -> list[Trouble]:
 
 
 def describe_active_limit(queue: pb.Queue) -> str:
-    """Return the limit that holds messages back, such as `rate-limit 100/m`, or "". That alone is not a problem."""
+    """Return the limit that currently throttles deliveries, such as `rate-limit 100/m`, or ""."""
     name = queue.flow.held_by
     if name in ("", "paused"):
         return name
@@ -91,7 +91,7 @@ def describe_vhost_limits(vhost: vhosts_pb2.Vhost) -> list[str]:
     return [f"{name}: {used:,} of {most:,}" for name, used, most in usage if used >= most * ALMOST_FULL]
 
 
-def severity(kinds: Iterable[TroubleKind]) -> int:
+def severity_sort_key(kinds: Iterable[TroubleKind]) -> int:
     """Return a sort key that puts queues with the most severe trouble first, and those without any last."""
     return min((_RANKS[kind] for kind in kinds), default=len(_RANKS))
 

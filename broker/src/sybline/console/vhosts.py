@@ -16,7 +16,7 @@ from sybline.v1 import vhosts_pb2
 _LISTED_AT_ONCE: Final = 16
 
 
-class Listing(NamedTuple):
+class VhostQueues(NamedTuple):
     """The queues of one virtual host."""
 
     selector: str  # What selects it in a call or an address; "" is the default one.
@@ -35,14 +35,14 @@ async def list_vhosts(session: UserSession) -> Sequence[vhosts_pb2.Vhost]:
     return list(found.vhosts)
 
 
-async def list_queues_in_selected_vhost(session: UserSession) -> Listing:
+async def list_queues_in_selected_vhost(session: UserSession) -> VhostQueues:
     """Return the queues that the user may see in the session's virtual host."""
     queues, vhosts = await _list_queues(session), await list_vhosts(session)
     selected = (each for each in vhosts if (each.name == session.vhost if session.vhost else each.is_default))
-    return Listing(session.vhost, next(selected, vhosts_pb2.Vhost()), queues)
+    return VhostQueues(session.vhost, next(selected, vhosts_pb2.Vhost()), queues)
 
 
-async def list_queues_in_all_vhosts(session: UserSession) -> list[Listing]:
+async def list_queues_in_all_vhosts(session: UserSession) -> list[VhostQueues]:
     """Return the queues that the user may see in each virtual host."""
     vhosts, listings = await list_vhosts(session), []
     for at in range(0, len(vhosts), _LISTED_AT_ONCE):
@@ -52,7 +52,7 @@ async def list_queues_in_all_vhosts(session: UserSession) -> list[Listing]:
     return listings
 
 
-async def _list_queues_in_vhost(session: UserSession, vhost: vhosts_pb2.Vhost) -> Listing:
+async def _list_queues_in_vhost(session: UserSession, vhost: vhosts_pb2.Vhost) -> VhostQueues:
     selector = "" if vhost.is_default else vhost.name
     try:
         queues = await _list_queues(replace(session, vhost=selector)) if vhost.queues else ()
@@ -60,7 +60,7 @@ async def _list_queues_in_vhost(session: UserSession, vhost: vhosts_pb2.Vhost) -
         if read_reason(error) != "VHOST_NOT_FOUND":  # Otherwise it has just been deleted.
             raise
         queues = ()
-    return Listing(selector, vhost, queues)
+    return VhostQueues(selector, vhost, queues)
 
 
 async def _list_queues(session: UserSession) -> Sequence[pb.Queue]:

@@ -13,9 +13,9 @@ from typing import Any, Final
 from sybline import limits
 from sybline.api.admin.service import build_admin_services
 from sybline.api.dispatch import Dispatcher
-from sybline.auth.password_hash_text import write_password_hash, write_pepper_id
+from sybline.auth.password_hash_text import format_pepper_id, write_password_hash
 from sybline.auth.passwords import PasswordHasher
-from sybline.auth.tokens import hash_token, new_consumer
+from sybline.auth.tokens import hash_token, new_consumer_id
 from sybline.clock import SystemClock
 from sybline.definitions.changes import compare
 from sybline.definitions.in_process_client import InProcessClient
@@ -181,7 +181,7 @@ class _ScratchCluster:
         credential = self._log.machine.credential(user)
         assert credential is not None
         self._log.apply(
-            OpenSession(user, credential.epoch, hash_token(client.token), new_consumer(), limits.TOKEN_MS_DEFAULT)
+            OpenSession(user, credential.epoch, hash_token(client.token), new_consumer_id(), limits.TOKEN_MS_DEFAULT)
         )
         return client
 
@@ -219,4 +219,4 @@ class _Hasher(PasswordHasher):
         self.pepper_ids = frozenset[str]()  # empty: any
 
     def knows_pepper_of(self, stored: PasswordHash) -> bool:
-        return stored.is_imported or not self.pepper_ids or write_pepper_id(stored.pepper_check) in self.pepper_ids
+        return stored.is_imported or not self.pepper_ids or format_pepper_id(stored.pepper_check) in self.pepper_ids

@@ -14,7 +14,7 @@ from typing import Final
 import structlog
 
 from sybline import limits
-from sybline.auth.tokens import hash_token, new_consumer
+from sybline.auth.tokens import hash_token, new_consumer_id
 from sybline.config.common import EffectiveSettings
 from sybline.definitions.file import parse_definitions, read_bytes
 from sybline.definitions.in_process_client import InProcessClient
@@ -167,7 +167,7 @@ class ConfigurationApplier:
         )
         credential = machine.credential(user)
         assert credential is not None
-        command = OpenSession(user, credential.epoch, hash_token(token), new_consumer(), limits.TOKEN_MS_DEFAULT)
+        command = OpenSession(user, credential.epoch, hash_token(token), new_consumer_id(), limits.TOKEN_MS_DEFAULT)
         reply = await self._log.propose(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
         if not isinstance(reply, SessionOpened):
             raise InvalidDefinitions(f"no session could be opened for user {user}: {reply}")

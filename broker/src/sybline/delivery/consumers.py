@@ -11,7 +11,7 @@ from functools import partial
 from typing import Final, TypeVar
 
 from sybline import limits
-from sybline.auth.tokens import hash_token, new_consumer, new_token
+from sybline.auth.tokens import hash_token, new_consumer_id, new_token
 from sybline.clock import Clock
 from sybline.delivery.batcher import BATCH_WEIGHT_MAX, OnOutcome, Outcome
 from sybline.delivery.consumer import LEASE_MS, Consumer, ConsumerIdentity
@@ -147,7 +147,7 @@ class Consumers:
 
     def new_id(self, prefix: bytes = b"") -> bytes:
         """Return an id of this process for a session or a named reader. The part after the prefix is random."""
-        return prefix + new_consumer()[len(prefix) + len(self._process) :] + self._process
+        return prefix + new_consumer_id()[len(prefix) + len(self._process) :] + self._process
 
     def _add(self, identity: ConsumerIdentity, on_change: Callable[[], None]) -> Consumer:
         consumer = Consumer(self._multiplexer, self._machine, self._clock, identity, on_change)

@@ -14,7 +14,7 @@ from itertools import chain, groupby
 from typing import Final, Protocol
 
 from sybline import limits
-from sybline.auth.tokens import new_consumer
+from sybline.auth.tokens import new_consumer_id
 from sybline.clock import Clock
 from sybline.delivery.batcher import OnOutcome, Outcome
 from sybline.delivery.fair_share import YIELD_S, FairShare
@@ -126,7 +126,7 @@ class LeaseScheduler:
         self._log_time_ms = log_time_ms
         self._request_flush = request_flush
         self._submit = submit
-        self.process = new_consumer()[:PROCESS_BYTES]  # Identifies this member process in the log.
+        self.process = new_consumer_id()[:PROCESS_BYTES]  # Identifies this member process in the log.
         self.consumers = 0  # The open consumers of all queues.
         self._demands: dict[QueueKey, _Demand] = {}
         # The queues to serve in the next flush, each with the messages that it gains or loses ahead of that flush.

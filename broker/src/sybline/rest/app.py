@@ -30,7 +30,7 @@ from sybline.rest.json_messages import message_to_json, read_message
 from sybline.rest.openapi import add_vhost_header, describe_api
 from sybline.rest.operations import Operation, build_routes
 from sybline.rest.original import original_routes
-from sybline.rest.original_openapi import describe_original
+from sybline.rest.original_openapi import describe_original_routes
 from sybline.rest.try_page import page_routes
 from sybline.service.errors import CallError, call_error
 
@@ -66,7 +66,7 @@ class RestApi:
             describe_more: Returns the OpenAPI paths of those routes.
         """
 
-        async def checked(path: str, context: HttpCall) -> bytes | CallError:
+        async def dispatch_with_checks(path: str, context: HttpCall) -> bytes | CallError:
             if needs_certificate and not has_certificate(context.request):
                 return call_error("PERMISSION_DENIED", "a client certificate is required", reason="FORBIDDEN")
             context.request_bytes_max = request_bytes_max
@@ -81,12 +81,14 @@ class RestApi:
             max_age=_CORS_S,
         )
         self._routes = [
-            *original_routes(checked),
-            *build_routes({"/": _INDEX, "/openapi.json": {"GET": Operation(partial(_show, _describe(describe_more)))}}),
+            *original_routes(dispatch_with_checks),
+            *build_routes(
+                {"/": _INDEX, "/openapi.json": {"GET": Operation(partial(_serve_json, _build_openapi(describe_more)))}}
+            ),
             *page_routes(),
-            *_method_routes(checked),
-            *path_routes(checked, PREFIX),
-            *more(checked),
+            *_method_routes(dispatch_with_checks),
+            *path_routes(dispatch_with_checks, PREFIX),
+            *more(dispatch_with_checks),
         ]
 
     def mount(self, closed_because: Callable[[], str] = lambda: "") -> list[BaseRoute]:
@@ -96,7 +98,7 @@ class RestApi:
         return [Mount(PREFIX, routes=self._routes, middleware=[self._cors, admission]), *index]
 
 
-async def _show(content: Mapping[str, Any], _: Request) -> Response:
+async def _serve_json(content: Mapping[str, Any], _: Request) -> Response:
     return JSONResponse(content)
 
 
@@ -106,12 +108,12 @@ _LINKS: Final = {
     "openapi": f"{PREFIX}/openapi.json",
     "login": f"{PREFIX}/login",
 }
-_INDEX: Final = {"GET": Operation(partial(_show, _LINKS))}
+_INDEX: Final = {"GET": Operation(partial(_serve_json, _LINKS))}
 
 
-def _describe(describe_more: Describe) -> dict[str, Any]:
+def _build_openapi(describe_more: Describe) -> dict[str, Any]:
     description = describe_api(SERVICES, PREFIX, without_session=_OPEN)
-    for describe in (describe_original, describe_path_routes, describe_more):
+    for describe in (describe_original_routes, describe_path_routes, describe_more):
         for path, operations in describe(PREFIX, description["components"]["schemas"]).items():
             description["paths"].setdefault(path, {}).update(operations)
     add_vhost_header(description)
@@ -121,11 +123,11 @@ def _describe(describe_more: Describe) -> dict[str, Any]:
 def _method_routes(dispatch: Dispatch) -> Iterator[Route]:
     for service, described in SERVICES.items():
         for name in described.methods_by_name:
-            serve = partial(_serve, dispatch, find_method(service, name), needs_session=name not in _OPEN)
+            serve = partial(_serve_rpc, dispatch, find_method(service, name), needs_session=name not in _OPEN)
             yield from build_routes({f"/{service}/{name}": {"POST": Operation(serve, reads_body=True)}})
 
 
-async def _serve(dispatch: Dispatch, method: ApiMethod, request: Request, *, needs_session: bool) -> Response:
+async def _serve_rpc(dispatch: Dispatch, method: ApiMethod, request: Request, *, needs_session: bool) -> Response:
     warnings: list[str] = []
 
     def build(body: bytes) -> bytes:

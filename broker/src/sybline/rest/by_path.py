@@ -52,22 +52,24 @@ def path_routes(dispatch: Dispatch, prefix: str) -> Iterator[Route]:
         # Starlette decodes a path before routing it. Names may contain `/` as %2F, so match the raw path.
         raw_path = re.compile(re.escape(prefix) + _PARAMETER.sub(r"(?P<\1>[^/]+)", each.path) + "/?")
         path = each.path if "{username}" in each.path else _PARAMETER.sub(r"{\1:path}", each.path)
-        serve = partial(_serve, dispatch, each, raw_path)
+        serve = partial(_serve_path_route, dispatch, each, raw_path)
         paths.setdefault(path, {})[each.method] = Operation(serve, reads_body=each.method != "GET")
     yield from build_routes(paths)
 
 
-async def _serve(dispatch: Dispatch, route: PathRoute, raw_path: re.Pattern[str], request: Request) -> Response:
+async def _serve_path_route(
+    dispatch: Dispatch, route: PathRoute, raw_path: re.Pattern[str], request: Request
+) -> Response:
     found = raw_path.fullmatch(request.scope["raw_path"].decode("latin-1"))
     if found is None:
         raise HTTPException(404)
     fields = {field: unquote(value) for field, value in found.groupdict().items()}
     method = find_method(*route.call.split("."))
 
-    def build(body: bytes) -> bytes:
+    def encode_request(body: bytes) -> bytes:
         return read_message(body, method.request(), fields).SerializeToString()
 
-    asked = build(b"") if route.method == "GET" else build
+    asked = encode_request(b"") if route.method == "GET" else encode_request
     response = await HttpCall(request, asked).execute(dispatch, method.path)
     return JSONResponse(message_to_json(method.response.FromString(response)))
 

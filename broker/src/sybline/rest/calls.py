@@ -105,7 +105,7 @@ class HttpCall(HttpContext):
             CallError: The call failed.
         """
         try:
-            response = await (self._fetch(dispatch, path) if path in _FETCHES else dispatch(path, self))
+            response = await (self._execute_fetch(dispatch, path) if path in _FETCHES else dispatch(path, self))
         finally:
             # The response of a fetch takes memory until the client has read it.
             after_response = self.request.scope.get(AFTER_RESPONSE) if path in _FETCHES else None
@@ -118,7 +118,7 @@ class HttpCall(HttpContext):
             raise response
         return response
 
-    async def _fetch(self, dispatch: Dispatch, path: str) -> bytes | CallError:
+    async def _execute_fetch(self, dispatch: Dispatch, path: str) -> bytes | CallError:
         """Execute a fetch, and cancel it if the client disconnects (L-2). Other calls always run to completion."""
         try:
             async with asyncio.timeout(None) as scope:
@@ -222,6 +222,6 @@ def status_of(error: CallError) -> int:
     return _STATUSES_OF_REASONS.get(error.reason) or STATUSES.get(error.code, 500)
 
 
-def missing(name: str) -> CallError:
+def missing_parameter_error(name: str) -> CallError:
     """Return the error for a missing parameter."""
     return call_error("INVALID_ARGUMENT", f"{name} parameter is required", reason="INVALID_ARGUMENT", field=name)

@@ -57,7 +57,7 @@ _ALLOWED: Final = {
 }
 
 
-def read_object(body: bytes, *, is_batch: bool = False) -> dict[str, Any]:
+def parse_json_body(body: bytes, *, is_batch: bool = False) -> dict[str, Any]:
     """Parse a request body as a JSON object. An empty body is an empty object.
 
     Args:
@@ -88,12 +88,12 @@ def read_message(
         body: The request body, a JSON object or nothing.
         message: The empty message.
         in_path: The fields that the path of the request gives.
-        warnings: It gets the warnings about values that have no effect.
+        warnings: A list that collects warnings about values that have no effect.
 
     Raises:
         CallError: A field is unknown or given twice, or its value does not fit.
     """
-    given = read_object(body, is_batch=isinstance(message, mq_pb2.BatchMessages))
+    given = parse_json_body(body, is_batch=isinstance(message, mq_pb2.BatchMessages))
     check_selection(message.DESCRIPTOR.full_name, given)
     checked = _check_message(message.DESCRIPTOR, given, "", [] if warnings is None else warnings)
     if warnings is not None:
@@ -135,7 +135,7 @@ def add_path_fields(given: Mapping[str, Any], in_path: Mapping[str, str]) -> dic
     """Return the fields of the body and those of the path.
 
     Raises:
-        CallError: The two contradict each other.
+        CallError: The body and the path give different values for a field.
     """
     for name, value in in_path.items():
         if given.get(name) not in (None, "", value):
@@ -196,7 +196,7 @@ def _check_value(field: Any, value: Any, place: str, warnings: list[str]) -> Any
         return _check_base64(value, place)
     if isinstance(value, str):
         value = _parse_shorthand(field, value, warnings)
-    if not _fits(field, value):
+    if not _matches_field_type(field, value):
         raise _invalid_value(place, _describe_allowed(field))
     return value
 
@@ -223,7 +223,7 @@ def _describe_allowed(field: Any) -> str:
     return f'{allowed}, or a duration such as "30s"' if _is_duration(field) else allowed
 
 
-def _fits(field: Any, value: Any) -> bool:
+def _matches_field_type(field: Any, value: Any) -> bool:
     if field.type == FieldDescriptor.TYPE_STRING:
         return isinstance(value, str)
     if value is None or (isinstance(value, float) and abs(value) >= _EXACT_FLOAT_MAX):  # It has lost precision.

@@ -50,13 +50,13 @@ def build_routes(paths: Mapping[str, Mapping[str, Operation]]) -> Iterator[Route
     """Yield one route for each path, so that a 405 lists all methods of the path. A trailing slash is optional."""
     for path, operations in paths.items():
         for spelling in (path,) if path.endswith((":path}", "/")) else (path, path + "/"):
-            route = Route(spelling, partial(_serve, operations), methods=list(operations))
+            route = Route(spelling, partial(_validate_and_serve, operations), methods=list(operations))
             if "GET" in operations and not operations["GET"].allows_head:
                 route.methods = set(operations)  # Starlette adds HEAD to every GET
             yield route
 
 
-async def _serve(operations: Mapping[str, Operation], request: Request) -> Response:
+async def _validate_and_serve(operations: Mapping[str, Operation], request: Request) -> Response:
     operation = operations["GET" if request.method == "HEAD" else request.method]
     _check_url_encoding(request)
     check_query(request, *operation.query)

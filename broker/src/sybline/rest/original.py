@@ -21,9 +21,9 @@ from sybline.rest.calls import (
     Dispatch,
     HttpCall,
     call_method,
-    missing,
+    missing_parameter_error,
 )
-from sybline.rest.json_messages import add_path_fields, normalise_field_names, read_object
+from sybline.rest.json_messages import add_path_fields, normalise_field_names, parse_json_body
 from sybline.rest.operations import Operation, build_routes
 from sybline.service.errors import CallError, TrustedText
 from sybline.service.validation import invalid
@@ -38,7 +38,7 @@ Fields = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
-class OriginalChange:
+class LegacyWriteRoute:
     """A route that changes state and responds with only a status."""
 
     method: str
@@ -53,45 +53,45 @@ class OriginalChange:
 
 
 def original_routes(dispatch: Dispatch) -> Iterator[Route]:
-    """Yield the routes."""
+    """Yield the REST routes of the original Sybline."""
     paths: dict[str, dict[str, Operation]] = {}
     for change in CHANGES:
         paths.setdefault(change.path, {})[change.method] = Operation(
-            partial(_serve_change, dispatch, change), reads_body=True
+            partial(_serve_write_route, dispatch, change), reads_body=True
         )
     reads: tuple[tuple[str, str, Any], ...] = (
         ("POST", "/login", _log_in),
         ("GET", "/login", _check_token),
         ("GET", "/info/isLeader", _is_leader),
-        ("GET", "/info/routing", _keys),
+        ("GET", "/info/routing", _get_routing_keys),
         ("GET", "/info/routing/{key:path}", _queues_of_key),
-        ("GET", "/info/queues", _queues),
-        ("GET", "/info/all", _bindings),
-        ("GET", "/info/accounts", _accounts),
-        ("GET", "/info/roles", _roles),
-        ("GET", "/info/accounts/roles/{username}", _roles_of),
+        ("GET", "/info/queues", _get_queue_names),
+        ("GET", "/info/all", _get_bindings),
+        ("GET", "/info/accounts", _get_user_names),
+        ("GET", "/info/roles", _get_roles),
+        ("GET", "/info/accounts/roles/{username}", _get_user_roles),
     )
     for method, path, endpoint in reads:
         paths.setdefault(path, {})[method] = Operation(partial(endpoint, dispatch), reads_body=method == "POST")
-    fetch = Operation(partial(_fetch, dispatch), query=("queue", "amount"), allows_head=False)
+    fetch = Operation(partial(_fetch_messages, dispatch), query=("queue", "amount"), allows_head=False)
     paths["/queue/fetch"] = {"GET": fetch}
     yield from build_routes(paths)
 
 
 # --- changes ---
-async def _serve_change(dispatch: Dispatch, change: OriginalChange, request: Request) -> Response:
+async def _serve_write_route(dispatch: Dispatch, change: LegacyWriteRoute, request: Request) -> Response:
     names = tuple(change.takes["properties"] if change.takes else change.message.DESCRIPTOR.fields_by_name)
 
     def build(body: bytes) -> bytes:
-        given = normalise_field_names(read_object(body, is_batch=change.message is mq_pb2.BatchMessages), names)
+        given = normalise_field_names(parse_json_body(body, is_batch=change.message is mq_pb2.BatchMessages), names)
         given = add_path_fields(given, request.path_params)
-        return _encode(change.message, given if change.fields is None else change.fields(given))
+        return _encode_protobuf(change.message, given if change.fields is None else change.fields(given))
 
     await HttpCall(request, build).execute(dispatch, _BROKER + change.call)
     return PlainTextResponse(change.text, status_code=change.status)
 
 
-def _encode(message: type[Message], fields: Fields) -> bytes:
+def _encode_protobuf(message: type[Message], fields: Fields) -> bytes:
     built = message()
     for name, value in fields.items():
         try:
@@ -146,7 +146,7 @@ def _message_fields(given: Fields) -> Fields:
     return {"routingKey": given.get("routingKey", ""), "data": body}
 
 
-def _object(required: Fields, **optional: Any) -> Fields:
+def _object_schema(required: Fields, **optional: Any) -> Fields:
     """Return the schema of a JSON object."""
     properties = {**required, **optional}
     return {"type": "object", "properties": properties, "required": list(required), "additionalProperties": False}
@@ -155,28 +155,28 @@ def _object(required: Fields, **optional: Any) -> Fields:
 _TEXT: Final = {"type": "string", "minLength": 1}
 _ID: Final = {"type": "string", "format": "uuid"}
 # A client may send a fetched message back with its queue added, so `data` is accepted and ignored.
-_ACK: Final = _object({"queue": _TEXT, "id": _ID}, data={"type": "string"})
-_BATCH_ACK: Final = _object({"queue": _TEXT, "ids": {"type": "array", "items": _ID, "minItems": 1}})
-_MESSAGE: Final = _object(
+_ACK: Final = _object_schema({"queue": _TEXT, "id": _ID}, data={"type": "string"})
+_BATCH_ACK: Final = _object_schema({"queue": _TEXT, "ids": {"type": "array", "items": _ID, "minItems": 1}})
+_MESSAGE: Final = _object_schema(
     {"routingKey": _TEXT, "data": _TEXT}, encoding={"type": "string", "enum": [*_TEXT_ENCODINGS, "base64"]}
 )
-_MESSAGES: Final = _object({"messages": {"type": "array", "items": _MESSAGE}})
+_MESSAGES: Final = _object_schema({"messages": {"type": "array", "items": _MESSAGE}})
 _ACKED: Final = partial(_batch_ack_fields, "id")
 _NACKED: Final = partial(_batch_ack_fields, "ids")
 CHANGES: Final = (
-    OriginalChange("POST", "/logout", "LogOut", mq_pb2.LogOutRequest, 202, "Accepted"),
-    OriginalChange("POST", "/accounts", "CreateUser", mq_pb2.UserCreds, 201, "Created"),
-    OriginalChange("POST", "/accounts/roles/create", "CreateRole", mq_pb2.CreateRoleRequest, 201, "Created"),
-    OriginalChange("PUT", _USERS_ROLE, "AssignRole", mq_pb2.AssignRoleRequest, 201, "Created"),
-    OriginalChange("DELETE", _USERS_ROLE, "UnassignRole", mq_pb2.UnassignRoleRequest, 200, "OK"),
-    OriginalChange("POST", "/queue/create", "CreateQueue", mq_pb2.QueueInfo, 201, "Created"),
-    OriginalChange("PUT", "/queue/ack", "Ack", mq_pb2.AckUpdate, 202, "Accepted", _ack_fields, _ACK),
-    OriginalChange("PUT", "/queue/nack", "Nack", mq_pb2.AckUpdate, 202, "Accepted", _ack_fields, _ACK),
-    OriginalChange(
+    LegacyWriteRoute("POST", "/logout", "LogOut", mq_pb2.LogOutRequest, 202, "Accepted"),
+    LegacyWriteRoute("POST", "/accounts", "CreateUser", mq_pb2.UserCreds, 201, "Created"),
+    LegacyWriteRoute("POST", "/accounts/roles/create", "CreateRole", mq_pb2.CreateRoleRequest, 201, "Created"),
+    LegacyWriteRoute("PUT", _USERS_ROLE, "AssignRole", mq_pb2.AssignRoleRequest, 201, "Created"),
+    LegacyWriteRoute("DELETE", _USERS_ROLE, "UnassignRole", mq_pb2.UnassignRoleRequest, 200, "OK"),
+    LegacyWriteRoute("POST", "/queue/create", "CreateQueue", mq_pb2.QueueInfo, 201, "Created"),
+    LegacyWriteRoute("PUT", "/queue/ack", "Ack", mq_pb2.AckUpdate, 202, "Accepted", _ack_fields, _ACK),
+    LegacyWriteRoute("PUT", "/queue/nack", "Nack", mq_pb2.AckUpdate, 202, "Accepted", _ack_fields, _ACK),
+    LegacyWriteRoute(
         "POST", "/broker/submit", "SubmitMessage", mq_pb2.MessageInfo, 202, "Accepted", _message_fields, _MESSAGE
     ),
     # The original offers these only over gRPC.
-    OriginalChange(
+    LegacyWriteRoute(
         "POST",
         "/broker/submit/batch",
         "SubmitBatchedMessages",
@@ -186,8 +186,8 @@ CHANGES: Final = (
         _batch_fields,
         _MESSAGES,
     ),
-    OriginalChange("PUT", "/queue/batch-ack", "BatchAck", mq_pb2.BatchAckUpdate, 202, "Accepted", _ACKED, _BATCH_ACK),
-    OriginalChange(
+    LegacyWriteRoute("PUT", "/queue/batch-ack", "BatchAck", mq_pb2.BatchAckUpdate, 202, "Accepted", _ACKED, _BATCH_ACK),
+    LegacyWriteRoute(
         "PUT", "/queue/batch-nack", "BatchNack", mq_pb2.BatchNackUpdate, 202, "Accepted", _NACKED, _BATCH_ACK
     ),
 )
@@ -196,7 +196,9 @@ CHANGES: Final = (
 # --- sessions ---
 async def _log_in(dispatch: Dispatch, request: Request) -> Response:
     def build(body: bytes) -> bytes:
-        return _encode(mq_pb2.Credentials, normalise_field_names(read_object(body), ("username", "password")))
+        return _encode_protobuf(
+            mq_pb2.Credentials, normalise_field_names(parse_json_body(body), ("username", "password"))
+        )
 
     call = HttpCall(request, build, needs_session=False)
     try:
@@ -209,7 +211,7 @@ async def _log_in(dispatch: Dispatch, request: Request) -> Response:
 
 
 async def _check_token(dispatch: Dispatch, request: Request) -> Response:
-    """The original's web console calls this before each page, and shows its login form if it fails."""
+    """Respond with OK if the session is valid. The original web console calls this before each page."""
     await call_method(dispatch, request, "Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
     return PlainTextResponse("OK")
 
@@ -220,10 +222,10 @@ async def _is_leader(dispatch: Dispatch, request: Request) -> Response:
 
 
 # --- messages ---
-async def _fetch(dispatch: Dispatch, request: Request) -> Response:
+async def _fetch_messages(dispatch: Dispatch, request: Request) -> Response:
     queue, amount = request.query_params.get("queue"), request.query_params.get("amount", "1")
     if not queue:
-        raise missing("queue")
+        raise missing_parameter_error("queue")
     if not _AMOUNT.fullmatch(amount) or int(amount) >= 1 << 32:
         raise invalid("amount", "Error parsing amount parameter")
     wanted = mq_pb2.RequestMessageData(queueName=queue, amount=int(amount)).SerializeToString()
@@ -252,11 +254,11 @@ def _queues_by_routing_key(queues: Iterable[queues_pb2.Queue]) -> dict[str, list
     return dict(sorted(keys.items()))
 
 
-async def _queues(dispatch: Dispatch, request: Request) -> Response:
+async def _get_queue_names(dispatch: Dispatch, request: Request) -> Response:
     return JSONResponse([{"name": queue.name} for queue in await _list_queues(dispatch, request)])
 
 
-async def _keys(dispatch: Dispatch, request: Request) -> Response:
+async def _get_routing_keys(dispatch: Dispatch, request: Request) -> Response:
     return JSONResponse({"keys": list(_queues_by_routing_key(await _list_queues(dispatch, request)))})
 
 
@@ -267,7 +269,7 @@ async def _queues_of_key(dispatch: Dispatch, request: Request) -> Response:
     return JSONResponse({"queues": queues})
 
 
-async def _bindings(dispatch: Dispatch, request: Request) -> Response:
+async def _get_bindings(dispatch: Dispatch, request: Request) -> Response:
     keys = _queues_by_routing_key(await _list_queues(dispatch, request))
     return JSONResponse([{"key": key, "queues": queues} for key, queues in keys.items()])
 
@@ -278,7 +280,7 @@ async def _list_users(dispatch: Dispatch, request: Request, prefix: str = "") ->
     return found.users
 
 
-async def _accounts(dispatch: Dispatch, request: Request) -> Response:
+async def _get_user_names(dispatch: Dispatch, request: Request) -> Response:
     return JSONResponse({"accounts": [user.name for user in await _list_users(dispatch, request)]})
 
 
@@ -289,11 +291,11 @@ async def _list_roles(dispatch: Dispatch, request: Request) -> list[Fields]:
     return [{"name": role.name, "raw": _role_document(role.name, role.rights)} for role in found.roles]
 
 
-async def _roles(dispatch: Dispatch, request: Request) -> Response:
+async def _get_roles(dispatch: Dispatch, request: Request) -> Response:
     return JSONResponse({"Roles": await _list_roles(dispatch, request)})
 
 
-async def _roles_of(dispatch: Dispatch, request: Request) -> Response:
+async def _get_user_roles(dispatch: Dispatch, request: Request) -> Response:
     name = request.path_params["username"]
     me = await call_method(dispatch, request, "Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
     # Callers may see their own roles without ListAccounts, so each role shows the combined permissions.

@@ -22,8 +22,8 @@ _HEADERS: Final = {
 def page_routes() -> Iterator[Route]:
     """Yield the routes of the page and its files."""
     for path, name in _FILES.items():
-        yield Route(path, partial(_serve, name), methods=["GET"])
+        yield Route(path, partial(_serve_static_file, name), methods=["GET"])
 
 
-async def _serve(name: str, _: Request) -> Response:
+async def _serve_static_file(name: str, _: Request) -> Response:
     return FileResponse(_STATIC / name, headers=_HEADERS)

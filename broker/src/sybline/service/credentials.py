@@ -9,7 +9,7 @@ import structlog
 
 from sybline import limits
 from sybline.auth import rabbitmq_hashes
-from sybline.auth.password_hash_text import write_pepper_id
+from sybline.auth.password_hash_text import format_pepper_id
 from sybline.errors import SyblineError
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
@@ -46,7 +46,7 @@ class Credentials:
 
     def pepper_ids(self) -> list[str]:
         """Return the ids of this member's peppers, as they appear in a password hash."""
-        return sorted(map(write_pepper_id, self._hasher.pepper_checks))
+        return sorted(map(format_pepper_id, self._hasher.pepper_checks))
 
     def has_pepper_for(self, password: PasswordHash) -> bool:
         """Return whether this member has the pepper that a hash was made with."""

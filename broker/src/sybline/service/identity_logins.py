@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sybline import limits
 from sybline.auth.claims import ClaimedPermissions, KeysUnavailableError, LoginRejectedError
-from sybline.auth.tokens import hash_token, new_consumer
+from sybline.auth.tokens import hash_token, new_consumer_id
 from sybline.identities import is_jwt
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
@@ -156,7 +156,7 @@ class IdentityLogins:
             await self._end_session_without_permissions(call, proof, resume_token_hash)
             raise
         token_ms, left_ms = self._api_context.settings.token_ms(), self._left_ms(proof)
-        command = OpenIdentitySession(proof.login, left_ms, token_hash, new_consumer(), token_ms, resume_token_hash)
+        command = OpenIdentitySession(proof.login, left_ms, token_hash, new_consumer_id(), token_ms, resume_token_hash)
         return await self._propose(call, proof, command)
 
     async def _end_session_without_permissions(self, call: Call, proof: Proof, token_hash: bytes) -> None:

@@ -10,7 +10,7 @@ import structlog
 from msgspec import structs
 
 from sybline import limits
-from sybline.auth.tokens import new_consumer
+from sybline.auth.tokens import new_consumer_id
 from sybline.delivery.resumption import Resumption
 from sybline.delivery.streams.bodies import StreamBodies
 from sybline.delivery.streams.named_reader import OffsetStoringReader, release_name
@@ -79,7 +79,7 @@ class StreamOperations:
             if options.start.kind == "offset":  # It is told how many messages it has missed.
                 offset = min(offset, options.start.value)
             return ReaderStart(self.turns, number, offset, options), b""
-        command = OpenReader(caller, name, number, options.name, new_consumer(), offset, "", options.is_reconnect)
+        command = OpenReader(caller, name, number, options.name, new_consumer_id(), offset, "", options.is_reconnect)
         return await self._claim_reader_name(command, options), command.holder
 
     async def _claim_reader_name(self, command: OpenReader, options: ReadOptions) -> ReaderStart:

@@ -13,7 +13,7 @@ from sybline.api.legacy.service import build_mq_service
 from sybline.api.messaging.service import StreamsService
 from sybline.api.messaging.unary import build_messaging_service
 from sybline.auth.passwords import PasswordHasher
-from sybline.auth.tokens import hash_token, new_consumer
+from sybline.auth.tokens import hash_token, new_consumer_id
 from sybline.client.calls import Call, Channel
 from sybline.clock import SystemClock
 from sybline.delivery.dead_letter_keys import supply_routing_keys
@@ -62,7 +62,7 @@ class MemoryMember(Channel):
         log.apply(BootstrapAdmin(USER, _NO_PASSWORD))
         credential = log.machine.credential(USER)
         assert credential is not None
-        caller = Caller(USER, new_consumer())
+        caller = Caller(USER, new_consumer_id())
         log.apply(OpenSession(USER, credential.epoch, hash_token(USER), caller.consumer, FOREVER_MS))
         if vhost and api_context.find_vhost(vhost) is None:
             log.apply(PutVhost(caller, vhost, VhostSettings()))

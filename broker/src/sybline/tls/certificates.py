@@ -64,11 +64,11 @@ def encode_certificates(certificates: Iterable[x509.Certificate]) -> bytes:
     return b"".join(each.public_bytes(serialization.Encoding.PEM) for each in certificates)
 
 
-def describe(certificate: x509.Certificate, path: Path) -> CertificateInfo:
+def read_certificate_info(certificate: x509.Certificate, path: Path) -> CertificateInfo:
     """Return the fields of a certificate.
 
     Raises:
-        TlsFileError: one of them is damaged.
+        TlsFileError: a field cannot be parsed.
     """
     try:
         return CertificateInfo(
@@ -95,7 +95,7 @@ def check_validity(info: CertificateInfo, now_s: float, path: Path) -> None:
 
 
 def check_can_sign(certificate: x509.Certificate, path: Path) -> None:
-    """Check that gRPC can sign with a certificate's key. OpenSSL accepts more, and a CA may have such a key.
+    """Check that gRPC can sign with a certificate's key. gRPC supports fewer kinds of key than OpenSSL.
 
     Raises:
         TlsFileError: gRPC cannot use the key.
@@ -103,7 +103,7 @@ def check_can_sign(certificate: x509.Certificate, path: Path) -> None:
     key = certificate.public_key()
     if isinstance(key, ec.EllipticCurvePublicKey) and isinstance(key.curve, ec.SECP521R1):
         raise TlsFileError(f"{path}: the certificate has a P-521 key, which gRPC cannot use")
-    usage = _extension(certificate, x509.KeyUsage, path)
+    usage = _find_extension(certificate, x509.KeyUsage, path)
     if usage is not None and not usage.digital_signature:
         raise TlsFileError(f"{path}: the certificate's key usage lacks digital signature")
 
@@ -116,13 +116,13 @@ def check_is_ca(certificate: x509.Certificate, path: Path) -> None:
     """
     if certificate.version is x509.Version.v1 and certificate.issuer == certificate.subject:
         return  # such old roots have no extensions, and OpenSSL accepts them
-    constraints = _extension(certificate, x509.BasicConstraints, path)
-    usage = _extension(certificate, x509.KeyUsage, path)
+    constraints = _find_extension(certificate, x509.BasicConstraints, path)
+    usage = _find_extension(certificate, x509.KeyUsage, path)
     if constraints is None or not constraints.ca or (usage is not None and not usage.key_cert_sign):
         raise TlsFileError(f"{path}: the certificate is not a CA certificate, so it may not sign others")
 
 
-def _extension(certificate: x509.Certificate, kind: type[_Extension], path: Path) -> _Extension | None:
+def _find_extension(certificate: x509.Certificate, kind: type[_Extension], path: Path) -> _Extension | None:
     try:
         return certificate.extensions.get_extension_for_class(kind).value
     except x509.ExtensionNotFound:
@@ -152,7 +152,7 @@ def parse_key(pem: bytes, path: Path) -> ec.EllipticCurvePrivateKey | rsa.RSAPri
     )
 
 
-def check_key(pem: bytes, certificate: x509.Certificate, path: Path) -> bytes:
+def check_key_matches_certificate(pem: bytes, certificate: x509.Certificate, path: Path) -> bytes:
     """Return the private key of a certificate as `encode_key` writes it.
 
     Raises:

@@ -23,7 +23,7 @@ class TlsFileError(InvalidContentError):
 class ErrorCollector:
     """Collects the errors of several checks, so that all are reported at once.
 
-    Each check runs in its own `with` block, which suppresses TlsFileError. `check` raises the collected errors.
+    Each check runs in its own `with` block, which suppresses TlsFileError. `raise_if_any` raises the collected errors.
     """
 
     def __init__(self) -> None:
@@ -39,11 +39,11 @@ class ErrorCollector:
         self._texts.update(dict.fromkeys(error.texts))
         return True
 
-    def check(self) -> None:
+    def raise_if_any(self) -> None:
         """Raise the collected errors, if any.
 
         Raises:
-            TlsFileError: it has the texts of all errors.
+            TlsFileError: at least one check failed. It carries the messages of all failures.
         """
         if self._texts:
             raise TlsFileError(*self._texts)
@@ -84,7 +84,7 @@ def read_files(files: TlsFiles) -> Pem:
     for path in dict.fromkeys((files.certificate, files.key, files.ca, files.trusted, files.login or files.ca)):
         with refusals:
             contents[path] = read_file(path)
-    refusals.check()
+    refusals.raise_if_any()
     login = b"" if files.login is None else contents[files.login]
     return Pem(contents[files.certificate], contents[files.key], contents[files.ca], contents[files.trusted], login)
 

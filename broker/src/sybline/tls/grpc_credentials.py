@@ -48,18 +48,18 @@ class GrpcCredentials:
         """Return the credentials for grpcio's server."""
         given = self._current()
 
-        def fetch() -> grpc.ServerCertificateConfiguration | None:
+        def fetch_rotated_certificate() -> grpc.ServerCertificateConfiguration | None:
             """Return the material if it was replaced. gRPC calls this from its own threads, one call at a time."""
             nonlocal given
             previous, given = given, self._current()
-            return None if given is previous else _configuration(given)
+            return None if given is previous else _grpc_certificate_config(given)
 
         return grpc.dynamic_ssl_server_credentials(
-            _configuration(given),
-            fetch,  # type: ignore[arg-type]  # None means "unchanged", which the stubs do not know
+            _grpc_certificate_config(given),
+            fetch_rotated_certificate,  # type: ignore[arg-type]  # None means "unchanged", which the stubs do not know
             require_client_authentication=self._requires_certificate,
         )
 
 
-def _configuration(pem: Pem) -> grpc.ServerCertificateConfiguration:
+def _grpc_certificate_config(pem: Pem) -> grpc.ServerCertificateConfiguration:
     return grpc.ssl_server_certificate_configuration([(pem.key, pem.certificate)], root_certificates=pem.trusted)

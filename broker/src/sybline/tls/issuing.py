@@ -23,13 +23,13 @@ from sybline.tls.files import CA_NAME, CERTIFICATE_NAME, KEY_NAME, TlsFileError
 from sybline.tls.signing import (
     Authority,
     LeafPlan,
+    build_subject_alt_names,
     is_signed_by,
     make_key,
-    names_of,
     new_ca_name,
+    read_subject_alt_names,
     sign_ca,
     sign_leaf,
-    subject_names,
 )
 
 CA_KEY_NAME: Final = "ca-key.pem"
@@ -70,19 +70,19 @@ class Issuer:
         """Write the plan's files that are missing or outdated.
 
         Raises:
-            TlsFileError: a file holds something else than its name says, or the CA exists without its key.
+            TlsFileError: an existing key or certificate file is invalid, or the CA exists without its key.
             OSError: a file cannot be written.
         """
         self._check_ca_key(plan.directory)
-        ca_key = self._key(plan.directory / CA_KEY_NAME)
+        ca_key = self._load_or_create_key(plan.directory / CA_KEY_NAME)
         authority = Authority(self._issue_ca(plan.directory / CA_NAME, ca_key), ca_key)
         ends = self._now + timedelta(days=plan.days)
-        names = subject_names(plan.hosts, plan.identity)
+        names = build_subject_alt_names(plan.hosts, plan.identity)
         for member in range(1, plan.members + 1):
             wanted = LeafPlan(f"Sybline member {member}", names, ends, is_server=True)
-            self._issue_pair(plan.member_directory(member), wanted, authority)
+            self._issue_key_and_certificate(plan.member_directory(member), wanted, authority)
         client = LeafPlan("Sybline client", None, ends, is_server=False)
-        self._issue_pair(plan.directory / CLIENT_DIRECTORY, client, authority)
+        self._issue_key_and_certificate(plan.directory / CLIENT_DIRECTORY, client, authority)
 
     def _check_ca_key(self, directory: Path) -> None:
         """Fail instead of replacing a CA whose key is missing, because the key may be kept elsewhere."""
@@ -93,18 +93,18 @@ class Issuer:
                 "or replace everything with `sybline tls init --force`"
             )
 
-    def _issue_pair(self, directory: Path, wanted: LeafPlan, authority: Authority) -> None:
-        key = self._key(directory / KEY_NAME)
+    def _issue_key_and_certificate(self, directory: Path, wanted: LeafPlan, authority: Authority) -> None:
+        key = self._load_or_create_key(directory / KEY_NAME)
         path = directory / CERTIFICATE_NAME
-        found, ca = self._find(path), authority.certificate
+        found, ca = self._read_existing_certificate(path), authority.certificate
         if found is not None and self._is_reusable(found, key, ca, wanted.names):
             self.kept.append(path)
         else:
             signed = sign_leaf(key, wanted, authority, now=self._now)
-            self._write(path, signed.public_bytes(serialization.Encoding.PEM), _CERTIFICATE_MODE)
-        self._write(directory / CA_NAME, ca.public_bytes(serialization.Encoding.PEM), _CERTIFICATE_MODE)
+            self._write_if_changed(path, signed.public_bytes(serialization.Encoding.PEM), _CERTIFICATE_MODE)
+        self._write_if_changed(directory / CA_NAME, ca.public_bytes(serialization.Encoding.PEM), _CERTIFICATE_MODE)
 
-    def _key(self, path: Path) -> ec.EllipticCurvePrivateKey:
+    def _load_or_create_key(self, path: Path) -> ec.EllipticCurvePrivateKey:
         if not self._force and path.exists():
             found = parse_key(path.read_bytes(), path)
             if not isinstance(found, ec.EllipticCurvePrivateKey):
@@ -112,20 +112,20 @@ class Issuer:
             self.kept.append(path)
             return found
         key = make_key()
-        self._write(path, encode_key(key), _KEY_MODE)
+        self._write_if_changed(path, encode_key(key), _KEY_MODE)
         return key
 
     def _issue_ca(self, path: Path, key: ec.EllipticCurvePrivateKey) -> x509.Certificate:
-        found = self._find(path)
+        found = self._read_existing_certificate(path)
         if found is not None and self._is_reusable(found, key, found, None):
             self.kept.append(path)
             return found
         name = found.subject if found else new_ca_name()
         made = sign_ca(key, name, now=self._now, ends=self._now + timedelta(days=_CA_DAYS))
-        self._write(path, made.public_bytes(serialization.Encoding.PEM), _CERTIFICATE_MODE)
+        self._write_if_changed(path, made.public_bytes(serialization.Encoding.PEM), _CERTIFICATE_MODE)
         return made
 
-    def _find(self, path: Path) -> x509.Certificate | None:
+    def _read_existing_certificate(self, path: Path) -> x509.Certificate | None:
         if self._force or not path.exists():
             return None
         return parse_certificates(path.read_bytes(), path)[0]
@@ -141,11 +141,11 @@ class Issuer:
             found.public_key() == key.public_key()
             and found.not_valid_after_utc - self._now > _RENEW_BEFORE
             and found.not_valid_before_utc <= self._now
-            and names_of(found) == names
+            and read_subject_alt_names(found) == names
             and is_signed_by(found, ca)
         )
 
-    def _write(self, path: Path, content: bytes, mode: int) -> None:
+    def _write_if_changed(self, path: Path, content: bytes, mode: int) -> None:
         """Write a file atomically, unless it already has this content."""
         if path.exists() and path.read_bytes() == content:
             return

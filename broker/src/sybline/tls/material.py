@@ -18,12 +18,12 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from sybline.tls.certificates import (
     CertificateInfo,
     check_can_sign,
-    check_key,
+    check_key_matches_certificate,
     check_validity,
-    describe,
     encode_certificates,
     parse_certificates,
     parse_key,
+    read_certificate_info,
 )
 from sybline.tls.files import ErrorCollector, Pem, TlsFileError, TlsFiles
 
@@ -68,33 +68,35 @@ def build_material(files: TlsFiles, pem: Pem, usage: Usage, *, now_s: float) -> 
         trusted = parse_certificates(pem.trusted, files.trusted)
     with refusals:
         login = () if files.login is None else parse_certificates(pem.login, files.login)
-    refusals.check()
+    refusals.raise_if_any()
     accepted = (*trusted, *login)
     leaf = chain[0]
-    info = describe(leaf, files.certificate)
+    info = read_certificate_info(leaf, files.certificate)
     with refusals:
         check_validity(info, now_s, files.certificate)
     with refusals:
         if usage.name == "clients":  # gRPC serves them; members talk to each other through OpenSSL
             check_can_sign(leaf, files.certificate)
     with refusals:
-        key = check_key(pem.key, leaf, files.key)
+        key = check_key_matches_certificate(pem.key, leaf, files.key)
     with refusals:
         _check_identity(info, files, usage)
-    refusals.check()
+    refusals.raise_if_any()
     parsed = Pem(encode_certificates(chain), key, *map(encode_certificates, (own, accepted, login)))
     try:
         listening = _server_context(parsed, accepted, usage)
         dialling = _client_context(parsed, trusted, usage)
     except (ssl.SSLError, OSError) as error:
-        raise TlsFileError(f"{files.certificate}: cannot be loaded: {_reason(error)}") from error
+        raise TlsFileError(f"{files.certificate}: cannot be loaded: {_describe_ssl_error(error)}") from error
     try:
         _test_handshake(parsed, own, usage)
     except (ssl.SSLError, OSError) as error:
         raise TlsFileError(
-            f"{files.certificate}: failed verification against the CA in {files.ca}: {_reason(error)}"
+            f"{files.certificate}: failed verification against the CA in {files.ca}: {_describe_ssl_error(error)}"
         ) from error
-    return Material(parsed, listening, dialling, info, tuple(describe(each, files.trusted) for each in accepted))
+    return Material(
+        parsed, listening, dialling, info, tuple(read_certificate_info(each, files.trusted) for each in accepted)
+    )
 
 
 def _check_identity(info: CertificateInfo, files: TlsFiles, usage: Usage) -> None:
@@ -112,7 +114,7 @@ def build_listening_context(pem: Pem, usage: Usage) -> ssl.SSLContext:
 
 
 def _server_context(pem: Pem, trusted: Sequence[x509.Certificate], usage: Usage) -> ssl.SSLContext:
-    context = _context(ssl.PROTOCOL_TLS_SERVER, pem, trusted, usage)
+    context = _base_context(ssl.PROTOCOL_TLS_SERVER, pem, trusted, usage)
     context.verify_mode = usage.verify
     # The certificate of a resumed session is not verified again. TLS 1.2 resumes sessions by id within one context.
     context.num_tickets = 0
@@ -121,12 +123,12 @@ def _server_context(pem: Pem, trusted: Sequence[x509.Certificate], usage: Usage)
 
 
 def _client_context(pem: Pem, trusted: Sequence[x509.Certificate], usage: Usage) -> ssl.SSLContext:
-    context = _context(ssl.PROTOCOL_TLS_CLIENT, pem, trusted, usage)
+    context = _base_context(ssl.PROTOCOL_TLS_CLIENT, pem, trusted, usage)
     context.check_hostname = True
     return context
 
 
-def _context(protocol: int, pem: Pem, trusted: Sequence[x509.Certificate], usage: Usage) -> ssl.SSLContext:
+def _base_context(protocol: int, pem: Pem, trusted: Sequence[x509.Certificate], usage: Usage) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.minimum_version = usage.minimum
     context.maximum_version = ssl.TLSVersion.TLSv1_3
@@ -184,13 +186,13 @@ def _run_handshake(listening: ssl.SSLContext, dialling: ssl.SSLContext) -> None:
         listening.wrap_bio(to_server, to_client, server_side=True),
     ]
     for _ in range(HANDSHAKE_ROUNDS_MAX):
-        waiting = [side for side in waiting if not _advance(side)]
+        waiting = [side for side in waiting if not _advance_handshake(side)]
         if not waiting:
             return
     raise ssl.SSLError("the handshake does not complete")
 
 
-def _advance(side: ssl.SSLObject) -> bool:
+def _advance_handshake(side: ssl.SSLObject) -> bool:
     """Advance one side of the handshake, and return whether it has completed."""
     try:
         side.do_handshake()
@@ -199,7 +201,7 @@ def _advance(side: ssl.SSLObject) -> bool:
     return True
 
 
-def _reason(error: OSError) -> str:
+def _describe_ssl_error(error: OSError) -> str:
     """Return OpenSSL's reason in words, without its file and line."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return error.verify_message

@@ -50,7 +50,7 @@ class MemberTls:
         for store in self.stores:
             with refusals:
                 store.load()
-        refusals.check()
+        refusals.raise_if_any()
         self.peers = PeerTls(self._peers, plan.identities)
         self._watch: asyncio.Task[None] | None = None
         self._pause = Pause()

@@ -44,13 +44,13 @@ def make_key() -> ec.EllipticCurvePrivateKey:
 
 def new_ca_name() -> x509.Name:
     """Return a unique name, because some clients find a CA by its name, and trust two during a rotation."""
-    return _name(f"Sybline CA {secrets.token_hex(4)}")
+    return _x509_name(f"Sybline CA {secrets.token_hex(4)}")
 
 
 def sign_ca(key: ec.EllipticCurvePrivateKey, name: x509.Name, *, now: datetime, ends: datetime) -> x509.Certificate:
     """Return the certificate of a CA that may sign members and clients, and no other CA."""
     builder = (
-        _builder(name, now, ends)
+        _certificate_builder(name, now, ends)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(_key_usage(is_ca=True), critical=True)
     )
@@ -60,13 +60,13 @@ def sign_ca(key: ec.EllipticCurvePrivateKey, name: x509.Name, *, now: datetime, 
 def sign_leaf(
     key: ec.EllipticCurvePrivateKey, plan: LeafPlan, authority: Authority, *, now: datetime
 ) -> x509.Certificate:
-    """Return a certificate for a key."""
+    """Return a server or client certificate for `key`, signed by `authority`."""
     purposes = [ExtendedKeyUsageOID.CLIENT_AUTH]  # a member is also a client, of other members
     if plan.is_server:
         purposes.append(ExtendedKeyUsageOID.SERVER_AUTH)
     ends = min(plan.ends, authority.certificate.not_valid_after_utc)
     builder = (
-        _builder(_name(plan.common_name), now, ends)
+        _certificate_builder(_x509_name(plan.common_name), now, ends)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(_key_usage(is_ca=False), critical=True)
         .add_extension(x509.ExtendedKeyUsage(purposes), critical=False)
@@ -76,12 +76,12 @@ def sign_leaf(
     return _sign(builder, key.public_key(), authority.certificate.subject, authority.key)
 
 
-def subject_names(hosts: Iterable[str], uri: str) -> x509.SubjectAlternativeName:
-    """Return the names of a member's certificate: host names, addresses, and the URI that makes it a member's."""
-    return x509.SubjectAlternativeName([*map(_host_name, hosts), x509.UniformResourceIdentifier(uri)])
+def build_subject_alt_names(hosts: Iterable[str], uri: str) -> x509.SubjectAlternativeName:
+    """Return the SANs of a member certificate: host names, IP addresses and the peer identity URI."""
+    return x509.SubjectAlternativeName([*map(_san_entry, hosts), x509.UniformResourceIdentifier(uri)])
 
 
-def names_of(certificate: x509.Certificate) -> x509.SubjectAlternativeName | None:
+def read_subject_alt_names(certificate: x509.Certificate) -> x509.SubjectAlternativeName | None:
     """Return the alternative names in a certificate, or None if it has none."""
     try:
         return certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
@@ -98,7 +98,7 @@ def is_signed_by(certificate: x509.Certificate, ca: x509.Certificate) -> bool:
     return True
 
 
-def _builder(name: x509.Name, now: datetime, ends: datetime) -> x509.CertificateBuilder:
+def _certificate_builder(name: x509.Name, now: datetime, ends: datetime) -> x509.CertificateBuilder:
     return (
         x509.CertificateBuilder()
         .subject_name(name)
@@ -137,11 +137,11 @@ def _key_usage(*, is_ca: bool) -> x509.KeyUsage:
     )
 
 
-def _name(common_name: str) -> x509.Name:
+def _x509_name(common_name: str) -> x509.Name:
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
 
 
-def _host_name(host: str) -> x509.GeneralName:
+def _san_entry(host: str) -> x509.GeneralName:
     try:
         return x509.IPAddress(ip_address(host))
     except ValueError:

@@ -21,7 +21,7 @@ class TlsStore:
         self._paths = files
         self._usage = usage
         self._clock = clock
-        self._watched = WatchedFiles(self._read, self._build, self._record_rejection)
+        self._watched = WatchedFiles(self._read_pem, self._build_material, self._record_rejection)
         self._warned_s = float("-inf")
 
     @property
@@ -63,19 +63,19 @@ class TlsStore:
             TlsFileError: the files cannot be used.
         """
         self._watched.load()
-        self._log("tls_material_loaded")
+        self._log_certificate("tls_material_loaded")
 
     def check(self) -> None:
         """Reload the files if they changed and are valid. Otherwise keep the material, and log why."""
         if self._watched.reload_if_changed():
             self._warned_s = float("-inf")
-            self._log("tls_material_replaced")
+            self._log_certificate("tls_material_replaced")
         self._warn_of_expiry()
 
-    def _read(self) -> Pem:
+    def _read_pem(self) -> Pem:
         return read_files(self._paths)
 
-    def _build(self, pem: Pem) -> Material:
+    def _build_material(self, pem: Pem) -> Material:
         return build_material(self._paths, pem, self._usage, now_s=self._clock.wall_ms() / 1000)
 
     def _record_rejection(self, error: InvalidContentError) -> None:
@@ -88,9 +88,9 @@ class TlsStore:
         now_s = self._clock.monotonic_s()
         if now_s - self._warned_s >= limits.TLS_EXPIRY_WARNING_INTERVAL_S:
             self._warned_s = now_s
-            self._log("tls_certificate_expires", left_s=int(self.left_s), is_warning=True)
+            self._log_certificate("tls_certificate_expires", left_s=int(self.left_s), is_warning=True)
 
-    def _log(self, event: str, *, is_warning: bool = False, **fields: object) -> None:
+    def _log_certificate(self, event: str, *, is_warning: bool = False, **fields: object) -> None:
         material = self.material
         say = log.warning if is_warning else log.info
         say(

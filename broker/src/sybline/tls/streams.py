@@ -35,7 +35,7 @@ class TlsStream:
 
         Call `on_done` once it is complete or has failed.
 
-        The client's first request may have come with it, and `decrypt(b"")` returns that.
+        Application data may arrive with the last handshake message; `decrypt(b"")` returns it.
         """
         self._transport.pause_reading()
         self._lane.run(partial(self._continue_handshake, data, on_done))

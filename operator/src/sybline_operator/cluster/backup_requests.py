@@ -13,7 +13,7 @@ _IN_VAIN: Final = ("Failed", "Expired")
 _FINISHED: Final = ("Completed", *_IN_VAIN)
 
 
-class Requests:
+class BackupRequests:
     """The SyblineBackups of one cluster, as of one listing, oldest first. Every method may raise ApiError."""
 
     def __init__(self, api: KubernetesApi, names: Names, now: str) -> None:
@@ -31,12 +31,12 @@ class Requests:
         self._all = sorted(living, key=lambda each: each["metadata"]["creationTimestamp"])
         self.unfinished = [each for each in self._all if each.get("status", {}).get("phase") not in _FINISHED]
 
-    def hold(self, reason: str, text: str) -> None:
+    def mark_all_pending(self, reason: str, text: str) -> None:
         """Write into each unfinished SyblineBackup's status why it is not being run."""
         for request in self.unfinished:
-            self.report(request, "Pending", reason, text)
+            self.write_status(request, "Pending", reason, text)
 
-    def report(self, request: Json, phase: str, reason: str, message: str, **more: object) -> None:
+    def write_status(self, request: Json, phase: str, reason: str, message: str, **more: object) -> None:
         """Write a status if it has changed."""
         about, before = request["metadata"], request.get("status", {})
         conditions = resource_conditions(
@@ -54,7 +54,7 @@ class Requests:
             if error.status not in (HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT):  # Its change starts another reconcile.
                 raise
 
-    def expire(self, result: Json, *, since: str) -> None:
+    def expire_pruned_backups(self, result: Json, *, since: str) -> None:
         """Mark completed SyblineBackups as Expired if a later backup Job's `result` no longer lists them.
 
         Release 0.3.0 recorded neither location nor cluster UID. Its backups are attributed to this cluster if they were
@@ -73,4 +73,4 @@ class Requests:
             index = int(status["id"].partition("-")[2])
             if is_own and index <= remaining["until"] and index not in remaining["indexes"]:
                 text = f"the backup {status['id']} is no longer in the store; spec.pinned keeps a backup"
-                self.report(request, "Expired", "Expired", text)
+                self.write_status(request, "Expired", "Expired", text)

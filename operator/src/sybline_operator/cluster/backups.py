@@ -11,11 +11,11 @@ from functools import partial
 from http import HTTPStatus
 from typing import Final
 
-from sybline_operator.cluster.backup_requests import Requests
-from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_if_owned, is_object_error, refusal
+from sybline_operator.cluster.backup_requests import BackupRequests
+from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_if_owned, is_object_error, try_write
 from sybline_operator.cluster.jobs import ObservedJob, component_of, observe_job
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
-from sybline_operator.crash_points import reach
+from sybline_operator.crash_points import reach_crash_point
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import seconds_between
 from sybline_operator.manifests.backup import (
@@ -28,7 +28,7 @@ from sybline_operator.manifests.backup import (
     verify_cron_job,
 )
 from sybline_operator.manifests.common import Wanted
-from sybline_operator.planning.observation import Observed
+from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.resource.backup import Backup
 from sybline_operator.status import Condition
@@ -72,14 +72,14 @@ class Backups:
         self._names = wanted.names
         self._before = before
         self._now = now
-        self._requests = Requests(api, wanted.names, now)
+        self._requests = BackupRequests(api, wanted.names, now)
         self._rejected: dict[str, ApiError] = {}  # by component
 
     def reconcile(self, *, is_bootstrapped: bool, is_available: bool, too_old: str) -> BackupReport:
         """Apply `spec.backup` and return the backup status. `too_old` is the result of `too_old_for_backups`."""
         backup = self._wanted.spec.backup
         if backup is None:
-            self._requests.hold("NotConfigured", "the cluster has no spec.backup")
+            self._requests.mark_all_pending("NotConfigured", "the cluster has no spec.backup")
             for component in (BACKUP, VERIFY) if self._before else (BACKUP,):
                 self._delete_schedule(component)
             return _NOT_ASKED
@@ -87,7 +87,7 @@ class Backups:
         with self._record_rejection(BACKUP):
             jobs = self._list_jobs()
             self._serve_requests(backup, jobs, is_available=is_available, too_old=too_old)
-            self._clean_up(jobs)
+            self._clean_up_after_jobs(jobs)
         verifying = verify_cron_job(self._wanted, backup, has_backup=bool(self._before.get("lastSuccess")))
         for component, desired in ((BACKUP, cron_job(self._wanted, backup)), (VERIFY, verifying)):
             with self._record_rejection(component):
@@ -96,16 +96,16 @@ class Backups:
                 elif is_bootstrapped:
                     self._apply_schedule(desired, [job for job in jobs if job.component == component])
         max_age_s = int(backup.max_age.total_seconds()) if backup.schedule else None
-        return self._report(jobs, max_age_s, is_verified=bool(backup.verify_schedule))
+        return self._build_report(jobs, max_age_s, is_verified=bool(backup.verify_schedule))
 
     def report(self) -> BackupReport:
         """Report backup status without changes, for a paused or invalid cluster. Its CronJobs keep running."""
-        self._requests.hold("ClusterPaused", "the cluster is paused or its spec is invalid")
+        self._requests.mark_all_pending("ClusterPaused", "the cluster is paused or its spec is invalid")
         if not self._before:
             return _NOT_ASKED
         jobs = self._list_jobs()
         is_verified = "lastVerification" in self._before or any(job.component == VERIFY for job in jobs)
-        return self._report(jobs, self._before.get("maxAgeSeconds"), is_verified=is_verified)
+        return self._build_report(jobs, self._before.get("maxAgeSeconds"), is_verified=is_verified)
 
     @contextlib.contextmanager
     def _record_rejection(self, component: str) -> Iterator[None]:
@@ -116,22 +116,22 @@ class Backups:
                 raise
             self._rejected[component] = error
 
-    def _report(self, jobs: Sequence[ObservedJob], max_age_s: int | None, *, is_verified: bool) -> BackupReport:
-        status = self._status([job for job in jobs if job.component == BACKUP], max_age_s)
+    def _build_report(self, jobs: Sequence[ObservedJob], max_age_s: int | None, *, is_verified: bool) -> BackupReport:
+        status = self._build_status([job for job in jobs if job.component == BACKUP], max_age_s)
         verifications = [
             {"finishedAt": job.finished_at, "id": job.result.get("id", ""), "message": job.problem}
             for job in jobs
             if job.component == VERIFY and (job.phase == "Failed" or job.result)
         ]
         status["lastVerification"] = (
-            _newest(verifications, self._before.get("lastVerification")) if is_verified else None
+            _most_recently_finished(verifications, self._before.get("lastVerification")) if is_verified else None
         )
         running = [job for job in jobs if job.phase == "Running" or job.is_held_open]
         failing = {job.component: job.problem for job in running if job.problem and job.phase == "Running"}
         failing |= {component: str(error) for component, error in self._rejected.items()}
         verified = _verified_condition(status, is_asked=is_verified, failing=failing.get(VERIFY, ""))
         invalid = (str(each) for each in self._rejected.values() if each.status == HTTPStatus.UNPROCESSABLE_ENTITY)
-        conditions = self._condition(status, failing.get(BACKUP, "")), verified
+        conditions = self._backed_up_condition(status, failing.get(BACKUP, "")), verified
         return BackupReport(status, conditions, bool(running), "; ".join(invalid))
 
     def _list_jobs(self) -> list[ObservedJob]:
@@ -162,50 +162,52 @@ class Backups:
         running = next((job.name for job in jobs if job.phase == "Running" and job.component == BACKUP), "")
         for request in self._requests.unfinished:
             desired = on_demand_backup_job(self._wanted, backup, request)
-            name, report = desired["metadata"]["name"], partial(self._requests.report, request)
+            name, report = desired["metadata"]["name"], partial(self._requests.write_status, request)
             if (job := by_name.get(name)) is not None:
                 if _is_stuck_with_old_spec(job, desired):
                     job.delete(self._api)
-                reach("before-ReportBackup")
+                reach_crash_point("before-ReportBackup")
                 place = {"location": job.result.get("location"), "clusterUid": job.result.get("cluster_uid")}
-                report(job.phase, job.phase, job.problem, job=name, **_result(job), **place)
+                report(job.phase, job.phase, job.problem, job=name, **_result_status_fields(job), **place)
             elif too_old:
                 report("Failed", Refusal.MEMBERS_TOO_OLD, too_old)
             elif running:
                 report("Pending", "AnotherBackupRuns", f"waiting for the Job {running}")
             elif not is_available:
                 report("Pending", "ClusterNotAvailable", "waiting for the cluster to be available")
-            elif (error := refusal(partial(self._api.create, desired))) is not None:
+            elif (error := try_write(partial(self._api.create, desired))) is not None:
                 report("Pending", "JobRejected", str(error))
             else:
-                reach("after-CreateBackupJob")
+                reach_crash_point("after-CreateBackupJob")
                 running = name
                 report("Running", "Running", "", job=name)
 
-    def _clean_up(self, jobs: Sequence[ObservedJob]) -> None:
+    def _clean_up_after_jobs(self, jobs: Sequence[ObservedJob]) -> None:
         """Expire SyblineBackups whose backup was pruned, and delete finished Jobs that a sidecar keeps running."""
         awaited = {self._names.backup_job(each["metadata"]["uid"]) for each in self._requests.unfinished}
         for job in jobs:
-            self._requests.expire(job.result, since=self._before.get("since", self._now))
+            self._requests.expire_pruned_backups(job.result, since=self._before.get("since", self._now))
             field = "lastSuccess" if job.phase == "Completed" else "lastFailure"
             recorded = self._before.get("lastVerification" if job.component == VERIFY else field) or {}
             is_reported = recorded.get("finishedAt", "") >= job.finished_at or not (job.result or job.problem)
             if job.is_held_open and is_reported and job.name not in awaited:
                 job.delete(self._api)
 
-    def _status(self, jobs: Sequence[ObservedJob], max_age_s: int | None) -> Json:
-        successes = [{**_result(job), "finishedAt": job.finished_at} for job in jobs if job.phase == "Completed"]
+    def _build_status(self, jobs: Sequence[ObservedJob], max_age_s: int | None) -> Json:
+        successes = [
+            {**_result_status_fields(job), "finishedAt": job.finished_at} for job in jobs if job.phase == "Completed"
+        ]
         failures = [{"finishedAt": job.finished_at, "message": job.problem} for job in jobs if job.phase == "Failed"]
-        success = _newest([each for each in successes if each["id"]], self._before.get("lastSuccess"))
+        success = _most_recently_finished([each for each in successes if each["id"]], self._before.get("lastSuccess"))
         return {
             "since": self._before.get("since", self._now),
             "lastSuccess": success,
             "lastSuccessAge": success and _rough_age(seconds_between(success["time"], self._now)),
-            "lastFailure": _newest(failures, self._before.get("lastFailure")),
+            "lastFailure": _most_recently_finished(failures, self._before.get("lastFailure")),
             "maxAgeSeconds": max_age_s,
         }
 
-    def _condition(self, status: Json, failing: str) -> Condition:
+    def _backed_up_condition(self, status: Json, failing: str) -> Condition:
         success, failure, max_age_s = status["lastSuccess"], status["lastFailure"], status["maxAgeSeconds"]
         if not failing and failure and not (success and success["finishedAt"] >= failure["finishedAt"]):
             failing = failure["message"]
@@ -219,7 +221,7 @@ class Backups:
         return Condition(CONDITION, True, "Completed", "; ".join(filter(None, (text, success.get("warning")))))
 
 
-def too_old_for_backups(seen: Observed) -> str:
+def too_old_for_backups(seen: ObservedCluster) -> str:
     """Return why members cannot be backed up, or "".
 
     A single old member fails the check, so that a pre-upgrade backup fails instead of waiting.
@@ -232,11 +234,11 @@ def _is_stuck_with_old_spec(job: ObservedJob, desired: Json) -> bool:
     return job.phase == "Running" and bool(job.problem) and not job.matches_template(desired)
 
 
-def _result(job: ObservedJob) -> Json:
+def _result_status_fields(job: ObservedJob) -> Json:
     return {field: job.result.get(key) for field, key in _RESULT_FIELDS.items()}
 
 
-def _newest(rows: list[Json], stored: Json | None) -> Json | None:
+def _most_recently_finished(rows: list[Json], stored: Json | None) -> Json | None:
     return max([*rows, *([stored] if stored else [])], key=lambda row: row["finishedAt"], default=None)
 
 

@@ -82,7 +82,7 @@ class GrpcAdmin:
             self.is_refused = error.is_auth_failure
             return None
         seen = answer.membership
-        return _membership(seen) if seen.confirmed else None
+        return _parse_membership(seen) if seen.confirmed else None
 
     def identify(self, address: str) -> ObservedIdentity | None:
         """Return the member ID, name and cluster UID at a peer address, or None if nothing responds."""
@@ -104,7 +104,7 @@ class GrpcAdmin:
             if error.is_auth_failure:
                 self.refused_at.add(pod_address)
             return None
-        return _member_status(answer)
+        return _parse_member_status(answer)
 
     def may_stop(self, member: int) -> StopVerdict:
         """Return whether a member may be stopped. A failed call counts as no."""
@@ -157,7 +157,7 @@ class GrpcAdmin:
             raise AdminError(method, error) from error
 
 
-def _integrity(reported: Any) -> ObservedIntegrity:
+def _parse_integrity(reported: Any) -> ObservedIntegrity:
     return ObservedIntegrity(
         damaged_files=reported.damaged_files,
         repairs=reported.repairs,
@@ -169,7 +169,7 @@ def _integrity(reported: Any) -> ObservedIntegrity:
     )
 
 
-def _membership(seen: Any) -> ObservedMembership:
+def _parse_membership(seen: Any) -> ObservedMembership:
     return ObservedMembership(
         version=seen.configuration.version,
         cluster_uid=seen.configuration.cluster_uid,
@@ -188,7 +188,7 @@ def _membership(seen: Any) -> ObservedMembership:
                 connected=view.connected or view.leads,
                 healthy=view.healthy,
                 unhealthy_because=view.unhealthy_because,
-                integrity=_integrity(view.integrity) if view.HasField("integrity") else None,
+                integrity=_parse_integrity(view.integrity) if view.HasField("integrity") else None,
                 caught_up=view.caught_up,
                 lag_entries=view.lag_entries if view.HasField("lag_entries") else None,
             )
@@ -197,7 +197,7 @@ def _membership(seen: Any) -> ObservedMembership:
     )
 
 
-def _member_status(seen: Any) -> ObservedMemberStatus:
+def _parse_member_status(seen: Any) -> ObservedMemberStatus:
     return ObservedMemberStatus(
         id=seen.member.id,
         cluster_uid=seen.cluster_uid,

@@ -73,13 +73,13 @@ class BrokerSession:
 
     def call_once(self, method: str, request: Any, *, at: str, timeout_s: float) -> Any:
         """Call an RPC without retries, on the connected member or, without a session, at address `at`."""
-        return self._loop.run(self._ask, method, request, at, timeout_s)
+        return self._loop.run(self._call_without_retry, method, request, at, timeout_s)
 
     def close(self) -> None:
         """Log out, because sessions per account are limited, and close the connections."""
         self._loop.run(self._connection.close)
 
-    async def _ask(self, method: str, request: Any, at: str, timeout_s: float) -> Any:
+    async def _call_without_retry(self, method: str, request: Any, at: str, timeout_s: float) -> Any:
         connection = self._connection
         if not at:
             await connection.session()

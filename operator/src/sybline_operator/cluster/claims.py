@@ -69,7 +69,7 @@ def resize_patch(claim_uid: str, size: str) -> Json:
     return {"metadata": {"uid": claim_uid}, "spec": {"resources": {"requests": {"storage": size}}}}
 
 
-def recorded(status: Mapping[str, Any]) -> dict[int, RecordedMember]:
+def read_recorded_members(status: Mapping[str, Any]) -> dict[int, RecordedMember]:
     """Return the name and PVC UID recorded in `status.members`, by member ID."""
     return {
         int(row["memberId"]): RecordedMember(row["name"], row.get("claimUid", ""))

@@ -19,15 +19,15 @@ def common_metadata_writes(api: KubernetesApi, wanted: Wanted) -> Iterator[Calla
     Raises:
         ApiError: the objects cannot be read.
     """
-    for api_version, kind, found in _objects(api, wanted):
+    for api_version, kind, found in _list_owned_objects(api, wanted):
         about = found["metadata"]
         specific = wanted.spec.pod_template if kind == "Pod" else None
         patch = user_metadata_patch(about, wanted.spec.common_metadata, overridden_by=specific)
         if patch is not None and "deletionTimestamp" not in about:
-            yield partial(_patch, api, (api_version, kind, wanted.names.namespace, about["name"]), patch)
+            yield partial(_patch_if_exists, api, (api_version, kind, wanted.names.namespace, about["name"]), patch)
 
 
-def _objects(api: KubernetesApi, wanted: Wanted) -> Iterator[tuple[str, str, Json]]:
+def _list_owned_objects(api: KubernetesApi, wanted: Wanted) -> Iterator[tuple[str, str, Json]]:
     names = wanted.names
     # cert-manager maintains the metadata of its Secret from the Certificate's secretTemplate.
     secrets = names.secrets - ({names.issued_secret} if wanted.spec.tls.mode == "CertManager" else set())
@@ -44,7 +44,7 @@ def _objects(api: KubernetesApi, wanted: Wanted) -> Iterator[tuple[str, str, Jso
         yield from (("v1", kind, found) for found in api.list("v1", kind, names.namespace, names.selector))
 
 
-def _patch(api: KubernetesApi, key: tuple[str, str, str, str], patch: Json) -> None:
+def _patch_if_exists(api: KubernetesApi, key: tuple[str, str, str, str], patch: Json) -> None:
     try:
         api.patch(*key, patch)
     except ApiError as error:

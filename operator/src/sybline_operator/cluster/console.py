@@ -7,7 +7,7 @@ from typing import Final
 from sybline_operator import limits
 from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_if_owned, is_object_error
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
-from sybline_operator.cluster.pod_trouble import pod_trouble
+from sybline_operator.cluster.pod_trouble import why_pod_is_not_running
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import seconds_between
 from sybline_operator.manifests import console
@@ -24,7 +24,7 @@ _NOT_ASKED: Final = Condition(CONDITION, False, "NotAsked", "spec.console.enable
 
 
 def reconcile_console(api: KubernetesApi, wanted: Wanted, now: str) -> Condition:
-    """Create or delete the objects as the spec says, and return the condition.
+    """Create or delete the console's objects to match the spec, and return the Console condition.
 
     Raises:
         ApiError: the API server does not respond. A rejection becomes the condition.
@@ -89,7 +89,7 @@ def _explain_unready(status: Json, pods: Iterable[Json], now: str) -> str:
         readiness: Json = next((each for each in conditions if each["type"] == "Ready"), {})
         if "deletionTimestamp" in about or readiness.get("status") == "True":
             continue
-        if trouble := pod_trouble(pod, console.COMPONENT):
+        if trouble := why_pod_is_not_running(pod, console.COMPONENT):
             return f"{about['name']}: {trouble}"
         if seconds_between(readiness.get("lastTransitionTime") or about["creationTimestamp"], now) >= limits.START_S:
             return f"{about['name']} is not ready: `kubectl describe pod {about['name']}` says why"

@@ -10,7 +10,7 @@ from sybline_operator.cluster.broker_admin import BrokerAdmin
 from sybline_operator.cluster.claims import resize_patch
 from sybline_operator.cluster.idempotent_apply import delete_if_owned
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
-from sybline_operator.crash_points import reach
+from sybline_operator.crash_points import reach_crash_point
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import configuration, workload
 from sybline_operator.manifests.common import Wanted
@@ -18,7 +18,7 @@ from sybline_operator.manifests.disruption import BUDGET
 from sybline_operator.names import LEFT_ANNOTATION
 from sybline_operator.planning.disks import template_size
 from sybline_operator.planning.losses import majority
-from sybline_operator.planning.observation import FenceTarget, Observed
+from sybline_operator.planning.observation import FenceTarget, ObservedCluster
 from sybline_operator.planning.steps import (
     AddMember,
     BeginRecovery,
@@ -45,20 +45,24 @@ from sybline_operator.planning.steps import (
 )
 
 
-def execute_step(step: Step, api: KubernetesApi, admin: BrokerAdmin | None, wanted: Wanted, seen: Observed) -> str:
+def execute_step(
+    step: Step, api: KubernetesApi, admin: BrokerAdmin | None, wanted: Wanted, seen: ObservedCluster
+) -> str:
     """Execute a step and return its event message, or "" if the next reconcile has to retry it.
 
     Raises:
         ApiError, AdminError: the step was rejected, or its outcome is not known.
     """
     name = type(step).__name__
-    reach(f"before-{name}")
+    reach_crash_point(f"before-{name}")
     text = _dispatch_step(step, api, admin, wanted, seen)
-    reach(f"after-{name}")
+    reach_crash_point(f"after-{name}")
     return text
 
 
-def _dispatch_step(step: Step, api: KubernetesApi, admin: BrokerAdmin | None, wanted: Wanted, seen: Observed) -> str:
+def _dispatch_step(
+    step: Step, api: KubernetesApi, admin: BrokerAdmin | None, wanted: Wanted, seen: ObservedCluster
+) -> str:
     names = wanted.names
     match step:
         case PermitFounding():
@@ -78,17 +82,17 @@ def _dispatch_step(step: Step, api: KubernetesApi, admin: BrokerAdmin | None, wa
                 else "The disks belong to an existing cluster, which continues"
             )
         case SetReplicas():
-            _write_workload(api, wanted, seen, replicas=step.replicas, template_is_new=False)
+            _write_stateful_set(api, wanted, seen, replicas=step.replicas, template_is_new=False)
             return f"Scaled the StatefulSet to {step.replicas}: {step.why}"
         case WriteTemplate():
             assert seen.workload is not None
             replicas = seen.workload.replicas
-            _write_workload(api, wanted, seen, replicas=replicas, template_is_new=True)
+            _write_stateful_set(api, wanted, seen, replicas=replicas, template_is_new=True)
             if not step.why:
                 return "Updated the description of the pod template; no member is restarted"
             return f"Applied a new pod template: {step.why}"
         case RestartPod():
-            return _restart(step, api, wanted, seen)
+            return _restart_pod(step, api, wanted, seen)
         case DeleteClaim():
             api.delete("v1", "PersistentVolumeClaim", names.namespace, step.claim, uid=step.uid)
             return f"Deleted the disk {step.claim} of a member that has left"
@@ -102,13 +106,13 @@ def _dispatch_step(step: Step, api: KubernetesApi, admin: BrokerAdmin | None, wa
             what = f"disks of {step.size}" if step.size else "the labels and annotations of new claims"
             return f"Replacing the StatefulSet for {what}; its pods stay"
         case BeginRecovery() | FenceMember() | OrderRecovery() | CancelRecovery() | FinishRecovery():
-            return _recover(step, api, wanted)
+            return _execute_recovery_step(step, api, wanted)
         case _:
             assert admin is not None
             return _change_members(step, admin, wanted)
 
 
-def _restart(step: RestartPod, api: KubernetesApi, wanted: Wanted, seen: Observed) -> str:
+def _restart_pod(step: RestartPod, api: KubernetesApi, wanted: Wanted, seen: ObservedCluster) -> str:
     """Delete a pod, by eviction if the cluster stays available without it.
 
     The disruption budget counts an eviction at once, so a concurrent drain cannot take a second member. The budget is
@@ -132,7 +136,7 @@ def _restart(step: RestartPod, api: KubernetesApi, wanted: Wanted, seen: Observe
     return text
 
 
-def _blocks_all_evictions(api: KubernetesApi, wanted: Wanted, seen: Observed) -> bool:
+def _blocks_all_evictions(api: KubernetesApi, wanted: Wanted, seen: ObservedCluster) -> bool:
     """Return whether the budget allows no eviction although all pods are ready, so that the wait might never end.
 
     A member may lag until it is restarted, or the budget may belong to another owner. No drain can evict a member then,
@@ -154,12 +158,12 @@ def _delete_with_disk(api: KubernetesApi, namespace: str, victim: FenceTarget) -
     """Delete a pod and its PVC. The PVC goes first, so that the replacement pod cannot reuse it."""
     if victim.claim_uid:
         api.delete("v1", "PersistentVolumeClaim", namespace, victim.claim, uid=victim.claim_uid)
-        reach("claim-deleted")
+        reach_crash_point("claim-deleted")
     if victim.pod_uid:
         api.delete("v1", "Pod", namespace, victim.pod, uid=victim.pod_uid)
 
 
-def _recover(
+def _execute_recovery_step(
     step: BeginRecovery | FenceMember | OrderRecovery | CancelRecovery | FinishRecovery,
     api: KubernetesApi,
     wanted: Wanted,
@@ -214,8 +218,8 @@ def _change_members(
             return f"Transferred leadership: {step.why}"
 
 
-def _write_workload(
-    api: KubernetesApi, wanted: Wanted, seen: Observed, *, replicas: int, template_is_new: bool
+def _write_stateful_set(
+    api: KubernetesApi, wanted: Wanted, seen: ObservedCluster, *, replicas: int, template_is_new: bool
 ) -> None:
     """Write the StatefulSet, keeping the current pod template unless a rollout begins.
 
@@ -224,13 +228,13 @@ def _write_workload(
             number of replicas could remove a member's pod.
     """
     template = workload.pod_template(wanted) if template_is_new else None
-    body = _workload(wanted, seen, replicas=replicas, template=template, changes=1)
+    body = _build_stateful_set(wanted, seen, replicas=replicas, template=template, changes=1)
     # Strict validation rejects misspelt fields, such as in an affinity, so that the user corrects them. A bootstrapped
     # cluster that lost its StatefulSet gets it back regardless.
-    _put_workload(api, body, seen, strictly=template_is_new or not seen.bootstrapped_uid)
+    _replace_stateful_set(api, body, seen, strictly=template_is_new or not seen.bootstrapped_uid)
 
 
-def _put_workload(api: KubernetesApi, body: Json, seen: Observed, *, strictly: bool = False) -> None:
+def _replace_stateful_set(api: KubernetesApi, body: Json, seen: ObservedCluster, *, strictly: bool = False) -> None:
     """Replace the whole StatefulSet. An apply would keep fields that other programs added to its pods.
 
     Raises:
@@ -247,7 +251,9 @@ def _put_workload(api: KubernetesApi, body: Json, seen: Observed, *, strictly: b
     api.replace({**body, "metadata": {**now["metadata"], **about, **kept}}, strictly=strictly)
 
 
-def _workload(wanted: Wanted, seen: Observed, *, replicas: int, template: Json | None, changes: int) -> Json:
+def _build_stateful_set(
+    wanted: Wanted, seen: ObservedCluster, *, replicas: int, template: Json | None, changes: int
+) -> Json:
     """Build the StatefulSet. `changes` is the amount by which this write raises its generation."""
     found = seen.workload
     applied = found.template if found is not None else seen.revision
@@ -262,7 +268,7 @@ def _workload(wanted: Wanted, seen: Observed, *, replicas: int, template: Json |
     )
 
 
-def repair_workload(api: KubernetesApi, wanted: Wanted, seen: Observed, *, template: Json) -> None:
+def repair_stateful_set(api: KubernetesApi, wanted: Wanted, seen: ObservedCluster, *, template: Json) -> None:
     """Restore the StatefulSet if it has drifted from the last write or from the desired state.
 
     `template` is the desired pod template. While it awaits a restart, the current template is kept as it is, because
@@ -275,6 +281,8 @@ def repair_workload(api: KubernetesApi, wanted: Wanted, seen: Observed, *, templ
     if found is None or found.deleting:
         return
     is_current = found.template_hash == workload.template_hash(template)
-    body = _workload(wanted, seen, replicas=found.replicas, template=template if is_current else None, changes=0)
+    body = _build_stateful_set(
+        wanted, seen, replicas=found.replicas, template=template if is_current else None, changes=0
+    )
     if found.left != body["metadata"]["annotations"][LEFT_ANNOTATION]:
-        _put_workload(api, body, seen)
+        _replace_stateful_set(api, body, seen)

@@ -42,10 +42,10 @@ def read_definitions(api: KubernetesApi, names: Names, asked: Definitions | None
     if asked.key not in files:
         problem = f"spec.definitions: there is no key {asked.key}, only {', '.join(sorted(files)) or 'none at all'}"
         return GivenDefinitions(problems=(problem,))
-    return GivenDefinitions(hashlib.sha256(files[asked.key]).hexdigest(), _check(asked.key, files))
+    return GivenDefinitions(hashlib.sha256(files[asked.key]).hexdigest(), _find_definition_errors(asked.key, files))
 
 
-def _check(key: str, files: Mapping[str, bytes]) -> tuple[str, ...]:
+def _find_definition_errors(key: str, files: Mapping[str, bytes]) -> tuple[str, ...]:
     """Return the errors with which members would reject the file at startup."""
     where = f"spec.definitions: {key}"
 

@@ -34,14 +34,14 @@ def find_secret_problems(api: KubernetesApi, wanted: Wanted) -> Iterator[str]:
     found: dict[str, bytes] = {}  # by setting
     for value in needed:
         try:
-            found[value.setting] = _read(value, secrets[value.secret])
+            found[value.setting] = _read_secret_value(value, secrets[value.secret])
             if reason := _why_unusable(value.setting, found):
                 raise ValueError(f"has no usable {value.key}: {reason}")
         except ValueError as error:
             yield f"{value.field}: the Secret {value.secret} {error}"
 
 
-def _read(value: SecretValue, secret: Json | None) -> bytes:
+def _read_secret_value(value: SecretValue, secret: Json | None) -> bytes:
     """Return the decoded value from a Secret.
 
     Raises:

@@ -36,7 +36,7 @@ def is_object_error(error: ApiError) -> bool:
     return is_rejection(error) or (error.status >= 500 and not error.is_read)
 
 
-def refusal(write: Callable[[], object]) -> ApiError | None:
+def try_write(write: Callable[[], object]) -> ApiError | None:
     """Call `write` and return its object-specific error (see `is_object_error`), or None on success.
 
     Raises:

@@ -9,7 +9,7 @@ from typing import Final, Literal
 from sybline_operator import limits
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.cluster.past_events import last_event
-from sybline_operator.cluster.pod_trouble import container_status, pod_trouble
+from sybline_operator.cluster.pod_trouble import container_status, why_pod_is_not_running
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import seconds_between
 from sybline_operator.manifests.backup import BACKUP, JOB
@@ -68,16 +68,24 @@ def observe_job(api: KubernetesApi, job: Json, pods: Sequence[Json], now: str) -
         each["type"]: each for each in job.get("status", {}).get("conditions", ()) if each["status"] == "True"
     }
     if done := conditions.get("Complete"):
-        results = (_read_result_file(pod, container) for pod in own if pod["status"].get("phase") == "Succeeded")
+        results = (
+            _parse_termination_message(pod, container) for pod in own if pod["status"].get("phase") == "Succeeded"
+        )
         return ObservedJob(job, "Completed", done["lastTransitionTime"], next(results, {}))
     # Only the command's own container counts. A sidecar may run on, or fail after it.
     failed, ended = conditions.get("Failed"), _terminated_state(own[0], container) if own else {}
     is_held_open = bool(ended) and not failed and _has_running_container(own[0])
     if ended.get("exitCode") == 0 and (is_held_open or failed):
         return ObservedJob(
-            job, "Completed", ended["finishedAt"], _read_result_file(own[0], container), is_held_open=is_held_open
+            job,
+            "Completed",
+            ended["finishedAt"],
+            _parse_termination_message(own[0], container),
+            is_held_open=is_held_open,
         )
-    problems = (_read_result_file(pod, container).get("error") or pod_trouble(pod, container) for pod in own)
+    problems = (
+        _parse_termination_message(pod, container).get("error") or why_pod_is_not_running(pod, container) for pod in own
+    )
     problem = str(next(filter(None, problems), "") or _why_not_started(api, job, own, now))
     problem = problem[: limits.STATUS_TEXT_CHARACTERS_MAX]
     if is_held_open:
@@ -116,7 +124,7 @@ def _has_running_container(pod: Json) -> bool:
     return any("terminated" not in each.get("state", {}) for each in pod["status"].get("containerStatuses", ()))
 
 
-def _read_result_file(pod: Json, container: str) -> Json:
+def _parse_termination_message(pod: Json, container: str) -> Json:
     """Parse the container's termination message as the JSON result, or build an error from its last log line."""
     text = _terminated_state(pod, container).get("message", "").strip()
     try:
@@ -125,5 +133,5 @@ def _read_result_file(pod: Json, container: str) -> Json:
         found = None
     if isinstance(found, dict):
         return found
-    trouble = pod_trouble(pod, container)
+    trouble = why_pod_is_not_running(pod, container)
     return {"error": f"{trouble}: {text.splitlines()[-1]}"} if text and trouble else {}

@@ -15,7 +15,7 @@ from kubernetes import client, config
 from urllib3.exceptions import HTTPError
 
 from sybline_operator import limits
-from sybline_operator.crash_points import reach
+from sybline_operator.crash_points import reach_crash_point
 from sybline_operator.json_object import Json
 from sybline_operator.names import FIELD_MANAGER, plural
 
@@ -83,7 +83,7 @@ class KubernetesApi:
     def get(self, api_version: str, kind: str, namespace: str, name: str) -> Json | None:
         """Return an object, or None if it does not exist. Pass an empty namespace for cluster-scoped kinds."""
         try:
-            return self._call("get", _path(api_version, kind, namespace, name))
+            return self._call("get", _api_path(api_version, kind, namespace, name))
         except _NotFoundError:
             return None
 
@@ -97,8 +97,11 @@ class KubernetesApi:
         fields: Mapping[str, str] | None = None,
     ) -> Sequence[Json]:
         """Return the objects with these labels and field values."""
-        query = {"labelSelector": _selector(labels), **({"fieldSelector": _selector(fields)} if fields else {})}
-        found = self._call("list", _path(api_version, kind, namespace), query=query)
+        query = {
+            "labelSelector": _format_selector(labels),
+            **({"fieldSelector": _format_selector(fields)} if fields else {}),
+        }
+        found = self._call("list", _api_path(api_version, kind, namespace), query=query)
         return list(found["items"])
 
     def preview_apply(self, body: Json) -> Json:
@@ -117,7 +120,7 @@ class KubernetesApi:
         object exists.
         """
         metadata = body["metadata"]
-        path = _path(body["apiVersion"], body["kind"], metadata.get("namespace", ""))
+        path = _api_path(body["apiVersion"], body["kind"], metadata.get("namespace", ""))
         try:
             if dry_run:
                 self._call("dry-create", path, query={"dryRun": "All"}, body=body)
@@ -140,7 +143,7 @@ class KubernetesApi:
         self, api_version: str, kind: str, namespace: str, name: str, body: Json, *, dry_run: bool = False
     ) -> None:
         """Merge fields into an object; `dry_run` only asks whether it would be allowed."""
-        path = _path(api_version, kind, namespace, name)
+        path = _api_path(api_version, kind, namespace, name)
         if dry_run:
             self._call("dry-run", path, query={"dryRun": "All"}, body=body, content=_MERGE)
         else:
@@ -154,7 +157,7 @@ class KubernetesApi:
         Raises:
             ApiError: as for any request; with status 409 if the object has another version than the given one.
         """
-        path = f"{_path(api_version, kind, namespace, name)}/status"
+        path = f"{_api_path(api_version, kind, namespace, name)}/status"
         condition = {"metadata": {"resourceVersion": version}} if version else {}
         body = {**condition, "status": status}
         written = self._write("patch", path, body, content=_MERGE)
@@ -175,7 +178,7 @@ class KubernetesApi:
         elif kind == "Job":  # the only kind whose dependents are kept by default
             options["propagationPolicy"] = "Background"
         try:
-            self._write("delete", _path(api_version, kind, namespace, name), options)
+            self._write("delete", _api_path(api_version, kind, namespace, name), options)
         except _NotFoundError:
             return False
         except ApiError as error:
@@ -196,7 +199,7 @@ class KubernetesApi:
             "deleteOptions": {"preconditions": {"uid": uid}},
         }
         try:
-            self._write("create", f"{_path('v1', 'Pod', namespace, pod)}/eviction", body)
+            self._write("create", f"{_api_path('v1', 'Pod', namespace, pod)}/eviction", body)
         except _NotFoundError:
             return True  # it is gone already
         except ApiError as error:
@@ -210,10 +213,10 @@ class KubernetesApi:
         self, verb: str, path: str, body: Json, *, query: Mapping[str, str] | None = None, content: str = _JSON
     ) -> Json:
         self._before_write()
-        reach("before-write")
+        reach_crash_point("before-write")
         self.writes += 1
         answer = self._call(verb, path, query=query, body=body, content=content)
-        reach("after-write")
+        reach_crash_point("after-write")
         return answer
 
     def read_schemas(self, api_version: str) -> tuple[Json, ...]:
@@ -268,19 +271,19 @@ _METHODS: Final = {
 }
 
 
-def _path(api_version: str, kind: str, namespace: str, name: str = "") -> str:
+def _api_path(api_version: str, kind: str, namespace: str, name: str = "") -> str:
     root = f"/apis/{api_version}" if "/" in api_version else f"/api/{api_version}"
     scope = f"/namespaces/{namespace}" if namespace else ""
     return f"{root}{scope}/{plural(kind)}" + (f"/{name}" if name else "")
 
 
-def _selector(values: Mapping[str, str]) -> str:
+def _format_selector(values: Mapping[str, str]) -> str:
     return ",".join(f"{key}={value}" for key, value in sorted(values.items()))
 
 
 def _path_of(body: Json) -> str:
     metadata = body["metadata"]
-    return _path(body["apiVersion"], body["kind"], metadata.get("namespace", ""), metadata["name"])
+    return _api_path(body["apiVersion"], body["kind"], metadata.get("namespace", ""), metadata["name"])
 
 
 def _parse_response(what: str, status: int, text: bytes, *, is_read: bool) -> Json:

@@ -17,11 +17,11 @@ from sybline.util.text import trim
 from sybline_operator import limits
 from sybline_operator.cluster.broker_admin import BrokerAdmin
 from sybline_operator.cluster.broker_session import Credentials
-from sybline_operator.cluster.claims import read_claims, recorded
+from sybline_operator.cluster.claims import read_claims, read_recorded_members
 from sybline_operator.cluster.idempotent_apply import is_object_error
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.cluster.past_events import last_event
-from sybline_operator.cluster.pod_trouble import container_status, oom_killed_at, pod_trouble
+from sybline_operator.cluster.pod_trouble import container_status, oom_killed_at, why_pod_is_not_running
 from sybline_operator.cluster.recovery_record import read_recovery
 from sybline_operator.cluster.services import read_services
 from sybline_operator.json_object import Json
@@ -29,13 +29,13 @@ from sybline_operator.kubernetes_values import condition_age_s, is_greater, seco
 from sybline_operator.manifests.common import is_being_deleted, is_ours
 from sybline_operator.manifests.configuration import CONFIG_KEY
 from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION
-from sybline_operator.manifests.network import is_open, read_endpoints
+from sybline_operator.manifests.network import read_endpoints, selects_members
 from sybline_operator.manifests.workload import is_claim_metadata_current, template_hash
 from sybline_operator.names import CLIENT_PORT, KIND, LEFT_ANNOTATION, TEMPLATE_ANNOTATION, Names
-from sybline_operator.planning.losses import was_open
+from sybline_operator.planning.losses import was_client_service_opened
 from sybline_operator.planning.observation import (
     NO_DISK_YET,
-    Observed,
+    ObservedCluster,
     ObservedIdentity,
     ObservedMembership,
     ObservedMemberStatus,
@@ -57,7 +57,7 @@ _QUOTA: Final = re.compile(
 @contextmanager
 def observe(
     api: KubernetesApi, names: Names, resource: Json, *, spec: ClusterSpec, now: str, new_admin: AdminFactory
-) -> Iterator[tuple[Observed, BrokerAdmin | None]]:
+) -> Iterator[tuple[ObservedCluster, BrokerAdmin | None]]:
     """Yield the observed state of the cluster, and an admin client if a member is running.
 
     `resource` is the SyblineCluster with the status of the last reconcile. Objects owned by a deleted resource of the
@@ -80,12 +80,12 @@ def observe(
         seed = None
     workload_uid = "" if workload is None else workload["metadata"]["uid"]
     there = {KIND: owner_uid, "StatefulSet": workload_uid}
-    pods = _pods(names, api.list("v1", "Pod", namespace, names.selector), now)
+    pods = _parse_member_pods(names, api.list("v1", "Pod", namespace, names.selector), now)
     credentials = read_credentials(api.get("v1", "Secret", namespace, names.admin_secret))
     targets = _client_addresses(pods)
     admin = new_admin(targets, credentials) if credentials is not None and targets else None
     try:
-        found = _workload(workload, owner_uid)
+        found = _parse_stateful_set(workload, owner_uid)
         if workload is not None and found is not None:
             is_old = not is_claim_metadata_current(found.claim_metadata, spec.common_metadata)
             if is_old or is_greater(storage_size, found.storage_size):
@@ -93,11 +93,11 @@ def observe(
         if found is not None and len(pods) < found.replicas:
             found = replace(found, create_error=_last_creation_error(api, namespace, found.uid))
         services = read_services(api, names)
-        seen = Observed(names, found, pods)
+        seen = ObservedCluster(names, found, pods)
         seen = replace(
             seen if admin is None else _query_members(seen, admin),
             claims=read_claims(api, names, storage_size, there),
-            recorded=recorded(status),
+            recorded=read_recorded_members(status),
             revision=_orphaned_pod_template(api, names) if workload is None else None,
             recovery=read_recovery(api, names, status, now),
             settings_file=_settings_file(api, names),
@@ -107,8 +107,8 @@ def observe(
             bootstrapped_uid=bootstrapped_uid,
             last_backup=_last_backup(status),
             endpoints=read_endpoints([*services.values()]),
-            is_open=names.client_service in services and is_open(services[names.client_service]),
-            was_open=was_open(status),
+            is_open=names.client_service in services and selects_members(services[names.client_service]),
+            was_open=was_client_service_opened(status),
             degraded_s=condition_age_s(status, "Degraded", "True", now),
             degraded_as=next(
                 (each["reason"] for each in status.get("conditions", ()) if each["type"] == "Degraded"), ""
@@ -120,11 +120,11 @@ def observe(
             admin.close()
 
 
-def _query_members(seen: Observed, admin: BrokerAdmin) -> Observed:
+def _query_members(seen: ObservedCluster, admin: BrokerAdmin) -> ObservedCluster:
     """Add the membership, statuses and stop verdicts that the members report to the observed state."""
     pods, membership = seen.pods, admin.membership()
     away = {each.name for each in membership.members if not each.connected} if membership is not None else set()
-    statuses = _statuses(admin, pods, away)
+    statuses = _fetch_member_statuses(admin, pods, away)
     shut = frozenset(pod.name for pod in pods if _client_address(pod) in admin.refused_at)
     seen = replace(seen, membership=membership, statuses=statuses)
     if membership is None:
@@ -135,7 +135,7 @@ def _query_members(seen: Observed, admin: BrokerAdmin) -> Observed:
     return replace(seen, shut=shut, identities=identities, verdicts=_fetch_stop_verdicts(admin, membership))
 
 
-def _workload(found: Json | None, owner_uid: str) -> ObservedStatefulSet | None:
+def _parse_stateful_set(found: Json | None, owner_uid: str) -> ObservedStatefulSet | None:
     if found is None:
         return None
     template = found["spec"]["template"]
@@ -203,7 +203,7 @@ def _orphaned_pod_template(api: KubernetesApi, names: Names) -> Json | None:
     return max(templates, key=lambda pair: pair[0])[1] if templates else None
 
 
-def _pods(names: Names, found: Iterable[Json], now: str) -> tuple[ObservedPod, ...]:
+def _parse_member_pods(names: Names, found: Iterable[Json], now: str) -> tuple[ObservedPod, ...]:
     """Return the pods of the StatefulSet in order of their ordinals."""
     pods = []
     for pod in found:
@@ -227,7 +227,7 @@ def parse_pod(pod: Json, ordinal: int, now: str) -> ObservedPod:
     is_gated = readiness.get("reason") == GATE_CLOSED
     are_containers_ready = conditions.get("ContainersReady", {}).get("status") == "True"
     is_lost = not is_ready and are_containers_ready and not is_gated
-    unready_s, trouble = _unready_s(pod, now), pod_trouble(pod, BROKER)
+    unready_s, trouble = _unready_s(pod, now), why_pod_is_not_running(pod, BROKER)
     if NO_DISK_YET in trouble and unready_s < limits.DISK_S:
         trouble = ""
     if is_lost:
@@ -251,13 +251,13 @@ def parse_pod(pod: Json, ordinal: int, now: str) -> ObservedPod:
         is_gated=is_gated,
         made_of=pod["metadata"].get("annotations", {}).get(MADE_OF_ANNOTATION, ""),
         unready_s=unready_s,
-        stuck_s=min(unready_s, _unchanged_s(status, now)),
+        stuck_s=min(unready_s, _seconds_since_container_change(status, now)),
         running_s=seconds_between(container.get("state", {}).get("running", {}).get("startedAt") or now, now),
     )
 
 
 def _unready_s(pod: Json, now: str) -> float:
-    """Return for how long a pod has not been ready: since it last was, or since its creation."""
+    """Return the seconds since a pod became unready or, if it never was ready, since its creation."""
     for condition in pod.get("status", {}).get("conditions", ()):
         if condition["type"] == "Ready" and condition.get("lastTransitionTime"):
             is_ready = condition["status"] == "True"
@@ -265,7 +265,7 @@ def _unready_s(pod: Json, now: str) -> float:
     return seconds_between(pod["metadata"].get("creationTimestamp") or now, now)
 
 
-def _unchanged_s(status: Json, now: str) -> float:
+def _seconds_since_container_change(status: Json, now: str) -> float:
     """Return the seconds since a container of the pod last started or exited, or infinity if none has."""
     states = [
         state
@@ -323,7 +323,9 @@ def _fetch_disk_identities(
     found = {
         pod.name: admin.identify(names.peer_address(pod.name))
         for pod in pods
-        if pod.running and not pod.terminating and not any(member.connected for member in membership.named(pod.name))
+        if pod.running
+        and not pod.terminating
+        and not any(member.connected for member in membership.members_named(pod.name))
     }
     return {name: identity for name, identity in found.items() if identity is not None and identity.name == name}
 
@@ -332,12 +334,12 @@ def _fetch_stop_verdicts(admin: BrokerAdmin, membership: ObservedMembership) -> 
     return {member.id: admin.may_stop(member.id) for member in membership.members}
 
 
-def _statuses(
+def _fetch_member_statuses(
     admin: BrokerAdmin, pods: Iterable[ObservedPod], away: Collection[str] = ()
 ) -> dict[str, ObservedMemberStatus]:
     """Query each member's status at its own pod. `away` names the members that are disconnected from the leader."""
 
-    def ask(pod: ObservedPod) -> ObservedMemberStatus | None:
+    def fetch_status(pod: ObservedPod) -> ObservedMemberStatus | None:
         address = _client_address(pod)
         status = admin.member_status(address)
         if status is None and pod.ready and address not in admin.refused_at and pod.name not in away:
@@ -346,5 +348,5 @@ def _statuses(
 
     asked = [pod for pod in pods if pod.running and pod.ip]
     with ThreadPoolExecutor(limits.CONCURRENT_CALLS_MAX, thread_name_prefix="status") as threads:
-        found = list(threads.map(ask, asked))
+        found = list(threads.map(fetch_status, asked))
     return {pod.name: status for pod, status in zip(asked, found, strict=True) if status is not None}

@@ -1,4 +1,4 @@
-"""Reconciles the PodMonitor, and reports whether Prometheus scrapes the members. Neither blocks anything else."""
+"""Reconciles the PodMonitor, and reports whether Prometheus scrapes the members. A failure only sets a condition."""
 
 from http import HTTPStatus
 from typing import Final
@@ -7,7 +7,7 @@ from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_i
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.manifests.common import Wanted
 from sybline_operator.manifests.monitoring import API_VERSION, KIND, pod_monitor
-from sybline_operator.planning.observation import Observed
+from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.resource.part import parse_duration
 from sybline_operator.status import Condition
@@ -17,7 +17,7 @@ _MISSED_SCRAPES_MAX: Final = 3
 _DISCOVERY_S: Final = 60.0  # The time that Prometheus may take to find a new pod.
 
 
-def reconcile_pod_monitor(api: KubernetesApi, wanted: Wanted, seen: Observed) -> Condition:
+def reconcile_pod_monitor(api: KubernetesApi, wanted: Wanted, seen: ObservedCluster) -> Condition:
     """Create or delete the PodMonitor as the spec says, and return the condition.
 
     Raises:
@@ -37,7 +37,7 @@ def reconcile_pod_monitor(api: KubernetesApi, wanted: Wanted, seen: Observed) ->
     return _check_scrapes(seen, parse_duration(wanted.spec.monitoring.interval).total_seconds())
 
 
-def _check_scrapes(seen: Observed, interval_s: float) -> Condition:
+def _check_scrapes(seen: ObservedCluster, interval_s: float) -> Condition:
     """Return the condition, based on the scrapes that members report. A member that has just started is ignored."""
     counting = {pod: status for pod, status in seen.statuses.items() if status.scrapes is not None}
     if seen.statuses and not counting:

@@ -19,7 +19,7 @@ def container_status(pod: Json, name: str) -> Json:
     return next((each for each in pod.get("status", {}).get("containerStatuses", ()) if each["name"] == name), {})
 
 
-def pod_trouble(pod: Json, main: str) -> str:
+def why_pod_is_not_running(pod: Json, main: str) -> str:
     """Return the scheduler's or kubelet's reason why a pod is not running, or "" if none is known.
 
     `main` is the name of the main container. The problem of any other container is prefixed with its name.

@@ -31,7 +31,7 @@ def read_recovery(api: KubernetesApi, names: Names, status: Json, now: str) -> O
     found = api.get("v1", "ConfigMap", names.namespace, names.recovery_config_map)
     reported = status.get("recovery", {})
     data: Json = (found or {}).get("data") or {}
-    record, cancelled_request = _read(data.get(RECORD_KEY, "")), data.get(CANCELLED_KEY, "")
+    record, cancelled_request = _parse_record(data.get(RECORD_KEY, "")), data.get(CANCELLED_KEY, "")
     return ObservedRecovery(
         record=record,
         is_ordered=ORDER_KEY in data,
@@ -85,7 +85,7 @@ _FIELDS: Final = (
 _VICTIM_FIELDS: Final = ("pod", "pod_uid", "claim", "claim_uid")
 
 
-def _read(text: str) -> RecoveryRecord | None:
+def _parse_record(text: str) -> RecoveryRecord | None:
     """Return the record, or None if it is missing or not valid."""
     try:
         fields = json.loads(text)

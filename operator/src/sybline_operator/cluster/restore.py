@@ -12,7 +12,7 @@ from sybline_operator import limits
 from sybline_operator.cluster.idempotent_apply import is_object_error
 from sybline_operator.cluster.jobs import observe_job
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
-from sybline_operator.crash_points import reach
+from sybline_operator.crash_points import reach_crash_point
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of, seconds_between
 from sybline_operator.manifests.backup import JOB, RESTORE, restore_claim, restore_job
@@ -20,7 +20,7 @@ from sybline_operator.manifests.common import Wanted, is_ours
 from sybline_operator.names import RESTORE_ANNOTATION
 from sybline_operator.planning.decision import Plan
 from sybline_operator.planning.losses import majority
-from sybline_operator.planning.observation import Observed, ObservedClaim
+from sybline_operator.planning.observation import ObservedClaim, ObservedCluster
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import PermitFounding, SetReplicas
 from sybline_operator.resource.backup import RestoreSource
@@ -39,7 +39,7 @@ class Restore:
         self._now = now
         self._record = record
 
-    def advance(self, plan: Plan, seen: Observed, why_blocked: Callable[[], str]) -> Plan:
+    def advance(self, plan: Plan, seen: ObservedCluster, why_blocked: Callable[[], str]) -> Plan:
         """Take the next step of a restore, and return the plan that applies instead of `plan`.
 
         `why_blocked` returns why no cluster may be bootstrapped yet.
@@ -68,9 +68,9 @@ class Restore:
 
     def _create_claim(self) -> str:
         self._delete_job()  # It filled a claim that is gone.
-        reach("before-CreateRestoreClaim")
+        reach_crash_point("before-CreateRestoreClaim")
         self._api.create(restore_claim(self._wanted))
-        reach("after-CreateRestoreClaim")
+        reach_crash_point("after-CreateRestoreClaim")
         return f"creating {self._names.claim(0)} for the restore"
 
     def _run_restore_job(self, claim: ObservedClaim, source: RestoreSource | None) -> Plan:
@@ -84,14 +84,14 @@ class Restore:
         found = api.get(*JOB, names.namespace, names.restore_job)
         if found is None:
             api.create(desired)
-            reach("after-CreateRestoreJob")
+            reach_crash_point("after-CreateRestoreJob")
             return restoring
         if not is_ours(found, names):
             return Plan(waiting=f"the Job {names.restore_job} has another owner", refusal=Refusal.FOREIGN_OBJECT)
         pods = api.list("v1", "Pod", names.namespace, names.component_selector(RESTORE))
         job = observe_job(api, found, pods, self._now)
         if job.phase == "Completed" and job.result:
-            self._finish(claim, job.result)
+            self._finish_restore(claim, job.result)
             return Plan(waiting="the first disk is ready")
         is_due = job.phase == "Failed" and seconds_between(job.finished_at, self._now) > limits.RESTORE_RETRY_S
         # If the pod with the result is gone, another Job reports the same result without changing the disk.
@@ -101,18 +101,18 @@ class Restore:
             return Plan(waiting=f"the restore fails and is retried: {job.problem}", refusal=Refusal.RESTORE_FAILED)
         return restoring
 
-    def _finish(self, claim: ObservedClaim, result: Json) -> None:
+    def _finish_restore(self, claim: ObservedClaim, result: Json) -> None:
         backup = result.get("backup") or {}
         row = {"backup": backup.get("id", ""), "time": backup.get("time"), "clusterId": backup.get("cluster_id")}
         if expiring := result.get("expiring_messages"):
             row["expiringMessages"] = expiring
         self._record({"restoredFrom": row})
-        reach("after-RecordRestore")
+        reach_crash_point("after-RecordRestore")
         self._delete_job()  # Even a completed pod would block the deletion of the claim.
-        reach("after-DeleteRestoreJob")
+        reach_crash_point("after-DeleteRestoreJob")
         about = {"uid": claim.uid, "annotations": {RESTORE_ANNOTATION: None}}
         self._api.patch(*_CLAIM, self._names.namespace, claim.name, {"metadata": about})
-        reach("after-FinishRestore")
+        reach_crash_point("after-FinishRestore")
 
     def _delete_job(self) -> None:
         found = self._api.get(*JOB, self._names.namespace, self._names.restore_job)

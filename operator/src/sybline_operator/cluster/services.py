@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_if_owned, refusal
+from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_if_owned, try_write
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import network
@@ -36,4 +36,4 @@ def apply_services(api: KubernetesApi, wanted: Wanted, *, is_open: bool) -> list
     applies = (partial(apply_if_changed, api, names, body) for body in bodies.values())
     unwanted = (name for name in (names.http_service, names.external_service) if name not in bodies)
     deletions = (partial(delete_if_owned, api, wanted, "v1", "Service", name) for name in unwanted)
-    return [*filter(None, map(refusal, applies))] or [*filter(None, map(refusal, deletions))]
+    return [*filter(None, map(try_write, applies))] or [*filter(None, map(try_write, deletions))]

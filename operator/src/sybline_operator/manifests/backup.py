@@ -5,7 +5,13 @@ from typing import Final
 
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import is_greater
-from sybline_operator.manifests.common import DEFAULT_CONTAINER_ANNOTATION, Wanted, digest, metadata, pod_metadata
+from sybline_operator.manifests.common import (
+    DEFAULT_CONTAINER_ANNOTATION,
+    Wanted,
+    digest,
+    metadata,
+    pod_metadata,
+)
 from sybline_operator.manifests.configuration import (
     ADMIN_DIRECTORY,
     CONFIG_DIRECTORY,
@@ -45,7 +51,7 @@ def cron_job(wanted: Wanted, backup: Backup) -> Json:
 def verify_cron_job(wanted: Wanted, backup: Backup, *, has_backup: bool) -> Json:
     """Return the CronJob that verifies the latest backup. It is suspended until a backup exists."""
     arguments = [BACKUP, VERIFY, f"--from={backup.s3.url}", f"--source-cluster={wanted.names.cluster_id}"]
-    spec = _job_spec(_pod(wanted, VERIFY, backup.s3, arguments, []), backup.timeout)
+    spec = _job_spec(_job_pod_template(wanted, VERIFY, backup.s3, arguments, []), backup.timeout)
     job = _job(wanted, wanted.names.cron_job(VERIFY), spec)
     return _cron_job(wanted, backup, job, backup.verify_schedule, is_suspended=backup.suspend or not has_backup)
 
@@ -118,7 +124,7 @@ def restore_job(wanted: Wanted, source: RestoreSource, *, voters: int) -> Json:
         *(["--suspend-expiry"] if source.suspend_expiry else []),
         *(f"--set={key}={value}" for key, value in settings.items()),
     ]
-    template = _pod(wanted, RESTORE, s3, arguments, [_secret_volume("peer", names.peer_secret)])
+    template = _job_pod_template(wanted, RESTORE, s3, arguments, [_secret_volume("peer", names.peer_secret)])
     pod = template["spec"]
     pod["securityContext"] = {**pod_security(wanted), "fsGroupChangePolicy": "OnRootMismatch"}
     pod["volumes"].append({"name": "data", "persistentVolumeClaim": {"claimName": names.claim(0)}})
@@ -185,10 +191,10 @@ def _backup_spec(wanted: Wanted, backup: Backup, flags: list[str]) -> Json:
         if backup.certificate_secret_name:
             arguments += [f"--cert={_MOUNTED}/client/tls.crt", f"--key={_MOUNTED}/client/tls.key"]
             volumes.append(_secret_volume("client", backup.certificate_secret_name))
-    return _job_spec(_pod(wanted, BACKUP, backup.s3, arguments, volumes), backup.timeout)
+    return _job_spec(_job_pod_template(wanted, BACKUP, backup.s3, arguments, volumes), backup.timeout)
 
 
-def _store_access(s3: S3) -> tuple[list[str], list[Json], list[Json]]:
+def _s3_container_settings(s3: S3) -> tuple[list[str], list[Json], list[Json]]:
     """Return the arguments, env vars and volumes for S3. Unset options are omitted, to support older images."""
     arguments = [f"--endpoint={s3.endpoint}"] if s3.endpoint else []
     variables: list[Json] = []
@@ -232,9 +238,9 @@ def _pod_metadata(wanted: Wanted, component: str) -> Json:
     }
 
 
-def _pod(wanted: Wanted, component: str, s3: S3, arguments: list[str], volumes: list[Json]) -> Json:
+def _job_pod_template(wanted: Wanted, component: str, s3: S3, arguments: list[str], volumes: list[Json]) -> Json:
     spec, names = wanted.spec, wanted.names
-    store_arguments, variables, store_volumes = _store_access(s3)
+    store_arguments, variables, store_volumes = _s3_container_settings(s3)
     volumes = [*volumes, *store_volumes]
     if component != VERIFY:
         volumes.insert(0, _secret_volume("admin", names.admin_secret))

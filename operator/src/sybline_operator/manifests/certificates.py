@@ -37,7 +37,7 @@ def host_names(wanted: Wanted) -> list[str]:
     )
 
 
-def needed_names(wanted: Wanted) -> list[str]:
+def required_host_names(wanted: Wanted) -> list[str]:
     """Return the host names that a member certificate must cover, whatever its source."""
     names = wanted.names
     pods = (names.peer_host(names.pod(ordinal)) for ordinal in range(wanted.spec.replicas))
@@ -76,7 +76,7 @@ def certificate(wanted: Wanted) -> Json:
     tls, names = wanted.spec.tls, wanted.names
     assert tls.issuer_ref is not None
     hosts = host_names(wanted)
-    addresses = [host for host in hosts if _is_address(host)]
+    addresses = [host for host in hosts if _is_ip_address(host)]
     return {
         "apiVersion": CERTIFICATE_API,
         "kind": CERTIFICATE_KIND,
@@ -86,11 +86,11 @@ def certificate(wanted: Wanted) -> Json:
             # The Secret has no owner, and stays until it is deleted by its label.
             "secretTemplate": with_user_metadata({"labels": names.labels}, wanted.spec.common_metadata),
             "issuerRef": tls.issuer_ref.model_dump(),
-            "dnsNames": [host for host in hosts if not _is_address(host)],
+            "dnsNames": [host for host in hosts if not _is_ip_address(host)],
             **({"ipAddresses": addresses} if addresses else {}),
             "uris": [names.peer_identity],
-            "duration": _duration(tls.duration),
-            "renewBefore": _duration(tls.renew_before),
+            "duration": _format_duration(tls.duration),
+            "renewBefore": _format_duration(tls.renew_before),
             "privateKey": {"algorithm": "ECDSA", "size": 256, "rotationPolicy": "Always"},
             "usages": ["digital signature", "server auth", "client auth"],
         },
@@ -107,11 +107,11 @@ def _secret(wanted: Wanted, name: str, data: dict[str, str], annotations: dict[s
     }
 
 
-def _duration(time: timedelta) -> str:
+def _format_duration(time: timedelta) -> str:
     return f"{int(time.total_seconds())}s"
 
 
-def _is_address(host: str) -> bool:
+def _is_ip_address(host: str) -> bool:
     try:
         ip_address(host)
     except ValueError:

@@ -52,7 +52,7 @@ class Wanted:
         allowed = {
             name: amount
             for name, amount in requests.items()
-            if all(_allows(item, name, amount) for item in self.container_limits)
+            if all(_limit_range_allows(item, name, amount) for item in self.container_limits)
         }
         return {"requests": allowed} if allowed else {}
 
@@ -61,7 +61,7 @@ class Wanted:
         return self.spec.image or self.default_image
 
 
-def _allows(item: Json, name: str, request: str) -> bool:
+def _limit_range_allows(item: Json, name: str, request: str) -> bool:
     """Return whether a LimitRange item admits a request in a container that has the default limit."""
     least, limit = item.get("min", {}).get(name, 0), item.get("default", {}).get(name, request)
     return not (
@@ -70,7 +70,11 @@ def _allows(item: Json, name: str, request: str) -> bool:
 
 
 def metadata(
-    wanted: Wanted, name: str, *, labels: dict[str, str] | None = None, annotations: dict[str, str] | None = None
+    wanted: Wanted,
+    name: str,
+    *,
+    labels: dict[str, str] | None = None,
+    annotations: dict[str, str] | None = None,
 ) -> Json:
     """Return the metadata of an object that the resource owns. `labels` and `annotations` override the common ones."""
     own = Metadata(labels={**(labels or {}), **wanted.names.labels}, annotations=annotations or {})
@@ -90,7 +94,7 @@ def pod_metadata(wanted: Wanted, component: str) -> Json:
 
 
 def is_ours(found: Json, names: Names) -> bool:
-    """Return whether an object has our labels or our owner. One of them may have been removed by mistake."""
+    """Return whether an object has this cluster's labels or its owner reference. Either suffices."""
     about = found["metadata"]
     owners = {(owner["kind"], owner["name"]) for owner in about.get("ownerReferences", ())}
     return names.labels.items() <= about.get("labels", {}).items() or (KIND, names.cluster) in owners

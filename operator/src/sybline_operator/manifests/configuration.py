@@ -5,7 +5,7 @@ from typing import Any, Final
 
 import yaml
 
-from sybline.config import KEYS, ConfigError, check_tree
+from sybline.config import KEYS, ConfigError, validate_settings_tree
 from sybline.limits import AMQP_DRAIN_S_DEFAULT, DRAIN_S_DEFAULT
 from sybline.util.text import trim
 from sybline_operator.json_object import Json
@@ -38,7 +38,7 @@ USERNAME: Final = "sybline"
 def broker_settings(wanted: Wanted) -> dict[str, Any]:
     """Return the broker's settings: those of the user and those that the operator sets."""
     spec = wanted.spec
-    chosen = _trimmed(with_sessions(spec.config, spec.sessions))
+    chosen = _trim_values(with_sessions(spec.config, spec.sessions))
     rest = {key: value for key, value in (chosen.get("rest") or {}).items() if value not in (None, "")}
     return {
         **chosen,
@@ -59,10 +59,10 @@ def broker_settings(wanted: Wanted) -> dict[str, Any]:
     }
 
 
-def _trimmed(settings: Mapping[str, Any]) -> dict[str, Any]:
+def _trim_values(settings: Mapping[str, Any]) -> dict[str, Any]:
     """Strip white space around the values, because members of release 0.1.0 reject most of it."""
     return {
-        key: _trimmed(value) if isinstance(value, Mapping) else trim(value) if isinstance(value, str) else value
+        key: _trim_values(value) if isinstance(value, Mapping) else trim(value) if isinstance(value, str) else value
         for key, value in settings.items()
     }
 
@@ -100,9 +100,12 @@ def settings_file(wanted: Wanted, *, starting_with: Json | None, present: str) -
     `present` file are kept.
     """
     restart = {key: value for key, value in _startup_settings(wanted, starting_with).items() if key not in _LISTENERS}
-    for live in (_select_settings(broker_settings(wanted), live=True), _select_settings(_read(present), live=True)):
-        tree = _merged(restart, live)
-        if _is_usable(tree):
+    for live in (
+        _select_settings(broker_settings(wanted), live=True),
+        _select_settings(_parse_settings(present), live=True),
+    ):
+        tree = _merge_settings(restart, live)
+        if _is_valid_config(tree):
             return yaml.safe_dump(tree, sort_keys=True)
     return yaml.safe_dump(restart, sort_keys=True)
 
@@ -128,7 +131,7 @@ def _select_settings(settings: Mapping[str, Any], *, live: bool) -> Json:
     return part
 
 
-def _optional_file(wanted: Wanted, starting_with: Json | None) -> str:
+def _render_optional_config(wanted: Wanted, starting_with: Json | None) -> str:
     settings = broker_settings(wanted)
     tree: Json = {key: value for key, value in _startup_settings(wanted, starting_with).items() if key in _LISTENERS}
     for section, name in _OPTIONAL_KEYS:
@@ -142,12 +145,12 @@ def _is_reloadable(section: str, name: str) -> bool:
     return key is not None and key.is_live
 
 
-def _merged(one: Json, other: Json) -> Json:
+def _merge_settings(one: Json, other: Json) -> Json:
     """Merge two settings dicts by section; `other` wins. Older operators allowed null sections in `one`."""
     return {key: {**(one.get(key) or {}), **other[key]} if key in other else one[key] for key in {**one, **other}}
 
 
-def _read(text: str) -> Json:
+def _parse_settings(text: str) -> Json:
     """Parse YAML settings, or return {} if the text is invalid, for example after a manual edit."""
     try:
         found = yaml.safe_load(text)
@@ -156,9 +159,9 @@ def _read(text: str) -> Json:
     return found if isinstance(found, dict) else {}
 
 
-def _is_usable(tree: Json) -> bool:
+def _is_valid_config(tree: Json) -> bool:
     try:
-        check_tree(tree, under=CONFIG_KEY)
+        validate_settings_tree(tree, under=CONFIG_KEY)
     except ConfigError:
         return False
     return True
@@ -170,7 +173,7 @@ def config_map(wanted: Wanted, file: str, *, starting_with: Json | None = None) 
         "apiVersion": "v1",
         "kind": "ConfigMap",
         "metadata": metadata(wanted, wanted.names.config_map),
-        "data": {CONFIG_KEY: file, OPTIONAL_CONFIG_KEY: _optional_file(wanted, starting_with)},
+        "data": {CONFIG_KEY: file, OPTIONAL_CONFIG_KEY: _render_optional_config(wanted, starting_with)},
     }
 
 

@@ -40,7 +40,7 @@ def read_template_summary(annotation: str) -> TemplateSummary | None:
         return None
 
 
-def made_of(wanted: Wanted, settings: Json) -> TemplateSummary:
+def summarise_template(wanted: Wanted, settings: Json) -> TemplateSummary:
     """Summarise the desired template. `settings` are the broker settings that need a restart."""
     spec = wanted.spec
     scheduling = spec.scheduling.model_dump(exclude_defaults=True)

@@ -11,7 +11,7 @@ KIND: Final = "PodMonitor"
 
 
 def pod_monitor(wanted: Wanted) -> Json:
-    """Return the PodMonitor. It finds every pod, also if it is not ready."""
+    """Return the PodMonitor. It selects all member pods, including unready ones."""
     asked, names = wanted.spec.monitoring, wanted.names
     return {
         "apiVersion": API_VERSION,
@@ -21,13 +21,13 @@ def pod_monitor(wanted: Wanted) -> Json:
             "selector": {"matchLabels": names.selector},
             "podTargetLabels": [CLUSTER_LABEL],
             "podMetricsEndpoints": [
-                {"port": "http", "path": "/metrics", "interval": asked.interval, **_scheme(wanted)}
+                {"port": "http", "path": "/metrics", "interval": asked.interval, **_scrape_scheme_and_tls(wanted)}
             ],
         },
     }
 
 
-def _scheme(wanted: Wanted) -> Json:
+def _scrape_scheme_and_tls(wanted: Wanted) -> Json:
     if not wanted.spec.tls.enabled:
         return {"scheme": "http"}
     trusted = {"configMap": {"name": wanted.names.client_ca_config_map, "key": "ca.crt"}}

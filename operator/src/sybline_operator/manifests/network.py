@@ -32,18 +32,18 @@ def _port(name: str) -> Json:
 
 
 def _grpc_port(wanted: Wanted) -> Json:
-    return {**_port("grpc"), "appProtocol": _protocol(wanted, plain="kubernetes.io/h2c")}
+    return {**_port("grpc"), "appProtocol": _app_protocol(wanted, plain="kubernetes.io/h2c")}
 
 
 def _rest_port(wanted: Wanted) -> Json:
     """Return the REST port. Its target is a number, because pods of an earlier operator do not declare the name."""
-    target, protocol = rest_port(wanted.spec), _protocol(wanted, plain="http")
+    target, protocol = rest_port(wanted.spec), _app_protocol(wanted, plain="http")
     return {"name": "rest", "port": REST_PORT, "targetPort": target, "protocol": "TCP", "appProtocol": protocol}
 
 
 def _optional_port(wanted: Wanted, name: str, *, plain: str) -> list[Json]:
     """Return the Service port, or [] if disabled. A named targetPort skips pods that lack it during a rollout."""
-    port, protocol = wanted.spec.optional_ports.get(name), _protocol(wanted, plain=plain)
+    port, protocol = wanted.spec.optional_ports.get(name), _app_protocol(wanted, plain=plain)
     if port is None:
         return []
     return [{"name": name, "port": port, "targetPort": name, "protocol": "TCP", "appProtocol": protocol}]
@@ -69,7 +69,7 @@ def peer_service(wanted: Wanted) -> Json:
                 {**_port("peer"), "name": "tcp-peer", "appProtocol": "tcp"},
                 # Without appProtocol, a mesh takes the name for the protocol, and so expects plaintext.
                 _grpc_port(wanted),
-                {**_port("http"), "appProtocol": _protocol(wanted, plain="http")},
+                {**_port("http"), "appProtocol": _app_protocol(wanted, plain="http")},
                 *_api_ports(wanted),
                 *_optional_port(wanted, AMQP_PORT_NAME, plain="tcp"),
             ],
@@ -122,7 +122,7 @@ def _service(wanted: Wanted, name: str, service: Service, ports: list[Json], *, 
     }
 
 
-def is_open(service: Json) -> bool:
+def selects_members(service: Json) -> bool:
     """Return whether a client Service selects the members."""
     return not CLOSED.keys() & service["spec"].get("selector", {}).keys()
 
@@ -159,7 +159,7 @@ def _external_address(service: Json, port: Json) -> str | None:
     return f"<{node}>:{node_port}" if node_port else None
 
 
-def _protocol(wanted: Wanted, *, plain: str) -> str:
+def _app_protocol(wanted: Wanted, *, plain: str) -> str:
     """Return the appProtocol of a port, for gateways and meshes. `plain` is the value without TLS."""
     # With "https", Azure's load balancers request a page as a health check. gRPC has no page, so they would reject
     # every client.
@@ -171,7 +171,7 @@ def network_policy(wanted: Wanted) -> Json:
     members: Json = {"podSelector": {"matchLabels": wanted.names.selector}}
     allowed = wanted.spec.network_policy
     beside = _sidecar_ports(wanted)
-    enabled = [_tcp(port) for port in wanted.spec.optional_ports.values()]
+    enabled = [_tcp_port(port) for port in wanted.spec.optional_ports.values()]
     return {
         "apiVersion": POLICY[0],
         "kind": POLICY[1],
@@ -180,16 +180,18 @@ def network_policy(wanted: Wanted) -> Json:
             "podSelector": {"matchLabels": wanted.names.selector},
             "policyTypes": ["Ingress"],
             "ingress": [
-                {"from": [members], "ports": [_tcp(PEER_PORT)]},
-                {"from": [members, *_operator_peer(wanted)], "ports": [_tcp(CLIENT_PORT), _tcp(HTTP_PORT)]},
+                {"from": [members], "ports": [_tcp_port(PEER_PORT)]},
+                {"from": [members, *_operator_peer(wanted)], "ports": [_tcp_port(CLIENT_PORT), _tcp_port(HTTP_PORT)]},
                 *(
-                    [{"from": [_console_peer(wanted)], "ports": [_tcp(CLIENT_PORT)]}]
+                    [{"from": [_console_peer(wanted)], "ports": [_tcp_port(CLIENT_PORT)]}]
                     if wanted.spec.console.enabled
                     else []
                 ),
-                *([{"from": [_backup_peer(wanted)], "ports": [_tcp(CLIENT_PORT)]}] if wanted.spec.backup else []),
-                *_rules_for(allowed.clients, [_tcp(CLIENT_PORT), _tcp(rest_port(wanted.spec)), *enabled, *beside]),
-                *_rules_for(allowed.metrics, [_tcp(HTTP_PORT), *beside]),
+                *([{"from": [_backup_peer(wanted)], "ports": [_tcp_port(CLIENT_PORT)]}] if wanted.spec.backup else []),
+                *_ingress_rules(
+                    allowed.clients, [_tcp_port(CLIENT_PORT), _tcp_port(rest_port(wanted.spec)), *enabled, *beside]
+                ),
+                *_ingress_rules(allowed.metrics, [_tcp_port(HTTP_PORT), *beside]),
             ],
         },
     }
@@ -224,11 +226,11 @@ def _operator_peer(wanted: Wanted) -> list[Json]:
     ]
 
 
-def _tcp(port: int) -> Json:
+def _tcp_port(port: int) -> Json:
     return {"protocol": "TCP", "port": port}
 
 
-def _rules_for(peers: list[Json] | None, ports: list[Json]) -> list[Json]:
+def _ingress_rules(peers: list[Json] | None, ports: list[Json]) -> list[Json]:
     """Return the rules for peers in the spec. An empty list allows no peer; in a NetworkPolicy it would allow all."""
     if peers is None:
         return [{"ports": ports}]

@@ -23,7 +23,7 @@ from sybline_operator.manifests.configuration import (
     drain_s,
     restart_settings,
 )
-from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION, made_of
+from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION, summarise_template
 from sybline_operator.manifests.rest import rest_port
 from sybline_operator.manifests.user_metadata import with_user_metadata
 from sybline_operator.names import (
@@ -40,7 +40,7 @@ from sybline_operator.names import (
 from sybline_operator.resource.logins import LOGIN_DIRECTORY, LOGIN_VOLUME
 from sybline_operator.resource.metadata import Metadata
 from sybline_operator.resource.pod_rules import BROKER
-from sybline_operator.resource.sessions import REDIS_DIRECTORY, REDIS_VOLUME, SecretValue, redis_values
+from sybline_operator.resource.sessions import REDIS_DIRECTORY, REDIS_VOLUME, SecretValue, redis_secret_values
 from sybline_operator.resource.spec import DEFINITIONS_VOLUME
 
 DEFINITIONS_DIRECTORY: Final = "/etc/sybline/definitions"
@@ -148,13 +148,13 @@ def pod_template(wanted: Wanted) -> Json:
     settings = restart_settings(wanted)
     body: Json = {
         "metadata": {"labels": {**extra.labels, **names.pod_labels}, "annotations": dict(extra.annotations)},
-        "spec": _pod(wanted),
+        "spec": _member_pod_spec(wanted),
     }
     if wanted.definitions:
         body["metadata"]["annotations"][DEFINITIONS_ANNOTATION] = wanted.definitions
     body["metadata"]["annotations"] |= {
         TEMPLATE_ANNOTATION: digest([body, settings]),
-        MADE_OF_ANNOTATION: made_of(wanted, settings).annotation(),
+        MADE_OF_ANNOTATION: summarise_template(wanted, settings).annotation(),
     }
     # The changes below are not part of the hash, so clusters of an earlier operator get them with their next restart.
     # While the StatefulSet is replaced, its pods have no owner, and Argo CD would prune them by this label.
@@ -187,7 +187,7 @@ def amqp_port_of(template: Json) -> int | None:
     return next((int(port["containerPort"]) for port in ports if port.get("name") == AMQP_PORT_NAME), None)
 
 
-def _pod(wanted: Wanted) -> Json:
+def _member_pod_spec(wanted: Wanted) -> Json:
     spec, names = wanted.spec, wanted.names
     scheduling = spec.scheduling
     spread = scheduling.topology_spread_constraints
@@ -198,7 +198,10 @@ def _pod(wanted: Wanted) -> Json:
         "terminationGracePeriodSeconds": STOP_S + math.ceil(drain_s(wanted)),
         "securityContext": {**pod_security(wanted), "fsGroupChangePolicy": "OnRootMismatch"},
         "topologySpreadConstraints": _topology_spread(wanted) if spread is None else spread,
-        "containers": [_container(wanted), *(restricted(extra) for extra in spec.pod_template.containers)],
+        "containers": [
+            _broker_container(wanted),
+            *(with_restricted_security(extra) for extra in spec.pod_template.containers),
+        ],
         "volumes": [
             {"name": "config", "configMap": {"name": names.config_map}},
             {"name": "peer", "secret": {"secretName": names.peer_secret, "defaultMode": 0o440}},
@@ -246,7 +249,7 @@ def _anti_affinity(wanted: Wanted) -> Json:
     return {"podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [wish]}}
 
 
-def _container(wanted: Wanted) -> Json:
+def _broker_container(wanted: Wanted) -> Json:
     names, ports = wanted.names, {**PORTS, **wanted.spec.optional_ports}
     return {
         "name": BROKER,
@@ -264,7 +267,7 @@ def _container(wanted: Wanted) -> Json:
                 "valueFrom": {"secretKeyRef": {"name": names.admin_secret, "key": "username"}},
             },
             *pepper_variables(wanted),
-            *_definitions_file(wanted),
+            *_definitions_file_variables(wanted),
             # These name files that an older pod lacks, so they are not in the configuration file either.
             *({"name": variable_of(key), "value": value} for key, value in wanted.spec.logins.items()),
             *wanted.spec.pod_template.env,
@@ -302,7 +305,7 @@ def pepper_variables(wanted: Wanted) -> list[Json]:
     return [{"name": "SYBLINE_PASSWORDS__PEPPER", "valueFrom": source}]
 
 
-def _definitions_file(wanted: Wanted) -> list[Json]:
+def _definitions_file_variables(wanted: Wanted) -> list[Json]:
     """Return the environment variable with the path of the definitions file.
 
     It is not in the configuration file, because a container that starts again in an older pod has no such directory.
@@ -347,7 +350,7 @@ def _optional_volumes(wanted: Wanted) -> Iterator[tuple[str, Json]]:
     spec = wanted.spec
     if spec.tls.enabled:
         yield TLS_DIRECTORY, {"name": "tls", "secret": {"secretName": wanted.names.tls_secret, "defaultMode": 0o440}}
-    login = list(map(_secret_source, spec.login_values))
+    login = list(map(_secret_source, spec.login_secret_values))
     if spec.service_accounts.enabled:  # Every ServiceAccount may read the public keys, so members need no RBAC.
         login += [
             {"serviceAccountToken": {"path": "token", "expirationSeconds": 3600}},
@@ -355,7 +358,7 @@ def _optional_volumes(wanted: Wanted) -> Iterator[tuple[str, Json]]:
         ]
     if login:
         yield LOGIN_DIRECTORY, _projected_volume(LOGIN_VOLUME, login)
-    if redis := list(map(_secret_source, redis_values(spec.sessions))):
+    if redis := list(map(_secret_source, redis_secret_values(spec.sessions))):
         yield REDIS_DIRECTORY, _projected_volume(REDIS_VOLUME, redis)
     if (given := spec.definitions) is not None:
         # If both have a key, the last source wins.
@@ -385,7 +388,7 @@ RESTRICTED: Final[Json] = {
 }
 
 
-def restricted(container: Json) -> Json:
+def with_restricted_security(container: Json) -> Json:
     """Return a sidecar with the restricted security context applied. Validation has rejected looser settings."""
     given = container.get("securityContext") or {}
     own = {key: value for key, value in given.items() if value is not None}  # Null means unset.

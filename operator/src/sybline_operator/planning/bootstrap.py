@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from sybline_operator import limits
 from sybline_operator.planning import recovery
 from sybline_operator.planning.decision import Goal, Plan
-from sybline_operator.planning.observation import FenceTarget, Observed
+from sybline_operator.planning.observation import FenceTarget, ObservedCluster
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.repair import repair_pods, replicas_needed
 from sybline_operator.planning.steps import (
@@ -18,7 +18,7 @@ from sybline_operator.planning.steps import (
 )
 
 
-def next_bootstrap_step(goal: Goal, seen: Observed) -> Plan | None:
+def next_bootstrap_step(goal: Goal, seen: ObservedCluster) -> Plan | None:
     """Return the next bootstrap step, or None once the bootstrap is recorded."""
     if seen.bootstrapped_uid:
         # The seed is left over if the operator crashed before deleting it.
@@ -30,7 +30,7 @@ def next_bootstrap_step(goal: Goal, seen: Observed) -> Plan | None:
     if membership is not None and membership.cluster_uid:
         return Plan(RecordFounding(membership.cluster_uid))
     if seen.claims:
-        return _inspect_disks(goal, seen)
+        return _plan_with_existing_disks(goal, seen)
     if not seen.has_seed:
         return Plan(PermitFounding())
     if seen.workload is None or seen.workload.replicas < goal.replicas:
@@ -38,7 +38,7 @@ def next_bootstrap_step(goal: Goal, seen: Observed) -> Plan | None:
     return repair_pods(goal, seen) or Plan(waiting=f"{seen.names.pod(0)} bootstraps the cluster")
 
 
-def _await_deletion(goal: Goal, seen: Observed) -> Plan | None:
+def _await_deletion(goal: Goal, seen: ObservedCluster) -> Plan | None:
     """Wait while objects of an earlier resource with this name are being deleted.
 
     Their pods may still be running on terminating volumes. If that cluster's UID were recorded, the operator would wait
@@ -49,7 +49,7 @@ def _await_deletion(goal: Goal, seen: Observed) -> Plan | None:
         return Plan(waiting="the StatefulSet is being deleted")
     going = sorted(claim.name for claim in seen.claims.values() if claim.deleting)
     has_lasting_disk = workload is not None and len(going) < len(seen.claims)
-    if not going or (has_lasting_disk and recovery.known_uids(seen)):
+    if not going or (has_lasting_disk and recovery.reported_cluster_uids(seen)):
         return None
     waits = Plan(waiting=f"these claims are being deleted, and stay while a pod uses them: {', '.join(going)}")
     if workload is None:
@@ -60,13 +60,13 @@ def _await_deletion(goal: Goal, seen: Observed) -> Plan | None:
     return repair_pods(goal, seen) or waits
 
 
-def _inspect_disks(goal: Goal, seen: Observed) -> Plan | None:
+def _plan_with_existing_disks(goal: Goal, seen: ObservedCluster) -> Plan | None:
     """Plan the bootstrap when volumes exist but the status has no cluster UID: adopt their cluster, if any.
 
     The status is deleted with the resource, but volumes are retained. Bootstrapping before every volume is known to be
     empty could create a second cluster.
     """
-    uids = recovery.known_uids(seen)
+    uids = recovery.reported_cluster_uids(seen)
     if len(uids) == 1:
         return Plan(RecordFounding(min(uids)))
     if uids or seen.workload is None:
@@ -86,7 +86,7 @@ def _inspect_disks(goal: Goal, seen: Observed) -> Plan | None:
     return Plan(PermitFounding())
 
 
-def _describe_unknown_disks(claims: Sequence[str], seen: Observed) -> str:
+def _describe_unknown_disks(claims: Sequence[str], seen: ObservedCluster) -> str:
     """Describe disks that may hold messages. Deletion is not advised while their members may still respond."""
     asked = [claim for claim in claims if _may_respond_soon(seen.names.pod_of(claim), seen)]
     if asked:
@@ -97,14 +97,14 @@ def _describe_unknown_disks(claims: Sequence[str], seen: Observed) -> str:
     )
 
 
-def _may_respond_soon(name: str, seen: Observed) -> bool:
+def _may_respond_soon(name: str, seen: ObservedCluster) -> bool:
     pod = seen.pod_named(name)
     if pod is None:  # the controller creates all pods at once, so a pod that is missing later was rejected
         return seen.workload is not None and not seen.workload.is_generation_observed
     return name not in seen.statuses and pod.unready_s < limits.START_S
 
 
-def _replace_first_disk(seen: Observed) -> Plan:
+def _replace_first_disk(seen: ObservedCluster) -> Plan:
     """Plan to recreate the first pod's empty volume, on which its member waits to join instead of bootstrapping."""
     pod = seen.pod(0)
     claim = seen.claims.get(seen.names.claim(0))

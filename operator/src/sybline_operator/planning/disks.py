@@ -13,11 +13,11 @@ from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of
 from sybline_operator.manifests.common import Wanted
 from sybline_operator.names import KIND
-from sybline_operator.planning.observation import Observed, ObservedClaim
+from sybline_operator.planning.observation import ObservedClaim, ObservedCluster
 from sybline_operator.planning.steps import ExpandClaim, ReplaceWorkload
 
 
-def next_step(size: str, seen: Observed) -> ExpandClaim | ReplaceWorkload | None:
+def next_step(size: str, seen: ObservedCluster) -> ExpandClaim | ReplaceWorkload | None:
     """Return the next step in expanding the volumes to `size`, or None if done, blocked or waiting."""
     small = _undersized_claims(size, seen)
     if expansion_blocker(size, seen):
@@ -30,7 +30,7 @@ def next_step(size: str, seen: Observed) -> ExpandClaim | ReplaceWorkload | None
     return ReplaceWorkload(workload.uid, size)
 
 
-def relabel_step(seen: Observed) -> ReplaceWorkload | None:
+def relabel_step(seen: ObservedCluster) -> ReplaceWorkload | None:
     """Return the step that recreates the StatefulSet if its claim template has outdated metadata, or None.
 
     An admission policy may reject new PVCs that lack the user's labels.
@@ -43,7 +43,7 @@ def relabel_step(seen: Observed) -> ReplaceWorkload | None:
     return ReplaceWorkload(workload.uid, "") if is_new or is_running else None
 
 
-def expansion_blocker(size: str, seen: Observed) -> str:
+def expansion_blocker(size: str, seen: ObservedCluster) -> str:
     """Return why the volumes cannot be expanded, or "" if nothing prevents it."""
     small = _undersized_claims(size, seen)
     refused = [claim for claim in small if claim.refused]
@@ -59,7 +59,7 @@ def expansion_blocker(size: str, seen: Observed) -> str:
     )
 
 
-def describe_pending_expansion(size: str, seen: Observed) -> str:
+def describe_pending_expansion(size: str, seen: ObservedCluster) -> str:
     """Describe the first volume that is still being expanded, or return "" if there is none."""
     for claim in _claims_in_use(seen):
         if claim.capacity_bytes < bytes_of(size) <= claim.requested_bytes:
@@ -67,7 +67,7 @@ def describe_pending_expansion(size: str, seen: Observed) -> str:
     return ""
 
 
-def template_size(size: str, seen: Observed) -> str:
+def template_size(size: str, seen: ObservedCluster) -> str:
     """Return the size for the claim template of the StatefulSet.
 
     An existing StatefulSet keeps its size. A new one gets the desired size if every disk has it, otherwise the size of
@@ -80,11 +80,11 @@ def template_size(size: str, seen: Observed) -> str:
     return str(smallest) if smallest < bytes_of(size) else size
 
 
-def _undersized_claims(size: str, seen: Observed) -> list[ObservedClaim]:
+def _undersized_claims(size: str, seen: ObservedCluster) -> list[ObservedClaim]:
     return [claim for claim in _claims_in_use(seen) if claim.requested_bytes < bytes_of(size)]
 
 
-def _claims_in_use(seen: Observed) -> list[ObservedClaim]:
+def _claims_in_use(seen: ObservedCluster) -> list[ObservedClaim]:
     """Return the expandable PVCs of current and desired pods, excluding those left over from a scale-down."""
     if seen.workload is None and not seen.retained_pods:  # all pods were deleted, and all come back
         return [claim for claim in seen.claims.values() if claim.is_expandable]
@@ -94,7 +94,7 @@ def _claims_in_use(seen: Observed) -> list[ObservedClaim]:
     return [claim for claim in found if claim is not None and claim.is_expandable]
 
 
-def owner_patches(wanted: Wanted, seen: Observed) -> Iterator[tuple[str, Json]]:
+def owner_patches(wanted: Wanted, seen: ObservedCluster) -> Iterator[tuple[str, Json]]:
     """Yield the claims whose owners do not match `storage.retention.onDelete`, each with its patch."""
     owner = {**wanted.owner.reference(), "controller": False}
     for claim in seen.claims.values():
@@ -108,7 +108,7 @@ def owner_patches(wanted: Wanted, seen: Observed) -> Iterator[tuple[str, Json]]:
             yield claim.name, {"metadata": about}
 
 
-def _belongs_to_member(claim: ObservedClaim, seen: Observed) -> bool:
+def _belongs_to_member(claim: ObservedClaim, seen: ObservedCluster) -> bool:
     """Return whether a PVC belongs to a current or former member, rather than being user-created.
 
     Before the bootstrap, a matching name proves nothing, because the PVC may belong to another application.

@@ -1,7 +1,7 @@
 """Computes how many nodes, disks and pods a cluster can lose now. Pure.
 
-`tolerance` feeds the status, and `pods_needed` the disruption budget. `may_accept_clients` admits clients only once a
-message would be replicated.
+`tolerance` feeds the status, and `pdb_min_available` the disruption budget. `may_accept_clients` admits clients only
+once a message would be replicated.
 """
 
 from collections import Counter
@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from sybline_operator.json_object import Json
-from sybline_operator.planning.observation import Observed, ObservedMember, ObservedMembership
+from sybline_operator.planning.observation import ObservedCluster, ObservedMember, ObservedMembership
 
 TOO_FEW_VOTERS: Final = "TooFewVoters"  # The condition reason until a majority first votes.
 
@@ -27,7 +27,7 @@ class Tolerance:
     nodes: int
     disks: int
 
-    def row(self) -> Json:
+    def to_status(self) -> Json:
         """Return the value of status.tolerates."""
         return {
             "nodes": self.nodes,
@@ -41,7 +41,7 @@ def nominal_tolerance(members: int) -> int:
     return (members - 1) // 2
 
 
-def tolerance(seen: Observed) -> Tolerance:
+def tolerance(seen: ObservedCluster) -> Tolerance:
     """Return how many failures the cluster tolerates now, counting only healthy voters and undeleted disks."""
     fit = [voter for voter in seen.voters if voter.is_healthy_and_caught_up]
     lasting = sum(not seen.is_claim_deleting(voter.name) for voter in fit)
@@ -49,12 +49,12 @@ def tolerance(seen: Observed) -> Tolerance:
     return Tolerance(_tolerated_nodes(fit, needed, seen), max(0, lasting - needed))
 
 
-def tolerated_by_placement(seen: Observed) -> int:
+def node_losses_tolerated_if_healthy(seen: ObservedCluster) -> int:
     """Return how many nodes the cluster could lose if all voters were healthy. Voters on the same node reduce it."""
     return _tolerated_nodes(seen.voters, majority(len(seen.voters)), seen)
 
 
-def shared_nodes(seen: Observed) -> dict[str, list[ObservedMember]]:
+def shared_nodes(seen: ObservedCluster) -> dict[str, list[ObservedMember]]:
     """Return the nodes that have more than one voter, with these voters."""
     found: dict[str, list[ObservedMember]] = {}
     for voter in seen.voters:
@@ -62,7 +62,7 @@ def shared_nodes(seen: Observed) -> dict[str, list[ObservedMember]]:
     return {node: voters for node, voters in sorted(found.items()) if len(voters) > 1}
 
 
-def _tolerated_nodes(voters: Iterable[ObservedMember], needed: int, seen: Observed) -> int:
+def _tolerated_nodes(voters: Iterable[ObservedMember], needed: int, seen: ObservedCluster) -> int:
     """Return how many nodes may fail while enough voters stay. The nodes with the most voters fail first."""
     on_each = sorted(Counter(_node_of(voter, seen) for voter in voters).values(), reverse=True)
     left, gone = sum(on_each), 0
@@ -74,7 +74,7 @@ def _tolerated_nodes(voters: Iterable[ObservedMember], needed: int, seen: Observ
     return gone
 
 
-def _node_of(voter: ObservedMember, seen: Observed) -> str:
+def _node_of(voter: ObservedMember, seen: ObservedCluster) -> str:
     """Return the node of a member. If it is not known, the member counts as alone on its node."""
     pod = seen.pod_named(voter.name)
     return pod.node if pod is not None and pod.node else voter.name
@@ -84,7 +84,7 @@ def _format_count(number: int, what: str) -> str:
     return f"{number or 'no'} {what}{'s' if number > 1 else ''}"
 
 
-def may_accept_clients(replicas: int, seen: Observed) -> bool:
+def may_accept_clients(replicas: int, seen: ObservedCluster) -> bool:
     """Return whether clients may reach the members.
 
     A new cluster begins with one voter, so its messages would be on one disk only. Clients therefore wait until a
@@ -93,7 +93,7 @@ def may_accept_clients(replicas: int, seen: Observed) -> bool:
     return seen.was_open or len(seen.voters) >= majority(replicas)
 
 
-def was_open(status: Json) -> bool:
+def was_client_service_opened(status: Json) -> bool:
     """Return whether the stored status shows that the client Service was already opened to clients.
 
     Older operators opened it immediately and never wrote TOO_FEW_VOTERS, so their clusters count as open.
@@ -102,10 +102,10 @@ def was_open(status: Json) -> bool:
     return bool(status.get("clusterUid")) and reported is not None and reported["reason"] != TOO_FEW_VOTERS
 
 
-def pods_needed(replicas: int, seen: Observed) -> int | None:
+def pdb_min_available(replicas: int, seen: ObservedCluster) -> int | None:
     """Return the budget's minAvailable, or None for a single member, whose drain is never blocked.
 
-    If the claim of a needed disk was deleted, no pod may go, because the eviction would destroy the disk.
+    If the claim of a needed disk was deleted, no pod may be evicted, because that would destroy the disk.
 
     Kubernetes counts ready pods and does not know which of them vote. So the result is a quorum of voters, plus all
     ready pods that do not help this quorum: learners, voters that lag, and pods without a member. A learner that may
@@ -129,16 +129,16 @@ def pods_needed(replicas: int, seen: Observed) -> int | None:
     pods += _count_ready_pods_without_member(membership, seen)
     if not membership.committed:
         return pods
-    slack = nominal_tolerance(len(membership.voters)) - _count_hidden_unhealthy(membership, seen)
+    slack = nominal_tolerance(len(membership.voters)) - _count_unhealthy_voters_missed_by_pdb(membership, seen)
     return pods - max(0, slack)
 
 
-def _count_ready_pods_without_member(membership: ObservedMembership, seen: Observed) -> int:
+def _count_ready_pods_without_member(membership: ObservedMembership, seen: ObservedCluster) -> int:
     """Return how many ready pods have no member, because it was removed or has not joined yet."""
-    return sum(pod.ready and not membership.named(pod.name) for pod in seen.pods)
+    return sum(pod.ready and not membership.members_named(pod.name) for pod in seen.pods)
 
 
-def _count_hidden_unhealthy(membership: ObservedMembership, seen: Observed) -> int:
+def _count_unhealthy_voters_missed_by_pdb(membership: ObservedMembership, seen: ObservedCluster) -> int:
     """Count unhealthy or lagging voters that the disruption budget misses: those with ready pods, and external ones."""
     ready = {pod.name for pod in seen.pods if pod.ready}
     return sum(

@@ -2,17 +2,17 @@
 
 from sybline_operator import limits
 from sybline_operator.kubernetes_values import is_greater
-from sybline_operator.planning.observation import Observed
+from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.troubles import Trouble
 
 _RAISE = "raise spec.resources.limits.memory"
 
 
-def find_memory_warning(seen: Observed, spec_limit: str) -> Trouble | None:
+def find_memory_warning(seen: ObservedCluster, spec_limit: str) -> Trouble | None:
     """Return the warning about the members' memory, or None. `spec_limit` is "" if the spec sets no limit.
 
-    The limits of the pods count, because a LimitRange may have set them, and a new limit applies only after a restart.
+    The pods' actual limits are checked too: a LimitRange may set them, and a new limit applies only after a restart.
     """
     killed = [pod for pod in seen.pods if pod.oom_killed_at]
     if killed:

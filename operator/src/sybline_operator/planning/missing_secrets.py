@@ -3,12 +3,12 @@
 from collections.abc import Sequence
 
 from sybline_operator.planning.decision import Plan
-from sybline_operator.planning.observation import Observed
+from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import BeginRecovery, PermitFounding, RestartPod, SetReplicas, WriteTemplate
 
 
-def await_secrets(plan: Plan, missing: Sequence[str], seen: Observed, *, has_certificate: bool = True) -> Plan:
+def await_secrets(plan: Plan, missing: Sequence[str], seen: ObservedCluster, *, has_certificate: bool = True) -> Plan:
     """Return the plan, but hold back the first pods, restarts and recoveries while Secrets are missing.
 
     Pods cannot start without the Secrets, so a restarted member would stay down. Some are user-provided. The others are
@@ -28,7 +28,7 @@ def await_secrets(plan: Plan, missing: Sequence[str], seen: Observed, *, has_cer
     return plan
 
 
-def describe_lost_secret(name: str, seen: Observed) -> str:
+def describe_lost_secret(name: str, seen: ObservedCluster) -> str:
     """Return the advice about a generated Secret that was deleted while members may use it."""
     text = (
         f"the Secret {name} is missing, and a new one would not match the members: restore it from a backup "

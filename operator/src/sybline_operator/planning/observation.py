@@ -159,7 +159,7 @@ class ObservedMembership:
     def voters(self) -> tuple[ObservedMember, ...]:
         return tuple(member for member in self.members if member.voter)
 
-    def named(self, name: str) -> tuple[ObservedMember, ...]:
+    def members_named(self, name: str) -> tuple[ObservedMember, ...]:
         """Return the members of that name: more than one while a disk is being replaced."""
         return tuple(member for member in self.members if member.name == name)
 
@@ -252,7 +252,7 @@ class ObservedRecovery:
 
 
 @dataclass(frozen=True, slots=True)
-class Observed:
+class ObservedCluster:
     """The observed state from which a plan is made."""
 
     names: Names
@@ -311,12 +311,12 @@ class Observed:
         return next((member.name for member in self.members if member.leads), "")
 
     @property
-    def serving(self) -> int:
+    def serving_count(self) -> int:
         """Count ready pods, excluding unresponsive members, since pod readiness lags behind a node failure."""
         silent = {member.name for member in self.members if not (member.healthy or member.unhealthy_because)}
         return sum(pod.ready and pod.name not in silent for pod in self.pods)
 
-    def own_status(self, member: int, name: str) -> ObservedMemberStatus | None:
+    def self_reported_status(self, member: int, name: str) -> ObservedMemberStatus | None:
         """Return the status of a member, or None if its pod does not respond, or responds for another member."""
         status = self.statuses.get(name)
         return status if status is not None and status.id == member else None

@@ -14,17 +14,17 @@ from sybline_operator.planning import disks, recovery
 from sybline_operator.planning.bootstrap import next_bootstrap_step
 from sybline_operator.planning.decision import Goal, Plan
 from sybline_operator.planning.losses import may_accept_clients
-from sybline_operator.planning.observation import Observed, ObservedIdentity, ObservedMember, ObservedMembership
+from sybline_operator.planning.observation import ObservedCluster, ObservedIdentity, ObservedMember, ObservedMembership
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.repair import repair_pods
 from sybline_operator.planning.rolling import (
-    announce_restart,
     await_pods,
+    plan_rolling_restart,
     plan_wait_for_pod,
-    record_template,
+    report_pending_restart,
     restart_lagging_learner,
-    roll,
     transfer_leadership,
+    update_template_summary,
 )
 from sybline_operator.planning.steps import (
     AddMember,
@@ -38,11 +38,11 @@ from sybline_operator.planning.steps import (
     WriteTemplate,
 )
 
-_Rule = Callable[["Goal", Observed, ObservedMembership], Plan | None]
+_Rule = Callable[["Goal", ObservedCluster, ObservedMembership], Plan | None]
 _COPY: Final = "its claim was created again: the disk may be an older copy"
 
 
-def make_plan(goal: Goal, seen: Observed) -> Plan:
+def make_plan(goal: Goal, seen: ObservedCluster) -> Plan:
     """Return the next step, or what the operator waits for."""
     if goal.paused:
         return Plan(waiting="paused by spec.paused")
@@ -75,7 +75,7 @@ def make_plan(goal: Goal, seen: Observed) -> Plan:
 
 
 # --- a lost quorum ---
-def _plan_without_quorum(seen: Observed) -> Plan:
+def _plan_without_quorum(seen: ObservedCluster) -> Plan:
     if seen.locked_out:
         return Plan(waiting=seen.locked_out, refusal=Refusal.LOGIN_REFUSED)
     if seen.recovery.record is not None:
@@ -86,14 +86,14 @@ def _plan_without_quorum(seen: Observed) -> Plan:
                 f"{seen.names.recovery_config_map}"
             )
         return Plan(waiting=text)
-    loss = recovery.assess(seen)
+    loss = recovery.assess_quorum_loss(seen)
     refusal = Refusal.NO_QUORUM if _lacks_quorum_for_long(seen) else None
     if loss is None:
         return Plan(waiting="no leader with a quorum responds", refusal=refusal)
     return Plan(waiting=loss.text, refusal=Refusal.QUORUM_LOST if loss.is_offered else refusal)
 
 
-def _lacks_quorum_for_long(seen: Observed) -> bool:
+def _lacks_quorum_for_long(seen: ObservedCluster) -> bool:
     """Return whether the quorum has been missing for longer than an election takes.
 
     A new cluster has no quorum until it is bootstrapped. Its members may wait long for a Secret, a disk or an image, so
@@ -105,7 +105,7 @@ def _lacks_quorum_for_long(seen: Observed) -> bool:
     return min(without_s, max((pod.running_s for pod in seen.pods), default=0.0)) >= limits.START_S
 
 
-def _reject_foreign_cluster(seen: Observed, membership: ObservedMembership) -> Plan:
+def _reject_foreign_cluster(seen: ObservedCluster, membership: ObservedMembership) -> Plan:
     text = (
         f"the members that respond belong to cluster {membership.cluster_uid}, not to {seen.bootstrapped_uid}, which "
         "was bootstrapped here: find out why; if they were recovered by hand, empty status.clusterUid"
@@ -114,12 +114,12 @@ def _reject_foreign_cluster(seen: Observed, membership: ObservedMembership) -> P
 
 
 # --- disks ---
-def _relabel_claims(seen: Observed) -> Plan | None:
+def _relabel_claims(seen: ObservedCluster) -> Plan | None:
     step = disks.relabel_step(seen)
     return None if step is None else Plan(step)
 
 
-def _expand_volumes(goal: Goal, seen: Observed) -> Plan | None:
+def _expand_volumes(goal: Goal, seen: ObservedCluster) -> Plan | None:
     """Expand volumes first, because a full disk may be the cause of a lost quorum or of any other wait."""
     step = disks.next_step(goal.storage_size, seen)
     if step is not None:
@@ -127,12 +127,12 @@ def _expand_volumes(goal: Goal, seen: Observed) -> Plan | None:
     return _report_blocked_expansion(goal, seen) if seen.membership is None else None
 
 
-def _report_blocked_expansion(goal: Goal, seen: Observed) -> Plan | None:
+def _report_blocked_expansion(goal: Goal, seen: ObservedCluster) -> Plan | None:
     text = disks.expansion_blocker(goal.storage_size, seen)
     return Plan(waiting=text, refusal=Refusal.DISK_CANNOT_GROW) if text else None
 
 
-def _await_expansion(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
+def _await_expansion(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
     """Wait for volume expansion to finish. This rule has low priority, because no other step depends on it."""
     describe_pending_expansion = disks.describe_pending_expansion(goal.storage_size, seen)
     return _report_blocked_expansion(goal, seen) or (
@@ -141,24 +141,24 @@ def _await_expansion(goal: Goal, seen: Observed, membership: ObservedMembership)
 
 
 # --- members ---
-def _repair_addresses(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
+def _repair_addresses(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
     """Restore the address of a member that was changed by hand, because the other members connect to that address."""
     taken = {member.address for member in membership.members}
     for member in seen.own_members:
-        is_there = seen.own_status(member.id, member.name) is not None
+        is_there = seen.self_reported_status(member.id, member.name) is not None
         if is_there and seen.names.peer_address(member.name) not in taken:
             return Plan(UpdateMember(member.id, member.name, membership.version))
     return None
 
 
-def _enable_publishes(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
+def _enable_publishes(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
     """Let a new cluster accept publishes if it still awaits voters, but has enough because `replicas` was lowered."""
     if membership.voters_awaited and may_accept_clients(goal.replicas, seen):
         return Plan(TakeMessages(membership.version))
     return None
 
 
-def _replace_lost_disks(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
+def _replace_lost_disks(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
     """Remove a member whose pod came back with another disk. The new disk joins as a learner."""
     for member in membership.members:
         found = seen.identities.get(member.name)
@@ -172,29 +172,29 @@ def _replace_lost_disks(goal: Goal, seen: Observed, membership: ObservedMembersh
     return None
 
 
-def _replace_restored_members(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
+def _replace_restored_members(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
     """Remove a member whose disk may be an older copy; it joins again as a learner.
 
     The copy may lack votes and entries that the member acknowledged, so the member must not vote until it has caught
     up. It still serves, and every disk may be a copy, for example after a move to another storage class. So members are
     replaced one at a time, each only when all other members are present, and the leader last.
     """
-    if len(membership.members) == 1 or _learners(goal, seen):
+    if len(membership.members) == 1 or _learners_to_promote(goal, seen):
         return None
     if _scale_up(goal, seen, membership) is not None:
         return None
     for member in sorted(membership.members, key=lambda each: each.leads):
         if _has_restored_disk(member, seen):
-            return _remove(member, membership, _COPY)
+            return _plan_member_removal(member, membership, _COPY)
     return None
 
 
-def _has_restored_disk(member: ObservedMember, seen: Observed) -> bool:
-    is_its_own = seen.own_status(member.id, member.name) is not None
+def _has_restored_disk(member: ObservedMember, seen: ObservedCluster) -> bool:
+    is_its_own = seen.self_reported_status(member.id, member.name) is not None
     return is_its_own and seen.has_replaced_claim(member.id, member.name)
 
 
-def _explain_disk_change(seen: Observed, member: ObservedMember) -> str:
+def _explain_disk_change(seen: ObservedCluster, member: ObservedMember) -> str:
     """Explain why a member's volume has changed, by comparing its current and recorded PVC UIDs."""
     claim = seen.claims.get(seen.names.claim_of(member.name))
     known = seen.recorded.get(member.id)
@@ -205,7 +205,7 @@ def _explain_disk_change(seen: Observed, member: ObservedMember) -> str:
     return "because its claim was created again"
 
 
-def _promote(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
+def _promote_learners(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
     """Promote learners before starting anything else, one at a time.
 
     Do not wait for a learner that may never arrive: the next lost member must still be replaced.
@@ -213,7 +213,7 @@ def _promote(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan
     A single voter waits until two learners have caught up, because with two voters the loss of either one stops the
     cluster. If the second learner may never arrive, two copies are still better than one.
     """
-    learners = _learners(goal, seen)
+    learners = _learners_to_promote(goal, seen)
     if len(learners) == 1 and len(membership.voters) == 1 and goal.replicas > 2:
         joins = _scale_up(goal, seen, membership)
         if joins is not None and joins.refusal is None:
@@ -225,7 +225,7 @@ def _promote(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan
         learners.sort(key=lambda learner: learner.is_healthy_and_caught_up)
     member = learners[0]
     if _has_restored_disk(member, seen):
-        return _remove(member, membership, _COPY)
+        return _plan_member_removal(member, membership, _COPY)
     if member.is_healthy_and_caught_up:
         return Plan(PromoteMember(member.id, member.name, membership.version))
     if not member.healthy:
@@ -236,7 +236,7 @@ def _promote(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan
     return Plan(waiting=f"{member.name} catches up, lag {lag}")
 
 
-def _learners(goal: Goal, seen: Observed) -> list[ObservedMember]:
+def _learners_to_promote(goal: Goal, seen: ObservedCluster) -> list[ObservedMember]:
     """Return the learners that are to become voters."""
     return [
         member
@@ -245,24 +245,24 @@ def _learners(goal: Goal, seen: Observed) -> list[ObservedMember]:
     ]
 
 
-def _await_learner(learner: ObservedMember, seen: Observed) -> Plan:
+def _await_learner(learner: ObservedMember, seen: ObservedCluster) -> Plan:
     text = f"{learner.name} must catch up, but the leader cannot reach it"
     return plan_wait_for_pod(text, seen.pod_named(learner.name))
 
 
-def _await_learners(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
+def _await_learners(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
     """Wait for a learner that may never catch up, but only when no other step is left."""
-    learners = _learners(goal, seen)
+    learners = _learners_to_promote(goal, seen)
     return _await_learner(learners[0], seen) if learners else None
 
 
-def _add_before_removing(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
+def _add_before_removing(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
     """Add the members that will stay before other members leave. Otherwise too few may be left for a quorum."""
     plan = _scale_up(goal, seen, membership)
     return plan if plan is not None and plan.step is not None else None
 
 
-def _scale_down(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
+def _scale_down(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
     """Remove surplus members, unhealthy ones first, then the highest ordinal. Then remove the pod and perhaps the disk.
 
     Remove the pod of each member before the next member leaves: clients stay connected to the pod, and its member
@@ -295,11 +295,13 @@ def _scale_down(goal: Goal, seen: Observed, membership: ObservedMembership) -> P
     return None
 
 
-def _remove_permanently(member: ObservedMember, goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan:
+def _remove_permanently(
+    member: ObservedMember, goal: Goal, seen: ObservedCluster, membership: ObservedMembership
+) -> Plan:
     """Remove a member, unless the cluster would then need a disk that is being deleted."""
     left = replace(membership, members=tuple(m for m in membership.members if m.id != member.id))
     then = replace(seen, membership=left)
-    staying = (name for ordinal in range(goal.replicas) if left.named(name := seen.names.pod(ordinal)))
+    staying = (name for ordinal in range(goal.replicas) if left.members_named(name := seen.names.pod(ordinal)))
     going = [name for name in staying if then.would_lose_needed_disk(name)]
     if member.voter and going:
         text = (
@@ -307,10 +309,10 @@ def _remove_permanently(member: ObservedMember, goal: Goal, seen: Observed, memb
             f"are healthy, delete the pod {going[0]}, so that it gets a new disk"
         )
         return Plan(waiting=text, refusal=Refusal.NOT_SAFE_TO_REMOVE)
-    return _remove(member, membership, "scaled down")
+    return _plan_member_removal(member, membership, "scaled down")
 
 
-def _remove(member: ObservedMember, membership: ObservedMembership, why: str) -> Plan:
+def _plan_member_removal(member: ObservedMember, membership: ObservedMembership, why: str) -> Plan:
     step = RemoveMember(member.id, member.name, membership.version, why)
     if not member.voter:
         return Plan(step)
@@ -327,7 +329,7 @@ def _remove(member: ObservedMember, membership: ObservedMembership, why: str) ->
     return Plan(step)
 
 
-def _scale_up(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
+def _scale_up(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
     """Start the missing pods, then add their members: the lowest ordinal that can join comes first."""
     workload = seen.workload
     assert workload is not None
@@ -337,7 +339,7 @@ def _scale_up(goal: Goal, seen: Observed, membership: ObservedMembership) -> Pla
     refused: Plan | None = None  # a pod that cannot join does not hold up the others
     for ordinal in range(goal.replicas):
         name = seen.names.pod(ordinal)
-        if membership.named(name):
+        if membership.members_named(name):
             continue
         found = seen.identities.get(name)
         if found is not None and found.cluster_uid not in (0, membership.cluster_uid):
@@ -363,10 +365,10 @@ def _disk_owner(found: ObservedIdentity, membership: ObservedMembership) -> Obse
     return next((member for member in membership.members if member.id == found.id), None)
 
 
-def _reject_member_disk(owner: ObservedMember, name: str, seen: Observed) -> Plan:
+def _reject_member_disk(owner: ObservedMember, name: str, seen: ObservedCluster) -> Plan:
     """Block a new pod whose volume holds an existing member's ID. Advise deletion only if the volume is a clone."""
     text = f"the disk of {name} belongs to member {owner.name}, but has another name: it is in use, keep it"
-    if seen.own_status(owner.id, owner.name) is not None:
+    if seen.self_reported_status(owner.id, owner.name) is not None:
         text = (
             f"the disk of {name} is a copy of the disk of {owner.name}, which is in use: delete the claim "
             f"{seen.names.claim_of(name)} and then the pod"
@@ -374,7 +376,7 @@ def _reject_member_disk(owner: ObservedMember, name: str, seen: Observed) -> Pla
     return Plan(waiting=text, refusal=Refusal.FOREIGN_DISK)
 
 
-def _await_new_pod(name: str, seen: Observed) -> Plan:
+def _await_new_pod(name: str, seen: ObservedCluster) -> Plan:
     """Wait for a joining pod to start. After a timeout, report it as blocked, with a debugging hint."""
     pod, workload = seen.pod_named(name), seen.workload
     assert workload is not None
@@ -391,21 +393,21 @@ def _await_new_pod(name: str, seen: Observed) -> Plan:
 
 
 # --- restarts beside the rest ---
-def _scale_up_or_restart(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
+def _scale_up_or_restart(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
     """Scale up, then do the rolling restart, which does not wait for a new pod that cannot start."""
     growth = _scale_up(goal, seen, membership)
     if growth is not None and growth.refusal is None:
         return growth
-    restart = roll(goal, seen, membership)
+    restart = plan_rolling_restart(goal, seen, membership)
     return growth if restart is None or (growth is not None and restart.step is None) else restart
 
 
-def _scale_down_or_restart(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
+def _scale_down_or_restart(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
     """Scale down; if no member can be removed yet, do the rolling restart, which may restore their health."""
     shrink = _scale_down(goal, seen, membership)
     if shrink is None or shrink.refusal not in (Refusal.NOT_SAFE_TO_REMOVE, Refusal.NOBODY_TO_LEAD):
         return shrink
-    restart = roll(goal, seen, membership)
+    restart = plan_rolling_restart(goal, seen, membership)
     # A member that will leave transfers leadership, too. Restarting it as well would move leadership back and forth.
     helps = restart is not None and isinstance(restart.step, WriteTemplate | RestartPod)
     return restart if helps else shrink
@@ -415,14 +417,14 @@ _RULES: tuple[_Rule, ...] = (
     _enable_publishes,
     _repair_addresses,
     _replace_lost_disks,
-    _promote,
+    _promote_learners,
     _add_before_removing,
     _replace_restored_members,
     _scale_down_or_restart,
     _scale_up_or_restart,
-    record_template,
+    update_template_summary,
     _await_learners,
     _await_expansion,
     await_pods,
-    announce_restart,
+    report_pending_restart,
 )

@@ -71,9 +71,9 @@ FOR_THE_USER: Final = frozenset(
 )
 
 
-def refused(step: str) -> str:
+def rejected_step_reason(step: str) -> str:
     """Return the reason of a step that the API server or the members rejected."""
     return f"{step}Refused"
 
 
-REFUSALS: Final = frozenset(Refusal) | {refused(step) for step in STEPS}
+REFUSALS: Final = frozenset(Refusal) | {rejected_step_reason(step) for step in STEPS}

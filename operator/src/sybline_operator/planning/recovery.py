@@ -16,7 +16,7 @@ from sybline_operator.planning.losses import majority
 from sybline_operator.planning.observation import (
     ConfiguredMember,
     FenceTarget,
-    Observed,
+    ObservedCluster,
     ObservedMemberStatus,
     RecoveryRecord,
 )
@@ -58,7 +58,7 @@ class QuorumLoss:
 
     @property
     def request(self) -> str:
-        """Return the value of the annotation that begins the recovery, or "" if none is offered."""
+        """Return the recover-quorum annotation value that starts the recovery, or "" if none is offered."""
         if not self.is_offered:
             return ""
         first = self.survivors[0]
@@ -70,9 +70,9 @@ class QuorumLoss:
 
 
 # --- assessment ---
-def assess(seen: Observed) -> QuorumLoss | None:
+def assess_quorum_loss(seen: ObservedCluster) -> QuorumLoss | None:
     """Return the quorum loss, or None if there is a quorum, or the cluster is not bootstrapped yet."""
-    if seen.has_leader or not (seen.bootstrapped_uid or known_uids(seen)):
+    if seen.has_leader or not (seen.bootstrapped_uid or reported_cluster_uids(seen)):
         return None
     survivors = _survivors(seen)
     if not survivors:
@@ -96,7 +96,9 @@ def assess(seen: Observed) -> QuorumLoss | None:
     )
 
 
-def _missing_member_has_other_template(survivor: Survivor, absent: Iterable[ConfiguredMember], seen: Observed) -> bool:
+def _missing_member_has_other_template(
+    survivor: Survivor, absent: Iterable[ConfiguredMember], seen: ObservedCluster
+) -> bool:
     """Return whether a missing member's pod runs with another template, which may be its only problem."""
     own = seen.pod_named(survivor.pod)
     others = (seen.pod_named(member.name) for member in absent)
@@ -104,7 +106,7 @@ def _missing_member_has_other_template(survivor: Survivor, absent: Iterable[Conf
     return own is not None and bool(running - {own.template})
 
 
-def _describe_voters(voters: int, absent: tuple[ConfiguredMember, ...], seen: Observed) -> str:
+def _describe_voters(voters: int, absent: tuple[ConfiguredMember, ...], seen: ObservedCluster) -> str:
     """Describe how many voters respond, how many are needed, and why the others are missing."""
     here = voters - len(absent)
     text = (
@@ -117,7 +119,7 @@ def _describe_voters(voters: int, absent: tuple[ConfiguredMember, ...], seen: Ob
 
 
 def _why_quorum_expected(
-    survivors: tuple[Survivor, ...], voters: int, absent: tuple[ConfiguredMember, ...], seen: Observed
+    survivors: tuple[Survivor, ...], voters: int, absent: tuple[ConfiguredMember, ...], seen: ObservedCluster
 ) -> str:
     """Return why a quorum exists or may come back soon, or "" if none is expected."""
     serving = next((each.pod for each in survivors if each.status.ready), "")
@@ -145,7 +147,7 @@ def _why_quorum_expected(
     return ""
 
 
-def _warn_of_last_disk(survivor: str, seen: Observed) -> str:
+def _warn_of_last_disk(survivor: str, seen: ObservedCluster) -> str:
     """Return a warning if the restart of the survivor would destroy the last disk, or "" if it is safe."""
     if not seen.is_claim_deleting(survivor):
         return ""
@@ -155,14 +157,14 @@ def _warn_of_last_disk(survivor: str, seen: Observed) -> str:
     )
 
 
-def _describe_rejected_login(seen: Observed) -> str:
+def _describe_rejected_login(seen: ObservedCluster) -> str:
     return (
         f"{', '.join(sorted(seen.shut))} reject the username and password in the Secret {seen.names.admin_secret}: "
         "members read a changed password within two minutes, and a changed username when their pod is replaced"
     )
 
 
-def known_uids(seen: Observed) -> set[int]:
+def reported_cluster_uids(seen: ObservedCluster) -> set[int]:
     """Return the cluster UIDs reported by reachable members, ignoring removed members."""
     return {status.cluster_uid for status in seen.statuses.values() if _is_member(status)} - {0}
 
@@ -171,9 +173,9 @@ def _is_member(status: ObservedMemberStatus) -> bool:
     return not status.removed and status.id in {member.id for member in status.configured}
 
 
-def _survivors(seen: Observed) -> tuple[Survivor, ...]:
+def _survivors(seen: ObservedCluster) -> tuple[Survivor, ...]:
     """Return the members of this cluster that respond. The one with the most entries is first."""
-    uids = known_uids(seen)
+    uids = reported_cluster_uids(seen)
     if seen.bootstrapped_uid in uids:
         uids = {seen.bootstrapped_uid}
     if len(uids) != 1:
@@ -191,8 +193,8 @@ def _survivors(seen: Observed) -> tuple[Survivor, ...]:
     return tuple(sorted(found, key=rank, reverse=True))
 
 
-def _explain_no_survivor(seen: Observed) -> str:
-    if len(known_uids(seen)) > 1:
+def _explain_no_survivor(seen: ObservedCluster) -> str:
+    if len(reported_cluster_uids(seen)) > 1:
         return "members of different clusters respond: find out why before you change anything"
     if any(pod.ready for pod in seen.pods):
         return (
@@ -215,14 +217,14 @@ def _explain_no_survivor(seen: Observed) -> str:
     return "no member that has a disk of this cluster responds"
 
 
-def _has_only_blank_disks(seen: Observed) -> bool:
+def _has_only_blank_disks(seen: ObservedCluster) -> bool:
     """Return whether all pods respond, and no disk has ever been used."""
     if seen.workload is None or len(seen.pods) < max(seen.workload.replicas, len(seen.claims), 1):
         return False
     return all(seen.is_new(pod.name) for pod in seen.pods)
 
 
-def _why_missing(member: ConfiguredMember, seen: Observed) -> str:
+def _why_missing(member: ConfiguredMember, seen: ObservedCluster) -> str:
     pod = seen.pod_named(member.name)
     if pod is None:
         return "it has no pod"
@@ -239,7 +241,7 @@ def _why_missing(member: ConfiguredMember, seen: Observed) -> str:
     return "its pod cannot start" if pod.trouble else "its pod starts"
 
 
-def _may_come_back_soon(member: ConfiguredMember, seen: Observed) -> bool:
+def _may_come_back_soon(member: ConfiguredMember, seen: ObservedCluster) -> bool:
     pod = seen.pod_named(member.name)
     if pod is None or pod.name in seen.statuses:
         return False
@@ -247,7 +249,7 @@ def _may_come_back_soon(member: ConfiguredMember, seen: Observed) -> bool:
 
 
 # --- steps ---
-def next_step(requested: str, seen: Observed) -> Plan | None:
+def next_step(requested: str, seen: ObservedCluster) -> Plan | None:
     """Return the next step of a recovery, or None if there is none, or its pods must start first."""
     if seen.recovery.is_unreadable:
         return None
@@ -260,19 +262,19 @@ def next_step(requested: str, seen: Observed) -> Plan | None:
         return Plan(CancelRecovery("its annotation was removed"))
     if not requested:
         return None
-    loss = assess(seen)
+    loss = assess_quorum_loss(seen)
     if loss is None or requested != loss.request:
         return None
     return Plan(BeginRecovery(_build_recovery_record(loss, seen)))
 
 
-def why_rejected(requested: str, seen: Observed) -> str:
+def why_rejected(requested: str, seen: ObservedCluster) -> str:
     """Return why the recovery request is rejected, or "" if it is valid or absent."""
     if seen.recovery.is_unreadable:
         return f"the ConfigMap {seen.names.recovery_config_map} was not written by the operator: delete it"
     if not requested or seen.recovery.record is not None or requested == seen.recovery.completed:
         return ""
-    loss = assess(seen)
+    loss = assess_quorum_loss(seen)
     if loss is None:
         why = "the cluster has a leader with a quorum" if seen.has_leader else "the cluster is not bootstrapped yet"
         return f"the annotation requests {requested!r}, but {why}: remove the annotation"
@@ -285,7 +287,7 @@ def why_rejected(requested: str, seen: Observed) -> str:
     return ""
 
 
-def _build_recovery_record(loss: QuorumLoss, seen: Observed) -> RecoveryRecord:
+def _build_recovery_record(loss: QuorumLoss, seen: ObservedCluster) -> RecoveryRecord:
     survivor = loss.survivors[0]
     status = survivor.status
     pod = seen.pod_named(survivor.pod)
@@ -303,7 +305,7 @@ def _build_recovery_record(loss: QuorumLoss, seen: Observed) -> RecoveryRecord:
     )
 
 
-def _fence_targets(survivor: Survivor, seen: Observed) -> Iterator[FenceTarget]:
+def _fence_targets(survivor: Survivor, seen: ObservedCluster) -> Iterator[FenceTarget]:
     """Yield the pods and members to fence, each with the uids of its current pod and disk."""
     pods = {pod.name: pod.uid for pod in seen.pods}
     configured = {member.name for member in survivor.status.configured}
@@ -313,7 +315,7 @@ def _fence_targets(survivor: Survivor, seen: Observed) -> Iterator[FenceTarget]:
             yield FenceTarget(name, pods.get(name, ""), seen.names.claim_of(name), claim.uid if claim else "")
 
 
-def _continue_recovery(record: RecoveryRecord, seen: Observed) -> Plan | None:
+def _continue_recovery(record: RecoveryRecord, seen: ObservedCluster) -> Plan | None:
     membership = seen.membership
     if membership is not None:
         if membership.cluster_uid == record.cluster_uid:
@@ -330,10 +332,10 @@ def _continue_recovery(record: RecoveryRecord, seen: Observed) -> Plan | None:
     if seen.recovery.is_ordered:
         return _start_sole_voter(record, seen)
     # Fence only while the survivor responds. Otherwise the last good disk may be among those that are deleted.
-    return _fence(record, seen) if record.pod in seen.statuses else None
+    return _plan_fencing(record, seen) if record.pod in seen.statuses else None
 
 
-def _why_cancelled(record: RecoveryRecord, seen: Observed) -> str:
+def _why_cancelled(record: RecoveryRecord, seen: ObservedCluster) -> str:
     """Return why the recovery must be cancelled, or "" if it continues or the survivor does not respond."""
     status = seen.statuses.get(record.pod)
     if status is None:
@@ -352,7 +354,7 @@ def _why_cancelled(record: RecoveryRecord, seen: Observed) -> str:
     return ""
 
 
-def _fence(record: RecoveryRecord, seen: Observed) -> Plan:
+def _plan_fencing(record: RecoveryRecord, seen: ObservedCluster) -> Plan:
     pods = {pod.uid: pod for pod in seen.pods}
     claims = {claim.uid: claim for claim in seen.claims.values()}
     left = [v for v in record.fence if v.pod_uid in pods or v.claim_uid in claims]
@@ -376,7 +378,7 @@ def _fence(record: RecoveryRecord, seen: Observed) -> Plan:
     return Plan(OrderRecovery(record))
 
 
-def _start_sole_voter(record: RecoveryRecord, seen: Observed) -> Plan | None:
+def _start_sole_voter(record: RecoveryRecord, seen: ObservedCluster) -> Plan | None:
     pod = seen.pod_named(record.pod)
     if pod is None or pod.terminating:
         return Plan(waiting=f"{record.pod} is restarted")
@@ -403,19 +405,19 @@ def _matches_recovery_record(status: ObservedMemberStatus, record: RecoveryRecor
 
 
 # --- the status ---
-def show(seen: Observed) -> Json | None:
+def recovery_status(seen: ObservedCluster) -> Json | None:
     """Return status.recovery, or None. All keys are set, because a merge patch keeps omitted ones."""
     record = seen.recovery.record
     if record is not None:
         phase = "Fenced, the survivor has its order" if seen.recovery.is_ordered else "Fencing"
         return _build_status((), tuple(v.pod for v in record.fence), record.pod, record.request, phase)
-    loss = assess(seen)
+    loss = assess_quorum_loss(seen)
     if loss is not None and loss.is_offered:
         return _build_status(loss.survivors, loss.missing, loss.survivors[0].pod, loss.request, "Offered")
-    return show_completed(seen.recovery.completed) if seen.recovery.completed else None
+    return completed_recovery_status(seen.recovery.completed) if seen.recovery.completed else None
 
 
-def show_completed(request: str) -> Json:
+def completed_recovery_status(request: str) -> Json:
     """Return status.recovery once a request has been carried out."""
     return _build_status((), (), "", request, COMPLETED)
 

@@ -4,11 +4,11 @@ from collections.abc import Iterable, Sequence
 
 from sybline_operator import limits
 from sybline_operator.planning.decision import Goal, Plan
-from sybline_operator.planning.observation import Observed, ObservedMember, ObservedPod, ObservedStatefulSet
+from sybline_operator.planning.observation import ObservedCluster, ObservedMember, ObservedPod, ObservedStatefulSet
 from sybline_operator.planning.steps import RestartPod, SetReplicas, WriteTemplate
 
 
-def repair_pods(goal: Goal, seen: Observed) -> Plan | None:
+def repair_pods(goal: Goal, seen: ObservedCluster) -> Plan | None:
     """Replace pods that cannot start or be created, when the template has changed. Kubernetes never does that."""
     if seen.workload is None:
         return Plan(SetReplicas(replicas_needed(goal, seen), "the StatefulSet is gone"))
@@ -23,7 +23,7 @@ def repair_pods(goal: Goal, seen: Observed) -> Plan | None:
     for pod in seen.pods:
         if not _is_stuck(pod, goal, seen) or seen.would_lose_needed_disk(pod.name):
             continue
-        if (may_write or pod.template == applied) and _may_start_again(pod, goal):
+        if (may_write or pod.template == applied) and _should_await_container_restart(pod, goal):
             continue
         # An unscheduled pod is helped only by a template that changes where it may run.
         is_repairable = pod.node or goal.may_restart or goal.affects_scheduling
@@ -35,7 +35,7 @@ def repair_pods(goal: Goal, seen: Observed) -> Plan | None:
     return None
 
 
-def _has_rejected_pods(seen: Observed, workload: ObservedStatefulSet) -> bool:
+def _has_rejected_pods(seen: ObservedCluster, workload: ObservedStatefulSet) -> bool:
     """Return whether pods are missing because the API server rejects them, for example because of a quota.
 
     A pod that was only just deleted is missing as well, but then the cluster has not been degraded for long.
@@ -45,7 +45,7 @@ def _has_rejected_pods(seen: Observed, workload: ObservedStatefulSet) -> bool:
     return missing and is_late and workload.is_generation_observed
 
 
-def _is_stuck(pod: ObservedPod, goal: Goal, seen: Observed) -> bool:
+def _is_stuck(pod: ObservedPod, goal: Goal, seen: ObservedCluster) -> bool:
     """Return whether a pod cannot start and may be deleted.
 
     A pod whose container is not running can be deleted, because it serves no client. A crash-looping pod can be deleted
@@ -66,28 +66,28 @@ def _is_stuck(pod: ObservedPod, goal: Goal, seen: Observed) -> bool:
         if len(seen.recorded) <= 2:
             return is_late and not _waits_for_stopped_peer(pod, seen)
         return is_late and _are_partitioned(goal, seen)
-    members = seen.membership.named(pod.name)
+    members = seen.membership.members_named(pod.name)
     if not pod.trouble and _makes_progress(pod, members, seen):
         return False
     verdicts = [seen.verdicts.get(member.id) for member in members]
     return all(verdict is not None and verdict.allowed for verdict in verdicts)
 
 
-def _makes_progress(pod: ObservedPod, members: Sequence[ObservedMember], seen: Observed) -> bool:
+def _makes_progress(pod: ObservedPod, members: Sequence[ObservedMember], seen: ObservedCluster) -> bool:
     """Return whether a member that does not serve yet makes progress: it catches up, or waits to be added."""
     if not members:
         return pod.name in seen.identities
     return any(member.healthy and not member.caught_up for member in members)
 
 
-def _waits_for_stopped_peer(pod: ObservedPod, seen: Observed) -> bool:
+def _waits_for_stopped_peer(pod: ObservedPod, seen: ObservedCluster) -> bool:
     """Return whether a member responds and only waits for its peer, whose pod is not running."""
     others = [each.name for each in seen.recorded.values() if each.name != pod.name]
     running = {each.name for each in seen.pods if each.running and not each.trouble}
     return pod.name in seen.statuses and any(name not in running for name in others)
 
 
-def _may_start_again(pod: ObservedPod, goal: Goal) -> bool:
+def _should_await_container_restart(pod: ObservedPod, goal: Goal) -> bool:
     """Return whether to wait until the kubelet starts the container again.
 
     A crash loop bypasses restart approval, but a single crash does not. They are distinguished by `unready_s`, because
@@ -96,7 +96,7 @@ def _may_start_again(pod: ObservedPod, goal: Goal) -> bool:
     return not goal.may_restart and bool(pod.node) and pod.unready_s < limits.STUCK_S
 
 
-def _are_partitioned(goal: Goal, seen: Observed) -> bool:
+def _are_partitioned(goal: Goal, seen: ObservedCluster) -> bool:
     """Return whether differing pod templates may have partitioned the members.
 
     This is the case if no member is ready, the running pods have different templates, and the desired template has not
@@ -108,7 +108,7 @@ def _are_partitioned(goal: Goal, seen: Observed) -> bool:
     return len(running) > 1 and 2 * have_it <= len(seen.recorded) and not serves
 
 
-def _replicas_for_known_members(goal: Goal, seen: Observed) -> int:
+def _replicas_for_known_members(goal: Goal, seen: ObservedCluster) -> int:
     """Return the replica count that covers all members recorded by the last reconcile or reported by a member."""
     names = [each.name for each in seen.recorded.values()]
     for status in seen.statuses.values():
@@ -120,7 +120,7 @@ def _replicas_for_known_members(goal: Goal, seen: Observed) -> int:
     return known
 
 
-def replicas_needed(goal: Goal, seen: Observed) -> int:
+def replicas_needed(goal: Goal, seen: ObservedCluster) -> int:
     """Return the replica count that covers the current (or else last known) members, at least the desired count."""
     if seen.membership is not None:
         names = [member.name for member in seen.members]
@@ -133,7 +133,7 @@ def replicas_needed(goal: Goal, seen: Observed) -> int:
     return max(goal.replicas, _replicas_covering(names, seen), 1)
 
 
-def _replicas_covering(names: Iterable[str], seen: Observed) -> int:
+def _replicas_covering(names: Iterable[str], seen: ObservedCluster) -> int:
     """Return the size of a StatefulSet that includes all of these pods."""
     ordinals = (seen.names.ordinal(name) for name in names)
     return max((ordinal + 1 for ordinal in ordinals if ordinal is not None), default=0)

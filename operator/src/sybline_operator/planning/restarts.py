@@ -13,7 +13,7 @@ from zoneinfo import ZoneInfo
 
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.made_of import TemplateSummary, read_template_summary
-from sybline_operator.planning.observation import Observed, ObservedPod, ObservedStatefulSet
+from sybline_operator.planning.observation import ObservedCluster, ObservedPod, ObservedStatefulSet
 from sybline_operator.resource.spec import Restarts, Window
 
 DAYS: Final = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")  # as date.weekday() counts
@@ -22,7 +22,7 @@ _DAYS_BACK: Final = 2
 _DAYS_AHEAD: Final = 8  # every window opens once in a week
 
 
-class Cause(StrEnum):
+class RestartCause(StrEnum):
     """What caused a change of the pod template."""
 
     SPEC = "spec"
@@ -41,7 +41,7 @@ class DesiredTemplate:
 class PendingRestart:
     """A pending rolling restart: its cause, the outdated pods, and whether it may proceed."""
 
-    cause: Cause
+    cause: RestartCause
     changes: tuple[str, ...]
     pods: tuple[str, ...]
     approve_with: str
@@ -59,7 +59,7 @@ class PendingRestart:
             f"sybline.io/approve-restart={self.approve_with}{when}"
         )
 
-    def row(self) -> Json:
+    def to_status(self) -> Json:
         """Return the value of status.pendingRestart."""
         return {
             "cause": self.cause.value,
@@ -72,7 +72,7 @@ class PendingRestart:
 
 
 def assess_restart(
-    wish: DesiredTemplate, seen: Observed, rules: Restarts, *, approved_with: str, now: datetime
+    wish: DesiredTemplate, seen: ObservedCluster, rules: Restarts, *, approved_with: str, now: datetime
 ) -> PendingRestart | None:
     """Return which restart is pending and whether it is allowed, or None if every pod has the desired template.
 
@@ -86,7 +86,7 @@ def assess_restart(
     if is_written and not outdated:
         return None
     before = _previous_summary(wish, workload, outdated)
-    cause = Cause.SPEC if before is None or before.spec != wish.made_of.spec else Cause.OPERATOR
+    cause = RestartCause.SPEC if before is None or before.spec != wish.made_of.spec else RestartCause.OPERATOR
     is_approved = approved_with == wish.hash
     is_open = is_in_window(rules.windows, now)
     is_reverted = bool(seen.retained_pods) and not outdated  # writing the template restarts no member
@@ -98,9 +98,9 @@ def assess_restart(
         approve_with=wish.hash,
         is_approved=is_approved,
         # A template that has been written was already allowed, so its rollout continues.
-        may_restart=is_approved or is_open or is_reverted or (by_itself and (is_written or cause is Cause.SPEC)),
+        may_restart=is_approved or is_open or is_reverted or (by_itself and (is_written or cause is RestartCause.SPEC)),
         # A cluster that is not bootstrapped yet serves no client, so a corrected default image may replace its pods.
-        may_repair=is_approved or is_open or is_written or cause is Cause.SPEC or not seen.bootstrapped_uid,
+        may_repair=is_approved or is_open or is_written or cause is RestartCause.SPEC or not seen.bootstrapped_uid,
         affects_scheduling=_affects_scheduling(before, wish.made_of),
         next_window=None if is_open else next_window_start(rules.windows, now),
     )

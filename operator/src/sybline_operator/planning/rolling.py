@@ -2,12 +2,12 @@
 
 from sybline_operator import limits
 from sybline_operator.planning.decision import Goal, Plan
-from sybline_operator.planning.observation import Observed, ObservedMember, ObservedMembership, ObservedPod
+from sybline_operator.planning.observation import ObservedCluster, ObservedMember, ObservedMembership, ObservedPod
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import HandOver, RestartPod, WriteTemplate
 
 
-def roll(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
+def plan_rolling_restart(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
     """Restart members one at a time, the leader last, each only when all others have caught up.
 
     An outdated pod that is not ready comes first, even if its member leads, because only the restart may repair it, for
@@ -25,7 +25,7 @@ def roll(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | N
     unready = [pod for pod in outdated if not pod.ready and not pod.terminating and not pod.is_lost]
     for pod in seen.retained_pods:
         # Do not wait for a new pod without a node. One that has a node shows whether the template works.
-        if not pod.ready and pod not in unready and (pod.node or membership.named(pod.name)):
+        if not pod.ready and pod not in unready and (pod.node or membership.members_named(pod.name)):
             return plan_wait_for_pod(f"{pod.name} is not ready", pod)
     if not unready and (cut_off := _await_session_store(seen, workload.template_hash)):
         return cut_off
@@ -33,7 +33,7 @@ def roll(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | N
     return _restart_next(highest_first, seen, membership, goal.restart_why)
 
 
-def _await_session_store(seen: Observed, template: str) -> Plan | None:
+def _await_session_store(seen: ObservedCluster, template: str) -> Plan | None:
     """Pause the rollout if a restarted member cannot use Redis, because its settings or password may be wrong.
 
     The other members still accept logins, or at least have cached sessions, which a restart would drop.
@@ -45,7 +45,7 @@ def _await_session_store(seen: Observed, template: str) -> Plan | None:
     return None
 
 
-def _restart_next(outdated: list[ObservedPod], seen: Observed, membership: ObservedMembership, why: str) -> Plan:
+def _restart_next(outdated: list[ObservedPod], seen: ObservedCluster, membership: ObservedMembership, why: str) -> Plan:
     members = {member.name: member for member in membership.members}
     followers = [pod for pod in outdated if not (m := members.get(pod.name)) or not m.leads]
     # Restart a member that lags first: it blocks the others, and the change may help it.
@@ -69,7 +69,7 @@ def _restart_next(outdated: list[ObservedPod], seen: Observed, membership: Obser
     return Plan(restart)
 
 
-def restart_lagging_learner(learner: ObservedMember, goal: Goal, seen: Observed) -> Plan | None:
+def restart_lagging_learner(learner: ObservedMember, goal: Goal, seen: ObservedCluster) -> Plan | None:
     """Restart a learner that keeps lagging, because the new template may give it more CPU. It does not vote."""
     pod, workload = seen.pod_named(learner.name), seen.workload
     assert workload is not None
@@ -82,7 +82,7 @@ def restart_lagging_learner(learner: ObservedMember, goal: Goal, seen: Observed)
     return Plan(RestartPod(pod.name, pod.uid, goal.restart_why))
 
 
-def record_template(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
+def update_template_summary(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
     """Update the template's summary annotation, because different specs may produce identical pods."""
     workload = seen.workload
     assert workload is not None
@@ -91,7 +91,7 @@ def record_template(goal: Goal, seen: Observed, membership: ObservedMembership) 
     return Plan(WriteTemplate())
 
 
-def await_pods(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
+def await_pods(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
     """Wait for pods that were only just restarted, because a restart ends when the last member serves again.
 
     Kubernetes does not say how long a pod has been missing. `degraded_s` is the best estimate.
@@ -104,7 +104,7 @@ def await_pods(goal: Goal, seen: Observed, membership: ObservedMembership) -> Pl
     return None
 
 
-def announce_restart(goal: Goal, seen: Observed, membership: ObservedMembership) -> Plan | None:
+def report_pending_restart(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
     """Report a restart that waits for approval or for a window."""
     if goal.may_restart or all(pod.template == goal.template_hash for pod in seen.retained_pods):
         return None

@@ -7,8 +7,13 @@ from typing import Final
 
 from sybline_operator import limits
 from sybline_operator.manifests.workload import amqp_port_of, image_of
-from sybline_operator.planning.losses import nominal_tolerance, shared_nodes, tolerance, tolerated_by_placement
-from sybline_operator.planning.observation import NO_DISK_YET, Observed, ObservedMember, ObservedPod
+from sybline_operator.planning.losses import (
+    node_losses_tolerated_if_healthy,
+    nominal_tolerance,
+    shared_nodes,
+    tolerance,
+)
+from sybline_operator.planning.observation import NO_DISK_YET, ObservedCluster, ObservedMember, ObservedPod
 from sybline_operator.planning.reasons import Refusal
 
 # Words of the scheduler. It applies these filters after the one for volumes, so only to nodes that can use the disk.
@@ -36,7 +41,7 @@ class Trouble:
     text: str
 
 
-def troubles(seen: Observed, replicas: int, *, may_share_nodes: bool = False) -> list[Trouble]:
+def list_cluster_problems(seen: ObservedCluster, replicas: int, *, may_share_nodes: bool = False) -> list[Trouble]:
     """Return all problems, the worst first. The list is empty if the cluster is in the desired state.
 
     `may_share_nodes` means that the spec disables spreading over nodes.
@@ -61,7 +66,7 @@ def _urgency(trouble: Trouble) -> tuple[bool, bool]:
     return trouble.reason in DegradedReason, trouble.reason is Refusal.POD_CANNOT_START
 
 
-def report_missing_stateful_set(seen: Observed) -> list[Trouble]:
+def report_missing_stateful_set(seen: ObservedCluster) -> list[Trouble]:
     """Report a missing StatefulSet, for example if the operator was paused while it replaced the StatefulSet."""
     if seen.workload is not None or not seen.bootstrapped_uid or seen.foreign_object:
         return []
@@ -70,7 +75,7 @@ def report_missing_stateful_set(seen: Observed) -> list[Trouble]:
     return [Trouble(DegradedReason.PODS_MISSING, text)]
 
 
-def _report_needed_disks_deleted(seen: Observed, replicas: int) -> Iterator[Trouble]:
+def _report_needed_disks_deleted(seen: ObservedCluster, replicas: int) -> Iterator[Trouble]:
     """Yield problems for terminating PVCs that are still in use. Each volume is lost when its pod terminates."""
     advice = "wait until all other members serve, then delete the pod"
     if replicas < 3:
@@ -87,14 +92,14 @@ def _report_needed_disks_deleted(seen: Observed, replicas: int) -> Iterator[Trou
     yield from _report_most_disks_deleted(seen) or _report_spare_disks_deleted(seen)
 
 
-def _holds_needed_disk(pod: str, seen: Observed) -> bool:
+def _holds_needed_disk(pod: str, seen: ObservedCluster) -> bool:
     """Return whether the pod has a terminating PVC that the cluster needs, unless a recovery is fencing it."""
     record = seen.recovery.record
     is_fenced = record is not None and pod in {victim.pod for victim in record.fence}
     return seen.would_lose_needed_disk(pod) and not is_fenced
 
 
-def _report_most_disks_deleted(seen: Observed) -> list[Trouble]:
+def _report_most_disks_deleted(seen: ObservedCluster) -> list[Trouble]:
     """Report if terminating PVCs threaten the quorum, so that their pods must be deleted one at a time."""
     voters = [member.name for member in seen.voters]
     going = [name for name in voters if seen.is_claim_deleting(name)]
@@ -107,7 +112,7 @@ def _report_most_disks_deleted(seen: Observed) -> list[Trouble]:
     return []
 
 
-def _report_spare_disks_deleted(seen: Observed) -> Iterator[Trouble]:
+def _report_spare_disks_deleted(seen: ObservedCluster) -> Iterator[Trouble]:
     """Yield a problem for each terminating PVC whose data can be replicated again from other members."""
     for voter in seen.voters:
         name = voter.name
@@ -121,14 +126,14 @@ def _report_spare_disks_deleted(seen: Observed) -> Iterator[Trouble]:
         yield Trouble(Refusal.DISK_DELETED, text)
 
 
-def _report_rejected_publishes(seen: Observed) -> Iterator[Trouble]:
+def _report_rejected_publishes(seen: ObservedCluster) -> Iterator[Trouble]:
     """Yield why members reject publishes."""
     said = {status.publishes_refused_because for status in seen.statuses.values()} - {""}
     for text in sorted(said):
         yield Trouble(Refusal.PUBLISHES_REFUSED, f"publishes are rejected: {_replace_id_with_name(text, seen)}")
 
 
-def _resource_alarms(seen: Observed) -> Iterator[Trouble]:
+def _resource_alarms(seen: ObservedCluster) -> Iterator[Trouble]:
     """Yield the members that have a resource alarm, unless the reason for rejected publishes names it already."""
     said = [_replace_id_with_name(status.publishes_refused_because, seen) for status in seen.statuses.values()]
     for pod, status in seen.statuses.items():
@@ -138,9 +143,9 @@ def _resource_alarms(seen: Observed) -> Iterator[Trouble]:
             yield Trouble(DegradedReason.RESOURCES_SHORT, f"{pod} is low on {what}")
 
 
-def _report_shared_nodes(seen: Observed) -> Iterator[Trouble]:
+def _report_shared_nodes(seen: ObservedCluster) -> Iterator[Trouble]:
     """Yield which members share a node, if the cluster therefore survives the loss of fewer nodes."""
-    borne, wanted = tolerated_by_placement(seen), nominal_tolerance(len(seen.voters))
+    borne, wanted = node_losses_tolerated_if_healthy(seen), nominal_tolerance(len(seen.voters))
     if borne >= wanted:
         return
     shared = shared_nodes(seen)
@@ -156,7 +161,7 @@ def _report_shared_nodes(seen: Observed) -> Iterator[Trouble]:
     yield Trouble(Refusal.NODE_SHARED, text)
 
 
-def _report_too_few_voters(seen: Observed, replicas: int) -> Iterator[Trouble]:
+def _report_too_few_voters(seen: ObservedCluster, replicas: int) -> Iterator[Trouble]:
     """Report a lower failure tolerance than `replicas` promises. Call it only if no other problem explains that."""
     if seen.membership is None or tolerance(seen).disks >= nominal_tolerance(replicas):
         return
@@ -164,7 +169,7 @@ def _report_too_few_voters(seen: Observed, replicas: int) -> Iterator[Trouble]:
     yield Trouble(DegradedReason.FEWER_VOTERS, text)
 
 
-def _report_rejected_logins(seen: Observed) -> Iterator[Trouble]:
+def _report_rejected_logins(seen: ObservedCluster) -> Iterator[Trouble]:
     """Yield why members reject logins, grouping members with the same reason."""
     reasons = {pod: status.session_store_unreachable_because for pod, status in seen.statuses.items()}
     for why in sorted(set(reasons.values()) - {""}):
@@ -175,7 +180,7 @@ def _report_rejected_logins(seen: Observed) -> Iterator[Trouble]:
         yield Trouble(Refusal.SESSION_STORE_UNREACHABLE, text)
 
 
-def _report_rejected_settings(seen: Observed) -> Iterator[Trouble]:
+def _report_rejected_settings(seen: ObservedCluster) -> Iterator[Trouble]:
     """Yield a problem for each member that rejects its configuration file.
 
     Outdated pods are skipped, because the configuration may refer to files that only new pods mount.
@@ -188,7 +193,7 @@ def _report_rejected_settings(seen: Observed) -> Iterator[Trouble]:
             yield Trouble(Refusal.SETTINGS_REFUSED, text)
 
 
-def _too_old_for_amqp(seen: Observed) -> Iterator[Trouble]:
+def _too_old_for_amqp(seen: ObservedCluster) -> Iterator[Trouble]:
     """Report an image too old for `spec.amqp`, judged by the version reported by members that run it."""
     workload = seen.workload
     if workload is None or amqp_port_of(workload.template) is None:
@@ -202,14 +207,14 @@ def _too_old_for_amqp(seen: Observed) -> Iterator[Trouble]:
         yield Trouble(Refusal.MEMBERS_TOO_OLD, text)
 
 
-def _replace_id_with_name(text: str, seen: Observed) -> str:
+def _replace_id_with_name(text: str, seen: ObservedCluster) -> str:
     """Replace the member's id at the end of a text by its name."""
     head, _, number = text.rpartition(" member ")
     name = next((member.name for member in seen.members if str(member.id) == number), "")
     return f"{head} {name}" if name else text
 
 
-def _pod_problems(seen: Observed, replicas: int) -> Iterator[Trouble]:
+def _pod_problems(seen: ObservedCluster, replicas: int) -> Iterator[Trouble]:
     """Yield the problems of pods, grouping pods with the same one, because the STATUS column is short."""
     found: dict[Trouble, list[str]] = {}
     for ordinal in range(replicas):
@@ -223,7 +228,7 @@ def _pod_problems(seen: Observed, replicas: int) -> Iterator[Trouble]:
         yield Trouble(known.reason, f"{', '.join(pods)}: {known.text}")
 
 
-def _explain_missing_pod(ordinal: int, seen: Observed) -> Trouble:
+def _explain_missing_pod(ordinal: int, seen: ObservedCluster) -> Trouble:
     """Return why a pod does not exist.
 
     After a deletion, Kubernetes recreates it at once, unless a quota or a policy rejects it. An event of the
@@ -245,7 +250,7 @@ def _explain_missing_pod(ordinal: int, seen: Observed) -> Trouble:
     return Trouble(DegradedReason.PODS_MISSING, "no pod")
 
 
-def diagnose_pod(pod: ObservedPod, seen: Observed) -> Trouble | None:
+def diagnose_pod(pod: ObservedPod, seen: ObservedCluster) -> Trouble | None:
     """Return why a pod is not ready and what an administrator can do, or None if the reason is not known."""
     if pod.ready:
         return None
@@ -263,7 +268,7 @@ def diagnose_pod(pod: ObservedPod, seen: Observed) -> Trouble | None:
     return Trouble(Refusal.POD_CANNOT_START, _explain_unbound_claim(pod, seen) or pod.trouble)
 
 
-def _explain_unbound_claim(pod: ObservedPod, seen: Observed) -> str:
+def _explain_unbound_claim(pod: ObservedPod, seen: ObservedCluster) -> str:
     """Explain why a pod's PVC is unbound, or return "" if the pod is not waiting for its PVC."""
     claim = seen.claims.get(seen.names.claim_of(pod.name))
     if claim is None or claim.bound or NO_DISK_YET not in pod.trouble:
@@ -279,7 +284,7 @@ def _explain_unbound_claim(pod: ObservedPod, seen: Observed) -> str:
     )
 
 
-def _explain_volume_affinity(pod: ObservedPod, seen: Observed) -> Trouble:
+def _explain_volume_affinity(pod: ObservedPod, seen: ObservedCluster) -> Trouble:
     """Explain an unscheduled pod whose disk only some nodes can use.
 
     The scheduler counts the nodes by the first filter that rejects them, and does not name them. Deleting the disk is
@@ -305,7 +310,7 @@ def _explain_volume_affinity(pod: ObservedPod, seen: Observed) -> Trouble:
     return Trouble(Refusal.DISK_UNREACHABLE, f"{text} ({pod.trouble})")
 
 
-def _explain_cordoned_node(pod: ObservedPod, seen: Observed) -> str:
+def _explain_cordoned_node(pod: ObservedPod, seen: ObservedCluster) -> str:
     """Return advice for a pod whose volume is on an unschedulable node, usually cordoned by a drain."""
     claim = seen.claims.get(seen.names.claim_of(pod.name))
     node = claim.node if claim is not None else ""
@@ -323,7 +328,7 @@ def _explain_cordoned_node(pod: ObservedPod, seen: Observed) -> str:
     return f"{there}: after a drain, run `kubectl uncordon {node}`; {_advise_on_claim(pod, seen)}"
 
 
-def _advise_on_claim(pod: ObservedPod, seen: Observed, *, by_force: bool = False) -> str:
+def _advise_on_claim(pod: ObservedPod, seen: ObservedCluster, *, by_force: bool = False) -> str:
     """Advise when a missing pod's claim may be deleted. `by_force` means that the kubelet cannot stop the pod."""
     if seen.membership is None or seen.needs_disk_of(pod.name):
         return "do not delete its claim, because its disk may have messages that no other disk has"
@@ -334,7 +339,7 @@ def _advise_on_claim(pod: ObservedPod, seen: Observed, *, by_force: bool = False
     return f"only if {disk} is lost for good, delete the claim {claim}, then the pod {pod.name}{how}"
 
 
-def _explain_never_ready(pod: ObservedPod, seen: Observed) -> Trouble | None:
+def _explain_never_ready(pod: ObservedPod, seen: ObservedCluster) -> Trouble | None:
     """Return why a pod is not ready long after its creation, if Kubernetes gives no reason."""
     if pod.terminating or pod.stuck_s < limits.START_S:
         return None
@@ -349,7 +354,7 @@ def _explain_never_ready(pod: ObservedPod, seen: Observed) -> Trouble | None:
     return Trouble(DegradedReason.MEMBERS_UNFIT, text)
 
 
-def _damage_problems(seen: Observed) -> Iterator[Trouble]:
+def _damage_problems(seen: ObservedCluster) -> Iterator[Trouble]:
     """Yield the members that report lost messages, a disputed state or damaged files."""
     for member in seen.members:
         if (integrity := member.integrity) is not None and integrity.warnings:
@@ -360,7 +365,7 @@ def _damage_problems(seen: Observed) -> Iterator[Trouble]:
                 yield Trouble(Refusal.STATE_DISPUTED if integrity.state_disputed else DegradedReason.DATA_DAMAGED, text)
 
 
-def _unhealthy_voters(seen: Observed) -> Iterator[Trouble]:
+def _unhealthy_voters(seen: ObservedCluster) -> Iterator[Trouble]:
     """Yield the voters that are unhealthy or lag although their pods are ready."""
     ready = {pod.name for pod in seen.pods if pod.ready}
     for member in seen.voters:

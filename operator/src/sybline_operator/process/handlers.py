@@ -111,7 +111,7 @@ class RetryDelays:
 
 
 @kopf.on.startup()
-async def start(settings: kopf.OperatorSettings, **_: Any) -> None:
+async def configure_kopf(settings: kopf.OperatorSettings, **_: Any) -> None:
     """Configure kopf. The timeouts restart a watch that has gone silent."""
     settings.watching.server_timeout = limits.WATCH_S
     settings.watching.client_timeout = limits.WATCH_S + limits.API_TIMEOUT_S
@@ -127,7 +127,7 @@ async def start(settings: kopf.OperatorSettings, **_: Any) -> None:
 
 
 @kopf.on.cleanup()
-async def stop(memo: Memo, **_: Any) -> None:
+async def stop_queues(memo: Memo, **_: Any) -> None:
     """Stop the reconcile queue."""
     await asyncio.gather(memo.queue.stop(), *([memo.topology.queue.stop()] if memo.topology else []))
     memo.is_over.set()

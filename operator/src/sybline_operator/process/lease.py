@@ -61,7 +61,7 @@ class Lease:
     def is_held(self) -> bool:
         return _now_s() < self._held_until_s
 
-    def check(self) -> None:
+    def raise_unless_held(self) -> None:
         """Raise NotLeaseHolderError unless the Lease is held right now."""
         if not self.is_held:
             raise NotLeaseHolderError
@@ -74,7 +74,7 @@ class Lease:
     def _acquire_or_renew(self) -> bool:
         sent_s = _now_s()
         try:
-            taken, self.is_forbidden = self._take(sent_s), False
+            taken, self.is_forbidden = self._write_lease_if_available(sent_s), False
         except ApiError as error:
             log.warning("lease_not_answered", reason=str(error))
             taken, self.is_forbidden = False, error.status == HTTPStatus.FORBIDDEN
@@ -94,17 +94,17 @@ class Lease:
     def _clear_holder(self) -> None:
         was_held, self._held_until_s = self.is_held, 0.0
         try:
-            found = self._get() if was_held else None
+            found = self._read_lease() if was_held else None
             if found is not None and _holder(found) == self._candidate.identity:
                 found["spec"]["holderIdentity"] = ""
                 self._api.replace(found)
         except ApiError as error:
             log.warning("lease_not_released", reason=str(error))
 
-    def _take(self, now_s: float) -> bool:
-        found = self._get()
+    def _write_lease_if_available(self, now_s: float) -> bool:
+        found = self._read_lease()
         if found is None:
-            return self._api.create(self._body({}, transitions=0))
+            return self._api.create(self._build_lease({}, transitions=0))
         self.holder = _holder(found)
         version = found["metadata"]["resourceVersion"]
         if version != self._seen:
@@ -114,7 +114,7 @@ class Lease:
         changes_hands = self.holder != self._candidate.identity
         transitions = found["spec"].get("leaseTransitions", 0) + changes_hands
         try:
-            taken = self._api.replace(self._body(found, transitions=transitions))
+            taken = self._api.replace(self._build_lease(found, transitions=transitions))
         except ApiError as error:
             if error.status == HTTPStatus.CONFLICT:  # another replica was faster
                 return False
@@ -126,10 +126,10 @@ class Lease:
         duration_s = found["spec"].get("leaseDurationSeconds") or limits.LEASE_S
         return now_s - self._seen_s > duration_s
 
-    def _get(self) -> Json | None:
+    def _read_lease(self) -> Json | None:
         return self._api.get(API_VERSION, KIND, self._candidate.namespace, self._candidate.name)
 
-    def _body(self, found: Json, *, transitions: int) -> Json:
+    def _build_lease(self, found: Json, *, transitions: int) -> Json:
         """Return the Lease object with this process as holder, and `found`'s resourceVersion as a precondition."""
         now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")  # noqa: TID251 - for people; no decision depends on it
         before = found.get("spec", {})
@@ -165,7 +165,7 @@ async def acquire(lease: Lease, stop: asyncio.Event) -> bool:
     return False
 
 
-async def keep(lease: Lease) -> None:
+async def renew_until_lost(lease: Lease) -> None:
     """Renew the Lease and return when it is lost."""
     while lease.is_held:
         await asyncio.sleep(limits.LEASE_RETRY_S)

@@ -22,7 +22,7 @@ from sybline_operator.metrics import Key, Metrics
 from sybline_operator.names import GROUP, KIND, VERSION
 from sybline_operator.process.crd_release import are_crds_newer
 from sybline_operator.process.handlers import watch
-from sybline_operator.process.lease import Candidate, Lease, acquire, keep
+from sybline_operator.process.lease import Candidate, Lease, acquire, renew_until_lost
 from sybline_operator.process.probes import serve
 from sybline_operator.process.reconcile_queue import ReconcileQueue
 from sybline_operator.process.scaler import serve_scaler
@@ -37,7 +37,7 @@ LEASE_LOST: Final = 3  # exit status
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """The command line and the environment."""
+    """The operator's settings, from its command line and environment."""
 
     namespaces: tuple[str, ...]  # Empty means all namespaces.
     default_image: str  # The default broker image.
@@ -78,7 +78,7 @@ class _Process:
                 settings.lease,
             )
         )
-        may_act = (lambda: None) if self._lease is None else self._lease.check
+        may_act = (lambda: None) if self._lease is None else self._lease.raise_unless_held
         self.api = KubernetesApi(client, before_write=may_act, on_response=self.metrics.count_request)
         self._silence = ReachabilityMonitor()
         self._context = Context(
@@ -88,7 +88,7 @@ class _Process:
             now=_now,
             may_act=may_act,
             metrics=self.metrics,
-            follow=self._silence.follow,
+            follow=self._silence.set_members,
         )
         self._queue: ReconcileQueue | None = None  # Set while this replica is active.
         self._knows_crds = False
@@ -121,7 +121,7 @@ class _Process:
         if self._lease is None:
             await self._run_controllers(stop)
         elif await acquire(self._lease, stop):
-            keeper = asyncio.create_task(keep(self._lease), name="lease")
+            keeper = asyncio.create_task(renew_until_lost(self._lease), name="lease")
             keeper.add_done_callback(_exit_on_lost_lease)
             try:
                 await self._run_controllers(stop)
@@ -137,13 +137,13 @@ class _Process:
         self._queue = ReconcileQueue(
             lambda *key: reconcile(self._context, *key), self.metrics, on_gone=self._silence.forget
         )
-        self._queue.start_discovery(self._clusters)
+        self._queue.start_discovery(self._list_clusters)
         self._queue.supervise(self._silence.run(self._queue.wake), "checks members for silence")
         namespaces = self._settings.namespaces
         topology = TopologyController(self.api, namespaces, self.metrics, now=_now, may_act=self._context.may_act)
         await watch(self._queue, namespaces, topology=topology, identity=self._settings.identity)
 
-    def _clusters(self) -> list[Key]:
+    def _list_clusters(self) -> list[Key]:
         """Return all clusters. Skip namespaces that cannot be read, because they may have been deleted."""
         found: list[Json] = []
         for namespace in self._settings.namespaces or ("",):

@@ -36,7 +36,7 @@ class _Entry:
 
 
 class ReconcileQueue:
-    """Runs one task for each cluster. Belongs to an event loop."""
+    """Runs one task for each cluster. Use it only from its event loop."""
 
     def __init__(
         self,
@@ -69,7 +69,7 @@ class ReconcileQueue:
         entry = self._entries.get(key)
         if entry is None:
             entry = self._entries[key] = _Entry(time.monotonic())
-            self.supervise(self._run(key, entry), f"reconciles {namespace}/{name}")
+            self.supervise(self._reconcile_until_deleted(key, entry), f"reconciles {namespace}/{name}")
         entry.exists = True
         entry.changed.set()
 
@@ -127,7 +127,7 @@ class ReconcileQueue:
             log.critical("reconcile_task_ended", reason=repr(error), exc_info=error)
             signal.raise_signal(signal.SIGTERM)
 
-    async def _run(self, key: Key, entry: _Entry) -> None:
+    async def _reconcile_until_deleted(self, key: Key, entry: _Entry) -> None:
         while entry.exists:
             entry.changed.clear()
             again_s = await self._reconcile_once(key, entry)

@@ -5,7 +5,7 @@ import contextlib
 from collections.abc import AsyncIterator
 
 from sybline_operator.cluster.broker_session import shared_loop
-from sybline_operator.scaler.backlogs import Backlogs
+from sybline_operator.scaler.backlogs import BacklogReader
 from sybline_operator.scaler.service import serve
 from sybline_operator.topology.brokers import Brokers
 
@@ -19,7 +19,7 @@ async def serve_scaler(listen: str, brokers: Brokers) -> AsyncIterator[int]:
     Raises:
         OSError: the address cannot be used.
     """
-    backlogs, stack = Backlogs(brokers), contextlib.AsyncExitStack()
+    backlogs, stack = BacklogReader(brokers), contextlib.AsyncExitStack()
     try:
         yield await asyncio.to_thread(shared_loop().run, stack.enter_async_context, serve(listen, backlogs.read))
     finally:

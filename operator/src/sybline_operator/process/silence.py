@@ -17,14 +17,14 @@ _NONE: Final[frozenset[Address]] = frozenset()
 
 
 class ReachabilityMonitor:
-    """Probes members over TCP. It belongs to an event loop; only `follow` may be called from other threads."""
+    """Probes members over TCP. It belongs to an event loop; only `set_members` may be called from other threads."""
 
     def __init__(self) -> None:
         self._members: dict[Key, frozenset[Address]] = {}
         self._silent: dict[Key, frozenset[Address]] = {}
         self._connections = asyncio.Semaphore(limits.SILENCE_CONNECTIONS_MAX)
 
-    def follow(self, key: Key, members: Iterable[Address]) -> None:
+    def set_members(self, key: Key, members: Iterable[Address]) -> None:
         """Set the members of a cluster that are probed from now on."""
         self._members[key] = frozenset(members)
 

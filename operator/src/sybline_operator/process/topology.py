@@ -13,7 +13,7 @@ from sybline_operator.topology.resources import API_VERSION, KINDS, Resource
 
 
 class TopologyController:
-    """Turns watch events into reconciles. Belongs to an event loop."""
+    """Turns watch events into reconciles. Use it only from its event loop."""
 
     def __init__(
         self,
@@ -30,20 +30,20 @@ class TopologyController:
         self._index = Index()
         reconciler = TopologyReconciler(Brokers(api, namespaces), self._index, now, may_act)
         self.queue = ReconcileQueue(reconciler.reconcile, metrics, owns_cluster_metrics=False)
-        self.queue.start_discovery(self._discover)
+        self.queue.start_discovery(self._discover_clusters)
 
     def on_cluster(self, body: Json, *, is_deleted: bool) -> None:
         """Handle an event of a SyblineCluster."""
-        if self._index.note_cluster(body, is_deleted=is_deleted):
+        if self._index.record_cluster(body, is_deleted=is_deleted):
             self.queue.add(body["metadata"]["namespace"], body["metadata"]["name"])
 
     def on_resource(self, body: Json, *, is_deleted: bool) -> None:
         """Handle an event of a resource that declares an object in the broker."""
         resource = Resource(body)
-        if self._index.note(resource, is_deleted=is_deleted):
+        if self._index.record_resource(resource, is_deleted=is_deleted):
             self.queue.add(*resource.cluster)
 
-    def _discover(self) -> set[Key]:
+    def _discover_clusters(self) -> set[Key]:
         """List topology resources and return their clusters. Watches miss kinds whose CRD was installed later."""
         clusters = set()
         for namespace in self._namespaces or ("",):
@@ -55,6 +55,6 @@ class TopologyController:
                         return set()
                     continue
                 for resource in map(Resource, found):
-                    self._index.note(resource)
+                    self._index.record_resource(resource)
                     clusters.add(resource.cluster)
         return clusters

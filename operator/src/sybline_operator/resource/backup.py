@@ -35,7 +35,7 @@ Schedule = Annotated[
 
 
 class CaRef(SecretKeyRef):
-    """The CAs that verify an S3 server."""
+    """A reference to the CA bundle that verifies an S3 server."""
 
     name: SecretName = field("Name of the Secret.")
     key: SecretKey = field("Key of the PEM file.", "ca.crt")

@@ -6,7 +6,7 @@ from sybline.exchange_kinds import HASH_PROPERTIES
 from sybline_operator.json_object import Json
 from sybline_operator.resource.part import Int64, Name, Part
 from sybline_operator.resource.schema import Rule, Schema, field
-from sybline_operator.resource.topology import Bytes, Declared, InVhost, OnDelete
+from sybline_operator.resource.topology import BrokerObjectSpec, Bytes, OnDelete, VhostObjectSpec
 
 VHOST_KIND: Final = "SyblineVhost"
 EXCHANGE_KIND: Final = "SyblineExchange"
@@ -41,7 +41,7 @@ class VhostLimits(Part):
     )
 
 
-class VhostSpec(Declared):
+class VhostSpec(BrokerObjectSpec):
     """The spec of a SyblineVhost."""
 
     name: Name = field("Name of the virtual host. Defaults to the resource's name. It cannot be changed.", "")
@@ -61,7 +61,7 @@ class VhostSpec(Declared):
     )
 
 
-class ExchangeSpec(InVhost):
+class ExchangeSpec(VhostObjectSpec):
     """The spec of a SyblineExchange."""
 
     name: ExchangeName = field("Name of the exchange. Defaults to the resource's name. It cannot be changed.", "")
@@ -89,7 +89,7 @@ class ExchangeSpec(InVhost):
     rules = _immutable_rules(EXCHANGE_KIND, "type", "internal", "hashHeader", "hashProperty")
 
 
-class BindingSpec(InVhost):
+class BindingSpec(VhostObjectSpec):
     """The spec of a SyblineBinding."""
 
     source: ExchangeName = field("The exchange whose messages are routed.")
@@ -108,7 +108,7 @@ class BindingSpec(InVhost):
     rules = _immutable_rules(BINDING_KIND, "source", "destination", "destinationType", "routingKey")
 
 
-class PolicySpec(InVhost):
+class PolicySpec(VhostObjectSpec):
     """The spec of a SyblinePolicy."""
 
     name: Name = field("Name of the policy. Defaults to the resource's name. It cannot be changed.", "")

@@ -100,7 +100,7 @@ _SAME_VHOST: Final = _immutable_field_rule("vhost", "''", "the virtual host cann
 _SAME_NAME: Final = _immutable_field_rule("name", "self.metadata.name", "it cannot be renamed; create another resource")
 
 
-def _claimed_kind(
+def _broker_object_kind(
     name: str, short_name: str, noun: str, spec: type[Part], columns: Sequence[Json], rules: Sequence[Rule]
 ) -> _Kind:
     return _Kind(
@@ -223,10 +223,10 @@ _KINDS: Final = (
             ),
         ),
     ),
-    _claimed_kind(
+    _broker_object_kind(
         claimed.VHOST_KIND, "sybv", "virtual host", claimed.VhostSpec, [_column("Vhost", ".status.name")], [_SAME_NAME]
     ),
-    _claimed_kind(
+    _broker_object_kind(
         claimed.EXCHANGE_KIND,
         "sybx",
         "exchange",
@@ -234,7 +234,7 @@ _KINDS: Final = (
         [_VHOST_COLUMN, _column("Exchange", ".status.name"), _column("Type", ".spec.type")],
         [_SAME_VHOST, _SAME_NAME],
     ),
-    _claimed_kind(
+    _broker_object_kind(
         claimed.BINDING_KIND,
         "sybbind",
         "binding",
@@ -247,7 +247,7 @@ _KINDS: Final = (
         ],
         [_SAME_VHOST],
     ),
-    _claimed_kind(
+    _broker_object_kind(
         claimed.POLICY_KIND,
         "sybp",
         "policy",

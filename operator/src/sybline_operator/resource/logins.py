@@ -93,7 +93,7 @@ class ConsoleOidc(Part):
     )
 
 
-def oidc_values(oidc: Oidc | None) -> Iterator[SecretValue]:
+def oidc_secret_values(oidc: Oidc | None) -> Iterator[SecretValue]:
     """Yield the Secret values that members mount for OIDC."""
     if oidc is not None and (keys := oidc.jwks_secret_ref) is not None:
         yield SecretValue("spec.oidc.jwksSecretRef", keys.name, keys.key, "jwks_file")
@@ -102,8 +102,8 @@ def oidc_values(oidc: Oidc | None) -> Iterator[SecretValue]:
 
 
 def login_settings(oidc: Oidc | None, accounts: ServiceAccounts) -> dict[str, str]:
-    """Return the broker's settings, by "section.key"."""
-    settings = {f"oidc.{value.setting}": f"{LOGIN_DIRECTORY}/{value.file}" for value in oidc_values(oidc)}
+    """Return the broker's OIDC and ServiceAccount login settings, keyed by "section.key"."""
+    settings = {f"oidc.{value.setting}": f"{LOGIN_DIRECTORY}/{value.file}" for value in oidc_secret_values(oidc)}
     if oidc is not None:
         texts = dict(oidc) | {
             "roles": ",".join(each.text for each in oidc.roles),

@@ -11,7 +11,7 @@ from typing import Any, Final
 from pydantic import ValidationError
 from pydantic.alias_generators import to_camel
 
-from sybline.config import ConfigError, check_tree
+from sybline.config import ConfigError, validate_settings_tree
 from sybline.identities import RESERVED_PARAMETERS
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of, is_greater
@@ -20,7 +20,7 @@ from sybline_operator.resource import pod_rules
 from sybline_operator.resource.logins import LOGIN_VOLUME
 from sybline_operator.resource.metadata import check_metadata
 from sybline_operator.resource.services import Service
-from sybline_operator.resource.sessions import REDIS_VOLUME, redis_values, with_sessions
+from sybline_operator.resource.sessions import REDIS_VOLUME, redis_secret_values, with_sessions
 from sybline_operator.resource.spec import DEFINITIONS_VOLUME, HOST_NAME, Amqp, ClusterSpec
 
 # Keys of the broker's configuration that only the operator may set, each with the reason.
@@ -75,7 +75,7 @@ def parse_spec(raw: Mapping[str, Any]) -> ClusterSpec:
         problems.append(f"spec.image: {spec.image!r} has white space in it, so no pod could be created")
     if spec.definitions is not None and not (spec.definitions.config_map_name or spec.definitions.secret_name):
         problems.append("spec.definitions: name the ConfigMap or the Secret that has the file")
-    problems += _check_size(spec)
+    problems += _check_storage_size(spec)
     problems += _check_sessions(spec)
     problems += [
         f"spec.tls.extraNames: {name!r} is neither a host name in ASCII nor an address; it may not have a port"
@@ -95,9 +95,9 @@ def parse_spec(raw: Mapping[str, Any]) -> ClusterSpec:
     problems += _check_service("spec.service", spec.service)
     problems += _check_external_service(spec)
     problems += _check_optional_ports(spec)
-    problems += _check_peers("clients", spec.network_policy.clients)
-    problems += _check_peers("metrics", spec.network_policy.metrics)
-    problems += _check_additions(spec)
+    problems += _check_network_policy_peers("clients", spec.network_policy.clients)
+    problems += _check_network_policy_peers("metrics", spec.network_policy.metrics)
+    problems += _check_user_metadata_and_pod_template(spec)
     if problems:
         raise SpecError(tuple(problems))
     return spec
@@ -112,9 +112,9 @@ def _check_logins(spec: ClusterSpec) -> Iterator[str]:
         yield "spec.tls.clientCASecretRef needs TLS, and either spec.tls.clientLogin or clientAuth: Required"
     elif spec.logins:
         try:
-            check_tree({"development": True, "tls.enabled": spec.tls.enabled, **spec.logins}, under="spec")
+            validate_settings_tree({"development": True, "tls.enabled": spec.tls.enabled, **spec.logins}, under="spec")
         except ConfigError as error:
-            yield from (re.sub(r"spec\.[\w.]+", lambda key: _to_field(key[0]), each) for each in error.problems)
+            yield from (re.sub(r"spec\.[\w.]+", lambda key: _to_spec_field(key[0]), each) for each in error.problems)
     if client is None:
         return
     if spec.oidc is None or not (client.issuer or spec.oidc.issuer).startswith("https://"):
@@ -126,7 +126,7 @@ def _check_logins(spec: ClusterSpec) -> Iterator[str]:
             yield f"spec.console.oidc.parameters: {name!a} must be a plain name, and have a value"
 
 
-def _to_field(setting: str) -> str:
+def _to_spec_field(setting: str) -> str:
     return ".".join(map(to_camel, setting.split(".")))
 
 
@@ -139,7 +139,7 @@ def _check_backup(spec: ClusterSpec) -> Iterator[str]:
     if (source := spec.bootstrap.source) is not None and source.s3 is None and spec.backup is None:
         yield "spec.bootstrap.from: name the location in s3, or set spec.backup"
     yield from check_metadata("spec.jobTemplate", spec.job_template)
-    yield from pod_rules.variables("spec.jobTemplate.env", spec.job_template.env)
+    yield from pod_rules.check_env_variables("spec.jobTemplate.env", spec.job_template.env)
 
 
 def check_references(spec: ClusterSpec, names: Names) -> None:
@@ -157,7 +157,7 @@ def check_references(spec: ClusterSpec, names: Names) -> None:
     named = [("spec.tls.secretName", spec.tls.secret_name)]
     if spec.definitions is not None:
         named.append(("spec.definitions.secretName", spec.definitions.secret_name))
-    named += [(value.field, value.secret) for value in (*redis_values(spec.sessions), *spec.login_values)]
+    named += [(value.field, value.secret) for value in (*redis_secret_values(spec.sessions), *spec.login_secret_values)]
     if spec.console.oidc is not None and spec.console.oidc.client_secret_ref is not None:
         named.append(("spec.console.oidc.clientSecretRef", spec.console.oidc.client_secret_ref.name))
     problems += [
@@ -186,7 +186,7 @@ def parse_observable_spec(raw: Mapping[str, Any]) -> ClusterSpec:
 def with_accepted_amqp(cluster: Json) -> Json:
     """Return the SyblineCluster with an invalid spec's `amqp` replaced by the last accepted (still active) one."""
     spec, accepted, about = cluster["spec"], cluster.get("status", {}).get("amqp"), cluster["metadata"]
-    if accepted is None or accepted == Amqp.model_validate(spec.get("amqp", {})).row():
+    if accepted is None or accepted == Amqp.model_validate(spec.get("amqp", {})).to_status():
         return cluster
     try:
         check_references(parse_spec(spec), Names(about["namespace"], about["name"]))
@@ -195,7 +195,7 @@ def with_accepted_amqp(cluster: Json) -> Json:
     return cluster
 
 
-def _check_size(spec: ClusterSpec) -> Iterator[str]:
+def _check_storage_size(spec: ClusterSpec) -> Iterator[str]:
     try:
         is_size = bytes_of(spec.storage.size) > 0
     except ValueError:
@@ -238,7 +238,7 @@ def _check_resources(spec: ClusterSpec) -> Iterator[str]:
             )
 
 
-def _check_peers(field: str, peers: list[Json] | None) -> Iterator[str]:
+def _check_network_policy_peers(field: str, peers: list[Json] | None) -> Iterator[str]:
     """Yield invalid address ranges. The API server would reject the whole policy, and then every pod could connect."""
     blocks = [peer["ipBlock"] for peer in peers or () if peer.get("ipBlock")]
     ranges = (each for block in blocks for each in (block["cidr"], *block.get("except", ())))
@@ -313,7 +313,7 @@ def _check_config(spec: ClusterSpec) -> list[str]:
         "amqp": spec.amqp.settings(),
     }
     try:
-        check_tree(given, under="spec.config")
+        validate_settings_tree(given, under="spec.config")
     except ConfigError as error:
         return [_with_spec_field(problem) for problem in error.problems]
     return []
@@ -338,20 +338,20 @@ def _check_scraping(spec: ClusterSpec) -> Iterator[str]:
         )
 
 
-def _check_additions(spec: ClusterSpec) -> Iterator[str]:
+def _check_user_metadata_and_pod_template(spec: ClusterSpec) -> Iterator[str]:
     """Yield problems with the user's additions to the operator's objects."""
     extra = spec.pod_template
     yield from check_metadata("spec.commonMetadata", spec.common_metadata)
     yield from pod_rules.check_reserved_names("spec.monitoring.labels", spec.monitoring.labels)
     yield from pod_rules.check_reserved_names("spec.podTemplate.labels", extra.labels)
-    yield from pod_rules.annotations("spec.podTemplate.annotations", extra.annotations)
-    yield from pod_rules.variables("spec.podTemplate.env", extra.env)
+    yield from pod_rules.check_annotations("spec.podTemplate.annotations", extra.annotations)
+    yield from pod_rules.check_env_variables("spec.podTemplate.env", extra.env)
     # These two names are reserved only when in use, because older specs may have volumes of the same names.
-    own = pod_rules.OWN_VOLUMES | ({REDIS_VOLUME} if any(redis_values(spec.sessions)) else set())
+    own = pod_rules.OWN_VOLUMES | ({REDIS_VOLUME} if any(redis_secret_values(spec.sessions)) else set())
     own |= {LOGIN_VOLUME} if spec.logins else set()
     own |= set() if spec.definitions is None else {DEFINITIONS_VOLUME}
-    yield from pod_rules.volumes("spec.podTemplate.volumes", extra.volumes, own)
-    yield from pod_rules.containers("spec.podTemplate.containers", extra.containers, own)
+    yield from pod_rules.check_volumes("spec.podTemplate.volumes", extra.volumes, own)
+    yield from pod_rules.check_sidecars("spec.podTemplate.containers", extra.containers, own)
 
 
 def _format_error(error: Any) -> str:

@@ -20,7 +20,7 @@ def parse_duration(text: Any) -> Any:
 Duration = Annotated[timedelta, BeforeValidator(parse_duration)]
 
 
-def _check_zone(name: str) -> str:
+def _check_time_zone(name: str) -> str:
     try:
         ZoneInfo(name)
     except (ZoneInfoNotFoundError, ValueError, OSError) as error:  # OSError: a directory of zones
@@ -28,7 +28,7 @@ def _check_zone(name: str) -> str:
     return name
 
 
-TimeZone = Annotated[str, AfterValidator(_check_zone)]
+TimeZone = Annotated[str, AfterValidator(_check_time_zone)]
 
 
 Int64 = Annotated[int, Schema(format="int64")]

@@ -36,7 +36,7 @@ def check_reserved_names(where: str, keys: Mapping[str, str]) -> Iterator[str]:
             yield f"{where}.{key}: names that begin with {OWN_PREFIX} are the operator's"
 
 
-def annotations(where: str, keys: Mapping[str, str]) -> Iterator[str]:
+def check_annotations(where: str, keys: Mapping[str, str]) -> Iterator[str]:
     """Yield the errors in pod annotations."""
     yield from check_reserved_names(where, keys)
     for key, value in keys.items():
@@ -44,7 +44,7 @@ def annotations(where: str, keys: Mapping[str, str]) -> Iterator[str]:
             yield f"{where}.{key}: it would loosen the restrictions of the broker"
 
 
-def variables(where: str, env: Sequence[Json]) -> Iterator[str]:
+def check_env_variables(where: str, env: Sequence[Json]) -> Iterator[str]:
     """Yield the errors in the broker container's environment variables."""
     for variable in env:
         name = str(variable["name"])
@@ -52,7 +52,7 @@ def variables(where: str, env: Sequence[Json]) -> Iterator[str]:
             yield f"{where}.{name}: this is a setting of the broker; use spec.config"
 
 
-def volumes(where: str, found: Sequence[Json], own: Set[str] = OWN_VOLUMES) -> Iterator[str]:
+def check_volumes(where: str, found: Sequence[Json], own: Set[str] = OWN_VOLUMES) -> Iterator[str]:
     """Yield the errors in additional volumes. `own` names the operator's volumes."""
     for volume in found:
         name = volume["name"]
@@ -62,7 +62,7 @@ def volumes(where: str, found: Sequence[Json], own: Set[str] = OWN_VOLUMES) -> I
             yield f"{where}.{name}: {kind} is not allowed by the restricted pod security standard"
 
 
-def containers(where: str, found: Sequence[Json], own: Set[str] = OWN_VOLUMES) -> Iterator[str]:
+def check_sidecars(where: str, found: Sequence[Json], own: Set[str] = OWN_VOLUMES) -> Iterator[str]:
     """Yield the errors in sidecars. `own` names the operator's volumes."""
     for container in found:
         here = f"{where}.{container['name']}"
@@ -71,7 +71,7 @@ def containers(where: str, found: Sequence[Json], own: Set[str] = OWN_VOLUMES) -
         for mount in (*container.get("volumeMounts", ()), *(container.get("volumeDevices") or ())):
             if mount.get("name") in own:
                 yield f"{here}: the volume {mount['name']} is the operator's"
-        for host in _hosts([container.get(key) for key in _RUN_BY_KUBELET]):
+        for host in _probe_and_hook_hosts([container.get(key) for key in _RUN_BY_KUBELET]):
             yield f"{here}: its probes and hooks may not name the host {host}, which the node would ask"
         for port in container.get("ports", ()):
             if port["containerPort"] in PORTS.values() or port.get("name") in PORTS:
@@ -107,7 +107,7 @@ def check_member_object_references(where: str, found: Any, names: Names) -> Iter
         yield from check_member_object_references(here, value, names)
 
 
-def _hosts(found: Any) -> Iterator[str]:
+def _probe_and_hook_hosts(found: Any) -> Iterator[str]:
     """Yield the hosts in probes and hooks. Without a host, they connect to the pod itself."""
     if isinstance(found, dict):
         if found.get("host"):
@@ -115,7 +115,7 @@ def _hosts(found: Any) -> Iterator[str]:
         found = list(found.values())
     if isinstance(found, list):
         for each in found:
-            yield from _hosts(each)
+            yield from _probe_and_hook_hosts(each)
 
 
 def _privilege_escalations(context: Json) -> Iterator[str]:

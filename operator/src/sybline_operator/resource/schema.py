@@ -68,7 +68,7 @@ def schema_of(kind: Any, keywords: Keywords | None = None) -> Json:
     kind = given.pop("shape", kind)
     origin, arguments = get_origin(kind), [each for each in get_args(kind) if each is not NoneType]
     if origin is Annotated:
-        schema = schema_of(arguments[0], _merge(arguments[1:]))
+        schema = schema_of(arguments[0], _merge_keywords(arguments[1:]))
     elif origin in (Union, UnionType) and len(arguments) == 1:
         schema = schema_of(arguments[0])
     elif origin in (Union, UnionType) and arguments == [int, str]:
@@ -83,7 +83,7 @@ def schema_of(kind: Any, keywords: Keywords | None = None) -> Json:
     elif kind in _SCALARS:
         schema = {"type": _SCALARS[kind]}
     else:
-        schema = _object(kind)
+        schema = _model_schema(kind)
     if rules := given.pop("rules", ()):
         schema["x-kubernetes-validations"] = [each._asdict() for each in rules]
     if (default := given.pop("stored_default", None)) is not None:
@@ -93,7 +93,7 @@ def schema_of(kind: Any, keywords: Keywords | None = None) -> Json:
     return schema
 
 
-def _merge(annotations: Sequence[object]) -> Keywords:
+def _merge_keywords(annotations: Sequence[object]) -> Keywords:
     keywords: Keywords = {}
     for each in annotations:
         if isinstance(each, Schema):
@@ -101,7 +101,7 @@ def _merge(annotations: Sequence[object]) -> Keywords:
     return keywords
 
 
-def _object(model: type[BaseModel]) -> Json:
+def _model_schema(model: type[BaseModel]) -> Json:
     fields = {info.alias or name: info for name, info in model.model_fields.items()}
     required = [name for name, info in fields.items() if info.is_required()]
     rules = [each._asdict() for each in getattr(model, "rules", ())]
@@ -110,13 +110,13 @@ def _object(model: type[BaseModel]) -> Json:
         **({"required": required} if required else {}),
         **(_ANY_FIELDS if model.model_config.get("extra") == "allow" else {}),
         **({"x-kubernetes-validations": rules} if rules else {}),
-        "properties": {name: _property(info) for name, info in fields.items()},
+        "properties": {name: _field_schema(info) for name, info in fields.items()},
     }
 
 
-def _property(info: FieldInfo) -> Json:
+def _field_schema(info: FieldInfo) -> Json:
     extra = info.json_schema_extra if isinstance(info.json_schema_extra, dict) else {}
-    keywords = _merge([*info.metadata, *extra.values()])
+    keywords = _merge_keywords([*info.metadata, *extra.values()])
     if isinstance(info.default, timedelta):
         keywords.setdefault("stored_default", f"{info.default / timedelta(hours=1):g}h")
     elif isinstance(info.default, int | str) and info.default != "":

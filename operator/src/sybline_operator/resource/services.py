@@ -54,7 +54,7 @@ class Service(Part):
 
     @property
     def has_http_apis(self) -> bool:
-        """Return whether it has REST and the management API. They are exposed outside Kubernetes only on request."""
+        """Return whether this Service exposes REST and the management API. By default only a ClusterIP one does."""
         return self.type == "ClusterIP" if self.rest is None else self.rest
 
     @property

@@ -117,7 +117,7 @@ class Sessions(Part):
 
 @dataclass(frozen=True, slots=True)
 class SecretValue:
-    """A value that members need from a Secret of the user."""
+    """A reference to a key of a user-provided Secret that members need."""
 
     field: str  # The spec field that names it.
     secret: str
@@ -131,8 +131,8 @@ class SecretValue:
         return self.setting.removesuffix("_file")
 
 
-def redis_values(sessions: Sessions) -> Iterator[SecretValue]:
-    """Yield the values that members need to reach Redis."""
+def redis_secret_values(sessions: Sessions) -> Iterator[SecretValue]:
+    """Yield references to the passwords and certificates that members need for Redis."""
     redis = sessions.used_redis
     if redis is None:
         return
@@ -160,7 +160,7 @@ def with_sessions(config: Mapping[str, Any], sessions: Sessions) -> Json:
         "master_name": redis.master_name,
         "username": redis.username,
         "sentinel_username": redis.sentinel_username,
-        **{value.setting: f"{REDIS_DIRECTORY}/{value.file}" for value in redis_values(sessions)},
+        **{value.setting: f"{REDIS_DIRECTORY}/{value.file}" for value in redis_secret_values(sessions)},
     }
     return {
         **config,

@@ -17,13 +17,13 @@ from sybline_operator.resource.logins import (
     Oidc,
     ServiceAccounts,
     login_settings,
-    oidc_values,
+    oidc_secret_values,
 )
 from sybline_operator.resource.metadata import CommonMetadata, Entries, PodMetadata, UserEntries
 from sybline_operator.resource.part import DnsLabel, Duration, Name, ObjectName, Part, Positive, SecretKeyRef, TimeZone
 from sybline_operator.resource.schema import Rule, Schema, field
 from sybline_operator.resource.services import ExternalService, Service
-from sybline_operator.resource.sessions import CaRef, SecretValue, Sessions, redis_values
+from sybline_operator.resource.sessions import CaRef, SecretValue, Sessions, redis_secret_values
 from sybline_operator.resource.shapes import Container, Peer, PullSecret, Resources, Variable, Volume
 
 DEFINITIONS_VOLUME: Final = "definitions"
@@ -140,7 +140,7 @@ class Amqp(Part):
         chosen = self.model_dump(exclude_defaults=True)
         return {"drain_s" if key == "drain_seconds" else key: value for key, value in chosen.items()}
 
-    def row(self) -> Json:
+    def to_status(self) -> Json:
         """Return `status.amqp`."""
         return {"enabled": self.enabled, "virtualHost": self.virtual_host}
 
@@ -561,9 +561,9 @@ class ClusterSpec(Part):
         return settings
 
     @property
-    def login_values(self) -> list[SecretValue]:
+    def login_secret_values(self) -> list[SecretValue]:
         """Return the Secret values that members mount for token and certificate logins."""
-        return [*oidc_values(self.oidc), *filter(None, [self.tls.client_ca])]
+        return [*oidc_secret_values(self.oidc), *filter(None, [self.tls.client_ca])]
 
     @property
     def optional_ports(self) -> dict[str, int]:
@@ -579,5 +579,5 @@ def required_secret_values(spec: ClusterSpec) -> Iterator[SecretValue]:
     """Yield the values from user-provided Secrets that members need in order to start."""
     if (pepper := spec.pepper_secret_ref) is not None:
         yield SecretValue("spec.pepperSecretRef", pepper.name, pepper.key)
-    yield from redis_values(spec.sessions)
-    yield from spec.login_values
+    yield from redis_secret_values(spec.sessions)
+    yield from spec.login_secret_values

@@ -54,13 +54,13 @@ class ClusterRef(Part):
     )
 
 
-class Declared(Part):
+class BrokerObjectSpec(Part):
     """The fields shared by the specs of all broker objects."""
 
     cluster: ClusterRef = field("The SyblineCluster. It cannot be changed.")
 
 
-class InVhost(Declared):
+class VhostObjectSpec(BrokerObjectSpec):
     """The fields shared by the specs of objects in a virtual host."""
 
     vhost: Name = field("Name of the virtual host. Defaults to the cluster's default one. It cannot be changed.", "")
@@ -118,7 +118,7 @@ class DeadLetterOptions(SharedOptions):
     message_ttl: DurationText | None = field("Time until a dead letter expires. By default it never does.", None)
 
 
-class QueueSpec(SharedOptions, InVhost):
+class QueueSpec(SharedOptions, VhostObjectSpec):
     """The spec of a SyblineQueue. `read_options` converts its options."""
 
     name: Name | None = field(
@@ -245,7 +245,7 @@ def read_options(section: Json, where: str) -> QueueOptions:
     """Return the queue options in a section of a spec.
 
     Raises:
-        ValueError: one is out of range.
+        ValueError: an option is malformed or out of range.
     """
     given = ((key, option) for key, option in QUEUE_OPTIONS.items() if section.get(key) is not None)
     return QueueOptions(
@@ -285,7 +285,7 @@ class PasswordRef(SecretKeyRef):
     key: ObjectName = field("Key of the password.", "password")
 
 
-class UserSpec(InVhost):
+class UserSpec(VhostObjectSpec):
     """The spec of a SyblineUser."""
 
     username: str | None = field(
@@ -383,14 +383,14 @@ def resolve_vhost(cluster: Json, name: str) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Scope:
+class TenantScope:
     """The names that a namespace may use in a virtual host of a cluster."""
 
     prefixes: tuple[str, ...]  # Empty if the namespace is not a tenant there.
     is_own: bool = False  # It is the cluster's namespace.
 
     @classmethod
-    def of(cls, cluster: Json, namespace: str, vhost: str) -> "Scope":
+    def of(cls, cluster: Json, namespace: str, vhost: str) -> "TenantScope":
         """Return the scope of a namespace in a SyblineCluster, whose other fields may be invalid."""
         if namespace == cluster["metadata"]["namespace"]:
             return cls(("",), is_own=True)

@@ -20,7 +20,7 @@ from sybline_operator import limits
 from sybline_operator.cluster.kubernetes_api import ApiError
 from sybline_operator.json_object import Json
 from sybline_operator.metrics import Key
-from sybline_operator.resource.topology import QUEUE_KIND, Scope, resolve_vhost
+from sybline_operator.resource.topology import QUEUE_KIND, TenantScope, resolve_vhost
 from sybline_operator.scaler.errors import ScalerError
 from sybline_operator.topology.backlog import count_backlog
 from sybline_operator.topology.brokers import Broker, Brokers, Rejected
@@ -39,7 +39,7 @@ class _Cluster:
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
-class Backlogs:
+class BacklogReader:
     """Reads queue backlogs. Use it from one event loop; blocking calls run in its own threads."""
 
     def __init__(self, brokers: Brokers, *, now_s: Callable[[], float] = time.monotonic) -> None:
@@ -52,11 +52,11 @@ class Backlogs:
         """Return the backlog of a SyblineQueue, or a reader's lag, or raise ScalerError."""
         try:
             async with asyncio.timeout(limits.SCALER_TIMEOUT_S):
-                self._forget_unused()
+                self._close_idle_sessions()
                 queue = await self._in_thread(self._find_queue, namespace, name)
                 cluster = self._clusters[queue.cluster]
                 async with cluster.lock:
-                    return await self._in_thread(self._count, cluster, queue, reader)
+                    return await self._in_thread(self._fetch_backlog, cluster, queue, reader)
         except TimeoutError:
             text = f"the backlog of {QUEUE_KIND} {namespace}/{name} was not read within {limits.SCALER_TIMEOUT_S:g} s"
             raise ScalerError(StatusCode.UNAVAILABLE, text) from None
@@ -72,7 +72,7 @@ class Backlogs:
     async def _in_thread(self, function: Callable[..., T], *values: Any) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._threads, function, *values)
 
-    def _forget_unused(self) -> None:
+    def _close_idle_sessions(self) -> None:
         """Close the sessions of clusters that have not been queried for SCALER_IDLE_S."""
         before_s = self._now_s() - limits.SCALER_IDLE_S
         for key, cluster in list(self._clusters.items()):
@@ -88,26 +88,26 @@ class Backlogs:
             raise ScalerError(StatusCode.NOT_FOUND, f"there is no {QUEUE_KIND} {name} in the namespace {namespace}")
         return Resource(body)
 
-    def _count(self, cluster: _Cluster, queue: Resource, reader: str) -> int:
+    def _fetch_backlog(self, cluster: _Cluster, queue: Resource, reader: str) -> int:
         try:
             if self._now_s() >= cluster.expires_s:
                 body = self._brokers.find_cluster(queue.cluster)
-                self._remember(cluster, (body, self._brokers.connect(body)))
+                self._cache_lookup(cluster, (body, self._brokers.connect(body)))
             if isinstance(cluster.found, str):
                 raise ScalerError(StatusCode.UNAVAILABLE, cluster.found)
             body, broker = cluster.found
-            if not Scope.of(body, queue.namespace, queue.vhost).allows(queue.target):
+            if not TenantScope.of(body, queue.namespace, queue.vhost).allows(queue.target):
                 text = f"spec.tenants of the cluster does not allow {queue.namespace} to use the queue {queue.target}"
                 raise ScalerError(StatusCode.PERMISSION_DENIED, text)
             call = partial(broker.call, vhost=resolve_vhost(body, queue.vhost), timeout_s=limits.ADMIN_TIMEOUT_S)
             return _read_backlog(call, queue.target, reader)
         except ClusterUnavailable as error:
-            self._remember(cluster, str(error))
+            self._cache_lookup(cluster, str(error))
             raise ScalerError(StatusCode.UNAVAILABLE, str(error)) from error
         except Rejected as error:
             raise ScalerError(StatusCode.FAILED_PRECONDITION, f"{queue.owner}: {error}") from error
 
-    def _remember(self, cluster: _Cluster, found: tuple[Json, Broker] | str) -> None:
+    def _cache_lookup(self, cluster: _Cluster, found: tuple[Json, Broker] | str) -> None:
         cluster.found, cluster.expires_s = found, self._now_s() + limits.SCALER_LOOKUP_S
 
 

@@ -48,18 +48,18 @@ class _Scaler:
 
     async def GetMetricSpec(self, request: keda_pb2.ScaledObjectRef, context: _Context) -> Any:
         """Return the target backlog per replica. The cluster is not queried, so the HPA survives an outage."""
-        async with _trigger(request, context) as trigger:
+        async with _trigger_or_abort(request, context) as trigger:
             spec = keda_pb2.MetricSpec(metric_name=METRIC, target_size=trigger.target, target_size_float=trigger.target)
             return keda_pb2.GetMetricSpecResponse(metric_specs=[spec])
 
     async def GetMetrics(self, request: keda_pb2.GetMetricsRequest, context: _Context) -> Any:
-        async with _trigger(request.scaled_object_ref, context) as trigger:
+        async with _trigger_or_abort(request.scaled_object_ref, context) as trigger:
             backlog = await self._read_backlog(trigger.namespace, trigger.queue, trigger.reader)
             value = keda_pb2.MetricValue(metric_name=METRIC, metric_value=backlog, metric_value_float=backlog)
             return keda_pb2.GetMetricsResponse(metric_values=[value])
 
     async def IsActive(self, request: keda_pb2.ScaledObjectRef, context: _Context) -> Any:
-        async with _trigger(request, context) as trigger:
+        async with _trigger_or_abort(request, context) as trigger:
             return keda_pb2.IsActiveResponse(result=await self._is_active(trigger))
 
     async def StreamIsActive(self, request: keda_pb2.ScaledObjectRef, context: _Context) -> None:
@@ -67,7 +67,7 @@ class _Scaler:
 
         Deactivations are left to polling, because pushing one makes KEDA before 2.18 scale down despite other triggers.
         """
-        async with _trigger(request, context) as trigger:
+        async with _trigger_or_abort(request, context) as trigger:
             was_active = False
             while True:
                 is_active = await self._is_active(trigger)
@@ -81,7 +81,7 @@ class _Scaler:
 
 
 @contextlib.asynccontextmanager
-async def _trigger(reference: keda_pb2.ScaledObjectRef, context: _Context) -> AsyncIterator[Trigger]:
+async def _trigger_or_abort(reference: keda_pb2.ScaledObjectRef, context: _Context) -> AsyncIterator[Trigger]:
     """Yield the trigger of a call, and turn a ScalerError of the block into the call's status."""
     try:
         yield parse_trigger(reference.namespace, reference.scaler_metadata)

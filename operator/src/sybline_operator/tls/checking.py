@@ -15,7 +15,7 @@ from cryptography import x509
 from sybline.tls.certificates import check_can_sign, parse_certificates
 from sybline.tls.files import Pem, TlsFileError, TlsFiles
 from sybline.tls.material import Usage, build_material
-from sybline.tls.signing import names_of
+from sybline.tls.signing import read_subject_alt_names
 from sybline_operator.tls.material import CA_KEY, CERTIFICATE_KEY, PRIVATE_KEY, Material
 
 # The CAs of one source. After a change of the source, members trust the CAs of both sources for a while.
@@ -44,14 +44,14 @@ def check_usable(material: Material, *, identity: str, hosts: Sequence[str], now
         raise TlsFileError(f"{CERTIFICATE_KEY}: was not issued by any of the CAs in {CA_KEY}")
     leaf, *_ = parse_certificates(material.certificate, Path(CERTIFICATE_KEY))
     check_can_sign(leaf, Path(CERTIFICATE_KEY))  # gRPC serves the same certificate to clients
-    lacking = [host for host in hosts if not has_name(leaf, host)]
+    lacking = [host for host in hosts if not is_valid_for_host(leaf, host)]
     if lacking:
         raise TlsFileError(f"{CERTIFICATE_KEY}: lacks the names {', '.join(lacking)}")
 
 
-def has_name(certificate: x509.Certificate, host: str) -> bool:
+def is_valid_for_host(certificate: x509.Certificate, host: str) -> bool:
     """Return whether a certificate is valid for a host name or an address. A wildcard stands for one label."""
-    names = names_of(certificate)
+    names = read_subject_alt_names(certificate)
     if names is None:
         return False
     try:

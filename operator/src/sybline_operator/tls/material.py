@@ -15,7 +15,12 @@ from typing import Final
 
 from cryptography import x509
 
-from sybline.tls.certificates import check_key, describe, encode_certificates, parse_certificates
+from sybline.tls.certificates import (
+    check_key_matches_certificate,
+    encode_certificates,
+    parse_certificates,
+    read_certificate_info,
+)
 from sybline.tls.files import TlsFileError
 from sybline.tls.signing import is_signed_by
 
@@ -65,7 +70,7 @@ class Material:
         """Return whether both have the same certificate and the same CAs."""
         return other is not None and (self.leaf, self.authorities) == (other.leaf, other.authorities)
 
-    def trusting(self, authorities: Iterable[Ca]) -> "Material":
+    def with_trusted_cas(self, authorities: Iterable[Ca]) -> "Material":
         """Return the same certificate and key with other CAs."""
         trusted = frozenset(authorities)
         leaf, *chain = parse_certificates(self.certificate, Path(CERTIFICATE_KEY))
@@ -83,12 +88,12 @@ def read_material(data: Mapping[str, str]) -> Material:
     Raises:
         TlsFileError: a key is missing or damaged, or the private key belongs to another certificate.
     """
-    certificate, key, ca = (decode(data, name) for name in (CERTIFICATE_KEY, PRIVATE_KEY, CA_KEY))
+    certificate, key, ca = (decode_secret_value(data, name) for name in (CERTIFICATE_KEY, PRIVATE_KEY, CA_KEY))
     leaf, *chain = parse_certificates(certificate, Path(CERTIFICATE_KEY))
     authorities = read_authorities(ca)
     return Material(
         certificate=encode_certificates([leaf, *chain]),
-        key=check_key(key, leaf, Path(PRIVATE_KEY)),
+        key=check_key_matches_certificate(key, leaf, Path(PRIVATE_KEY)),
         leaf=certificate_id(leaf),
         authorities=authorities,
         anchors=_trust_anchors(leaf, chain, authorities),
@@ -104,7 +109,7 @@ def read_authorities(pem: bytes) -> frozenset[Ca]:
     return frozenset(_ca(each) for each in parse_certificates(pem, Path(CA_KEY)))
 
 
-def decode(data: Mapping[str, str], key: str) -> bytes:
+def decode_secret_value(data: Mapping[str, str], key: str) -> bytes:
     """Return a value of a Secret.
 
     Raises:
@@ -125,7 +130,7 @@ def certificate_id(certificate: x509.Certificate) -> CertificateId:
     Raises:
         TlsFileError: the certificate is damaged.
     """
-    facts = describe(certificate, Path(CERTIFICATE_KEY))
+    facts = read_certificate_info(certificate, Path(CERTIFICATE_KEY))
     return CertificateId(facts.serial, int(facts.not_after_s))
 
 

@@ -56,7 +56,7 @@ class Probe:
         if not address:
             return MemberTls(trouble="its pod does not run")
         try:
-            shown = self._handshake(address)
+            shown = self._fetch_served_certificate(address)
             page = self._read_metrics(address)
             return _parse_metrics(page, shown)
         except ssl.SSLCertVerificationError as error:
@@ -64,7 +64,7 @@ class Probe:
         except (_ProbeError, TlsFileError) as error:
             return MemberTls(trouble=str(error))
         except (OSError, http.client.HTTPException, ValueError) as error:
-            return MemberTls(trouble=f"does not respond: {_reason(error)}")
+            return MemberTls(trouble=f"does not respond: {_describe_probe_error(error)}")
 
     def _connect(self, address: str, port: int) -> ssl.SSLSocket:
         plain = socket.create_connection((address, port), timeout=limits.CONNECT_TIMEOUT_S)
@@ -74,7 +74,7 @@ class Probe:
             plain.close()
             raise
 
-    def _handshake(self, address: str) -> CertificateId:
+    def _fetch_served_certificate(self, address: str) -> CertificateId:
         with self._connect(address, CLIENT_PORT) as connection:
             der = connection.getpeercert(binary_form=True)
         assert der is not None  # the context requires it
@@ -123,7 +123,7 @@ def _parse_metrics(page: str, shown: CertificateId) -> MemberTls:
     return MemberTls(frozenset({shown} | seen), frozenset(trusted))
 
 
-def _reason(error: Exception) -> str:
+def _describe_probe_error(error: Exception) -> str:
     if isinstance(error, ssl.SSLError) and error.reason:
         return error.reason.lower().replace("_", " ")
     if isinstance(error, OSError) and error.strerror:

@@ -18,19 +18,19 @@ from sybline_operator.cluster.broker_admin import GrpcAdmin
 from sybline_operator.cluster.broker_session import Credentials
 from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_if_owned, is_object_error
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
-from sybline_operator.crash_points import reach
+from sybline_operator.crash_points import reach_crash_point
 from sybline_operator.event_recorder import EventRecorder
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import certificates
 from sybline_operator.manifests.common import Wanted, is_ours
-from sybline_operator.planning.observation import Observed
+from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import CertificateStep
 from sybline_operator.status import Condition
 from sybline_operator.tls.material import CA_KEY, Ca, Material, read_authorities, read_material
 from sybline_operator.tls.members import Probe, probing_context
-from sybline_operator.tls.replacement import MemberTls, MountedMaterial, Replacement, plan_replacement
-from sybline_operator.tls.sources import Source, SourceMaterial, SourceUnusable, put
+from sybline_operator.tls.replacement import MemberTls, MountedMaterial, RotationPlan, plan_rotation
+from sybline_operator.tls.sources import Source, SourceMaterial, SourceUnusable, create_or_update
 
 CONDITION: Final = "TLSReady"
 
@@ -125,18 +125,18 @@ class CertificateReconciler:
         tls = Certificates(material.bundle, material.certificate, material.key, server_name=host)
         return GrpcAdmin(targets, credentials, tls)
 
-    def finish(self, seen: Observed) -> Report:
+    def finish(self, seen: ObservedCluster) -> Report:
         """Ask the members for their certificates, take the next step, and return the result."""
         if not self._wanted.spec.tls.enabled:
             return Report(Condition(CONDITION, False, "Disabled", "connections are in plain text"), None)
         found = self._probe_members(seen)
         members = {name: _with_pod_state(tls, name, seen) for name, tls in found.items()}
-        replacement, trouble = self._advance(members)
+        replacement, trouble = self._advance_rotation(members)
         is_quiet = replacement is None or replacement.is_done or _waits_for_lost_nodes(replacement, seen)
-        return self._report(replacement, members, trouble, is_quiet=is_quiet)
+        return self._build_report(replacement, members, trouble, is_quiet=is_quiet)
 
     # --- members ---
-    def _probe_members(self, seen: Observed) -> dict[str, MemberTls]:
+    def _probe_members(self, seen: ObservedCluster) -> dict[str, MemberTls]:
         """Return what each member serves and trusts, including pods that may become members.
 
         Members outside of the StatefulSet are left out, because the user who runs them provides their certificates.
@@ -156,44 +156,44 @@ class CertificateReconciler:
         return Probe(context, self._wanted.names.client_host).probe_all(addresses)
 
     # --- the replacement ---
-    def _advance(self, members: Mapping[str, MemberTls]) -> tuple[Replacement | None, str]:
+    def _advance_rotation(self, members: Mapping[str, MemberTls]) -> tuple[RotationPlan | None, str]:
         """Plan and execute the next rotation step. Return the plan and the step's error, or "" if there was none."""
         if not (isinstance(self._given, SourceMaterial) and self._may_write):
             return None, ""
         source = self._given.material
         if self._composed is None:  # the Secret was lost: members may still serve certificates of published CAs
-            source = source.trusting(source.authorities | self._read_published_cas())
-        plan = plan_replacement(
+            source = source.with_trusted_cas(source.authorities | self._read_published_cas())
+        plan = plan_rotation(
             source, self._composed, members, now_s=self._now.timestamp(), clients_follow_s=limits.TLS_CLIENTS_FOLLOW_S
         )
         try:
             if plan.act is not None and plan.composed is not None:
-                self._write(plan.act, plan.composed, plan.behind)
+                self._write_tls_secret(plan.act, plan.composed, plan.behind)
             elif self._composed is not None:
-                self._publish(self._composed)
-                self._reencode(self._composed)
-                self._adopt()
+                self._publish_client_cas(self._composed)
+                self._normalise_stored_pem(self._composed)
+                self._adopt_orphaned_secrets()
         except ApiError as error:
             # The Secret changed since it was read. The next pass decides again.
             return plan, "" if error.status == HTTPStatus.CONFLICT else str(error)
         return plan, ""
 
-    def _write(self, act: CertificateStep, composed: MountedMaterial, left_out: Mapping[str, str]) -> None:
+    def _write_tls_secret(self, act: CertificateStep, composed: MountedMaterial, left_out: Mapping[str, str]) -> None:
         """Publish the CAs for clients, then write the Secret. Clients must trust a certificate before members use it.
 
         Raises:
             ApiError: the API server rejects the request, or the Secret changed since it was read.
         """
-        self._publish(composed)
+        self._publish_client_cas(composed)
         since = datetime.fromtimestamp(composed.trusted_since_s, UTC)
         body = certificates.tls_secret(
             self._wanted, composed.material.to_data(), trusted_since=since.isoformat(timespec="seconds")
         )
-        reach(f"before-{act}")
-        put(self._api, body, self._found)
-        reach(f"after-{act}")
+        reach_crash_point(f"before-{act}")
+        create_or_update(self._api, body, self._found)
+        reach_crash_point(f"after-{act}")
         self._composed = composed
-        self._recorder.record_step(act, _describe(act, composed, left_out))
+        self._recorder.record_step(act, _describe_rotation_step(act, composed, left_out))
 
     def _read_published_cas(self) -> frozenset[Ca]:
         names = self._wanted.names
@@ -205,17 +205,17 @@ class CertificateReconciler:
         except TlsFileError:
             return frozenset()
 
-    def _publish(self, composed: MountedMaterial) -> None:
+    def _publish_client_cas(self, composed: MountedMaterial) -> None:
         apply_if_changed(self._api, self._wanted.names, certificates.client_ca(self._wanted, composed.material.bundle))
 
-    def _reencode(self, composed: MountedMaterial) -> None:
+    def _normalise_stored_pem(self, composed: MountedMaterial) -> None:
         """Rewrite the Secret if its PEM is not normalised, because earlier operators copied a user's Secret."""
         stored = self._found["data"] if self._found is not None else {}
         data = composed.material.to_data()
         if any(stored.get(key) != value for key, value in data.items()):
-            self._write(CertificateStep.REPLACE, composed, {})
+            self._write_tls_secret(CertificateStep.REPLACE, composed, {})
 
-    def _adopt(self) -> None:
+    def _adopt_orphaned_secrets(self) -> None:
         """Adopt the Secrets that an earlier resource of this name orphaned, so that they are deleted with this one."""
         names = self._wanted.names
         if self._found is None or self._found["metadata"].get("ownerReferences"):
@@ -239,8 +239,8 @@ class CertificateReconciler:
             )
 
     # --- reporting ---
-    def _report(
-        self, plan: Replacement | None, members: Mapping[str, MemberTls], trouble: str, *, is_quiet: bool
+    def _build_report(
+        self, plan: RotationPlan | None, members: Mapping[str, MemberTls], trouble: str, *, is_quiet: bool
     ) -> Report:
         names = self._wanted.names
         status: Json = {
@@ -266,14 +266,14 @@ class CertificateReconciler:
             is_quiet=is_quiet,
         )
 
-    def _phase(self, plan: Replacement | None, trouble: str) -> str:
+    def _phase(self, plan: RotationPlan | None, trouble: str) -> str:
         if trouble:
             return f"Retrying: {trouble}"
         if plan is None:
             return "Waiting for a certificate" if self._composed is None else "Serving"
         return f"Waiting {plan.waiting}" if plan.waiting else (plan.act or "Serving")
 
-    def _build_condition(self, plan: Replacement | None, trouble: str) -> Condition:
+    def _build_condition(self, plan: RotationPlan | None, trouble: str) -> Condition:
         if trouble:
             return Condition(CONDITION, False, Refusal.CERTIFICATE_REFUSED, trouble)
         if isinstance(self._given, _SourceFailure):
@@ -302,27 +302,27 @@ def verifying_authorities(given: Material, applied: Material) -> frozenset[Ca]:
     return given.authorities if is_given else applied.authorities
 
 
-def _waits_for_lost_nodes(plan: Replacement, seen: Observed) -> bool:
+def _waits_for_lost_nodes(plan: RotationPlan, seen: ObservedCluster) -> bool:
     """Return whether the rotation waits only for pods on unreachable nodes, whose next event triggers a reconcile."""
     lost = {pod.name for pod in seen.pods if pod.is_lost}
     return plan.act is None and bool(plan.behind) and plan.behind.keys() <= lost
 
 
-def _with_pod_state(found: MemberTls, name: str, seen: Observed) -> MemberTls:
+def _with_pod_state(found: MemberTls, name: str, seen: ObservedCluster) -> MemberTls:
     """Return `found` with `votes` (the member is a voter) and `is_gone` (its pod is down) filled in."""
     membership = seen.membership
-    votes = membership is None or any(each.voter for each in membership.named(name))
+    votes = membership is None or any(each.voter for each in membership.members_named(name))
     return replace(found, votes=votes, is_gone=bool(found.trouble) and _is_gone(name, seen))
 
 
-def _is_gone(name: str, seen: Observed) -> bool:
+def _is_gone(name: str, seen: ObservedCluster) -> bool:
     """Return whether the member is disconnected and its pod is missing, not running or terminating.
 
     A pod on an unreachable node may keep running, cut off from the other members. It comes back unchanged, unless
     it is being deleted.
     """
     pod, membership = seen.pod_named(name), seen.membership
-    if membership is not None and any(each.connected for each in membership.named(name)):
+    if membership is not None and any(each.connected for each in membership.members_named(name)):
         return False  # The connection outranks a stale pod status.
     return pod is None or not pod.running or (pod.terminating and membership is not None)
 
@@ -342,7 +342,7 @@ def _read_mounted_material(found: Json | None) -> MountedMaterial | None:
         return None
 
 
-def _describe(act: CertificateStep, composed: MountedMaterial, left_out: Mapping[str, str]) -> str:
+def _describe_rotation_step(act: CertificateStep, composed: MountedMaterial, left_out: Mapping[str, str]) -> str:
     material = composed.material
     certificate = f"the certificate {material.leaf.serial}, valid until {material.leaf.not_after}"
     trusted = ", ".join(sorted(ca.mark.serial for ca in material.authorities))

@@ -11,7 +11,7 @@ Four rules ensure this:
 So each step may be repeated or interrupted, and the source may change its material at any time.
 
 The plan does not wait for a member whose pod does not run, because it starts with the current material. It waits for
-all other members. Only when the current certificate is about to expire, a quorum is enough, because without a new
+all other members. A quorum is enough only if the current certificate is about to expire, because without a new
 certificate no new connection would succeed.
 """
 
@@ -46,7 +46,7 @@ class MemberTls:
 
 
 @dataclass(frozen=True, slots=True)
-class Replacement:
+class RotationPlan:
     """The next step, or the reason to wait. Both are empty once all running members serve the source's material."""
 
     act: CertificateStep | None = None
@@ -59,33 +59,33 @@ class Replacement:
         return self.act is None and not self.waiting
 
 
-def plan_replacement(
+def plan_rotation(
     source: Material,
     composed: MountedMaterial | None,
     members: Mapping[str, MemberTls],
     *,
     now_s: float,
     clients_follow_s: float,
-) -> Replacement:
+) -> RotationPlan:
     """Return the next step in rotating to `source`. `members` includes every running or starting member."""
     if composed is None:
-        return Replacement(CertificateStep.ISSUE, MountedMaterial(source, now_s))
+        return RotationPlan(CertificateStep.ISSUE, MountedMaterial(source, now_s))
     current = composed.material
     missing = source.authorities - current.authorities
     if current.certificate == source.certificate:  # with its intermediates
         if missing:
             return _extend_trust(source, composed, now_s)
-        return _finish(source, composed, members, now_s - clients_follow_s)
+        return _finish_rotation(source, composed, members, now_s - clients_follow_s)
     # The certificate has expired and no client accepts it, so replacing it at once breaks nothing.
     if not _is_still_valid(current, now_s):
-        both = source.trusting(source.authorities | current.authorities)
-        return Replacement(CertificateStep.REPLACE, MountedMaterial(both, now_s))
+        both = source.with_trusted_cas(source.authorities | current.authorities)
+        return RotationPlan(CertificateStep.REPLACE, MountedMaterial(both, now_s))
     if missing:
         return _extend_trust(source, composed, now_s)
-    renewed = source.trusting(current.authorities)
+    renewed = source.with_trusted_cas(current.authorities)
     # Every client that trusts the current certificate also trusts this one.
     if current.anchors <= renewed.anchors:
-        return Replacement(CertificateStep.REPLACE, MountedMaterial(renewed, composed.trusted_since_s))
+        return RotationPlan(CertificateStep.REPLACE, MountedMaterial(renewed, composed.trusted_since_s))
     return _switch_ca(source, composed, members, now_s=now_s, early_s=now_s - clients_follow_s)
 
 
@@ -99,32 +99,32 @@ def _expires_s(material: Material) -> float:
     return min(material.leaf.not_after_s, last_ca_s)
 
 
-def _extend_trust(source: Material, composed: MountedMaterial, now_s: float) -> Replacement:
+def _extend_trust(source: Material, composed: MountedMaterial, now_s: float) -> RotationPlan:
     current = composed.material
     # Expired CAs are useless. Other CAs may stay for long, while a member does not respond.
     kept = {ca for ca in current.authorities if now_s < ca.mark.not_after_s}
     trusted = source.authorities | kept
     if len(trusted) > TRUSTED_AUTHORITIES_MAX:
-        return Replacement(
+        return RotationPlan(
             waiting=f"until an earlier replacement ends: otherwise members would trust {len(trusted)} CAs, and the "
             f"limit is {TRUSTED_AUTHORITIES_MAX}"
         )
-    return Replacement(CertificateStep.EXTEND, MountedMaterial(current.trusting(trusted), now_s))
+    return RotationPlan(CertificateStep.EXTEND, MountedMaterial(current.with_trusted_cas(trusted), now_s))
 
 
 def _switch_ca(
     source: Material, composed: MountedMaterial, members: Mapping[str, MemberTls], *, now_s: float, early_s: float
-) -> Replacement:
+) -> RotationPlan:
     """Wait until members and clients trust the new CA, then use its certificate."""
     wanted = frozenset(ca.mark for ca in source.anchors)
     behind = _outdated_members(members, lambda seen: wanted <= seen.trusted, "does not trust the new CA yet")
     awaited = _members_to_await(members, behind)
     if awaited and not (_expires_soon(composed, now_s) and _has_quorum(members, behind)):
-        return _wait("every member trusts the new CA", awaited)
+        return _wait_for_members("every member trusts the new CA", awaited)
     if composed.trusted_since_s > early_s:
-        return Replacement(waiting="until clients had time to trust the new CA")
-    replaced = source.trusting(composed.material.authorities)
-    return Replacement(CertificateStep.REPLACE, MountedMaterial(replaced, now_s), behind=behind)
+        return RotationPlan(waiting="until clients had time to trust the new CA")
+    replaced = source.with_trusted_cas(composed.material.authorities)
+    return RotationPlan(CertificateStep.REPLACE, MountedMaterial(replaced, now_s), behind=behind)
 
 
 def _expires_soon(composed: MountedMaterial, now_s: float) -> bool:
@@ -139,23 +139,23 @@ def _has_quorum(members: Mapping[str, MemberTls], behind: Mapping[str, str]) -> 
     return 2 * len(voters - behind.keys()) > len(voters)
 
 
-def _finish(
+def _finish_rotation(
     source: Material, composed: MountedMaterial, members: Mapping[str, MemberTls], early_s: float
-) -> Replacement:
+) -> RotationPlan:
     """Wait until all members serve the certificate, drop the other CAs, and wait until all members dropped them."""
     shown = frozenset((source.leaf,))
     behind = _outdated_members(members, lambda seen: seen.shown == shown, "presents another certificate")
     if awaited := _members_to_await(members, behind):
-        return _wait("every member serves the certificate", awaited)
+        return _wait_for_members("every member serves the certificate", awaited)
     if composed.material.authorities != source.authorities:
         if behind and composed.trusted_since_s > early_s:
             # A container that starts in an existing pod may still find the files from before.
-            return Replacement(waiting="until containers that start find the new certificate")
-        return Replacement(CertificateStep.REDUCE, MountedMaterial(source, composed.trusted_since_s), behind=behind)
+            return RotationPlan(waiting="until containers that start find the new certificate")
+        return RotationPlan(CertificateStep.REDUCE, MountedMaterial(source, composed.trusted_since_s), behind=behind)
     wanted = frozenset(ca.mark for ca in source.authorities)
     behind = _outdated_members(members, lambda seen: seen.trusted == wanted, "trusts other CAs, too")
     awaited = _members_to_await(members, behind)
-    return _wait("every member trusts only these CAs", awaited) if awaited else Replacement()
+    return _wait_for_members("every member trusts only these CAs", awaited) if awaited else RotationPlan()
 
 
 def _outdated_members(
@@ -171,6 +171,6 @@ def _members_to_await(members: Mapping[str, MemberTls], behind: Mapping[str, str
     return {name: why for name, why in behind.items() if not members[name].is_gone}
 
 
-def _wait(until: str, behind: Mapping[str, str]) -> Replacement:
+def _wait_for_members(until: str, behind: Mapping[str, str]) -> RotationPlan:
     named = ", ".join(f"{name} ({why})" for name, why in behind.items())
-    return Replacement(waiting=f"until {until}: {named}", behind=behind)
+    return RotationPlan(waiting=f"until {until}: {named}", behind=behind)

@@ -14,20 +14,33 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from sybline.tls.certificates import check_is_ca, check_key, encode_key, parse_certificates, parse_key
+from sybline.tls.certificates import (
+    check_is_ca,
+    check_key_matches_certificate,
+    encode_key,
+    parse_certificates,
+    parse_key,
+)
 from sybline.tls.files import TlsFileError
 from sybline.tls.signing import (
     Authority,
     LeafPlan,
+    build_subject_alt_names,
     is_signed_by,
     make_key,
-    names_of,
     new_ca_name,
+    read_subject_alt_names,
     sign_ca,
     sign_leaf,
-    subject_names,
 )
-from sybline_operator.tls.material import CA_KEY, CERTIFICATE_KEY, PRIVATE_KEY, Material, decode, read_material
+from sybline_operator.tls.material import (
+    CA_KEY,
+    CERTIFICATE_KEY,
+    PRIVATE_KEY,
+    Material,
+    decode_secret_value,
+    read_material,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,10 +61,10 @@ def read_authority(data: Mapping[str, str]) -> Authority:
     Raises:
         TlsFileError: the CA is malformed, or its key is not an elliptic-curve key.
     """
-    pem = decode(data, PRIVATE_KEY)
-    certificate, *_ = parse_certificates(decode(data, CERTIFICATE_KEY), Path(CERTIFICATE_KEY))
+    pem = decode_secret_value(data, PRIVATE_KEY)
+    certificate, *_ = parse_certificates(decode_secret_value(data, CERTIFICATE_KEY), Path(CERTIFICATE_KEY))
     check_is_ca(certificate, Path(CERTIFICATE_KEY))
-    check_key(pem, certificate, Path(PRIVATE_KEY))
+    check_key_matches_certificate(pem, certificate, Path(PRIVATE_KEY))
     key = parse_key(pem, Path(PRIVATE_KEY))
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise TlsFileError(f"{PRIVATE_KEY}: the CA key must be an elliptic-curve key")
@@ -73,7 +86,9 @@ def authority_data(authority: Authority) -> dict[str, str]:
 def make_material(authority: Authority, terms: CertificateParameters, now: datetime) -> Material:
     """Generate a private key and a member certificate signed by the CA."""
     key = make_key()
-    plan = LeafPlan(terms.subject, subject_names(terms.hosts, terms.identity), now + terms.duration, is_server=True)
+    plan = LeafPlan(
+        terms.subject, build_subject_alt_names(terms.hosts, terms.identity), now + terms.duration, is_server=True
+    )
     leaf = sign_leaf(key, plan, authority, now=now)
     found = {
         CERTIFICATE_KEY: leaf.public_bytes(Encoding.PEM),
@@ -120,7 +135,9 @@ def find_due_renewals(
 
 def _matches_spec(leaf: x509.Certificate, authority: Authority, terms: CertificateParameters) -> bool:
     """Return whether a certificate comes from this CA and has the names that the spec asks for."""
-    return is_signed_by(leaf, authority.certificate) and names_of(leaf) == subject_names(terms.hosts, terms.identity)
+    return is_signed_by(leaf, authority.certificate) and read_subject_alt_names(leaf) == build_subject_alt_names(
+        terms.hosts, terms.identity
+    )
 
 
 def _leaf(material: Material) -> x509.Certificate:

@@ -1,6 +1,6 @@
 """The source of a cluster's certificate: the operator's own CA, cert-manager, or a Secret of the user.
 
-A source gives material that members could use, or says why it has none. `replacement` then decides when members get it.
+A source returns validated TLS material, or raises SourceUnusable. `replacement` then decides when members get it.
 """
 
 from dataclasses import dataclass
@@ -13,7 +13,7 @@ from sybline.tls.files import TlsFileError
 from sybline.tls.signing import Authority
 from sybline_operator.cluster.idempotent_apply import apply_if_changed
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
-from sybline_operator.crash_points import reach
+from sybline_operator.crash_points import reach_crash_point
 from sybline_operator.event_recorder import EventRecorder
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import certificates
@@ -70,23 +70,23 @@ class Source:
                     apply_if_changed(self._api, self._wanted.names, certificates.certificate(self._wanted))
                 return SourceMaterial(self._from_cert_manager())
             case "Secret":
-                return SourceMaterial(self._read_usable(tls.secret_name, "create it, or name another one"))
+                return SourceMaterial(self._read_validated_material(tls.secret_name, "create it, or name another one"))
             case _:
-                return self._sign(applied, may_write=may_write)
+                return self._ensure_self_signed_material(applied, may_write=may_write)
 
     # --- Secrets that cert-manager or the user fills ---
     def _from_cert_manager(self) -> Material:
         """Return cert-manager's certificate. One from another issuer is ignored, because it would not be renewed."""
         name, issuer = self._wanted.names.issued_secret, self._wanted.spec.tls.issuer_ref
         assert issuer is not None
-        state, found = self._certificate_status(), self._secret(name)
+        state, found = self._certificate_status(), self._get_secret(name)
         if found is not None and _annotations(found).get(ISSUER_ANNOTATION) != issuer.name:
             text = f"the issuer {issuer.name} has issued no certificate yet, so the present one is not renewed: {state}"
             raise SourceUnusable(Refusal.CERTIFICATE_MISSING, text)
-        return self._read_usable(name, state)
+        return self._read_validated_material(name, state)
 
-    def _read_usable(self, name: str, if_missing: str) -> Material:
-        found = self._secret(name)
+    def _read_validated_material(self, name: str, if_missing: str) -> Material:
+        found = self._get_secret(name)
         if found is None:
             text = f"the Secret {name} does not exist: {if_missing}"
             raise SourceUnusable(Refusal.CERTIFICATE_MISSING, text)
@@ -95,7 +95,7 @@ class Source:
             check_usable(
                 material,
                 identity=self._wanted.names.peer_identity,
-                hosts=certificates.needed_names(self._wanted),
+                hosts=certificates.required_host_names(self._wanted),
                 now_s=self._now.timestamp(),
             )
         except TlsFileError as error:
@@ -118,14 +118,14 @@ class Source:
         said = [c.get("message", "") for c in conditions if c.get("status") == "False"]
         return "; ".join(filter(None, said)) or "its issuer has not responded yet"
 
-    def _secret(self, name: str) -> Json | None:
+    def _get_secret(self, name: str) -> Json | None:
         return self._api.get("v1", "Secret", self._wanted.names.namespace, name)
 
     # --- our own CA ---
-    def _sign(self, applied: Material | None, *, may_write: bool) -> SourceMaterial:
+    def _ensure_self_signed_material(self, applied: Material | None, *, may_write: bool) -> SourceMaterial:
         names, terms, now = self._wanted.names, self._parameters(), self._now
-        ca_found, issued_found = self._secret(names.ca_secret), self._secret(names.issued_secret)
-        authority, request = self._authority(ca_found)
+        ca_found, issued_found = self._get_secret(names.ca_secret), self._get_secret(names.issued_secret)
+        authority, request = self._read_ca(ca_found)
         issued, kept = _read_issued(issued_found), ""
         if may_write:
             asked = self._wanted.spec.tls.rotate_ca
@@ -150,7 +150,7 @@ class Source:
             raise SourceUnusable(Refusal.CERTIFICATE_MISSING, "no certificate has been created yet")
         return SourceMaterial(issued, request, kept)
 
-    def _authority(self, found: Json | None) -> tuple[Authority | None, str]:
+    def _read_ca(self, found: Json | None) -> tuple[Authority | None, str]:
         if found is None:
             return None, ""
         annotations = found["metadata"].get("annotations", {})
@@ -168,9 +168,9 @@ class Source:
             self._check_operator_owns(found, self._wanted.names.ca_secret)
         made = self_signed.make_authority(terms, self._now)
         data = self_signed.authority_data(made)
-        reach(f"before-{CertificateStep.MAKE_CA}")
-        put(self._api, certificates.ca_secret(self._wanted, data, request=request), found)
-        reach(f"after-{CertificateStep.MAKE_CA}")
+        reach_crash_point(f"before-{CertificateStep.MAKE_CA}")
+        create_or_update(self._api, certificates.ca_secret(self._wanted, data, request=request), found)
+        reach_crash_point(f"after-{CertificateStep.MAKE_CA}")
         mark = certificate_id(made.certificate)
         self._recorder.record_step(
             CertificateStep.MAKE_CA, f"Created the CA {mark.serial}, valid until {mark.not_after}"
@@ -185,7 +185,7 @@ class Source:
             if ordered_as != names.certificate:
                 self._check_operator_owns(found, names.issued_secret)
         made = self_signed.make_material(authority, terms, self._now)
-        put(self._api, certificates.issued_secret(self._wanted, made.to_data()), found)
+        create_or_update(self._api, certificates.issued_secret(self._wanted, made.to_data()), found)
         return made
 
     def _check_operator_owns(self, found: Json, name: str) -> None:
@@ -205,7 +205,7 @@ class Source:
         )
 
 
-def put(api: KubernetesApi, body: Json, found: Json | None) -> None:
+def create_or_update(api: KubernetesApi, body: Json, found: Json | None) -> None:
     """Create an object, or update it with the resourceVersion of `found` as a precondition.
 
     Raises:

@@ -15,17 +15,17 @@ from sybline_operator import limits
 from sybline_operator.resource.claimed import BINDING_KIND, EXCHANGE_KIND, POLICY_KIND
 from sybline_operator.resource.topology import QUEUE_KIND
 from sybline_operator.topology.brokers import Rejected
-from sybline_operator.topology.claims import change_claimed, read_claim
+from sybline_operator.topology.claims import create_or_update_object, object_from_claim
 from sybline_operator.topology.observed import Topology, Vhost
 from sybline_operator.topology.queues import plan_queue
-from sybline_operator.topology.resources import ClusterUnavailable, NotReady, Owned, Resource
+from sybline_operator.topology.resources import ClusterUnavailable, NotReady, OwnedObject, Resource
 
 log = structlog.get_logger(__name__)
 
 
 def belongs_in_batch(topology: Topology, resource: Resource) -> bool:
     """Return whether a resource's edit may affect messages, and so belongs in the atomic batch."""
-    vhost = topology.vhosts.get(topology.resolve(resource.vhost))
+    vhost = topology.vhosts.get(topology.vhost_key(resource.vhost))
     if resource.was_applied or not topology.has_batches or vhost is None or not vhost.queues:
         return False
     if resource.kind == EXCHANGE_KIND:
@@ -36,7 +36,9 @@ def belongs_in_batch(topology: Topology, resource: Resource) -> bool:
     )
 
 
-def apply_as_batch(topology: Topology, vhost: Vhost, resources: Sequence[Resource], deleted: Sequence[Owned]) -> None:
+def apply_as_batch(
+    topology: Topology, vhost: Vhost, resources: Sequence[Resource], deleted: Sequence[OwnedObject]
+) -> None:
     """Apply `resources` and delete `deleted` in one atomic batch, skipping changes that the broker would reject.
 
     Raises:
@@ -49,14 +51,14 @@ def apply_as_batch(topology: Topology, vhost: Vhost, resources: Sequence[Resourc
     existing = {each.owner for each in topology.existing}
     # An edited binding goes only together with its replacement.
     for owned in (each for each in deleted if each.owner in planned or each.owner not in existing):
-        with vhost.recording() as changes:
-            read_claim(owned.key).delete(vhost)
+        with vhost.collect_batchable_changes() as changes:
+            object_from_claim(owned.key).delete(vhost)
         planned.setdefault(owned.owner, []).extend(changes)
     if not needs_batch([each for group in planned.values() for each in group], len(vhost.queues)):
         return
     accepted = _select_accepted(vhost, [*filter(None, planned.values())])
     try:
-        _call(vhost, accepted, is_dry_run=False)
+        _send_batches(vhost, accepted, is_dry_run=False)
     except Rejected as error:
         log.warning("changes_not_batched", vhost=vhost.about.name, reason=str(error))
 
@@ -71,8 +73,8 @@ def _plan_resources(topology: Topology, vhost: Vhost, resources: Iterable[Resour
                     each for each in plan_queue(topology, vhost, resource) if is_batchable(each.method, each.request)
                 ]
             else:
-                with vhost.recording() as changes:
-                    change_claimed(topology, vhost, resource)
+                with vhost.collect_batchable_changes() as changes:
+                    create_or_update_object(topology, vhost, resource)
         except ClusterUnavailable:
             raise
         except NotReady:
@@ -86,13 +88,13 @@ def _select_accepted(vhost: Vhost, groups: list[list[Change]]) -> list[Change]:
     """Return the changes of the groups that pass a dry run, bisecting to exclude the rejected groups."""
     changes, middle = [each for group in groups for each in group], len(groups) // 2
     try:
-        _call(vhost, changes, is_dry_run=True)
+        _send_batches(vhost, changes, is_dry_run=True)
     except Rejected:
         return _select_accepted(vhost, groups[:middle]) + _select_accepted(vhost, groups[middle:]) if middle else []
     return changes
 
 
-def _call(vhost: Vhost, changes: list[Change], *, is_dry_run: bool) -> None:
+def _send_batches(vhost: Vhost, changes: list[Change], *, is_dry_run: bool) -> None:
     for batch in join_changes(changes, is_dry_run=is_dry_run):
         extra_s = extra_timeout_s(batch)
         vhost.call(batch.method, batch.request, timeout_s=limits.TOPOLOGY_RETRY_S + extra_s if extra_s else None)

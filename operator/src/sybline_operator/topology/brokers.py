@@ -66,16 +66,16 @@ class Broker:
             ClusterUnavailable: no member completed it in time, or the login failed.
             Rejected: the cluster rejected it.
         """
-        with self._errors():
+        with self._translate_errors():
             return self._session.call(method, request, vhost=vhost, timeout_s=timeout_s)
 
     def list_all(self, method: str, request: Any, found: M, *, vhost: str = "") -> M:
         """Return all pages of a list RPC merged into one response. Raises the same errors as `call`."""
-        with self._errors():
+        with self._translate_errors():
             return self._session.list_all(method, request, found, vhost=vhost)
 
     @contextmanager
-    def _errors(self) -> Iterator[None]:
+    def _translate_errors(self) -> Iterator[None]:
         try:
             yield
         except BrokerError as error:

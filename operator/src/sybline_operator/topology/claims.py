@@ -15,7 +15,7 @@ from sybline.v1 import exchanges_pb2, vhosts_pb2
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of
 from sybline_operator.resource import claimed as specs
-from sybline_operator.resource.topology import Scope
+from sybline_operator.resource.topology import TenantScope
 from sybline_operator.topology.brokers import Rejected
 from sybline_operator.topology.observed import Outcome, Topology, Vhost
 from sybline_operator.topology.resources import NotReady, Reason, Resource, namespace_of
@@ -43,7 +43,7 @@ class ClaimedObject(ABC):
         self.name = name
 
     @abstractmethod
-    def check_scope(self, scope: Scope, spec: Json) -> Iterator[str]:
+    def check_scope(self, scope: TenantScope, spec: Json) -> Iterator[str]:
         """Yield violations of the namespace's tenant scope. `spec` is empty if the resource was deleted."""
 
     @abstractmethod
@@ -51,7 +51,7 @@ class ClaimedObject(ABC):
         """Make the object match a spec, or raise NotReady."""
 
     @abstractmethod
-    def restrict_to_scope(self, vhost: Vhost, scope: Scope) -> None:
+    def restrict_to_scope(self, vhost: Vhost, scope: TenantScope) -> None:
         """Remove this object's links to names that its namespace may no longer use."""
 
     @abstractmethod
@@ -66,12 +66,12 @@ class ClaimedObject(ABC):
 class _Vhost(ClaimedObject):
     is_administrative = True
 
-    def check_scope(self, scope: Scope, spec: Json) -> Iterator[str]:
+    def check_scope(self, scope: TenantScope, spec: Json) -> Iterator[str]:
         if not scope.is_own:
             yield f"a {specs.VHOST_KIND} is allowed only in the cluster's own namespace, because it sets the limits"
 
     def apply(self, topology: Topology, vhost: Vhost, spec: Json) -> ApplyResult:
-        given, key = specs.VhostSpec.model_validate(spec), topology.resolve(self.name)
+        given, key = specs.VhostSpec.model_validate(spec), topology.vhost_key(self.name)
         limits = given.limits.model_dump(exclude_none=True)
         if given.limits.max_bytes is not None:
             limits["max_bytes"] = min(bytes_of(str(given.limits.max_bytes)), _BYTES_MAX)
@@ -99,7 +99,7 @@ class _Vhost(ClaimedObject):
             topology.vhosts[key] = Vhost(topology.broker, key, vhosts_pb2.Vhost(name=self.name))
         return ApplyResult(found is None, changes)
 
-    def restrict_to_scope(self, vhost: Vhost, scope: Scope) -> None:
+    def restrict_to_scope(self, vhost: Vhost, scope: TenantScope) -> None:
         """Do nothing, because tenants cannot own virtual hosts."""
 
     def is_in_use(self, vhost: Vhost) -> bool:
@@ -111,7 +111,7 @@ class _Vhost(ClaimedObject):
 
 
 class _Exchange(ClaimedObject):
-    def check_scope(self, scope: Scope, spec: Json) -> Iterator[str]:
+    def check_scope(self, scope: TenantScope, spec: Json) -> Iterator[str]:
         yield from scope.check("spec.name", [self.name])
         yield from scope.check("spec.alternate", filter(None, [spec.get("alternate")]))
 
@@ -142,7 +142,7 @@ class _Exchange(ClaimedObject):
             self._set_alternate(vhost, given.alternate)
         return ApplyResult(False, changes)
 
-    def restrict_to_scope(self, vhost: Vhost, scope: Scope) -> None:
+    def restrict_to_scope(self, vhost: Vhost, scope: TenantScope) -> None:
         alternate = vhost.exchanges.get(self.name, exchanges_pb2.Exchange()).alternate
         if alternate and scope.allows(self.name) and not scope.allows(alternate):
             self._set_alternate(vhost, "")
@@ -169,7 +169,7 @@ class _Binding(ClaimedObject):
             "arguments": json.dumps(key.arguments) if key.arguments else "",
         }
 
-    def check_scope(self, scope: Scope, spec: Json) -> Iterator[str]:
+    def check_scope(self, scope: TenantScope, spec: Json) -> Iterator[str]:
         """Yield scope violations.
 
         A source outside the scope would read another team's messages; a destination would publish to it.
@@ -183,7 +183,7 @@ class _Binding(ClaimedObject):
             vhost.call("Exchanges.Bind", exchanges_pb2.BindRequest(**self._fields))
         return ApplyResult(is_missing, [])
 
-    def restrict_to_scope(self, vhost: Vhost, scope: Scope) -> None:
+    def restrict_to_scope(self, vhost: Vhost, scope: TenantScope) -> None:
         if scope.allows(self._key.source) != scope.allows(self._key.destination) and self.name in vhost.bindings:
             self.delete(vhost)
 
@@ -199,7 +199,7 @@ class _Binding(ClaimedObject):
 
 
 class _Policy(ClaimedObject):
-    def check_scope(self, scope: Scope, spec: Json) -> Iterator[str]:
+    def check_scope(self, scope: TenantScope, spec: Json) -> Iterator[str]:
         if self.is_administrative and not scope.is_own:
             yield "spec.operator is allowed only in the cluster's own namespace, because it sets the limits"
         elif not scope.allows(""):
@@ -209,18 +209,18 @@ class _Policy(ClaimedObject):
         given = specs.PolicySpec.model_validate(spec)
         wanted = vhosts_pb2.Policy(
             name=self.name,
-            definition=_normalize(given.definition),
+            definition=_canonical_json(given.definition),
             **given.model_dump(include={"pattern", "apply_to", "priority", "operator"}),
         )
         found, changes = vhost.policies.get((self.name, given.operator)), []
         if found is not None:
-            found.definition = _normalize(json.loads(found.definition))
+            found.definition = _canonical_json(json.loads(found.definition))
             changes = _differences(found, wanted, "pattern", "apply_to", "priority", "definition")
         if found is None or changes:
             vhost.call("Vhosts.PutPolicy", vhosts_pb2.PutPolicyRequest(policy=wanted))
         return ApplyResult(found is None, changes)
 
-    def restrict_to_scope(self, vhost: Vhost, scope: Scope) -> None:
+    def restrict_to_scope(self, vhost: Vhost, scope: TenantScope) -> None:
         """Delete the policy if its tenant is now limited to a prefix, as it could divert others' dead letters."""
         is_shared = bool(scope.prefixes) and not scope.allows("")
         if is_shared and not self.is_administrative and (self.name, False) in vhost.policies:
@@ -248,7 +248,7 @@ _BY_NOUN: Final[dict[str, type[ClaimedObject]]] = {
 }
 
 
-def read_claim(claim: str) -> ClaimedObject:
+def object_from_claim(claim: str) -> ClaimedObject:
     """Return the object that a claim such as "exchange/orders" names.
 
     Raises:
@@ -260,26 +260,26 @@ def read_claim(claim: str) -> ClaimedObject:
     return _BY_NOUN[noun](name)
 
 
-def check_claimed_scope(resource: Resource, scope: Scope) -> Iterator[str]:
+def check_claimed_scope(resource: Resource, scope: TenantScope) -> Iterator[str]:
     """Yield the reasons why a resource is outside its namespace's scope."""
-    return read_claim(resource.key).check_scope(scope, resource.spec)
+    return object_from_claim(resource.key).check_scope(scope, resource.spec)
 
 
-def restrict_claimed_to_scope(topology: Topology, resource: Resource, scope: Scope) -> None:
+def restrict_claimed_to_scope(topology: Topology, resource: Resource, scope: TenantScope) -> None:
     """Undo the parts of an applied resource that are now outside its namespace's scope."""
-    vhost = topology.vhosts.get(topology.resolve(resource.vhost))
+    vhost = topology.vhosts.get(topology.vhost_key(resource.vhost))
     if vhost is not None and vhost.claim(resource.key).name == resource.owner:
-        read_claim(resource.key).restrict_to_scope(vhost, scope)
+        object_from_claim(resource.key).restrict_to_scope(vhost, scope)
 
 
-def change_claimed(topology: Topology, vhost: Vhost, resource: Resource) -> ApplyResult:
+def create_or_update_object(topology: Topology, vhost: Vhost, resource: Resource) -> ApplyResult:
     """Create or update a resource's broker object without recording ownership, or raise NotReady."""
     if len(resource.key.encode()) > _CLAIM_BYTES_MAX:
         raise NotReady(
             Reason.INVALID_SPEC,
             f"the resource's names, routing key and arguments exceed {_CLAIM_BYTES_MAX} bytes as JSON",
         )
-    claimed, owner = read_claim(resource.key), vhost.claim(resource.key).name
+    claimed, owner = object_from_claim(resource.key), vhost.claim(resource.key).name
     # Otherwise, a user of the virtual host could write a claim that keeps its limits from being applied.
     if not claimed.is_administrative or namespace_of(owner) == resource.namespace:
         topology.check_owner(resource, owner)
@@ -295,7 +295,7 @@ def apply_claimed(topology: Topology, resource: Resource, outcome: Outcome) -> N
     topology.require_vhosts()
     vhost, claim = topology.find_vhost(resource.vhost), resource.key
     before, subject = vhost.claim(claim), claim.replace("/", " ", 1)
-    applied = change_claimed(topology, vhost, resource)
+    applied = create_or_update_object(topology, vhost, resource)
     owner = topology.build_owner(resource.owner, resource.on_delete)
     if before != owner:
         vhost.set_claim(claim, owner)
@@ -316,5 +316,5 @@ def _differences(found: Message, wanted: Message, *fields: str) -> list[str]:
     ]
 
 
-def _normalize(definition: Json) -> str:
+def _canonical_json(definition: Json) -> str:
     return json.dumps(definition, sort_keys=True)

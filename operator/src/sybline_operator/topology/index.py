@@ -12,7 +12,7 @@ from sybline_operator import limits
 from sybline_operator.json_object import Json
 from sybline_operator.metrics import Key
 from sybline_operator.resource.topology import USER_KIND, OnDelete
-from sybline_operator.topology.resources import Owned, Resource
+from sybline_operator.topology.resources import OwnedObject, Resource
 
 
 class _WatchedResource(NamedTuple):
@@ -34,11 +34,11 @@ class Index:
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self.clock = clock
         self._clusters: dict[Key, object] = {}
-        self._seen: dict[Key, dict[Owned, _WatchedResource]] = {}
-        self._deleted: dict[Key, dict[Owned, _DeletedResource]] = {}
+        self._seen: dict[Key, dict[OwnedObject, _WatchedResource]] = {}
+        self._deleted: dict[Key, dict[OwnedObject, _DeletedResource]] = {}
         self._lock = threading.Lock()
 
-    def note_cluster(self, body: Json, *, is_deleted: bool = False) -> bool:
+    def record_cluster(self, body: Json, *, is_deleted: bool = False) -> bool:
         """Record a SyblineCluster, and return whether it has changed in a way that matters to its resources."""
         about, status = body["metadata"], body.get("status", {})
         key = about["namespace"], about["name"]
@@ -50,7 +50,7 @@ class Index:
                 self._clusters[key] = now
         return is_deleted or before != now
 
-    def note(self, resource: Resource, *, is_deleted: bool = False) -> bool:
+    def record_resource(self, resource: Resource, *, is_deleted: bool = False) -> bool:
         """Record a resource, and return whether its cluster needs a reconcile. A change of its status needs none."""
         owned, uid = resource.owned, resource.metadata["uid"]
         with self._lock:
@@ -77,24 +77,26 @@ class Index:
         with self._lock:
             return {each.namespace for each in self._seen.get(cluster, {}).values()}
 
-    def policy_at_deletion(self, cluster: Key, owned: Owned) -> OnDelete | None:
+    def policy_at_deletion(self, cluster: Key, owned: OwnedObject) -> OnDelete | None:
         """Return the `onDelete` with which a resource was deleted, or None if no watch saw the deletion."""
         with self._lock:
             found = self._deleted.get(cluster, {}).get(owned)
             return None if found is None else found.on_delete
 
-    def deleted_users(self, cluster: Key) -> set[Owned]:
+    def deleted_users(self, cluster: Key) -> set[OwnedObject]:
         """Return the users whose resources were applied, and then seen to be deleted with `onDelete: Delete`."""
         with self._lock:
             found = (each for each in self._deleted.get(cluster, {}).items() if each[0].kind == USER_KIND)
             return {owned for owned, final in found if final.was_applied and final.on_delete == "Delete"}
 
-    def forget_deletion(self, cluster: Key, owned: Owned) -> None:
+    def forget_deletion(self, cluster: Key, owned: OwnedObject) -> None:
         """Forget a deletion that was carried out, so that it does not affect a later object of the same name."""
         with self._lock:
             self._deleted.get(cluster, {}).pop(owned, None)
 
-    def prune(self, cluster: Key, *, listed: Collection[Owned], owned: Collection[Owned], before_s: float) -> None:
+    def prune(
+        self, cluster: Key, *, listed: Collection[OwnedObject], owned: Collection[OwnedObject], before_s: float
+    ) -> None:
         """Drop entries older than `before_s`, except resources in `listed` and deletions of objects in `owned`."""
         with self._lock:
             seen, deleted = self._seen.pop(cluster, {}), self._deleted.pop(cluster, {})

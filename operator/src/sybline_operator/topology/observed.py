@@ -19,7 +19,7 @@ from sybline_operator.topology.resources import (
     CLAIMED_KINDS,
     ClusterUnavailable,
     NotReady,
-    Owned,
+    OwnedObject,
     Reason,
     Resource,
     namespace_of,
@@ -34,7 +34,7 @@ HELD_IN: Final = "heldIn"  # In an owner's data: the cluster UID in which a user
 
 @dataclass(slots=True)
 class Outcome:
-    """The result of applying a resource."""
+    """The status fields, repaired drift, adoption changes and events from applying a resource."""
 
     status: Json = field(default_factory=dict)
     drift: list[str] = field(default_factory=list)  # The manual changes that were undone.
@@ -67,7 +67,7 @@ class Vhost:
         return self._broker.call(method, request, vhost=self.name, timeout_s=timeout_s)
 
     @contextmanager
-    def recording(self) -> Iterator[list[Change]]:
+    def collect_batchable_changes(self) -> Iterator[list[Change]]:
         """Collect the changes that can be a part of a batch, instead of making them."""
         self._recorded = []
         try:
@@ -140,7 +140,7 @@ class Topology:
         roles = broker.list_all("Accounts.ListRoles", pb.ListRolesRequest(), pb.ListRolesResponse())
         self.users = {each.name: each for each in users.users}  # With their roles in the default virtual host.
         self.roles = {each.name: each for each in roles.roles}
-        self.existing: Collection[Owned] = ()  # The resources.
+        self.existing: Collection[OwnedObject] = ()  # The resources.
         self.listed_namespaces: Collection[tuple[str, str]] = ()  # The kinds and namespaces that were listed.
 
     def _list_vhosts(self) -> Iterator[Vhost]:
@@ -148,7 +148,7 @@ class Topology:
         if self._has_vhosts:
             listed = self.broker.call("Vhosts.ListVhosts", vhosts_pb2.ListVhostsRequest()).vhosts
         for about in listed:
-            if not about.is_default and not self.resolve(about.name):
+            if not about.is_default and not self.vhost_key(about.name):
                 # Members leave the name to this one, so its tenants must not be given the default one.
                 text = f"the default virtual host has the name of another one, {about.name!r}; change spec.amqp"
                 raise ClusterUnavailable(Reason.CONFLICT, text)
@@ -161,7 +161,7 @@ class Topology:
             else:
                 yield vhost
 
-    def resolve(self, vhost: str) -> str:
+    def vhost_key(self, vhost: str) -> str:
         """Return the key in `vhosts` for a spec's vhost name: "" for the default one, otherwise the name."""
         return resolve_vhost(self.cluster, vhost)
 
@@ -186,7 +186,7 @@ class Topology:
 
     def find_vhost(self, name: str) -> Vhost:
         """Return the virtual host that a spec names, or raise NotReady."""
-        if (found := self.vhosts.get(self.resolve(name))) is None:
+        if (found := self.vhosts.get(self.vhost_key(name))) is None:
             self.require_vhosts()
             raise NotReady(Reason.VHOST_NOT_FOUND, f"there is no virtual host {name!r}; declare it with a SyblineVhost")
         return found
@@ -205,14 +205,14 @@ class Topology:
     def definitions(self, vhost: Vhost) -> Definitions:
         """Return the queues of a virtual host and the settings, in the form that `change_queues` compares."""
         if vhost.definitions is None:
-            vhost.definitions = self.define(vhost.queues.values())
+            vhost.definitions = self.definitions_of_queues(vhost.queues.values())
         return vhost.definitions
 
-    def define(self, queues: Collection[queues_pb2.Queue]) -> Definitions:
+    def definitions_of_queues(self, queues: Collection[queues_pb2.Queue]) -> Definitions:
         """Like `definitions`, but only for the given queues."""
         return define(queues, (), accounts_pb2.ListUsersResponse(), self._settings)
 
-    def owned(self) -> dict[Owned, accounts_pb2.Owner]:
+    def owned(self) -> dict[OwnedObject, accounts_pb2.Owner]:
         """Return the broker objects owned by Kubernetes resources, each with its owner record."""
         found = [
             ("", user.name, user.owner) for user in self.users.values() if _is_owner_of_kind(user.owner, USER_KIND)
@@ -225,21 +225,21 @@ class Topology:
                 for claim, owner in vhost.claims.items()
                 if _is_owner_of_kind(owner, *CLAIMED_KINDS)
             ]
-        return {Owned(owner.name, vhost, key): owner for vhost, key, owner in found}
+        return {OwnedObject(owner.name, vhost, key): owner for vhost, key, owner in found}
 
-    def locate(self, resource: Resource) -> Owned:
+    def object_reference(self, resource: Resource) -> OwnedObject:
         """Return the reference to a resource's broker object, with its virtual host resolved.
 
         An unknown virtual host resolves to the default one, so that renaming the default does not orphan its objects.
         """
         owned = resource.owned
-        return owned._replace(vhost=self.resolve(owned.vhost) if owned.vhost in self.vhosts else "")
+        return owned._replace(vhost=self.vhost_key(owned.vhost) if owned.vhost in self.vhosts else "")
 
-    def equivalent_references(self, owned: Owned) -> list[Owned]:
+    def equivalent_references(self, owned: OwnedObject) -> list[OwnedObject]:
         """Return the equivalent references to an object: the default virtual host may be named or omitted."""
         return [owned] if owned.vhost else [owned, owned._replace(vhost=default_vhost(self.cluster))]
 
-    def is_orphan(self, owned: Owned) -> bool:
+    def is_orphan(self, owned: OwnedObject) -> bool:
         """Return whether an object's owning resource is missing from a namespace that was listed successfully."""
         return (owned.kind, namespace_of(owned.owner)) in self.listed_namespaces and owned not in self.existing
 
@@ -249,7 +249,9 @@ class Topology:
         Raises:
             NotReady: the object belongs to another owner.
         """
-        if owner not in ("", resource.owner) and not self.is_orphan(self.locate(resource)._replace(owner=owner)):
+        if owner not in ("", resource.owner) and not self.is_orphan(
+            self.object_reference(resource)._replace(owner=owner)
+        ):
             raise NotReady(Reason.CONFLICT, f"{resource.target} belongs to {owner}; delete one of the two resources")
 
     # --- Owner.data ---

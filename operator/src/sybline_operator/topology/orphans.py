@@ -7,15 +7,15 @@ from sybline.definitions.claims import ClaimNoun, build_claim
 from sybline.queue_options import count_messages
 from sybline.role_names import own_role
 from sybline.v1 import accounts_pb2, queues_pb2
-from sybline_operator.crash_points import reach
+from sybline_operator.crash_points import reach_crash_point
 from sybline_operator.resource.claimed import BINDING_KIND, POLICY_KIND, VHOST_KIND
-from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, OnDelete, Scope
+from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, OnDelete, TenantScope
 from sybline_operator.topology.brokers import Rejected
-from sybline_operator.topology.claims import read_claim
+from sybline_operator.topology.claims import object_from_claim
 from sybline_operator.topology.observed import Topology, Vhost, read_owner_data
-from sybline_operator.topology.resources import Owned, Resource, namespace_of
+from sybline_operator.topology.resources import OwnedObject, Resource, namespace_of
 from sybline_operator.topology.restored_users import disable_restored_user
-from sybline_operator.topology.user_privileges import demote
+from sybline_operator.topology.user_privileges import strip_privileges
 
 
 class Event(NamedTuple):
@@ -26,8 +26,12 @@ class Event(NamedTuple):
     type: str = "Normal"
 
 
-def collect(
-    topology: Topology, owned: Owned, owner: accounts_pb2.Owner, final: OnDelete | None, resources: Sequence[Resource]
+def delete_or_release_orphan(
+    topology: Topology,
+    owned: OwnedObject,
+    owner: accounts_pb2.Owner,
+    final: OnDelete | None,
+    resources: Sequence[Resource],
 ) -> Event | None:
     """Apply an orphaned object's deletion policy: delete it, release ownership, or wait until it is empty.
 
@@ -38,12 +42,15 @@ def collect(
         ValueError: the operator has not written this claim.
     """
     if owned.kind == USER_KIND:
-        return _collect_user(topology, owned, owner, final)
-    policy = choose_policy(topology, owned, owner, final)
-    vhost, scope = topology.vhosts[owned.vhost], Scope.of(topology.cluster, namespace_of(owner.name) or "", owned.vhost)
+        return _delete_or_release_user(topology, owned, owner, final)
+    policy = choose_deletion_policy(topology, owned, owner, final)
+    vhost, scope = (
+        topology.vhosts[owned.vhost],
+        TenantScope.of(topology.cluster, namespace_of(owner.name) or "", owned.vhost),
+    )
     if owned.kind == QUEUE_KIND:
-        return _collect_queue(topology, vhost, owned.key, policy)
-    claimed = read_claim(owned.key)
+        return _delete_or_release_queue(topology, vhost, owned.key, policy)
+    claimed = object_from_claim(owned.key)
     if _awaits_replacement(topology, owned, resources):
         claimed.restrict_to_scope(vhost, scope)
         return None
@@ -54,36 +61,38 @@ def collect(
     ):
         text = f"{owned.owner} is gone, and vhost {claimed.name} stays while resources name it, such as {user.owner}"
         return Event("VhostInUse", text, "Warning")
-    event = _collect_claimed(topology, vhost, owned, policy)
+    event = _delete_or_release_claimed(topology, vhost, owned, policy)
     if event and policy == "Retain" and owned.kind in (BINDING_KIND, POLICY_KIND) and topology.is_from_backup(owner):
         where = f"It was restored, and is in effect in vhost {vhost.about.name}"
         return Event(event.reason, f"{event.message}. {where}: apply its resource, or delete it by hand", "Warning")
     return event
 
 
-def choose_policy(topology: Topology, owned: Owned, owner: accounts_pb2.Owner, final: OnDelete | None) -> OnDelete:
+def choose_deletion_policy(
+    topology: Topology, owned: OwnedObject, owner: accounts_pb2.Owner, final: OnDelete | None
+) -> OnDelete:
     """Return the deletion policy for a queue or a claimed object.
 
-    The arguments and the ValueError are those of `collect`.
+    The arguments and the ValueError are those of `delete_or_release_orphan`.
     """
     policy = final or topology.recorded_policy(owner)
     if policy == "Delete" and final is None:  # The policy may have been changed while the operator was down.
         policy = "DeleteIfEmpty"
-    scope = Scope.of(topology.cluster, namespace_of(owner.name) or "", owned.vhost)
+    scope = TenantScope.of(topology.cluster, namespace_of(owner.name) or "", owned.vhost)
     if owned.kind == QUEUE_KIND:
         return policy if scope.allows(owned.key) else "Retain"
-    claimed = read_claim(owned.key)
+    claimed = object_from_claim(owned.key)
     is_default = owned.key == build_claim(ClaimNoun.VHOST, topology.vhosts[""].about.name)  # It cannot be deleted.
     is_kept = is_default or any(claimed.check_scope(scope, {})) or (claimed.is_administrative and final is None)
     return "Retain" if is_kept else policy
 
 
-def _awaits_replacement(topology: Topology, owned: Owned, resources: Sequence[Resource]) -> bool:
+def _awaits_replacement(topology: Topology, owned: OwnedObject, resources: Sequence[Resource]) -> bool:
     """Return whether a SyblineBinding was edited and its new binding is not applied yet, so the old one must stay."""
     if owned.kind != BINDING_KIND:
         return False
     for resource in (each for each in resources if each.owner == owned.owner):
-        vhost = topology.vhosts.get(topology.resolve(resource.vhost))
+        vhost = topology.vhosts.get(topology.vhost_key(resource.vhost))
         return vhost is None or vhost.claim(resource.key).name != owned.owner
     return False
 
@@ -91,11 +100,15 @@ def _awaits_replacement(topology: Topology, owned: Owned, resources: Sequence[Re
 def _find_resource_in(topology: Topology, vhost: str, resources: Sequence[Resource]) -> Resource | None:
     """Return a resource that blocks deletion of `vhost`, or None. Namespaces without access to it are ignored."""
     named = (each for each in resources if each.vhost == vhost)
-    return next((each for each in named if Scope.of(topology.cluster, each.namespace, vhost).prefixes), None)
+    return next((each for each in named if TenantScope.of(topology.cluster, each.namespace, vhost).prefixes), None)
 
 
-def _collect_claimed(topology: Topology, vhost: Vhost, owned: Owned, policy: OnDelete) -> Event | None:
-    claimed, noun, subject = read_claim(owned.key), owned.kind.removeprefix("Sybline"), owned.key.replace("/", " ", 1)
+def _delete_or_release_claimed(topology: Topology, vhost: Vhost, owned: OwnedObject, policy: OnDelete) -> Event | None:
+    claimed, noun, subject = (
+        object_from_claim(owned.key),
+        owned.kind.removeprefix("Sybline"),
+        owned.key.replace("/", " ", 1),
+    )
     if policy == "DeleteIfEmpty" and claimed.is_in_use(vhost):
         waiting = topology.build_owner(owned.owner, policy, is_waiting=True)
         if vhost.claim(owned.key) == waiting:
@@ -112,11 +125,13 @@ def _collect_claimed(topology: Topology, vhost: Vhost, owned: Owned, policy: OnD
     return Event(f"{noun}Deleted", f"Deleted {subject}, because {why}")
 
 
-def _collect_user(topology: Topology, owned: Owned, owner: accounts_pb2.Owner, final: OnDelete | None) -> Event:
+def _delete_or_release_user(
+    topology: Topology, owned: OwnedObject, owner: accounts_pb2.Owner, final: OnDelete | None
+) -> Event:
     name, delete = owned.key, (final or topology.recorded_policy(owner)) == "Delete"
-    reach("before-collect")
+    reach_crash_point("before-collect")
     if delete:
-        demote(topology, topology.users[name])
+        strip_privileges(topology, topology.users[name])
     elif final is None and read_owner_data(owner).get("onDelete") == "Delete":
         # The SyblineCluster was recreated, so the resource may still come.
         disable_restored_user(topology, topology.users[name])
@@ -141,9 +156,9 @@ def _delete_unowned_user(topology: Topology, name: str) -> None:
             raise
 
 
-def _collect_queue(topology: Topology, vhost: Vhost, name: str, policy: OnDelete) -> Event | None:
+def _delete_or_release_queue(topology: Topology, vhost: Vhost, name: str, policy: OnDelete) -> Event | None:
     owner = vhost.queues[name].owner
-    reach("before-collect")
+    reach_crash_point("before-collect")
     if policy == "Retain":
         _set_owner(vhost, name, owner, accounts_pb2.Owner())
         return Event("QueueRetained", f"Retained queue {name} with its messages; {owner.name} is gone")

@@ -9,9 +9,15 @@ from sybline.queue_options import Duration, QueueOptions, check_combination, cou
 from sybline.queue_options.advice import find_warnings
 from sybline.role_names import ROLE_PREFIX
 from sybline.v1 import queues_pb2 as pb
-from sybline_operator.crash_points import reach
+from sybline_operator.crash_points import reach_crash_point
 from sybline_operator.json_object import Json
-from sybline_operator.resource.topology import QUEUE_OPTIONS, QueueSpec, Scope, read_options, with_spec_field_names
+from sybline_operator.resource.topology import (
+    QUEUE_OPTIONS,
+    QueueSpec,
+    TenantScope,
+    read_options,
+    with_spec_field_names,
+)
 from sybline_operator.topology.backlog import count_backlog
 from sybline_operator.topology.brokers import Rejected
 from sybline_operator.topology.observed import Outcome, Topology, Vhost
@@ -23,7 +29,7 @@ COUNTS = ("backlog", "ready", "unacked", "deadLetters", "retained", "readerLag",
 _ORDER = {"Queues.SetQueueAccess": -2, "Queues.BindQueue": -1, "Queues.UnbindQueue": 1}
 
 
-def check_queue_scope(resource: Resource, scope: Scope) -> Iterator[str]:
+def check_queue_scope(resource: Resource, scope: TenantScope) -> Iterator[str]:
     """Yield errors for queue names, routing keys and dead-letter targets outside the tenant's prefixes."""
     yield from scope.check("spec.name", [resource.target])
     yield from scope.check("spec.routingKeys", resource.spec.get("routingKeys", ()))
@@ -33,15 +39,15 @@ def check_queue_scope(resource: Resource, scope: Scope) -> Iterator[str]:
     try:
         named = read_queue_request(_pick_keys(resource.spec, "type", "arguments")).read_arguments()
     except ValueError:
-        return  # `_plan` rejects the resource with the cause.
+        return  # `_plan_queue_changes` rejects the resource with the cause.
     exchange = resource.spec.get("deadLetterExchange", named.dead_letter_exchange)  # A field overrides its argument.
     target = named.dead_letter_exchange if exchange else named.dead_letter_routing_key
     yield from scope.check("spec.arguments", filter(None, [target]))
 
 
-def restrict_queue_to_scope(topology: Topology, resource: Resource, scope: Scope) -> None:
+def restrict_queue_to_scope(topology: Topology, resource: Resource, scope: TenantScope) -> None:
     """Remove the bindings and the dead-letter target that a queue's namespace may no longer use. Its messages stay."""
-    vhost = topology.vhosts.get(topology.resolve(resource.vhost))
+    vhost = topology.vhosts.get(topology.vhost_key(resource.vhost))
     queue = vhost.queues.get(resource.target) if vhost else None
     if vhost is None or queue is None or queue.owner.name != resource.owner or not scope.allows(queue.name):
         return  # In the last case, the namespace's users cannot consume from it any more.
@@ -67,7 +73,7 @@ def plan_queue(topology: Topology, vhost: Vhost, resource: Resource) -> list[Cha
             Reason.CONFLICT, f"{name} is an exclusive or auto-delete queue, which the operator cannot manage"
         )
     topology.check_owner(resource, found.owner.name if found else "")
-    changes = _plan(topology.definitions(vhost), resource)
+    changes = _plan_queue_changes(topology.definitions(vhost), resource)
     _check_access_lists(topology, vhost, resource)
     return changes
 
@@ -87,7 +93,7 @@ def apply_queue(topology: Topology, resource: Resource, outcome: Outcome) -> Non
     if found is None:
         creation = changes.pop(0)
         found = vhost.queues[name] = vhost.call(creation.method, creation.request).queue
-        reach("after-queue-created")
+        reach_crash_point("after-queue-created")
         if "appliedGeneration" in resource.status:
             outcome.drift.append(f"queue {name} was missing and is created again; its messages are gone")
     else:
@@ -96,23 +102,23 @@ def apply_queue(topology: Topology, resource: Resource, outcome: Outcome) -> Non
         elif found.owner.name != resource.owner:
             outcome.events.append(("Normal", "Adopted", f"Adopted the existing queue {name}"))
     if found.owner.name != resource.owner:
-        _claim(topology, vhost, resource)
+        _record_queue_owner(topology, vhost, resource)
     outcome.status |= _message_counts(vhost, found)
     _change_or_undo(topology, vhost, name, changes)
-    _claim(topology, vhost, resource)  # A new `onDelete` applies only with the rest of its edit.
+    _record_queue_owner(topology, vhost, resource)  # A new `onDelete` applies only with the rest of its edit.
     if resource.was_applied:
         outcome.drift += (change.text for change in changes)
     elif is_adopting:
         outcome.adoption += (change.text for change in changes)
-    _warn(vhost, resource, outcome)
+    _report_option_warnings(vhost, resource, outcome)
 
 
-def _claim(topology: Topology, vhost: Vhost, resource: Resource) -> None:
+def _record_queue_owner(topology: Topology, vhost: Vhost, resource: Resource) -> None:
     queue, owner = vhost.queues[resource.target], topology.build_owner(resource.owner, resource.on_delete)
     if queue.owner != owner:
         request = pb.SetQueueOwnerRequest(name=queue.name, owner=owner, expected_owner=queue.owner.name)
         vhost.call("Queues.SetQueueOwner", request)
-        reach("after-queue-claimed")
+        reach_crash_point("after-queue-claimed")
         queue.owner.CopyFrom(owner)  # A later resource of this reconcile may name the same queue.
 
 
@@ -123,20 +129,22 @@ def _change_or_undo(topology: Topology, vhost: Vhost, name: str, changes: list[C
             vhost.call(change.method, change.request)
         except Rejected:
             if done and name in topology.definitions(vhost).queues:
-                _undo(topology, vhost, name)
+                _roll_back_queue(topology, vhost, name)
             raise
 
 
-def _undo(topology: Topology, vhost: Vhost, name: str) -> None:
+def _roll_back_queue(topology: Topology, vhost: Vhost, name: str) -> None:
     """Roll back a queue and its dead-letter queue to their definitions from the start of the reconcile."""
     names = filter(None, (name, vhost.queues[name].dead_letter_queue))
     before = {each: topology.definitions(vhost).queues[each] for each in names}
-    now = topology.define([vhost.call("Queues.GetQueue", pb.GetQueueRequest(name=each)).queue for each in before])
+    now = topology.definitions_of_queues(
+        [vhost.call("Queues.GetQueue", pb.GetQueueRequest(name=each)).queue for each in before]
+    )
     for change in change_queues(now, Definitions(before, {}, {}, {})):
         vhost.call(change.method, change.request)
 
 
-def _warn(vhost: Vhost, resource: Resource, outcome: Outcome) -> None:
+def _report_option_warnings(vhost: Vhost, resource: Resource, outcome: Outcome) -> None:
     """Add queue option warnings to the status, and emit an event for each new one."""
 
     def has_exchange(name: str) -> bool:
@@ -174,7 +182,7 @@ def _check_access_lists(topology: Topology, vhost: Vhost, resource: Resource) ->
             raise NotReady(Reason.REJECTED, f"spec.{side}: there is no user or role {unknown[0]!r}")
 
 
-def _plan(current: Definitions, resource: Resource) -> list[Change]:
+def _plan_queue_changes(current: Definitions, resource: Resource) -> list[Change]:
     name, spec = resource.target, QueueSpec.model_validate(resource.spec)
     try:
         options = read_options(resource.spec, "spec")

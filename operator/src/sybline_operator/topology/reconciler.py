@@ -22,21 +22,21 @@ from sybline_operator.json_object import Json
 from sybline_operator.metrics import Key
 from sybline_operator.resource.claimed import BINDING_KIND, POLICY_KIND, VHOST_KIND
 from sybline_operator.resource.spec import Amqp
-from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, OnDelete, Scope
+from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, OnDelete, TenantScope
 from sybline_operator.tls.material import CA_KEY
 from sybline_operator.topology.batches import apply_as_batch, belongs_in_batch
 from sybline_operator.topology.brokers import Brokers, Rejected, has_tls
 from sybline_operator.topology.claims import apply_claimed, check_claimed_scope, restrict_claimed_to_scope
 from sybline_operator.topology.index import Index
 from sybline_operator.topology.observed import Outcome, Topology
-from sybline_operator.topology.orphans import Event, choose_policy, collect
+from sybline_operator.topology.orphans import Event, choose_deletion_policy, delete_or_release_orphan
 from sybline_operator.topology.queues import apply_queue, check_queue_scope, restrict_queue_to_scope
 from sybline_operator.topology.resources import (
     API_VERSION,
     KINDS,
     ClusterUnavailable,
     NotReady,
-    Owned,
+    OwnedObject,
     Reason,
     Resource,
     namespace_of,
@@ -53,16 +53,18 @@ _CONFINEMENTS: Final = {QUEUE_KIND: restrict_queue_to_scope, USER_KIND: restrict
 
 
 @dataclass(slots=True)
-class _Round:
+class _DriftCheckRound:
     """The progress of one cluster's periodic drift check. It is kept in memory; losing it only repeats work."""
 
     checked: set[object] = field(default_factory=set)  # The resources that are done, each with the cluster's spec.
     failed: set[object] = field(default_factory=set)  # Those of them that the next reconcile tries again.
     slow: dict[str, float] = field(default_factory=dict)  # When the last call of a resource timed out. They go last.
     next_s: float | None = None  # When the next round begins. It is None until this one is complete.
-    missing_since_s: dict[Owned, float] = field(default_factory=dict)
+    missing_since_s: dict[OwnedObject, float] = field(default_factory=dict)
     deferred_since_s: dict[str, float] = field(default_factory=dict)  # See `_Reconcile._apply_batches`.
-    reported: dict[Owned, Event] = field(default_factory=dict)  # The last event of each orphan, which is not repeated.
+    reported: dict[OwnedObject, Event] = field(
+        default_factory=dict
+    )  # The last event of each orphan, which is not repeated.
 
 
 class TopologyReconciler:
@@ -76,7 +78,7 @@ class TopologyReconciler:
         self.index = index
         self.now = now
         self.may_act = may_act
-        self._rounds: dict[Key, _Round] = {}
+        self._rounds: dict[Key, _DriftCheckRound] = {}
 
     def reconcile(self, namespace: str, name: str) -> float | None:
         """Reconcile once. Return the seconds until the next time, or None if the cluster has nothing to manage.
@@ -85,7 +87,7 @@ class TopologyReconciler:
             ApiError: the API server does not respond.
         """
         key = namespace, name
-        progress = self._rounds.setdefault(key, _Round())
+        progress = self._rounds.setdefault(key, _DriftCheckRound())
         again_s = _Reconcile(self, key, progress).run()
         if again_s is None:
             del self._rounds[key]
@@ -94,7 +96,7 @@ class TopologyReconciler:
 
 
 class _Reconcile:
-    def __init__(self, shared: TopologyReconciler, key: Key, progress: _Round) -> None:
+    def __init__(self, shared: TopologyReconciler, key: Key, progress: _DriftCheckRound) -> None:
         self._brokers, self._api, self._index = shared.brokers, shared.brokers.api, shared.index
         self._now, self._may_act = shared.now, shared.may_act
         self._key, self._round = key, progress
@@ -114,8 +116,8 @@ class _Reconcile:
         except NotReady as error:
             return self._report_unavailable(ClusterUnavailable(error.reason, str(error)))
         owned = {each for found in self._find_owned() for each in self._topology.equivalent_references(found)}
-        resources = self._list({namespace_of(each.owner) or "" for each in owned})
-        self._topology.existing = set(map(self._topology.locate, resources))
+        resources = self._list_resources({namespace_of(each.owner) or "" for each in owned})
+        self._topology.existing = set(map(self._topology.object_reference, resources))
         self._topology.listed_namespaces = self._listed
         self._index.prune(self._key, listed={each.owned for each in resources}, owned=owned, before_s=self._began_s)
         if not resources and not owned:
@@ -126,11 +128,11 @@ class _Reconcile:
             wanted = {each.target for each in resources if each.kind == USER_KIND}
             for name in sorted(self._topology.users.keys() - wanted):  # first, because their logins may be revoked
                 self._disable_restored(name)
-            return min(self._apply_due(resources), self._collect_orphans(resources))
+            return min(self._apply_due(resources), self._handle_due_orphans(resources))
         except ClusterUnavailable:  # The next reconcile reports it, unless it was only an election.
             return limits.REQUEUE_S
 
-    def _list(self, more: Iterable[str] = ()) -> list[Resource]:
+    def _list_resources(self, more: Iterable[str] = ()) -> list[Resource]:
         """Return the cluster's resources.
 
         A namespace that cannot be listed is skipped, and its objects are not orphans.
@@ -152,7 +154,7 @@ class _Reconcile:
     def _report_unavailable(self, error: ClusterUnavailable) -> float | None:
         self._round.checked.clear()
         self._round.missing_since_s.clear()
-        resources = self._list()
+        resources = self._list_resources()
         reporter = Reporter(self._api, self._now, len(resources))
         ends_s = self._index.clock() + limits.TOPOLOGY_RETRY_S
         for resource in resources:
@@ -173,7 +175,7 @@ class _Reconcile:
     def _check_scope(self, resource: Resource) -> NotReady | None:
         if self._cluster is None:
             return None
-        scope, cluster = Scope.of(self._cluster, resource.namespace, resource.vhost), "/".join(self._key)
+        scope, cluster = TenantScope.of(self._cluster, resource.namespace, resource.vhost), "/".join(self._key)
         if resource.kind == VHOST_KIND and not scope.is_own:  # No entry in spec.tenants would help.
             return NotReady(Reason.NOT_ALLOWED, "; ".join(check_claimed_scope(resource, scope)))
         if not scope.prefixes:
@@ -234,7 +236,9 @@ class _Reconcile:
     def _iterate_due(self, resources: list[Resource]) -> Iterator[Resource]:
         """Yield unchecked resources in order: new objects, edits, new users, unchanged ones, timed-out ones."""
         live = (each for each in resources if "deletionTimestamp" not in each.metadata)
-        due = sorted((each for each in live if self._version_key(each) not in self._round.checked), key=_rank)
+        due = sorted(
+            (each for each in live if self._version_key(each) not in self._round.checked), key=_apply_order_key
+        )
         edits = {
             each.owner: each
             for each in due
@@ -254,7 +258,7 @@ class _Reconcile:
         yield from filter(_is_new_user, others)
         yield from (each for each in others if each.was_applied)
         for each in sorted((each for each in due if each.owner in slow), key=lambda each: slow[each.owner]):
-            if each.owner not in edits or self._topology.resolve(each.vhost) in self._batched:
+            if each.owner not in edits or self._topology.vhost_key(each.vhost) in self._batched:
                 yield each
 
     def _create_without_secret(self, resource: Resource) -> None:
@@ -269,7 +273,7 @@ class _Reconcile:
         except NotReady:
             return  # Its own turn reports that.
 
-    def _check_pending(self, resource: Resource) -> None:
+    def _check_new_user_may_proceed(self, resource: Resource) -> None:
         """Raise NotReady for a new user while its namespace has pending resources that its clients may need."""
         if _is_new_user(resource):
             for each in (each for each in self._pending.values() if each.namespace == resource.namespace):
@@ -293,7 +297,7 @@ class _Reconcile:
         }
         by_vhost: dict[str, list[Resource]] = {each.vhost: [] for each in deleted}
         for each in edits:
-            by_vhost.setdefault(topology.resolve(each.vhost), []).append(each)
+            by_vhost.setdefault(topology.vhost_key(each.vhost), []).append(each)
         self._batched = topology.vhosts.keys() - by_vhost.keys()
         progress.deferred_since_s = {each.vhost: progress.deferred_since_s.get(each.vhost, now_s) for each in waiting}
         for name, own in by_vhost.items():
@@ -309,20 +313,23 @@ class _Reconcile:
             self._batched.add(name)
             yield from own
 
-    def _find_deletions(self, resources: list[Resource]) -> Iterator[Owned]:
+    def _find_deletions(self, resources: list[Resource]) -> Iterator[OwnedObject]:
         """Yield the policies and bindings that are to be deleted."""
         for owned, owner in self._find_orphans(resources):
             if owned.kind in (POLICY_KIND, BINDING_KIND) and not owned.key.startswith(
                 (ClaimNoun.VHOST, ClaimNoun.EXCHANGE)
             ):
-                with suppress(ValueError):  # `_collect` reports a claim that the operator has not written.
-                    if choose_policy(self._topology, owned, owner, self._policy_at_deletion(owned)) != "Retain":
+                with suppress(ValueError):  # `_handle_orphan` reports a claim that the operator has not written.
+                    if (
+                        choose_deletion_policy(self._topology, owned, owner, self._policy_at_deletion(owned))
+                        != "Retain"
+                    ):
                         yield owned
 
     def _apply(self, resource: Resource, outcome: Outcome) -> NotReady | ApiError | None:
         """Apply a resource. Return None, why it is not ready, or an ApiError for a write conflict on its Secret."""
         topology, restrict_to_scope = self._topology, _CONFINEMENTS.get(resource.kind, restrict_claimed_to_scope)
-        scope = Scope.of(topology.cluster, resource.namespace, resource.vhost)
+        scope = TenantScope.of(topology.cluster, resource.namespace, resource.vhost)
         try:
             if resource.kind == USER_KIND:
                 outcome.drift += revoke_extra_privileges(topology, resource, scope)
@@ -332,7 +339,7 @@ class _Reconcile:
             if resource.kind == QUEUE_KIND:
                 apply_queue(topology, resource, outcome)
             elif resource.kind == USER_KIND:
-                self._check_pending(resource)
+                self._check_new_user_may_proceed(resource)
                 apply_user(self._api, topology, resource, outcome, self._listeners)
             else:
                 apply_claimed(topology, resource, outcome)
@@ -379,7 +386,7 @@ class _Reconcile:
             reason, text = "UserNotDisabled", f"The restored user {name} has no SyblineUser, and can log in: {error}"
         self._reporter.record_event(self._topology.cluster, "Warning", reason, text)
 
-    def _collect_orphans(self, resources: list[Resource]) -> float:
+    def _handle_due_orphans(self, resources: list[Resource]) -> float:
         """Delete or release objects that have been orphaned for a short delay. Return the seconds until more are due.
 
         The delay lets the watch report the final spec, and lets a resource that is replaced come back.
@@ -400,21 +407,21 @@ class _Reconcile:
                 return 0.0
             else:
                 self._may_act()
-                self._collect(owned, owner, resources)
+                self._handle_orphan(owned, owner, resources)
         return again_s
 
-    def _find_owned(self) -> dict[Owned, accounts_pb2.Owner]:
+    def _find_owned(self) -> dict[OwnedObject, accounts_pb2.Owner]:
         """Return the objects that resources own, plus ownerless users whose resource was deleted."""
         users = ((owned, self._topology.users.get(owned.key)) for owned in self._index.deleted_users(self._key))
         return self._topology.owned() | {owned: user.owner for owned, user in users if user and not user.owner.name}
 
-    def _find_orphans(self, resources: list[Resource]) -> Iterator[tuple[Owned, accounts_pb2.Owner]]:
+    def _find_orphans(self, resources: list[Resource]) -> Iterator[tuple[OwnedObject, accounts_pb2.Owner]]:
         """Yield objects whose owning resource is gone, unless another resource declares them, as after a rename.
 
         A user is yielded even if that other resource fails, or if its namespace can no longer be listed.
         """
         topology = self._topology
-        located = (topology.locate(each) for each in resources if self._check_scope(each) is None)
+        located = (topology.object_reference(each) for each in resources if self._check_scope(each) is None)
         wanted = {(each.kind, each.vhost, each.key) for each in located if each.owner not in self._failed_users}
         deleted = self._index.deleted_users(self._key).difference(topology.existing)
         for owned, owner in self._find_owned().items():
@@ -427,17 +434,17 @@ class _Reconcile:
             if (owned.kind, owned.vhost, owned.key) not in wanted and (owned in deleted or topology.is_orphan(owned)):
                 yield owned, owner
 
-    def _policy_at_deletion(self, owned: Owned) -> OnDelete | None:
+    def _policy_at_deletion(self, owned: OwnedObject) -> OnDelete | None:
         """Return the deleted resource's last `onDelete`, or None if no deletion was seen or two disagree."""
         found = {
             self._index.policy_at_deletion(self._key, each) for each in self._topology.equivalent_references(owned)
         } - {None}
         return found.pop() if len(found) == 1 else None
 
-    def _collect(self, owned: Owned, owner: accounts_pb2.Owner, resources: list[Resource]) -> None:
+    def _handle_orphan(self, owned: OwnedObject, owner: accounts_pb2.Owner, resources: list[Resource]) -> None:
         topology = self._topology
         try:
-            event = collect(topology, owned, owner, self._policy_at_deletion(owned), resources)
+            event = delete_or_release_orphan(topology, owned, owner, self._policy_at_deletion(owned), resources)
             if owned.kind == USER_KIND:
                 self._index.forget_deletion(self._key, owned)
         except (Rejected, ValueError) as error:
@@ -451,7 +458,7 @@ def _is_new_user(resource: Resource) -> bool:
     return resource.kind == USER_KIND and "appliedGeneration" not in resource.status
 
 
-def _rank(resource: Resource) -> tuple[bool, int, str]:
+def _apply_order_key(resource: Resource) -> tuple[bool, int, str]:
     """Return a sort key: changed resources first, then by kind, then oldest first, so it wins name conflicts."""
     is_unchanged = resource.status.get("observedGeneration") == resource.metadata["generation"]
     return is_unchanged, KINDS.index(resource.kind), resource.metadata["creationTimestamp"]

@@ -59,7 +59,7 @@ class ClusterUnavailable(NotReady):
     """The cluster is unavailable, so its state is unknown and none of its resources can be applied."""
 
 
-class Owned(NamedTuple):
+class OwnedObject(NamedTuple):
     """An object in the broker, and the resource that owns or wants it."""
 
     owner: str  # As `Resource.owner`.
@@ -140,9 +140,9 @@ class Resource:
         return str(self.spec.get("vhost", ""))
 
     @property
-    def owned(self) -> Owned:
+    def owned(self) -> OwnedObject:
         """Return the broker object that this resource declares, with the virtual host as spelled in the spec."""
-        return Owned(self.owner, "" if self.kind == USER_KIND else self.vhost, self.key)
+        return OwnedObject(self.owner, "" if self.kind == USER_KIND else self.vhost, self.key)
 
     @property
     def owner(self) -> str:

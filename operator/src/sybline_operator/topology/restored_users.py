@@ -1,6 +1,6 @@
 """Disables users restored from a backup until their SyblineUser is applied, so that revoked logins stay revoked.
 
-Since state version 4 the restore itself disables it (M-6). This also covers older images and a forced recovery.
+Since state version 4 the restore itself disables them (M-6). This code also covers older images and a forced recovery.
 Until a resource is applied, the user's owner keeps the UID of the old cluster, so a crash only repeats work.
 """
 
@@ -11,7 +11,7 @@ from sybline.role_names import own_role
 from sybline.v1 import accounts_pb2 as pb
 from sybline_operator.topology.brokers import Rejected
 from sybline_operator.topology.observed import HELD_IN, Topology, read_owner_data
-from sybline_operator.topology.user_privileges import demote
+from sybline_operator.topology.user_privileges import strip_privileges
 
 DISABLED: Final = "DENY"  # The role of a disabled user.
 _DISABLED_HERE: Final = "disabled"  # In an owner's data: the operator has disabled the user, not an administrator.
@@ -23,7 +23,7 @@ def disable_restored_user(topology: Topology, user: pb.User) -> bool:
     name, data, cluster_uid = user.name, read_owner_data(user.owner), topology.cluster["status"]["clusterUid"]
     if data.get(HELD_IN) == cluster_uid:
         return False
-    demote(topology, user)
+    strip_privileges(topology, user)
     # ApplyUser assigns the user's own role, so the call must be made in the virtual host that has it already.
     vhost = next((each for each in user.vhosts if each in topology.vhosts and own_role(name) not in user.roles), "")
     roles = list((topology.find_user(name, vhost) or user).roles)

@@ -41,7 +41,7 @@ class Reporter:
         Raises:
             ApiError: the API server does not respond.
         """
-        status = self._describe(resource, outcome, problem)
+        status = self._build_status(resource, outcome, problem)
         for event in outcome.events:
             self.record_event(resource.body, *event)
         if outcome.adoption:
@@ -56,14 +56,14 @@ class Reporter:
             return True
         if changed.intersection(COUNTS):
             status["countsChangedAt"] = self._now()
-        if changed and not self._write(resource, status):
+        if changed and not self._patch_status(resource, status):
             return False
         is_new = problem is not None and problem.reason != _ready_condition(resource).get("reason")
         if problem is not None and is_new and not isinstance(problem, ClusterUnavailable):  # The cluster has its own.
             self.record_event(resource.body, "Warning", problem.reason, str(problem))
         return True
 
-    def _describe(self, resource: Resource, outcome: Outcome, problem: NotReady | None) -> Json:
+    def _build_status(self, resource: Resource, outcome: Outcome, problem: NotReady | None) -> Json:
         generation, reason = resource.metadata["generation"], problem.reason if problem else Reason.APPLIED
         conditions = resource_conditions(
             resource.body,
@@ -78,7 +78,7 @@ class Reporter:
         if problem is not None and problem.reason is Reason.NOT_ALLOWED:
             applied["appliedGeneration"] = None  # What the operator revokes is no drift when it is allowed again.
         observed = {"ownNamespace": resource.namespace, "observedGeneration": generation, "conditions": conditions}
-        return {**_names(resource), **outcome.status, **applied, **observed}
+        return {**_initial_status_fields(resource), **outcome.status, **applied, **observed}
 
     def _is_stalled(self, resource: Resource, problem: NotReady) -> bool:
         """Return whether a problem is permanent.
@@ -97,7 +97,7 @@ class Reporter:
         written = resource.status.get("countsChangedAt")
         return written is None or seconds_between(written, self._now()) >= self._counts_interval_s
 
-    def _write(self, resource: Resource, status: Json) -> bool:
+    def _patch_status(self, resource: Resource, status: Json) -> bool:
         where = API_VERSION, resource.kind, resource.namespace, resource.name
         try:
             self._api.patch_status(*where, status, version=resource.metadata["resourceVersion"])
@@ -108,7 +108,7 @@ class Reporter:
         return True
 
 
-def _names(resource: Resource) -> Json:
+def _initial_status_fields(resource: Resource) -> Json:
     if resource.kind == QUEUE_KIND:
         # Counts that are not known are removed, so that nobody takes an old one for current.
         return {"queue": resource.target, **dict.fromkeys(COUNTS)}

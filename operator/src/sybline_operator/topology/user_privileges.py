@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from sybline.v1 import accounts_pb2 as pb
-from sybline_operator.resource.topology import Scope
+from sybline_operator.resource.topology import TenantScope
 from sybline_operator.topology.observed import Outcome, Topology
 from sybline_operator.topology.resources import NotReady, Reason, Resource
 
@@ -14,47 +14,49 @@ _BEYOND_VHOST: Final = frozenset({"monitoring", "impersonator"})
 _WITHIN_VHOST: Final = ("management", "policymaker")
 
 
-def _is_allowed(tag: str, scope: Scope) -> bool:
+def _is_tag_allowed(tag: str, scope: TenantScope) -> bool:
     return tag != _ADMINISTRATOR and (scope.is_own or (tag in _WITHIN_VHOST and scope.allows("")))
 
 
-def check_tags(resource: Resource, scope: Scope) -> Iterator[str]:
+def check_tags(resource: Resource, scope: TenantScope) -> Iterator[str]:
     """Yield an error for each user tag that the namespace is not allowed to grant."""
     for tag in resource.spec.get("tags", ()):
-        if not _is_allowed(tag, scope):
+        if not _is_tag_allowed(tag, scope):
             yield f"spec.tags: a tenant may give only {' and '.join(_WITHIN_VHOST)}, with an empty prefix, not {tag!r}"
 
 
-def check_adoption(topology: Topology, user: pb.User, scope: Scope, vhost: str, *, has_roles_elsewhere: bool) -> None:
+def check_adoption(
+    topology: Topology, user: pb.User, scope: TenantScope, vhost: str, *, has_roles_elsewhere: bool
+) -> None:
     """Raise NotReady unless a resource in this virtual host may take over an existing user."""
     if ROOT in user.roles or _ADMINISTRATOR in user.tags:
         raise NotReady(Reason.CONFLICT, f"user {user.name} is an administrator, so no resource may manage it")
     if not scope.is_own and (
-        has_roles_elsewhere or _BEYOND_VHOST & {*user.tags} or _find_expressions(topology, user) - {vhost}
+        has_roles_elsewhere or _BEYOND_VHOST & {*user.tags} or _vhosts_with_regex_permissions(topology, user) - {vhost}
     ):
         text = f"user {user.name} has access to other virtual hosts, so a tenant cannot adopt it; choose another name"
         raise NotReady(Reason.CONFLICT, text)
 
 
-def _find_expressions(topology: Topology, user: pb.User) -> set[str]:
+def _vhosts_with_regex_permissions(topology: Topology, user: pb.User) -> set[str]:
     """Return the virtual hosts in which a user has RabbitMQ-style regex permissions."""
     found = {each: topology.read_user(user.name, each) for each in user.vhosts if each in topology.vhosts} | {"": user}
     return {vhost for vhost, there in found.items() if there is not None and there.HasField("permissions")}
 
 
-def _clear_expressions(topology: Topology, user: pb.User) -> list[str]:
+def _clear_regex_permissions(topology: Topology, user: pb.User) -> list[str]:
     """Remove a user's regex permissions, and describe what was removed.
 
     Topic permissions stay, because they only restrict.
     """
-    vhosts = [topology.vhosts[each] for each in sorted(_find_expressions(topology, user))]
+    vhosts = [topology.vhosts[each] for each in sorted(_vhosts_with_regex_permissions(topology, user))]
     for vhost in vhosts:
         vhost.call("Accounts.ClearPermissions", pb.ClearPermissionsRequest(username=user.name, keep_roles=True))
     user.ClearField("permissions")
     return [f"user {user.name} had RabbitMQ permissions in vhost {each.about.name}" for each in vhosts]
 
 
-def demote(topology: Topology, user: pb.User, kept_tags: Iterable[str] = ()) -> list[str]:
+def strip_privileges(topology: Topology, user: pb.User, kept_tags: Iterable[str] = ()) -> list[str]:
     """Remove ROOT, regex permissions and all tags but `kept_tags` from a user, and describe what was removed."""
     if user.name == topology.broker.access.user:  # The operator would lock itself out.
         return []
@@ -65,16 +67,16 @@ def demote(topology: Topology, user: pb.User, kept_tags: Iterable[str] = ()) -> 
         taken.append(f"user {user.name} had the role {ROOT}")
     if lost := {*user.tags}.difference(kept_tags):  # Setting an inactive tag again would activate it.
         taken.append(_set_tags(topology, user, {*user.tags}.difference(lost, user.inactive_tags)))
-    return taken + _clear_expressions(topology, user)
+    return taken + _clear_regex_permissions(topology, user)
 
 
-def revoke_extra_privileges(topology: Topology, resource: Resource, scope: Scope) -> list[str]:
+def revoke_extra_privileges(topology: Topology, resource: Resource, scope: TenantScope) -> list[str]:
     """Revoke a managed user's undeclared privileges, even if its spec is invalid, and describe each one."""
     user = topology.users.get(resource.target)
     if user is None or not resource.manages(user.owner.name):
         return []
     declared = (*resource.status.get("tags", user.tags), *resource.spec.get("tags", ()))
-    return demote(topology, user, [tag for tag in declared if _is_allowed(tag, scope)])
+    return strip_privileges(topology, user, [tag for tag in declared if _is_tag_allowed(tag, scope)])
 
 
 def apply_privileges(topology: Topology, resource: Resource, user: pb.User, outcome: Outcome) -> list[str]:
@@ -83,7 +85,7 @@ def apply_privileges(topology: Topology, resource: Resource, user: pb.User, outc
         return []  # Before spec.tags existed, a monitor could get its tag only by hand. It stays until the next edit.
     wanted = resource.spec.get("tags", [])
     changes = (
-        [] if resource.manages(user.owner.name) else _clear_expressions(topology, user)
+        [] if resource.manages(user.owner.name) else _clear_regex_permissions(topology, user)
     )  # See `revoke_extra_privileges`.
     if user.inactive_tags or {*user.tags} != {*wanted}:
         changes.append(_set_tags(topology, user, {*wanted}))

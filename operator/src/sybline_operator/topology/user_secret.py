@@ -87,16 +87,16 @@ class UserSecret:
             NotReady: the API server rejects it.
             ApiError: the API server does not respond, or the Secret has changed since it was read.
         """
-        written = self._submit(self._api.apply, password, listeners)
+        written = self._apply_if_outdated(self._api.apply, password, listeners)
         self._found = written or self._found
         return written is not None
 
     def check_write(self, password: str, listeners: Listeners) -> None:
         """Dry-run `write`, raising the same errors."""
-        self._submit(self._api.preview_apply, password, listeners)
+        self._apply_if_outdated(self._api.preview_apply, password, listeners)
 
-    def _submit(self, apply: Callable[[Json], Json], password: str, listeners: Listeners) -> Json | None:
-        body = self._build(password, listeners)
+    def _apply_if_outdated(self, apply: Callable[[Json], Json], password: str, listeners: Listeners) -> Json | None:
+        body = self._build_secret(password, listeners)
         if self._found is not None:
             if _is_up_to_date(self._found, body):
                 return None
@@ -117,7 +117,7 @@ class UserSecret:
         virtual_host = self._vhost or listeners.amqp.virtual_host
         return format_amqp_url(address, self._resource.target, password, has_tls=has_tls, virtual_host=virtual_host)
 
-    def _build(self, password: str, listeners: Listeners) -> Json:
+    def _build_secret(self, password: str, listeners: Listeners) -> Json:
         resource, spec, ca = self._resource, self._spec, listeners.ca
         amqp = {environment.AMQP_URL_VARIABLE: self._amqp_url(password, listeners)} if listeners.amqp.enabled else {}
         vhost = {environment.VHOST_VARIABLE: self._vhost} if self._vhost else {}
@@ -153,7 +153,7 @@ def read_given_password(api: KubernetesApi, namespace: str, source: PasswordRef)
     """Return the password that spec.passwordFrom names.
 
     Raises:
-        NotReady: there is none.
+        NotReady: the password is missing or too long.
         ApiError: the API server does not respond.
     """
     secret = api.get("v1", "Secret", namespace, source.name)

@@ -11,9 +11,9 @@ from sybline.role_names import own_role
 from sybline.v1 import accounts_pb2 as pb
 from sybline_operator import limits
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
-from sybline_operator.crash_points import reach
+from sybline_operator.crash_points import reach_crash_point
 from sybline_operator.resource.metadata import check_metadata
-from sybline_operator.resource.topology import Scope, UserSpec
+from sybline_operator.resource.topology import TenantScope, UserSpec
 from sybline_operator.topology.observed import Outcome, Topology
 from sybline_operator.topology.resources import NotReady, Reason, Resource
 from sybline_operator.topology.restored_users import DISABLED, enable_restored_user
@@ -29,7 +29,7 @@ ACTIONS: Final = {  # by field of the spec
 Allowed = Mapping[str, frozenset[str]]  # Queues or routing keys, by action.
 
 
-def check_user_scope(resource: Resource, scope: Scope) -> Iterator[str]:
+def check_user_scope(resource: Resource, scope: TenantScope) -> Iterator[str]:
     """Yield errors for the user name, permissions, roles and tags that exceed the tenant's scope."""
     if resource.target != f"{resource.namespace}.{resource.name}":
         yield from scope.check("spec.username", [resource.target])
@@ -40,10 +40,10 @@ def check_user_scope(resource: Resource, scope: Scope) -> Iterator[str]:
     yield from check_tags(resource, scope)
 
 
-def _check_reserved(topology: Topology, resource: Resource) -> None:
+def _check_username_not_reserved(topology: Topology, resource: Resource) -> None:
     """Raise NotReady if the user name starts with "<other namespace>." and no explicit tenant prefix allows it."""
     cluster, (namespace, dot, _) = topology.cluster, resource.target.partition(".")
-    scope = Scope.of(cluster, resource.namespace, resource.vhost)
+    scope = TenantScope.of(cluster, resource.namespace, resource.vhost)
     known = {cluster["metadata"]["namespace"], *(each["namespace"] for each in cluster["spec"].get("tenants", ()))}
     is_granted = scope.is_own or resource.target.startswith(tuple(filter(None, scope.prefixes)))
     if dot and namespace in known - {resource.namespace} and not is_granted:
@@ -62,19 +62,19 @@ def _check_spec(topology: Topology, resource: Resource, spec: UserSpec) -> None:
     owner = topology.users.get(resource.target, pb.User()).owner.name
     topology.check_owner(resource, owner)
     if not resource.manages(owner):
-        _check_reserved(topology, resource)
+        _check_username_not_reserved(topology, resource)
 
 
-def restrict_user_to_scope(topology: Topology, resource: Resource, scope: Scope) -> None:
+def restrict_user_to_scope(topology: Topology, resource: Resource, scope: TenantScope) -> None:
     """Revoke a user's permissions outside its namespace's current scope; all of them if it is no longer a tenant."""
     listed = topology.users.get(resource.target)
     if listed is None or listed.owner.name != resource.owner:
         return
-    vhost = topology.resolve(resource.vhost)
+    vhost = topology.vhost_key(resource.vhost)
     is_expelled = bool(vhost) and not scope.prefixes  # Any role would still let it connect to that virtual host.
     if listed.name == topology.broker.access.user:  # The operator would lock itself out.
         return
-    _unassign(topology, listed, _roles_in_other_vhosts(topology, listed, None if is_expelled else vhost))
+    _unassign_roles(topology, listed, _roles_in_other_vhosts(topology, listed, None if is_expelled else vhost))
     if is_expelled or (vhost and vhost not in listed.vhosts):
         return
     user = topology.find_user(listed.name, vhost) or listed
@@ -94,7 +94,7 @@ def _roles_in_other_vhosts(topology: Topology, user: pb.User, home: str | None) 
     return [(vhost, role) for vhost, there in found for role in there.roles if role != DISABLED]
 
 
-def _unassign(topology: Topology, user: pb.User, roles: list[tuple[str, str]]) -> None:
+def _unassign_roles(topology: Topology, user: pb.User, roles: list[tuple[str, str]]) -> None:
     for vhost, role in roles:
         topology.broker.call(
             "Accounts.UnassignRole", pb.UnassignRoleRequest(username=user.name, role=role), vhost=vhost
@@ -109,9 +109,9 @@ def _restrict_to_vhost(topology: Topology, resource: Resource, user: pb.User, vh
     """
     roles = _roles_in_other_vhosts(topology, user, vhost)
     if not resource.manages(user.owner.name) or ROOT in user.roles:  # Only the operator's own login still has ROOT.
-        scope = Scope.of(topology.cluster, resource.namespace, vhost)
+        scope = TenantScope.of(topology.cluster, resource.namespace, vhost)
         check_adoption(topology, user, scope, vhost, has_roles_elsewhere=bool(roles))
-    _unassign(topology, user, roles)
+    _unassign_roles(topology, user, roles)
     return [f"user {user.name} had the role {role} in another virtual host" for _, role in roles]
 
 
@@ -135,7 +135,7 @@ def apply_user(
     is_bound = bool(spec.service_account_name)  # Its password is "", which removes the one that it had.
     drift = [*elsewhere, *_find_drift(topology, found, resource, has_secret=is_bound or bool(secret.password))]
     restored = found if found is not None and topology.is_from_backup(found.owner) else None
-    send = partial(_send, topology, resource, vhost, restored)
+    send = partial(_call_apply_user, topology, resource, vhost, restored)
     stored, trusted = "" if is_bound else secret.password, secret.ca
     owner = topology.build_owner(resource.owner, resource.on_delete)
     is_current = found is not None and found.owner == owner and found.password_version == secret.version
@@ -148,20 +148,20 @@ def apply_user(
         send(stored, secret.version)
     if password != stored:
         send(password, "")
-        reach("after-new-password")
+        reach_crash_point("after-new-password")
     if secret.write(password, listeners):
-        reach("after-secret-written")
+        reach_crash_point("after-secret-written")
         send(password, secret.version)
     if restored is not None:
         enable_restored_user(topology, restored, secret.version)
-        _send(topology, resource, vhost, None, password, secret.version)
+        _call_apply_user(topology, resource, vhost, None, password, secret.version)
     privileges = apply_privileges(topology, resource, listed or pb.User(name=name), outcome)
     if found is not None and found.owner.name != resource.owner and not resource.was_applied:
         outcome.events.append(("Normal", "Adopted", f"Adopted the existing user {name}"))
-        outcome.adoption += [*elsewhere, *_find_other_permissions(topology, found, resource), *privileges]
+        outcome.adoption += [*elsewhere, *_describe_permission_drift(topology, found, resource), *privileges]
     if stored and password != stored:
         outcome.events.append(("Normal", "PasswordRotated", f"The Secret {secret.name} has a new password"))
-    outcome.events += _find_replaced_ca(secret, trusted, listeners.ca)
+    outcome.events += _ca_replaced_events(secret, trusted, listeners.ca)
     outcome.drift += [*drift, *privileges] if resource.was_applied and restored is None else ()
     user = topology.users[name]
     if user is not listed:  # It was changed.
@@ -178,7 +178,7 @@ def create_without_secret(api: KubernetesApi, topology: Topology, resource: Reso
     _check_spec(topology, resource, spec)
     vhost = topology.find_vhost(resource.vhost).name
     secret = UserSecret(api, resource, spec, vhost)
-    _send(
+    _call_apply_user(
         topology,
         resource,
         vhost,
@@ -188,7 +188,7 @@ def create_without_secret(api: KubernetesApi, topology: Topology, resource: Reso
     )
 
 
-def _send(
+def _call_apply_user(
     topology: Topology, resource: Resource, vhost: str, restored: pb.User | None, password: str, version: str
 ) -> None:
     """Call ApplyUser with the spec and `password`. A `restored` user keeps its owner data from the backup."""
@@ -205,7 +205,7 @@ def _send(
     topology.users[name] = pb.User(name=name, owner=request.owner, roles=roles, vhosts=[vhost] if vhost else [])
 
 
-def _find_replaced_ca(secret: UserSecret, trusted: str, ca: str) -> Iterator[tuple[str, str, str]]:
+def _ca_replaced_events(secret: UserSecret, trusted: str, ca: str) -> Iterator[tuple[str, str, str]]:
     if trusted and ca and not _split_pem(trusted) & _split_pem(ca):
         text = f"The cluster has a new CA, as after a restore: restart the pods that read the Secret {secret.name}"
         yield "Warning", "CaReplaced", text
@@ -265,12 +265,12 @@ def _find_drift(topology: Topology, user: pb.User | None, resource: Resource, *,
     if user is None:
         yield f"user {name} was missing"
         return
-    yield from _find_other_permissions(topology, user, resource)
+    yield from _describe_permission_drift(topology, user, resource)
     if not user.password_version:
         yield f"user {name} had another password than its Secret"
 
 
-def _find_other_permissions(topology: Topology, user: pb.User, resource: Resource) -> Iterator[str]:
+def _describe_permission_drift(topology: Topology, user: pb.User, resource: Resource) -> Iterator[str]:
     name = user.name
     role = topology.roles.get(own_role(name), pb.Role())
     if _permissions_in_role(topology, name) != _permissions_in_spec(resource) or any(

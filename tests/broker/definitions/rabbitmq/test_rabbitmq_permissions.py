@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from sybline.auth.rabbitmq_expressions import NameSet, compile_expression, translate
+from sybline.auth.rabbitmq_expressions import NameSet, compile_expression, regex_to_name_set
 from sybline.definitions.dry_run import dry_run_changes
 from sybline.definitions.file import parse_text
 from sybline.definitions.rules import check_rules
@@ -59,7 +59,7 @@ def convert(configure: str, write: str, read: str, **sections: Any) -> tuple[dic
 def test_only_regexes_of_literal_names_and_prefixes_translate_exactly(
     expression: str, names: list[str] | None, prefixes: list[str]
 ) -> None:
-    found, is_exact = translate(expression)
+    found, is_exact = regex_to_name_set(expression)
     assert (found if is_exact else None) == (None if names is None else NameSet(frozenset(names), frozenset(prefixes)))
 
 
@@ -93,7 +93,7 @@ def test_translated_permission_never_matches_more_than_its_regex() -> None:
     for _ in range(8_000):
         expression = "".join(chance.choices(parts, k=chance.randint(1, 6)))
         if pattern := compile_expression(expression):
-            found, is_exact = translate(expression)
+            found, is_exact = regex_to_name_set(expression)
             allowed = {name for name in names if name in found}
             matching = {name for name in names if pattern.search(name.encode())}
             assert allowed == matching if is_exact else allowed <= matching, expression

@@ -2,7 +2,7 @@
 
 from sybline import limits
 from sybline.api.dispatch import OK_STATUS
-from sybline.auth.tokens import hash_token, new_consumer, new_token
+from sybline.auth.tokens import hash_token, new_consumer_id, new_token
 from sybline.identities import CERTIFICATE_LOGIN_KEY
 from sybline.service.call import IN_LOG_KEY, TOKEN_KEY, USERNAME_KEY, Call
 from sybline.service.context import ApiContext
@@ -101,7 +101,7 @@ class SessionMethods:
             credential.username,
             credential.epoch,
             hash_token(token),
-            new_consumer(),
+            new_consumer_id(),
             self._token_ms(),
             older_hash,
         )

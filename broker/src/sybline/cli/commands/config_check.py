@@ -100,7 +100,7 @@ def _check_tls(settings: "Settings", *, has_redis: bool) -> tuple[str, ...]:
 
             store_options(settings)
     try:
-        refusals.check()
+        refusals.raise_if_any()
     except TlsFileError as error:
         return error.texts
     return ()

@@ -14,7 +14,7 @@ from sybline.client.connection import NO_SESSION, Connection
 from sybline.client.errors import AccessError, BrokerError, UnavailableError
 from sybline.client.listing import list_all
 from sybline.console.history import EVERY_S, Histories, History
-from sybline.console.troubles import TroubleKind, describe_active_limit, severity
+from sybline.console.troubles import TroubleKind, describe_active_limit, severity_sort_key
 from sybline.queue_options import count_messages
 from sybline.util.text import escape_controls, format_count
 from sybline.v1 import admin_pb2, queues_pb2, vhosts_pb2
@@ -74,8 +74,8 @@ class Watcher:
             raise CommandFailed(self._if_session_ended if error.reason == NO_SESSION else str(error)) from error
         now_s, found = asyncio.get_running_loop().time(), []
         for vhost, queues in listings.items():
-            history = self._histories.of(vhost, now_s)
-            history.take(queues, now_s)
+            history = self._histories.for_vhost(vhost, now_s)
+            history.record_samples(queues, now_s)
             found += _queue_rows(history, vhost, queues)
         has_several = len(listings) > 1
         columns = (QUEUE_COLUMNS[0], *["VHOST"] * has_several, *QUEUE_COLUMNS[1:])
@@ -144,7 +144,7 @@ def _queue_rows(history: History, vhost: str, queues: Sequence[queues_pb2.Queue]
     shown = [queue for queue in queues if queue.dead_letters_of not in totals or troubles[queue.name]]
     return [
         _QueueRow(
-            (severity(troubles[queue.name]), -totals[queue.name]),
+            (severity_sort_key(troubles[queue.name]), -totals[queue.name]),
             queue.name,
             vhost,
             (*_cells(history, queue, totals), ", ".join(troubles[queue.name]) or "-"),

@@ -10,7 +10,7 @@ from typing import Final
 from pydantic import TypeAdapter, ValidationError
 
 from sybline import limits
-from sybline.config.problems import not_allowed, show
+from sybline.config.problems import format_invalid_value, quote_value
 from sybline.config.settings import KEYS
 from sybline.config.sources import ALTERNATIVES, RawSetting, SourceValues, is_service_link
 from sybline.util.text import trim
@@ -107,10 +107,13 @@ def read_original_names(environment: Mapping[str, str], *, with_redis: bool) -> 
     else:
         _read_peers(present, reading)
         reading.warnings += [f"{name}: {_NO_K8S}" for name in K8S_NAMES if name in present]
-    _read_unsupported(present, reading)
-    _raise_checkpoint_interval(reading)
+    _reject_tls_verify_skip(present, reading)
+    _clamp_checkpoint_interval(reading)
     without_effect = {**WITHOUT_EFFECT, **({} if with_redis else dict.fromkeys(dict(REDIS_ALIASES), _NO_REDIS))}
-    unread = {**{name: why for name, why in without_effect.items() if name in present}, **_find_ignored(environment)}
+    unread = {
+        **{name: why for name, why in without_effect.items() if name in present},
+        **_find_ignored_variables(environment),
+    }
     reading.warnings += [f"{name}: has no effect: {why}" for name, why in unread.items()]
     return reading
 
@@ -142,11 +145,11 @@ def _read_aliases(present: Mapping[str, RawSetting], aliases: Iterable[tuple[str
             reading.warnings.append(f"{name}: has no effect: {first.name} is set, too")
 
 
-def _find_ignored(environment: Mapping[str, str]) -> dict[str, str]:
+def _find_ignored_variables(environment: Mapping[str, str]) -> dict[str, str]:
     return {name: why for name, why in NEVER_READ.items() if trim(environment.get(name, ""))}
 
 
-def _raise_checkpoint_interval(reading: SourceValues) -> None:
+def _clamp_checkpoint_interval(reading: SourceValues) -> None:
     """Raise the short checkpoint intervals of old manifests, which suited small checkpoints, to the minimum."""
     key, least = "raft.checkpoint_entries", limits.CHECKPOINT_ENTRIES_MIN
     given = reading.given.get(key)
@@ -161,11 +164,11 @@ def _read_flag(present: Mapping[str, str], name: str, reading: SourceValues) -> 
     try:
         return _BOOL.validate_python(present[name])
     except ValidationError:
-        reading.problems.append(not_allowed(name, present[name], "true or false"))
+        reading.problems.append(format_invalid_value(name, present[name], "true or false"))
         return False
 
 
-def _read_unsupported(present: Mapping[str, str], reading: SourceValues) -> None:
+def _reject_tls_verify_skip(present: Mapping[str, str], reading: SourceValues) -> None:
     if _read_flag(present, "TLS_VERIFY_SKIP", reading):
         reading.problems.append(
             "TLS_VERIFY_SKIP: true is not allowed: certificates are always verified; "
@@ -185,7 +188,7 @@ def _read_peers(present: Mapping[str, str], reading: SourceValues) -> None:
         )
     elif len(set(ids)) != len(ids):
         reading.unusable.add("member.peers")
-        reading.problems.append(f"{_PEERS}: {show(present['NODES'])} is not allowed; allowed: each id once")
+        reading.problems.append(f"{_PEERS}: {quote_value(present['NODES'])} is not allowed; allowed: each id once")
     elif ids:
         peers = dict(zip(ids, addresses, strict=True))
         reading.given["member.peers"] = RawSetting(_PEERS, peers)
@@ -209,7 +212,8 @@ def _read_stateful_set(present: Mapping[str, str], reading: SourceValues) -> Non
     name, ordinal = pod
     if ordinal >= replicas:
         reading.problems.append(
-            f"HOSTNAME: {show(present['HOSTNAME'])} is not allowed; allowed: an ordinal below REPLICA_COUNT, {replicas}"
+            f"HOSTNAME: {quote_value(present['HOSTNAME'])} is not allowed; "
+            f"allowed: an ordinal below REPLICA_COUNT, {replicas}"
         )
         return
     given = reading.given.get("member.id")
@@ -227,7 +231,7 @@ def _read_pod_name(present: Mapping[str, str], reading: SourceValues) -> tuple[s
     match = _POD_NAME.fullmatch(present.get("HOSTNAME", ""))
     if match is None or expected not in (None, match[1]):
         reading.problems.append(
-            not_allowed(
+            format_invalid_value(
                 "HOSTNAME", present.get("HOSTNAME", ""), f"with K8S_AUTO, {expected or '<STATEFULSET_NAME>'}-<ordinal>"
             )
         )
@@ -240,7 +244,7 @@ def _read_replica_count(present: Mapping[str, str], reading: SourceValues) -> in
     if text.isascii() and text.isdigit() and 1 <= int(text[:9]) <= limits.MEMBERS_MAX:
         return int(text[:9])
     allowed = f"with K8S_AUTO, a whole number from 1 to {limits.MEMBERS_MAX}"
-    reading.problems.append(not_allowed("REPLICA_COUNT", text, allowed))
+    reading.problems.append(format_invalid_value("REPLICA_COUNT", text, allowed))
     return None
 
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from sybline.config.problems import show
+from sybline.config.problems import quote_value
 from sybline.config.settings import KEYS
 from sybline.config.sources import RawSetting
 
@@ -37,7 +37,7 @@ class ResolvedPaths:
         path, stored_path = Path(str(wanted.value)), Path(stored)
         if path == stored_path or not _is_in_use(key, stored_path):
             return
-        names = f"{show(stored)} and {show(wanted.value)}"
+        names = f"{quote_value(stored)} and {quote_value(wanted.value)}"
         if _is_in_use(key, path):
             self.problems.append(
                 f"{wanted.name}: {names} are both in use, and {why}; move the one that is not needed to another name"
@@ -47,12 +47,12 @@ class ResolvedPaths:
         if is_as_good:
             return
         self.warnings.append(
-            f"{wanted.name}: {show(stored)} is used because it exists, but {why}; "
-            f"to silence this warning, stop the member and move it to {show(wanted.value)}"
+            f"{wanted.name}: {quote_value(stored)} is used because it exists, but {why}; "
+            f"to silence this warning, stop the member and move it to {quote_value(wanted.value)}"
         )
 
 
-def choose_paths(given: Mapping[str, RawSetting], *, overriding: RawSetting | None = None) -> ResolvedPaths:
+def resolve_legacy_paths(given: Mapping[str, RawSetting], *, overriding: RawSetting | None = None) -> ResolvedPaths:
     """Resolve the path settings, falling back to release 0.1.0's path where only that one has data.
 
     `overriding` is the container image's data directory, if it overrode the given one in that release.
