@@ -13,7 +13,7 @@ from sybline.cli.main import build_parser
 from sybline.client.message import read_delay_ms
 from sybline.client.publish_options import read_options
 from sybline.config.common import check_value
-from sybline.definitions.changes import compare
+from sybline.definitions.changes import diff_definitions
 from sybline.definitions.file import parse_text
 from sybline.queue_options import QueueOptions
 from sybline.rest.json_messages import read_message
@@ -128,7 +128,7 @@ def test_a_misspelt_amqp_argument_is_logged() -> None:
 
 def test_definitions_file_warns_about_an_unroutable_dead_letter_key() -> None:
     wanted = from_file("queues: {a: {dead_letter_routing_key: b}, b: {dead_letter_routing_key: typo}}")
-    [warning] = compare(from_file(""), wanted, delete=False, caller="root").warnings
+    [warning] = diff_definitions(from_file(""), wanted, delete=False, caller="root").warnings
     assert warning.startswith("queue b: the dead-letter routing key typo reaches no queue")
 
 

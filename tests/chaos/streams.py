@@ -188,7 +188,7 @@ class _Hands:
             message, kind, came, start = self.answered[0]
             if message.is_lost:
                 self._record(message, kind, came, UNKNOWN)  # its lease may have ended as soon as it came
-            elif message._is_stored():
+            elif message._is_ack_stored():
                 self._record(message, kind, start, OK)
             else:
                 return

@@ -65,12 +65,12 @@ async def test_client_resends_create_no_duplicates() -> None:
 
 
 async def test_checker_detects_resends_under_a_new_producer_id(monkeypatch: pytest.MonkeyPatch) -> None:
-    stream = Publisher._stream
+    stream = Publisher._run_rpc
 
     async def stream_anew(self: Publisher, session: object) -> None:
         self._reset_producer()
         await stream(self, session)
 
-    monkeypatch.setattr(Publisher, "_stream", stream_anew)
+    monkeypatch.setattr(Publisher, "_run_rpc", stream_anew)
     report = await run_load()
     assert report.number("duplicated") == len(report.findings) > 0, str(report)

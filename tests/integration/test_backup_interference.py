@@ -106,7 +106,7 @@ class Site:
                 may_go_on.wait(HANG_S)
 
         with pytest.MonkeyPatch.context() as patch, ThreadPoolExecutor(1) as pool:
-            patch.setattr(backup_commands, "_notify", notify)
+            patch.setattr(backup_commands, "_print_notice", notify)
             self.s3.fault = interfere
             status = self.run(command)
             self.s3.fault = lambda _: None

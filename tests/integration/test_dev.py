@@ -18,7 +18,7 @@ import pytest
 from pika.exceptions import AMQPConnectionError
 
 from sybline.cli.dev.cluster import DevOptions, plan_cluster
-from sybline.cli.dev.processes import Fleet
+from sybline.cli.dev.processes import MemberSupervisor
 from sybline.v1 import mq_pb2
 from tests.support.channels import Trust
 from tests.support.client import Client
@@ -243,7 +243,7 @@ async def test_stuck_member_is_reported_with_its_last_log_line(tmp_path: Path) -
         peer_port=first + 20,
         password_file=tmp_path / "admin-password",
     )
-    fleet = Fleet(plan_cluster(options, os.environ), report=print)
+    fleet = MemberSupervisor(plan_cluster(options, os.environ), report=print)
     await fleet.start(1)  # without a majority
     try:
         said = tmp_path / "member-1.log"

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from sybline.definitions.model import Definitions
-from sybline.definitions.rabbitmq.accounts import Logins
+from sybline.definitions.rabbitmq.accounts import UserImportOptions
 from sybline.definitions.rabbitmq.conversion import convert
 from sybline.definitions.rabbitmq.export import read_export
 from sybline.state_machine import versions
@@ -21,7 +21,7 @@ def imported(
 ) -> tuple[Definitions, dict[str, str]]:
     """Return the definitions of an export, and the reasons of its omissions by item."""
     raw = export if isinstance(export, bytes) else json.dumps({"queues": [], **export}).encode()
-    converted = convert(read_export("export.json", raw, vhost), current, Logins())
+    converted = convert(read_export("export.json", raw, vhost), current, UserImportOptions())
     reasons: dict[str, str] = {}
     for each in converted.omissions:
         reasons[each.item] = f"{reasons.get(each.item, '')}{each.reason}\n"

@@ -25,7 +25,7 @@ from pathlib import Path
 
 import uvloop
 
-from sybline.cli.arguments import seconds, whole_number
+from sybline.cli.arguments import integer_parser, seconds
 from tests.bench import machine
 from tests.bench.peers import fleet, installing, page, plans, table
 from tests.bench.peers.brokers import Broker
@@ -195,8 +195,8 @@ def _parse() -> tuple[argparse.Namespace, plans.Plan]:
     parser.add_argument("--only", nargs="+", choices=names, default=[], metavar="NAME", help=f"of {', '.join(names)}")
     parser.add_argument("--release", type=commit, metavar="COMMIT", help="also measure the members of this commit")
     parser.add_argument("--seconds", type=seconds, help="of each measurement (default: 3 for a fleet, otherwise 1)")
-    parser.add_argument("--series", type=whole_number(1, SERIES_MAX), help="runs of each measurement")
-    parser.add_argument("--minutes", type=whole_number(1, MINUTES_MAX), default=60, help="time limit (default: 60)")
+    parser.add_argument("--series", type=integer_parser(1, SERIES_MAX), help="runs of each measurement")
+    parser.add_argument("--minutes", type=integer_parser(1, MINUTES_MAX), default=60, help="time limit (default: 60)")
     parser.add_argument("--python", type=Path, help="runs the members (default: the version of the image)")
     parser.add_argument("--results", type=Path, metavar="FILE", help="add to the results in this file, and print all")
     parser.add_argument("--docs", action="store_true", help="replace the measured tables of README and manual")

@@ -20,7 +20,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from sybline.cli.arguments import seconds, whole_number
+from sybline.cli.arguments import integer_parser, seconds
 from sybline.service.call import VHOST_KEY
 from sybline.v1 import accounts_pb2, accounts_pb2_grpc, vhosts_pb2, vhosts_pb2_grpc
 from tests.bench.peers import fleet, installing
@@ -164,11 +164,11 @@ def main() -> int:
     )
     parser.add_argument("commit", type=commit)
     parser.add_argument("--seconds", type=seconds, help="of each run (default: 10, or 2 with --bulk)")
-    parser.add_argument("--series", type=whole_number(1, SERIES_MAX), default=6, help="new clusters (default: 6)")
+    parser.add_argument("--series", type=integer_parser(1, SERIES_MAX), default=6, help="new clusters (default: 6)")
     parser.add_argument("--expressions", action="store_true", help="this tree's user has RabbitMQ's permissions")
-    parser.add_argument("--queues", type=whole_number(1, CONSUMERS), default=1, help="of the fleet (default: 1)")
+    parser.add_argument("--queues", type=integer_parser(1, CONSUMERS), default=1, help="of the fleet (default: 1)")
     parser.add_argument(
-        "--prefetch", type=whole_number(1, PREFETCH), nargs="+", default=[10], help="of the fleet (default: 10)"
+        "--prefetch", type=integer_parser(1, PREFETCH), nargs="+", default=[10], help="of the fleet (default: 10)"
     )
     parser.add_argument("--sequential", action="store_true", help="also measure one publish at a time")
     parser.add_argument("--bulk", action="store_true", help="measure the bulk rows instead of the fleet")

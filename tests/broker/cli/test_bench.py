@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from sybline.cli.bench.figures import Figures, Latencies
+from sybline.cli.bench.figures import BenchResults, Latencies
 from sybline.cli.main import main
 from tests.support.ports import free_port
 
@@ -51,6 +51,6 @@ def test_fleet_benchmark_needs_a_consumer_for_each_queue(
 
 @pytest.mark.parametrize(("cores", "is_advised"), [(0.3, False), (0.95, True)])
 def test_fleet_benchmark_reports_when_it_is_itself_the_bottleneck(cores: float, is_advised: bool) -> None:
-    shown = Figures("fleet", 200, 50, messages=10, seconds=1.0, client_cores=cores).show("text")
+    shown = BenchResults("fleet", 200, 50, messages=10, seconds=1.0, client_cores=cores).show("text")
     assert f"this process used {cores:.2f} cores" in shown
     assert ("run several at once" in shown) == is_advised

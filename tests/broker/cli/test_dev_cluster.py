@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from sybline.cli.dev.cluster import DevError, DevOptions, plan_cluster, warn_of_login, warn_of_ports
+from sybline.cli.dev.cluster import DevError, DevOptions, busy_port_warnings, ignored_login_warnings, plan_cluster
 from sybline.cli.dev.processes import MemberPlan
 from sybline.cli.main import main
 from sybline.config import load_settings
@@ -86,7 +86,7 @@ def amqp_ports(options: DevOptions) -> tuple[list[int | None], list[str]]:
     members = plan(options, {"SYBLINE_LISTEN__AMQP_PORT": "7979"})
     ports = [load_settings(None, member.environment).settings.amqp_port for member in members]
     assert [member.amqp_address for member in members] == [f"127.0.0.1:{port}" for port in ports]
-    return ports, list(warn_of_ports(options, members))
+    return ports, list(busy_port_warnings(options, members))
 
 
 def test_amqp_ports_count_up_from_the_standard_or_given_port(options: DevOptions, standard: int) -> None:
@@ -108,7 +108,7 @@ def test_a_standard_management_port_in_use_is_replaced_with_a_warning(options: D
         members = plan(options)
     first, *others = (load_settings(None, member.environment).settings.management_port for member in members)
     assert others == [wanted + 1, wanted + 2]
-    assert list(warn_of_ports(options, members)) == [
+    assert list(busy_port_warnings(options, members)) == [
         f"port {wanted} is in use: member 1 serves management at 127.0.0.1:{first}; see --management-port"
     ]
 
@@ -137,21 +137,21 @@ def test_password_variable_applies_to_new_data_and_warns_for_existing_data(optio
     chosen = {"SYBLINE_ADMIN_PASSWORD": "sybline\n"}
     plan_cluster(options, chosen)
     assert options.password_file.read_text() == "sybline\n"
-    assert not [*warn_of_login(options, chosen), *warn_of_login(options, {})]
+    assert not [*ignored_login_warnings(options, chosen), *ignored_login_warnings(options, {})]
     later = {"SYBLINE_ADMIN__PASSWORD": "other"}
     plan_cluster(options, later)
-    [warning] = warn_of_login(options, later)
+    [warning] = ignored_login_warnings(options, later)
     assert warning.startswith("SYBLINE_ADMIN_PASSWORD has no effect")
 
 
 def test_admin_user_and_password_file_variables_are_ignored_with_a_warning(options: DevOptions) -> None:
     plan_cluster(options, {})
     environment = {"SYBLINE_ADMIN_USER": "root", "SYBLINE_ADMIN__PASSWORD_FILE": "/file"}
-    assert [*warn_of_login(options, environment)] == [
+    assert [*ignored_login_warnings(options, environment)] == [
         "SYBLINE_ADMIN_USER has no effect: the administrator is sybline",
         "SYBLINE_ADMIN__PASSWORD_FILE has no effect: use --password-file",
     ]
-    assert not [*warn_of_login(options, {"SYBLINE_ADMIN_USER": "sybline\n"})]
+    assert not [*ignored_login_warnings(options, {"SYBLINE_ADMIN_USER": "sybline\n"})]
 
 
 @pytest.mark.parametrize("password", ["p\udcfc", "p" * 1025], ids=["not UTF-8", "too long"])

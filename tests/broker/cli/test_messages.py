@@ -179,7 +179,7 @@ async def test_a_consume_timeout_reports_its_cause(
 
 async def test_missing_queue_is_reported_immediately(run: Run, capfd: pytest.CaptureFixture[str]) -> None:
     assert await run("publish", "nowhere", "text") == 1
-    assert "; --create makes a queue of that name; published before: 0" in capfd.readouterr().err
+    assert "; --create makes a queue of that name; messages published so far: 0" in capfd.readouterr().err
     assert await run("consume", "nowhere") == 1
     assert "nowhere" in capfd.readouterr().err
 
@@ -300,7 +300,7 @@ async def test_a_message_too_large_for_the_cluster_is_rejected_at_once_and_not_s
     large = "x" * (limits.MESSAGE_BYTES_MAX + 1)
     arguments = ["publish", "--timeout", "3600", "--create", "orders", "small", large]
     access = Access((api.address,), ADMIN, ADMIN_PASSWORD, "")
-    with pytest.raises(CommandFailed, match=r"\(INVALID_ARGUMENT\); published before: 1$"):
+    with pytest.raises(CommandFailed, match=r"\(INVALID_ARGUMENT\); messages published so far: 1$"):
         await asyncio.wait_for(publish(build_parser().parse_args(arguments), access), HANG_S)
 
 

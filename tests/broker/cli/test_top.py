@@ -12,7 +12,7 @@ from rich.console import Console
 
 from sybline.cli.main import main
 from sybline.cli.top.figures import QUEUE_COLUMNS
-from sybline.cli.top.screen import lay_out
+from sybline.cli.top.screen import fit_table_to_width
 from sybline.errors import NoLeader
 from tests.support.admin_cli import Typed
 from tests.support.api_server import Api, serving_api
@@ -109,7 +109,7 @@ def test_narrow_terminal_drops_columns_without_truncating_numbers() -> None:
     for width in (100, 40, 24):
         console = Console(width=width)
         with console.capture() as captured:
-            console.print(lay_out(QUEUE_COLUMNS, [queue], width))
+            console.print(fit_table_to_width(QUEUE_COLUMNS, [queue], width))
         shown[width] = [line.split() for line in captured.get().splitlines()]
     assert shown[100][1] == " ".join(queue).split()
     assert shown[40][0] == ["QUEUE", "READY", "TROUBLE"]
@@ -119,7 +119,7 @@ def test_narrow_terminal_drops_columns_without_truncating_numbers() -> None:
 def test_control_characters_in_a_name_are_shown_as_escapes() -> None:
     console = Console(width=100)
     with console.capture() as captured:
-        console.print(lay_out(QUEUE_COLUMNS, [("a\u202eb\x1b]0;c", *"1234567")], 100))
+        console.print(fit_table_to_width(QUEUE_COLUMNS, [("a\u202eb\x1b]0;c", *"1234567")], 100))
     assert "a\\u202eb\\x1b]0;c" in captured.get()
 
 

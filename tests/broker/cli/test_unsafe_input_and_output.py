@@ -14,7 +14,7 @@ import yaml
 from sybline.cli.main import main
 from sybline.cli.profiles import ProfileError, read_profile
 from sybline.config import ConfigError, load_settings
-from sybline.definitions.changes import compare
+from sybline.definitions.changes import diff_definitions
 from sybline.definitions.file import parse_text
 from sybline.definitions.model import Definitions, InvalidDefinitions
 from tests.support.admin_cli import Typed
@@ -157,7 +157,7 @@ def test_misplaced_password_in_a_file_is_not_echoed(user: str, tmp_path: Path) -
 
 def test_definitions_and_their_changes_have_no_password_in_their_repr() -> None:
     wanted = parse_text("file", b"users: {shop: {password_file: f}}", lambda _: b"hunter2")
-    plan = compare(Definitions({}, {}, {}, {}), wanted, delete=False, caller=ADMIN)
+    plan = diff_definitions(Definitions({}, {}, {}, {}), wanted, delete=False, caller=ADMIN)
     assert plan.changes[0].request.password == "hunter2"
     assert "hunter2" not in f"{wanted!r} {plan!r}"
 

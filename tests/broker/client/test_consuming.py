@@ -301,7 +301,7 @@ async def test_committed_ack_survives_a_broken_stream(
     async with broker.consume("q") as consumer:
         done, unacked = await anext(consumer), await anext(consumer)
         done.ack()
-        await wait_for(done._is_stored, what="the client hears that the answer is stored", deadline_s=WAIT_S)
+        await wait_for(done._is_ack_stored, what="the client hears that the answer is stored", deadline_s=WAIT_S)
         await api.server.drain(0.0)
         await wait_for(lambda: unacked.is_lost, what="the stream is over", deadline_s=WAIT_S)
         assert not done.is_lost
@@ -318,7 +318,7 @@ async def test_an_ack_after_the_lease_has_expired_does_not_count_as_stored(api: 
             late.ack()
             in_time = await anext(consumer)
             in_time.ack()
-            await wait_for(in_time._is_stored, what="the client hears of both answers", deadline_s=WAIT_S)
+            await wait_for(in_time._is_ack_stored, what="the client hears of both answers", deadline_s=WAIT_S)
             assert (late.is_lost, in_time.is_lost) == (True, False)
 
 

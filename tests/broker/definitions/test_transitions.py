@@ -8,7 +8,7 @@ import pytest
 
 from sybline import limits
 from sybline.definitions.planning import plan_changes
-from sybline.definitions.rabbitmq.accounts import Logins
+from sybline.definitions.rabbitmq.accounts import UserImportOptions
 from sybline.definitions.rabbitmq.conversion import plan_import
 from sybline.definitions.rabbitmq.export import read_export
 from sybline.service.errors import CallError
@@ -40,7 +40,7 @@ async def test_apply_loses_no_message_that_both_old_and_new_definitions_would_ke
                 assert (await plan_changes(client.call, read(json.dumps(new)), delete=True)).changes == []
             elif way == "import":
                 export = read_export("export", json.dumps(as_export(new)).encode(), None)
-                for each in (await plan_import(client.call, export, Logins(), is_dry_run=False))[0].calls:
+                for each in (await plan_import(client.call, export, UserImportOptions(), is_dry_run=False))[0].calls:
                     await client.call(each.method, each.request)
             else:
                 async with serving_management(api) as site:

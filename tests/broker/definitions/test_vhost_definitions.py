@@ -8,7 +8,7 @@ import yaml
 
 from sybline import limits
 from sybline.cli.output import CommandResult, format_result
-from sybline.definitions.changes import compare
+from sybline.definitions.changes import diff_definitions
 from sybline.definitions.file import parse_text
 from sybline.definitions.in_process_client import InProcessClient
 from sybline.definitions.model import Definitions, InvalidDefinitions
@@ -191,7 +191,7 @@ async def test_an_invalid_file_is_rejected_with_its_cause(text: str, error: str)
 
 def test_older_members_reject_virtual_hosts() -> None:
     with pytest.raises(InvalidDefinitions, match="earlier version"):
-        compare(EARLIER, read("vhosts: {a: {}}"), delete=False, caller="")
+        diff_definitions(EARLIER, read("vhosts: {a: {}}"), delete=False, caller="")
 
 
 @pytest.mark.parametrize(

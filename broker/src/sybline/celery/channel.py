@@ -17,7 +17,7 @@ from sybline.celery import countdowns, results
 from sybline.celery.arguments import read_queue_arguments
 from sybline.celery.declarations import Declarations, KombuDeclaration
 from sybline.celery.envelope import read_message
-from sybline.celery.fetching import Fetched, fetch
+from sybline.celery.fetching import FetchedMessage, fetch
 from sybline.celery.leases import Lease, Subscription
 from sybline.celery.routing import binding_of
 from sybline.celery.sharing import SharedBroker
@@ -45,7 +45,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         self._delete_on_cancel: dict[str, str] = {}  # by tag: auto-delete queues that the cluster does not delete
         self._getters: dict[str, Subscription] = {}  # of `basic_get`, by queue
         self._subscriptions: list[Subscription] = []
-        self.unacked: dict[str, Lease | Fetched] = {}  # by delivery tag
+        self.unacked: dict[str, Lease | FetchedMessage] = {}  # by delivery tag
 
     # --- queues ---
     def prepare_queue_arguments(self, arguments: dict[str, Any], **options: Any) -> Any:
@@ -63,20 +63,20 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
     ) -> queue_declare_ok_t:
         """Create a queue unless it exists. With `passive`, only return its number of ready messages."""
         queue = queue or f"amq.gen-{uuid()}"
-        with self._shared.calling() as broker:
+        with self._shared.use_client() as broker:
             if not passive:
                 options = read_queue_arguments(queue, arguments or {})
                 is_auto_delete = auto_delete or self._declared[queue].is_auto_delete
                 self._declared.declare(broker, KombuDeclaration(queue, is_auto_delete, durable, options))
                 return queue_declare_ok_t(queue, 0, 0)
             try:
-                return queue_declare_ok_t(queue, broker.queue_info(self._name(queue)).ready, 0)
+                return queue_declare_ok_t(queue, broker.queue_info(self._cluster_queue_name(queue)).ready, 0)
             except BrokerError as error:
                 if error.reason != "QUEUE_NOT_FOUND":
                     raise
                 raise ChannelError(str(error), (50, 10), "Channel.queue_declare", "404") from error
 
-    def _name(self, queue: str) -> str:
+    def _cluster_queue_name(self, queue: str) -> str:
         return self._declared[queue].name
 
     @contextmanager
@@ -87,7 +87,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
             ConnectionError: the cluster has deleted the temporary queue meanwhile. Celery then declares it again.
         """
         try:
-            with self._shared.calling() as broker:
+            with self._shared.use_client() as broker:
                 yield broker
         except BrokerError as error:
             declared = self._declared[queue]
@@ -100,48 +100,48 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
     ) -> None:
         """Bind a queue to a routing key or a pattern of an exchange."""
         exchange, declared = exchange or "amq.direct", self._declared[queue]
-        binding = binding_of(exchange, self._type_of(exchange), routing_key)
+        binding = binding_of(exchange, self._exchange_type(exchange), routing_key)
         with self._declared_queue_client(queue) as broker:
             if binding.exchange:
                 _create_topic_exchange(broker, exchange, routing_key)
             broker.bind(declared.name, binding.key, exchange=binding.exchange)
-            if self._type_of(exchange) == "fanout" and declared.is_auto_delete and not declared.is_durable:
+            if self._exchange_type(exchange) == "fanout" and declared.is_auto_delete and not declared.is_durable:
                 broker.purge(declared.name)  # commands for an earlier worker of the same name
         self._declared.note_binding(queue, exchange)
 
     def queue_unbind(self, queue: str, exchange: str | None = None, routing_key: str = "", **_: Any) -> None:
         """Undo `queue_bind`."""
-        binding = binding_of(exchange or "amq.direct", self._type_of(exchange), routing_key)
-        with self._shared.calling() as broker:
-            broker.unbind(self._name(queue), binding.key, exchange=binding.exchange)
+        binding = binding_of(exchange or "amq.direct", self._exchange_type(exchange), routing_key)
+        with self._shared.use_client() as broker:
+            broker.unbind(self._cluster_queue_name(queue), binding.key, exchange=binding.exchange)
 
     def queue_purge(self, queue: str, **_: Any) -> int:
         """Remove the ready messages of a queue, and return their number."""
-        with self._shared.calling() as broker:
-            return broker.purge(self._name(queue))
+        with self._shared.use_client() as broker:
+            return broker.purge(self._cluster_queue_name(queue))
 
     def queue_delete(self, queue: str, if_unused: bool = False, if_empty: bool = False, **_: Any) -> None:
         """Delete a queue. With `if_unused` it stays, because the consumers of other processes are not known."""
-        with self._shared.calling() as broker:
-            if not (if_unused or (if_empty and _has_messages(broker.queue_info(self._name(queue))))):
-                broker.delete_queue(self._name(queue))
+        with self._shared.use_client() as broker:
+            if not (if_unused or (if_empty and _has_messages(broker.queue_info(self._cluster_queue_name(queue))))):
+                broker.delete_queue(self._cluster_queue_name(queue))
                 self._declared.forget(queue)
 
     def exchange_delete(self, exchange: str, **_: Any) -> None:
         """Forget the type of an exchange. Its bindings stay."""
         self.state.exchanges.pop(exchange, None)
 
-    def _type_of(self, exchange: str | None) -> str | None:
+    def _exchange_type(self, exchange: str | None) -> str | None:
         """Return the type of an exchange, or None if this connection has not declared it."""
         kind: str | None = self.state.exchanges.get(exchange, {}).get("type")
         return kind
 
     # --- publishing ---
     def basic_publish(self, message: dict[str, Any], exchange: str, routing_key: str, **_: Any) -> None:
-        """Return once the message is stored. A transient message is dropped if no queue wants it, as in AMQP."""
+        """Return once the message is stored. A transient message is dropped if it is unroutable, as in AMQP."""
         self._inplace_augment_message(message, exchange, routing_key)
-        with self._shared.calling() as broker:
-            self.connection.publisher.publish(broker, message, exchange, self._type_of(exchange), routing_key)
+        with self._shared.use_client() as broker:
+            self.connection.publisher.publish(broker, message, exchange, self._exchange_type(exchange), routing_key)
 
     # --- consuming ---
     def basic_qos(self, prefetch_size: int = 0, prefetch_count: int = 0, apply_global: bool = False) -> None:
@@ -165,7 +165,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
                 broker.update_queue(declared.name, expires_ms=results.ABANDONED_MS)
 
         def deliver(lease: Lease) -> None:
-            message = self._read(lease)
+            message = self._to_kombu_message(lease)
             due_in_s, failures = countdowns.seconds_until_due(message.headers), lease.message.failures
             delay_s = countdowns.requeue_delay_s(due_in_s, info, unacked=subscription.unacked, failures=failures)
             if delay_s:
@@ -189,11 +189,11 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         self._subscriptions = [*(each for each in self._subscriptions if not each.is_closed), subscription]
         return subscription
 
-    def _read(self, lease: Lease | Fetched) -> Any:
+    def _to_kombu_message(self, lease: Lease | FetchedMessage) -> Any:
         """Return the kombu message for a lease, and register its delivery tag."""
         tag = str(next(_tags))
         self.unacked[tag] = lease
-        if isinstance(lease, Fetched):
+        if isinstance(lease, FetchedMessage):
             return read_message(self, lease.body, tag=tag, redelivered=False)
         return read_message(self, lease.message.body, tag=tag, redelivered=lease.message.failures > 0)
 
@@ -203,11 +203,11 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         Messages that a consumer of this process has prefetched come first. With `rpc://`, `get()` leaves such a
         consumer behind, which nothing reads while `ready()` polls.
         """
-        name = self._name(queue)
+        name = self._cluster_queue_name(queue)
         lease = self._take_prefetched(name) or self._fetch(name) or self._take_prefetched(name)
         if lease is None:
             return None
-        message = self._read(lease)
+        message = self._to_kombu_message(lease)
         if no_ack:
             self.basic_ack(message.delivery_tag)
         return message
@@ -215,9 +215,9 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
     def _take_prefetched(self, name: str) -> Lease | None:
         return next(filter(None, (inbox.take(name) for inbox in self._shared.inboxes())), None)
 
-    def _fetch(self, name: str) -> Lease | Fetched | None:
+    def _fetch(self, name: str) -> Lease | FetchedMessage | None:
         """Lease one ready message. All unacked messages of a queue share one stream, which ends with the last ack."""
-        with self._shared.calling() as broker:
+        with self._shared.use_client() as broker:
             info = broker.queue_info(name)
             _reject_stream(name, info, (60, 70), "Channel.basic_get")
             if info.options.auto_delete or (info.options.expires_ms and not info.ready):  # a fetch postpones expiry

@@ -74,13 +74,16 @@ class Declarations:
         if declared.is_auto_delete and not declared.holds_results:
             options = {**options, "auto_delete": True}
         try:
-            is_as_declared = _create(broker, declared, size | options)
+            is_as_declared = _try_create_queue(broker, declared, size | options)
         except BrokerError as error:
             if error.reason != "MEMBERS_TOO_OLD":
                 raise
-            _create(broker, declared, size)
+            _try_create_queue(broker, declared, size)
             advice = "Upgrade all members, then delete the queue so that it is declared again."
-            _report(declared, f"is used without {_describe(options)}, which the cluster does not support yet. {advice}")
+            _log_queue_problem(
+                declared,
+                f"is used without {_format_options(options)}, which the cluster does not support yet. {advice}",
+            )
         else:
             if options and not is_as_declared:
                 _report_differences(broker, declared, options)
@@ -113,7 +116,7 @@ def _can_hold_until_eta(broker: BlockingBroker, declared: KombuDeclaration) -> b
     return declared.can_hold_until_eta
 
 
-def _create(broker: BlockingBroker, declared: KombuDeclaration, options: dict[str, Any]) -> bool:
+def _try_create_queue(broker: BlockingBroker, declared: KombuDeclaration, options: dict[str, Any]) -> bool:
     """Create a queue. Return False if it exists with another size, routing key or option."""
     try:
         broker.create_queue(declared.name, key=declared.queue, **options)
@@ -141,14 +144,14 @@ def _report_differences(broker: BlockingBroker, declared: KombuDeclaration, opti
         )
     else:
         advice = f"Change that with `sybline queues update {declared.name}`."
-    _report(declared, f"exists without {_describe(missing)}, and is used as it is. {advice}")
+    _log_queue_problem(declared, f"exists without {_format_options(missing)}, and is used as it is. {advice}")
 
 
-def _describe(options: dict[str, Any]) -> str:
+def _format_options(options: dict[str, Any]) -> str:
     return ", ".join(f"{name}={value}" for name, value in options.items())
 
 
-def _report(declared: KombuDeclaration, text: str) -> None:
+def _log_queue_problem(declared: KombuDeclaration, text: str) -> None:
     """Log a queue problem once: as a warning, or as info for Celery's own result, event and control queues."""
     is_celerys = declared.is_auto_delete and "max_priority" not in declared.options
     level = logging.INFO if is_celerys else logging.WARNING

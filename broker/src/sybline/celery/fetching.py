@@ -14,7 +14,7 @@ from sybline.v1 import mq_pb2
 log = logging.getLogger(__name__)
 
 
-class Fetched:
+class FetchedMessage:
     """An unacked message that is leased to the client's session, for `queues.lease_s`."""
 
     def __init__(self, broker: BlockingBroker, queue: str, message: mq_pb2.MessageData) -> None:
@@ -24,7 +24,7 @@ class Fetched:
         self._id = message.id
 
     def settle(self, how: Callable[..., None]) -> None:
-        """Ack or nack, as `Lease.settle` does. The original API has no reject, so that removes the message."""
+        """Ack or nack, as `Lease.settle` does. The original API has no reject, so a reject is sent as an ack."""
         try:
             if how is BlockingMessage.nack:
                 _call(self._broker, "BatchNack", mq_pb2.BatchNackUpdate(queueName=self._queue, ids=[self._id]))
@@ -37,11 +37,11 @@ class Fetched:
                 )
 
 
-def fetch(broker: BlockingBroker, queue: str) -> Fetched | None:
+def fetch(broker: BlockingBroker, queue: str) -> FetchedMessage | None:
     """Lease one ready message, or return None if there is none."""
     messages = _call(broker, "GetMessages", mq_pb2.RequestMessageData(queueName=queue, amount=1)).messages
-    return Fetched(broker, queue, messages[0]) if messages else None
+    return FetchedMessage(broker, queue, messages[0]) if messages else None
 
 
 def _call(broker: BlockingBroker, method: str, request: object) -> Any:
-    return broker._loop.run(broker._here._call, method, request, None)
+    return broker._loop.run(broker._async_broker._call, method, request, None)

@@ -120,7 +120,7 @@ class Inbox:
                 self._wakeup[1].send(b"\0")
 
     def _on_wakeup(self) -> None:
-        """Dispatch only one message: a solo worker runs the task right here, and acks it in the loop's next turn."""
+        """Dispatch only one message: a solo worker runs the task inline, and acks it in the next loop iteration."""
         with suppress(BlockingIOError):
             self._wakeup[0].recv(4096)
         if self._arrived:

@@ -53,7 +53,7 @@ class Lease:
     def ack_before_start(self) -> bool:
         """Ack a task before it runs, wait for the confirm, and return whether it may start.
 
-        If not, it is redelivered.
+        A task that may not start is redelivered.
         """
         if not self.subscription.begin_settling(self):
             return False
@@ -110,7 +110,7 @@ class Subscription:
             return None
 
     def begin_settling(self, lease: Lease) -> bool:
-        """Remove a lease that is about to be acked or nacked. Return False if it already was."""
+        """Remove a lease that is about to be acked or nacked. Return False if it was already removed."""
         with self._lock:
             if self._leases.get(lease.message.id) is not lease:
                 return False
@@ -131,7 +131,7 @@ class Subscription:
             lease.settle(BlockingMessage.nack)
 
     def resume(self) -> bool:
-        """Undo `cancel` and request one more message. Return False if that is too late."""
+        """Undo `cancel` and request one more message. Return False if closed, without leases, or at the lease limit."""
         with self._lock:
             if self.is_closed or not 0 < len(self._leases) < PREFETCH_MAX:
                 return False

@@ -41,10 +41,10 @@ class Publisher:
     def publish(
         self, broker: BlockingBroker, message: dict[str, Any], exchange: str, kind: str | None, routing_key: str
     ) -> None:
-        """Return once the message is stored. A transient message is dropped if no queue wants it, as in AMQP.
+        """Return once the message is stored. A transient message is dropped if it is unroutable, as in AMQP.
 
         Raises:
-            InconsistencyError: no queue wants a persistent message.
+            InconsistencyError: a persistent message is unroutable.
             PublishError: a queue is full, or the message is invalid.
         """
         body = dumps(message).encode()
@@ -71,7 +71,7 @@ class Publisher:
             log.info("Dropping a result for %s, because the process that sent the task has ended", routing_key)
             return
         self._declarations.declare(broker, self._declarations[routing_key])  # it was deleted since it was declared
-        _check_skips(self._send(broker, Destination(routing_key), body, options))
+        _raise_if_temporary_queue_skipped(self._publish_with_fallback(broker, Destination(routing_key), body, options))
 
     def _delay_s(self, broker: BlockingBroker, message: dict[str, Any], exchange: str, routing_key: str) -> float:
         """Return how long a task waits in its queue. One that is due soon waits in a worker, if its queues allow it."""
@@ -91,7 +91,7 @@ class Publisher:
         """
         for attempt in itertools.count():
             try:
-                skipped = self._send(broker, to, body, options)
+                skipped = self._publish_with_fallback(broker, to, body, options)
                 break
             except BrokerError as error:
                 if error.reason in (*NO_ROUTE, "EXCHANGE_NOT_FOUND", "MEMBERS_TOO_OLD"):
@@ -105,10 +105,12 @@ class Publisher:
                     raise
                 log.warning("Deleting the queue %s: it is full and has no consumer", full[1])
                 broker.delete_queue(full[1])
-        _check_skips(skipped)
+        _raise_if_temporary_queue_skipped(skipped)
         return True
 
-    def _send(self, broker: BlockingBroker, to: Destination, body: bytes, options: PublishKeywords) -> Skipped | None:
+    def _publish_with_fallback(
+        self, broker: BlockingBroker, to: Destination, body: bytes, options: PublishKeywords
+    ) -> Skipped | None:
         """Publish with the options, or without them if the cluster is too old.
 
         Raises:
@@ -128,7 +130,7 @@ class Publisher:
         return broker.publish(to.key, body)
 
 
-def _check_skips(skipped: Skipped | None) -> None:
+def _raise_if_temporary_queue_skipped(skipped: Skipped | None) -> None:
     """Raise PublishError if a full auto-delete queue skipped the message. Other queues skip only if configured to."""
     if full := [name for name in skipped or () if name.startswith(TEMPORARY)]:
         raise PublishError(f"queue is full: {', '.join(map(repr, full))} missed the message", "QUEUE_FULL")

@@ -68,7 +68,7 @@ class SharedBroker:
         self._key = access, timeout_s
         self._login = access.addresses, access.renewed_file
         self._ping_s = min(_PING_S_MAX, timeout_s / 10)
-        forks.check()
+        forks.detect_fork()
         self.inbox = Inbox()
         with _lock:
             if self._key not in _shared:
@@ -78,23 +78,23 @@ class SharedBroker:
         self.client = self._shared.broker
         with ExitStack() as undo:
             undo.callback(self.close)
-            if self._is_failing() or not self.client.is_connected:
+            if self._timed_out_recently() or not self.client.is_connected:
                 _check_reachable(access.addresses, connect_timeout_s)
-                with self.calling() as client:
+                with self.use_client() as client:
                     client.ping()
             undo.pop_all()
         if access.renewed_file is not None:
             _accepted.add(self._login)
 
     @contextmanager
-    def calling(self) -> Iterator[BlockingBroker]:
-        """Provide the client for calls that wait for the cluster.
+    def use_client(self) -> Iterator[BlockingBroker]:
+        """Yield the shared client. After a recent timeout, ping first in order to fail fast.
 
         Raises:
             UnavailableError: a call timed out, or the renewal of a credential is late.
         """
-        with self._awaiting_renewal():
-            if self._is_failing():
+        with self._late_renewal_as_outage():
+            if self._timed_out_recently():
                 self.client.ping(timeout=self._ping_s)
                 _timeouts.pop(self._key, None)
             try:
@@ -104,7 +104,7 @@ class SharedBroker:
                 raise
 
     @contextmanager
-    def _awaiting_renewal(self) -> Iterator[None]:
+    def _late_renewal_as_outage(self) -> Iterator[None]:
         """Report a late credential renewal as an outage, because a worker exits after a rejected login."""
         try:
             yield
@@ -114,19 +114,19 @@ class SharedBroker:
             text = f"waiting for a renewal of {self._login[1]}: {error}"
             raise UnavailableError(text, error.reason, retryable=True) from error
 
-    def _is_failing(self) -> bool:
+    def _timed_out_recently(self) -> bool:
         return monotonic() - _timeouts.get(self._key, -FAIL_FAST_S) < FAIL_FAST_S
 
     def inboxes(self) -> list[Inbox]:
         """Return the inboxes of this process's connections to the cluster."""
-        forks.check()
+        forks.detect_fork()
         with _lock:
             return [inbox for inbox in self._shared.inboxes if not inbox.is_inherited]
 
     def close(self) -> None:
         """Close the inbox, and log out after the last connection."""
         self.inbox.close()
-        forks.check()
+        forks.detect_fork()
         with _lock:
             if self.inbox not in self._shared.inboxes:
                 return
@@ -134,7 +134,7 @@ class SharedBroker:
             if self._shared.inboxes:
                 return
             del _shared[self._key]
-        if self._is_failing():  # the logout would time out too, while the caller waits for its error
+        if self._timed_out_recently():  # the logout would time out too, while the caller waits for its error
             threading.Thread(target=self._log_out, name="sybline logout", daemon=True).start()
         else:
             self._log_out()
@@ -145,7 +145,7 @@ class SharedBroker:
 
 
 def _check_reachable(addresses: Sequence[str], timeout_s: float | None) -> None:
-    """Raise ConnectionError if no member accepts connections, so that kombu fails over. The client would retry."""
+    """Raise ConnectionError if no member accepts connections, so that kombu fails over without waiting."""
     failed: OSError | None = None
     for address in addresses:
         try:

@@ -4,7 +4,7 @@ Other workers stay as they are.
 
 - Celery starts Mingle and Gossip only for the transports that it knows. Without Mingle, a new worker does not learn
   which tasks are revoked.
-- A malformed message raises in Celery's handlers and ends the worker. It would then end the next one.
+- A malformed message raises in Celery's handlers and ends the worker. Its redelivery ends the next worker too.
 - Celery sends an early ack after the task has begun, and starts tasks whose message is no longer leased to it.
 """
 
@@ -53,17 +53,19 @@ def _mask_failover_urls(stats: Callable[[], dict[str, Any]]) -> dict[str, Any]:
 
 
 class SyblineStep(bootsteps.Step):  # type: ignore[misc]  # celery is not checked
-    """Installs the guards in a worker's consumer and pool."""
+    """Makes a worker reject malformed messages and check a task's lease before starting it."""
 
     requires = ("celery.worker.consumer.gossip:Gossip",)
 
     def __init__(self, consumer: Any, **options: Any) -> None:
         super().__init__(consumer, **options)
         create_task_handler = consumer.create_task_handler
-        consumer.create_task_handler = lambda: partial(_guard, partial(_handle_task, create_task_handler()))
+        consumer.create_task_handler = lambda: partial(
+            _handle_or_reject_malformed, partial(_handle_task, create_task_handler())
+        )
         consumer.on_decode_error = partial(_reject_undecodable, consumer.on_decode_error)
         gossip = consumer.gossip
-        gossip.get_consumers = partial(_guard_consumers, gossip.get_consumers)
+        gossip.get_consumers = partial(_build_guarded_consumers, gossip.get_consumers)
         pool = consumer.pool
         if _IN_PROCESS_POOLS & {kind.__module__ for kind in type(pool).__mro__}:
             pool.on_apply = partial(_apply_if_leased, pool.on_apply)
@@ -72,31 +74,31 @@ class SyblineStep(bootsteps.Step):  # type: ignore[misc]  # celery is not checke
 
 
 # --- malformed messages ---
-def _guard(handle: Callable[[Any], object], message: Any) -> None:
+def _handle_or_reject_malformed(handle: Callable[[Any], object], message: Any) -> None:
     try:
         handle(message)
     except MALFORMED as error:
-        _reject(message, error)
+        _reject_malformed(message, error)
 
 
-def _reject(message: Any, error: BaseException) -> None:
+def _reject_malformed(message: Any, error: BaseException) -> None:
     origin = message.delivery_info.get("routing_key")
     log.error("Rejecting a malformed message (routing key %.100r): %.300r", origin, error, exc_info=error)
     message.channel.basic_reject(message.delivery_tag)
 
 
-def _guard_consumers(get_consumers: Callable[[Any], list[Any]], channel: Any) -> list[Any]:
+def _build_guarded_consumers(get_consumers: Callable[[Any], list[Any]], channel: Any) -> list[Any]:
     consumers = get_consumers(channel)
     for consumer in consumers:
-        consumer.on_message = partial(_guard, consumer.on_message)
-        consumer.on_decode_error = _reject
+        consumer.on_message = partial(_handle_or_reject_malformed, consumer.on_message)
+        consumer.on_decode_error = _reject_malformed
     return consumers
 
 
 def _reject_undecodable(log_and_ack: Callable[[Any, Exception], None], message: Any, error: Exception) -> None:
     """Reject the message, so that a dead-letter queue keeps it. Celery's ack has no effect then."""
     message.channel.basic_reject(message.delivery_tag)
-    _guard(lambda _: log_and_ack(message, error), message)
+    _handle_or_reject_malformed(lambda _: log_and_ack(message, error), message)
 
 
 def _handle_task(handle: Callable[[Any], object], message: Any) -> None:
@@ -110,7 +112,7 @@ def _handle_task(handle: Callable[[Any], object], message: Any) -> None:
 
 
 def _check_task(headers: Mapping[str, Any], payload: Any) -> None:
-    """Raise ValueError for invalid fields that Celery would read only when the task runs, outside the guards."""
+    """Raise ValueError for invalid fields that Celery would read only later, where an error would end the worker."""
     fields = {**payload, **headers} if isinstance(payload, Mapping) else headers  # protocol 1 has them in the body
     if "task" not in fields:
         return  # Celery rejects it

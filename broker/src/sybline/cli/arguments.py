@@ -32,7 +32,7 @@ _SECRET_IN_WORD: Final = re.compile(
 )
 
 
-def hide_secrets(message: str, words: Sequence[str]) -> str:
+def redact_secrets(message: str, words: Sequence[str]) -> str:
     """Mask the passwords in a usage error. No option takes one, but users type them by mistake."""
     secrets = [word for before, word in pairwise(words) if _SECRET_OPTION.fullmatch(before) and word[:2] != "--"]
     secrets += [found[1] or found[2] for word in words if (found := _SECRET_IN_WORD.search(word))]
@@ -42,8 +42,8 @@ def hide_secrets(message: str, words: Sequence[str]) -> str:
     return message
 
 
-def check_text(text: str) -> str:
-    """Return a text from the command line or the environment if it is UTF-8. Python accepts any bytes there.
+def require_utf8(text: str) -> str:
+    """Return an argument or environment value unchanged if it is valid UTF-8, which Python does not check.
 
     Raises:
         argparse.ArgumentTypeError: the text is not UTF-8.
@@ -57,10 +57,10 @@ def check_text(text: str) -> str:
 
 def parse_text(text: str) -> str:
     """Parse a text and trim surrounding white space, as the settings do."""
-    return trim(check_text(text))
+    return trim(require_utf8(text))
 
 
-def whole_number(first: int, last: int | None = None, *, is_size: bool = False) -> Callable[[str], int]:
+def integer_parser(first: int, last: int | None = None, *, is_size: bool = False) -> Callable[[str], int]:
     """Return a parser for integers from `first` to `last`, which defaults to the largest uint64."""
     allowed = f"a whole number from {first}" + ("" if last is None else f" to {last}")
     allowed += ", or a size such as 10GiB" * is_size
@@ -76,7 +76,7 @@ def whole_number(first: int, last: int | None = None, *, is_size: bool = False) 
     return parse
 
 
-def signed_number(text: str) -> int:
+def parse_int32(text: str) -> int:
     """Parse an int32, such as a priority.
 
     Raises:
@@ -106,7 +106,9 @@ def warn_of_missing_unit(text: str) -> None:
     """Warn about a large number of seconds, which a RabbitMQ user probably meant as milliseconds."""
     number = trim(text)
     if number.isascii() and number.isdecimal() and int(number) >= _LOOKS_LIKE_MS:
-        print_lines([f"{number} has no unit, so it is seconds; for milliseconds, write {number}ms"], kind="warning: ")
+        print_diagnostics(
+            [f"{number} has no unit, so it is seconds; for milliseconds, write {number}ms"], kind="warning: "
+        )
 
 
 def one_of(choices: Sequence[str]) -> dict[str, Any]:
@@ -173,7 +175,7 @@ def load_settings_or_report(arguments: argparse.Namespace) -> "LoadedSettings | 
     try:
         return load_settings_or_raise(arguments)
     except ConfigError as error:
-        print_lines(error.problems)
+        print_diagnostics(error.problems)
         return None
 
 
@@ -188,7 +190,7 @@ def load_settings_or_raise(arguments: argparse.Namespace) -> "LoadedSettings":
     return load_settings(arguments.config, os.environ, dict(arguments.set))
 
 
-def print_lines(lines: Iterable[str], *, kind: str = "") -> None:
+def print_diagnostics(lines: Iterable[str], *, kind: str = "") -> None:
     """Print problems or warnings on standard error."""
     for line in lines:
         print(f"sybline: {kind}{line}", file=sys.stderr)

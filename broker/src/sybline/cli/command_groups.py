@@ -1,11 +1,11 @@
-"""Declares administrative commands beside their functions.
+"""Decorators that declare administrative commands on the functions that implement them.
 
     QUEUES = CommandGroup(examples)
 
     @QUEUES.command("show", "show a queue", argument("name", metavar="QUEUE"))
     async def show(client: MemberClient, arguments: Namespace) -> CommandResult: ...
 
-Such a module imports gRPC, so `main.py` imports it only when its command is typed.
+A module with such commands imports gRPC, so `main.py` imports it only when its command is typed.
 """
 
 from argparse import ArgumentParser
@@ -26,7 +26,7 @@ def argument(*names: str, **options: Any) -> AddArguments:
 
 
 def repeatable(flag: str, **options: Any) -> AddArguments:
-    """Declare an option whose values make a list."""
+    """Declare an option that can be repeated; its values are collected in a list."""
     return argument(flag, action="append", default=[], **options)
 
 

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from sybline.addresses import CLIENT_PORT, find_local_host, join_address, parse_member_address
-from sybline.cli.arguments import check_text
+from sybline.cli.arguments import require_utf8
 from sybline.cli.profiles import (
     DEFAULT_PROFILE,
     PROFILE_VARIABLE,
@@ -27,7 +27,7 @@ from sybline.cli.profiles import (
     read_profile,
 )
 from sybline.client import environment as variables
-from sybline.client.access import Access, Certificates, check_bare_token, check_token_path, load_certificates
+from sybline.client.access import Access, Certificates, check_token_path, load_certificates, reject_bearer_prefix
 from sybline.client.environment import PASSWORD_VARIABLE, USER_VARIABLE
 from sybline.client.url import Url
 from sybline.identities import is_jwt
@@ -155,7 +155,7 @@ def add_connection_arguments(
         "--token-file", type=trim_path, metavar="FILE", help=f"in place of a password, file with {kinds}"
     )
     group.add_argument("--by-cert", action="store_true", help="in place of a password, log in with --cert")
-    _add_certificates(group)
+    _add_certificate_options(group)
     add_profile_argument(group)
 
 
@@ -169,7 +169,7 @@ def add_server_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="HOST[:PORT]",
         help=f"address of a member or a load balancer; repeatable (default: {_DEFAULT_SERVER})",
     )
-    _add_certificates(group)
+    _add_certificate_options(group)
     add_profile_argument(group)
 
 
@@ -194,7 +194,7 @@ def add_profile_argument(group: Any) -> None:
     )
 
 
-def _add_certificates(group: Any) -> None:
+def _add_certificate_options(group: Any) -> None:
     for name, text in (
         ("ca", "PEM file with the CA certificates to trust; enables TLS"),
         ("cert", "PEM file with a client certificate, for mutual TLS"),
@@ -241,8 +241,8 @@ def _load_login(
     if not password and own and own.password and arguments.user in (None, own.user):
         return Access(servers, own.user, own.password, "", tls, uses_proxy=True)
     if not password and profile and user == profile.user:
-        return _with_token(profile, servers, tls)
-    return _with_password(servers, user, password or _prompt_for_password(user, own, problem), tls)
+        return _access_from_profile(profile, servers, tls)
+    return _access_from_password(servers, user, password or _prompt_for_password(user, own, problem), tls)
 
 
 def _load_passwordless_access(arguments: argparse.Namespace, access: Access) -> Access | None:
@@ -264,7 +264,7 @@ def _load_passwordless_access(arguments: argparse.Namespace, access: Access) -> 
 def load_new_login(arguments: argparse.Namespace) -> Access:
     """Return the connection parameters for `sybline login`.
 
-    Omitted arguments default to those of the login that it replaces.
+    Omitted arguments default to those of the saved login being replaced.
 
     Raises:
         UsageError: there is no password and no terminal to prompt at, or a file is unusable.
@@ -282,8 +282,8 @@ def load_new_login(arguments: argparse.Namespace) -> Access:
         if access is None or access.token:
             raise UsageError(f"{arguments.token_file}: not a JWT")
     else:
-        password = _load(arguments.password_file, PASSWORD_VARIABLE) or _prompt_for_password(user, None, "")
-        access = _with_password(servers, user, password, tls)
+        password = _read_secret(arguments.password_file, PASSWORD_VARIABLE) or _prompt_for_password(user, None, "")
+        access = _access_from_password(servers, user, password, tls)
     return _with_vhost(access, arguments, before, None)
 
 
@@ -293,7 +293,7 @@ def load_saved_login(profile: Profile) -> Access:
     Raises:
         UsageError: a certificate cannot be used.
     """
-    return _with_token(profile, profile.servers, _load_tls(profile, None))
+    return _access_from_profile(profile, profile.servers, _load_tls(profile, None))
 
 
 def load_servers(arguments: argparse.Namespace) -> Access:
@@ -350,14 +350,14 @@ def _load_password(arguments: argparse.Namespace, user: str, url: Url | None) ->
     """Return the password from --password-file, else from the URL if its user matches, else from the environment."""
     if arguments.password_file is None and url and url.password and user == _default_user(url):
         return url.password
-    return _load(arguments.password_file, PASSWORD_VARIABLE)
+    return _read_secret(arguments.password_file, PASSWORD_VARIABLE)
 
 
 def select_profile_name(arguments: argparse.Namespace) -> str:
     """Return the name of the saved login that the arguments and the environment choose.
 
     Raises:
-        UsageError: the variable holds no name.
+        UsageError: SYB_PROFILE is not a valid profile name.
     """
     return arguments.profile or _profile_name_from_environment() or DEFAULT_PROFILE
 
@@ -381,7 +381,7 @@ def _choose_servers(
     return profile.servers if profile else (own.server if own else _DEFAULT_SERVER,)
 
 
-def _with_token(profile: Profile, servers: tuple[str, ...], tls: Certificates | None) -> Access:
+def _access_from_profile(profile: Profile, servers: tuple[str, ...], tls: Certificates | None) -> Access:
     advice = f"run `{profile.command}`"
     if profile.is_by_token:
         advice = f"get a new token, and run `{profile.command} --token-file FILE`"
@@ -389,7 +389,7 @@ def _with_token(profile: Profile, servers: tuple[str, ...], tls: Certificates | 
     return Access(servers, profile.user, "", profile.token, tls, uses_proxy=True, is_kept=True, if_session_ended=ended)
 
 
-def _with_password(servers: tuple[str, ...], user: str, password: str, tls: Certificates | None) -> Access:
+def _access_from_password(servers: tuple[str, ...], user: str, password: str, tls: Certificates | None) -> Access:
     return Access(servers, user, trim(password), "", tls, untrimmed_password=password, uses_proxy=True)
 
 
@@ -404,13 +404,13 @@ def load_secret(path: Path) -> str:
     """Return the password in a file, without white space around it.
 
     Raises:
-        UsageError: the file cannot be read, or holds none.
+        UsageError: the file cannot be read, or is empty.
     """
-    return trim(_load(path, ""))
+    return trim(_read_secret(path, ""))
 
 
 def load_token(path: Path | None) -> str:
-    """Return the token in a file, or else that in the environment, which may have none.
+    """Return the token from `path` if given, otherwise from SYB_TOKEN, or "" if that is not set.
 
     Raises:
         UsageError: the file cannot be read, or holds more than a token.
@@ -418,8 +418,8 @@ def load_token(path: Path | None) -> str:
     try:
         if path is not None:
             check_token_path(path)
-        token = trim(_load(path, TOKEN_VARIABLE))
-        check_bare_token(token, path or TOKEN_VARIABLE)
+        token = trim(_read_secret(path, TOKEN_VARIABLE))
+        reject_bearer_prefix(token, path or TOKEN_VARIABLE)
     except ValueError as error:
         raise UsageError(str(error)) from error
     if path is None and os.path.isfile(token):  # noqa: PTH113 - `Path` raises an error for a name as long as a JWT
@@ -427,7 +427,7 @@ def load_token(path: Path | None) -> str:
     return token
 
 
-def _load(path: Path | None, variable: str) -> str:
+def _read_secret(path: Path | None, variable: str) -> str:
     """Return the secret in a file or an environment variable, or an empty string if the variable is not set.
 
     Raises:
@@ -436,7 +436,7 @@ def _load(path: Path | None, variable: str) -> str:
     from sybline.tls.files import TlsFileError, read_file
 
     try:
-        secret = check_text(os.environ.get(variable, "")) if path is None else read_file(path).decode()
+        secret = require_utf8(os.environ.get(variable, "")) if path is None else read_file(path).decode()
     except TlsFileError as error:
         raise UsageError(str(error)) from error
     except (UnicodeDecodeError, argparse.ArgumentTypeError) as error:
@@ -500,7 +500,7 @@ def _prompt_for_password(user: str, own: LocalMember | None, problem: str) -> st
         if problem:
             text += f"; the settings of this machine's member cannot be used: {problem}"
         elif own and own.password:
-            text += f"; the settings of this machine's member have only that of {own.user}"
+            text += f"; the settings of this machine's member have only the password of {own.user}"
         elif not own:
             text += "; or log in first, with `sybline login`"
         raise UsageError(text)
@@ -511,10 +511,10 @@ def ask_password(prompt: str) -> str:
     """Prompt for a password at the terminal, without echo.
 
     Raises:
-        UsageError: none was entered, or it cannot be used.
+        UsageError: the input ended, or the password is not UTF-8.
     """
     try:
-        return check_text(getpass.getpass(prompt))
+        return require_utf8(getpass.getpass(prompt))
     except (UnicodeDecodeError, argparse.ArgumentTypeError) as error:
         raise UsageError("the password is not UTF-8 text") from error
     except EOFError as error:

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from importlib import import_module
 from typing import Any, NamedTuple, NoReturn
 
-from sybline.cli.arguments import add_command, hide_secrets, parse_text
+from sybline.cli.arguments import add_command, parse_text, redact_secrets
 from sybline.cli.bench import command as bench
 from sybline.cli.commands import (
     backup,
@@ -110,7 +110,7 @@ class _Parser(argparse.ArgumentParser):
         self.deferred: _LazyCommand | None = None  # what declares its arguments, until they are added
         self._words: list[str] = []
 
-    def complete(self) -> None:
+    def add_deferred_arguments(self) -> None:
         """Add the arguments that were deferred."""
         deferred, self.deferred = self.deferred, None
         if deferred is not None:
@@ -124,7 +124,7 @@ class _Parser(argparse.ArgumentParser):
 
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
         """Parse, and reject unknown arguments here instead of returning them to the parent parser."""
-        self.complete()
+        self.add_deferred_arguments()
         self._words = sys.argv[1:] if args is None else [*args]
         parsed, unknown = super().parse_known_args(args, namespace)
         if self.texts and not any(word.startswith("-") for word in unknown):
@@ -135,7 +135,7 @@ class _Parser(argparse.ArgumentParser):
         return parsed, unknown
 
     def _get_values(self, action: argparse.Action, arg_strings: list[str]) -> Any:
-        """Reject an empty value, which an unset shell variable leaves: `--id ""` must not mean "all"."""
+        """Reject an empty value, as from an unset shell variable: `--id ""` must not mean "all"."""
         is_optional_word = not action.option_strings and action.nargs in ("?", "*", argparse.PARSER)
         if not is_optional_word and not all(map(trim, arg_strings)):
             raise argparse.ArgumentError(action, "must not be empty")
@@ -143,7 +143,7 @@ class _Parser(argparse.ArgumentParser):
 
     def error(self, message: str) -> NoReturn:
         """Print the usage and an error that shows no password, and exit."""
-        super().error(escape_controls(hide_secrets(message, self._words)))
+        super().error(escape_controls(redact_secrets(message, self._words)))
 
 
 def build_parser(*, is_lazy: bool = False) -> argparse.ArgumentParser:
@@ -158,12 +158,12 @@ def build_parser(*, is_lazy: bool = False) -> argparse.ArgumentParser:
         formatter_class=argparse.RawDescriptionHelpFormatter,
         allow_abbrev=False,
     )
-    parser.add_argument("--version", action="version", version=f"sybline {version.installed('sybline')}")
+    parser.add_argument("--version", action="version", version=f"sybline {version.installed_version('sybline')}")
     commands = parser.add_subparsers(title="commands", metavar="COMMAND", required=True)
     for command in _COMMANDS:
         command.add_to(commands)
     for each in () if is_lazy else commands.choices.values():
-        each.complete()
+        each.add_deferred_arguments()
     parser.set_defaults(build_parser=build_parser)  # for `sybline completion`
     return parser
 
@@ -179,7 +179,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         if sys.stdout is not None:  # as after `>&-`
             sys.stdout.flush()
     except BrokenPipeError:  # as in `| head`
-        _drop_output()
+        _discard_stdout()
         return NO_READER_STATUS
     except ModuleNotFoundError as error:
         package = (error.name or "").partition(".")[0]
@@ -191,7 +191,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except OSError as error:
         if error.errno not in _WRITE_ERRORS or error.filename:
             raise
-        _drop_output()
+        _discard_stdout()
         print(f"sybline: standard output: {error.strerror}", file=sys.stderr)
         return 1
     except KeyboardInterrupt:
@@ -200,6 +200,6 @@ def main(arguments: Sequence[str] | None = None) -> int:
     return status
 
 
-def _drop_output() -> None:
+def _discard_stdout() -> None:
     """Discard buffered output, so that Python reports no write error at exit."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())

@@ -10,7 +10,7 @@ from typing import Any, Final
 import grpc
 
 from sybline import limits
-from sybline.cli.signals import finish
+from sybline.cli.signals import run_shielded
 from sybline.client.access import Access
 from sybline.client.connection import IDEMPOTENCY_KEY, NO_SESSION, REPEATED, Connection
 from sybline.client.errors import MEMBER_TOO_OLD_TEXT, classify, read_reason
@@ -42,7 +42,7 @@ class SessionEnded(CommandFailed):
 
 
 class CallFailed(CommandFailed):
-    """A gRPC call failed. `reason` is the member's, and is empty if no member responded."""
+    """A gRPC call failed. `reason` is the member's error code, and is empty if no member responded."""
 
     def __init__(self, access: Access, address: str, error: grpc.aio.AioRpcError) -> None:
         self.code = error.code()
@@ -84,7 +84,7 @@ class MemberClient:
         self.access = access
         self.has_lost_response = False  # A call was retried after an attempt that may have taken effect.
         self._connection = Connection(access, call_s=CALL_S, is_in_order=True)
-        self._keeper = SessionKeeper(access, self.call)
+        self._keeper = SessionRenewer(access, self.call)
         self._ends_s = ends_s
 
     @property
@@ -149,7 +149,7 @@ class MemberClient:
         clock = asyncio.get_running_loop().time
         ends_s, began_s = math.inf, clock()
 
-        async def once() -> Any:
+        async def attempt() -> Any:
             nonlocal began_s
             began_s = clock()
             return await self.call(method, request, key=key, vhost=vhost)
@@ -162,7 +162,7 @@ class MemberClient:
             return error.is_transient and clock() < ends_s
 
         try:
-            return await retry_while(once, CallFailed, is_retried, until_s=self._ends_s)
+            return await retry_while(attempt, CallFailed, is_retried, until_s=self._ends_s)
         except CallFailed as error:
             if math.isinf(ends_s):
                 raise
@@ -189,7 +189,7 @@ class MemberClient:
         clock = asyncio.get_running_loop().time
         heard_s = clock()
 
-        async def once() -> None:
+        async def attempt() -> None:
             try:
                 await self._connection.log_in(ends_s=self._ends_s)
             except grpc.aio.AioRpcError as error:
@@ -210,7 +210,7 @@ class MemberClient:
 
         members, ends_s = len(self.access.addresses), self._ends_s
         try:
-            await retry_while(once, CallFailed, is_retried, until_s=ends_s, members=members, ends_s=ends_s)
+            await retry_while(attempt, CallFailed, is_retried, until_s=ends_s, members=members, ends_s=ends_s)
         except CallFailed as error:
             if not may_use_password(error):
                 raise
@@ -249,7 +249,7 @@ class MemberClient:
         await self._connection.close()
 
 
-class SessionKeeper:
+class SessionRenewer:
     """Renews the session of a saved login at the first call, and again after half of its lifetime."""
 
     def __init__(self, access: Access, call: Callable[[str, Any], Awaitable[Any]]) -> None:
@@ -266,7 +266,7 @@ class SessionKeeper:
 
 
 async def open_saved_session(access: Access, *, timeout_s: float) -> tuple[str, accounts_pb2.WhoAmIResponse]:
-    """Log in and leave the session open. Return its token and its description.
+    """Log in and leave the session open. Return its token and the WhoAmI response.
 
     Raises:
         CommandFailed: the login failed.
@@ -302,4 +302,4 @@ async def connected(access: Access, *, timeout_s: float, needs_leader: bool = Tr
         await client.log_in(needs_leader=needs_leader)
         yield client
     finally:
-        await finish(client.close())
+        await run_shielded(client.close())

@@ -149,7 +149,7 @@ def without_empty_columns(rows: Sequence[dict[str, str]]) -> list[tuple[str, ...
 
 
 def format_bytes(size: float) -> str:
-    """Return a size in the largest unit that is not larger than it."""
+    """Format a byte count with a binary unit, such as `1.5 MiB`."""
     unit = 0
     while size >= _KIB and unit < len(_UNITS) - 1:
         size, unit = size / _KIB, unit + 1
@@ -157,14 +157,14 @@ def format_bytes(size: float) -> str:
 
 
 def format_duration(milliseconds: int) -> str:
-    """Return a time in its largest unit, such as `5 min`."""
+    """Format a duration in its largest whole unit, such as `5 min`."""
     for length, unit in _SPANS:
         if milliseconds >= length:
             return f"{milliseconds // length} {unit}"
     return f"{milliseconds} ms"
 
 
-def format_text(data: bytes, characters_max: int) -> str:
+def format_body_preview(data: bytes, characters_max: int) -> str:
     """Return bytes as text on one line, cut to this length."""
     text = data.decode(errors="backslashreplace")
     shown = "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text[:characters_max])

@@ -51,7 +51,7 @@ class Profile:
 
 
 def parse_profile_name(text: str) -> str:
-    """Return a name without white space around it.
+    """Validate a profile name and return it without surrounding white space.
 
     Raises:
         argparse.ArgumentTypeError: it cannot be the name of a file.

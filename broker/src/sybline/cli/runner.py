@@ -45,7 +45,7 @@ def add_client_arguments(parser: Any, *, timeout_s: float, is_login: bool = Fals
 
 
 def silence_grpc() -> None:
-    """Keep gRPC from writing lines of its own for each failed handshake. Call this before it is imported."""
+    """Keep gRPC from logging each failed handshake. Call this before it is imported."""
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
 
 
@@ -62,7 +62,7 @@ def run_client(
     """
     silence_grpc()
     from sybline.cli.member_client import CommandFailed
-    from sybline.cli.signals import Stopped
+    from sybline.cli.signals import StoppedBySignal
 
     try:
         return work(load(arguments))
@@ -70,7 +70,7 @@ def run_client(
         return _print_error(error, WRONG_ARGUMENTS_STATUS)
     except CommandFailed as error:
         return _print_error(error, 1)
-    except Stopped as error:
+    except StoppedBySignal as error:
         return _print_error(f"stopped by {error}; {if_stopped}", error.status)
     except KeyboardInterrupt:  # at a prompt, before anything was sent
         return _print_error("interrupted; nothing was done", INTERRUPTED_STATUS)
@@ -92,7 +92,7 @@ Work = Callable[["MemberClient", argparse.Namespace], Awaitable[CommandResult]]
 Preview = Callable[["MemberClient", argparse.Namespace], Awaitable[str | None]]
 
 
-def add_action(
+def add_lazy_admin_command(
     actions: Any,
     module: str,
     action: str,
@@ -103,7 +103,7 @@ def add_action(
     outputs: Sequence[str] = OUTPUTS,
     has_steps: bool = False,
 ) -> Any:
-    """Add an administrative command whose module needs an extra, and return its parser.
+    """Add an administrative command whose module needs optional dependencies, and return its parser.
 
     Args:
         actions: The group to add it to.
@@ -135,7 +135,7 @@ def configure_admin_command(
     outputs: Sequence[str] = OUTPUTS,
     has_steps: bool = False,
 ) -> None:
-    """Configure a parser as an administrative command, whose functions `load` returns. See `add_action`."""
+    """Configure a parser as an administrative command, whose functions `load` returns. See `add_lazy_admin_command`."""
     add_output_arguments(parser, may_watch=may_watch, outputs=outputs)
     add_client_arguments(parser, timeout_s=_TIMEOUT_S, has_steps=has_steps)
     parser.set_defaults(run=_run, load=load, confirm="", prepare=None)
@@ -160,12 +160,14 @@ def _confirm_and_execute(arguments: argparse.Namespace, access: Access) -> int:
         arguments.prepare(arguments)
     work, preview = arguments.load()
     if arguments.confirm and not arguments.yes:
-        shown = "" if preview is None else run_until_stopped(_connect(arguments, access, preview))
+        shown = "" if preview is None else run_until_stopped(_run_with_client(arguments, access, preview))
         if shown is not None and not _is_confirmed(shown + arguments.confirm.format(**vars(arguments))):
             print("nothing was done", file=sys.stderr)
             return 1
     return run_until_stopped(
-        _connect(arguments, access, lambda client, _: show_result(client, arguments, lambda: work(client, arguments)))
+        _run_with_client(
+            arguments, access, lambda client, _: show_result(client, arguments, lambda: work(client, arguments))
+        )
     )
 
 
@@ -178,7 +180,7 @@ def _is_confirmed(question: str) -> bool:
         return False
 
 
-async def _connect(
+async def _run_with_client(
     arguments: argparse.Namespace, access: Access, work: Callable[["MemberClient", argparse.Namespace], Awaitable[T]]
 ) -> T:
     from sybline.cli.member_client import connected

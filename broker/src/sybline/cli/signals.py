@@ -16,7 +16,7 @@ SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 T = TypeVar("T")
 
 
-class Stopped(Exception):
+class StoppedBySignal(Exception):
     """A signal ended the command, and the command has cleaned up."""
 
     def __init__(self, number: signal.Signals) -> None:
@@ -30,7 +30,7 @@ def run_until_stopped(work: Coroutine[Any, Any, T], *, end_early: Callable[[], b
     `end_early` is called when a signal arrives. If it returns true, the work ends by itself; otherwise it is cancelled.
 
     Raises:
-        Stopped: a signal cancelled the work.
+        StoppedBySignal: a signal cancelled the work.
     """
     return asyncio.run(_run(work, end_early))
 
@@ -42,7 +42,7 @@ async def _run(work: Coroutine[Any, Any, T], end_early: Callable[[], bool | None
     def stop(number: signal.Signals) -> None:
         if not end_early():
             received.append(number)
-            task.cancel()  # never cuts off a clean-up, see `finish`
+            task.cancel()  # never cuts off a clean-up, see `run_shielded`
 
     loop = asyncio.get_running_loop()
     for number in _signals_to_handle():
@@ -52,12 +52,12 @@ async def _run(work: Coroutine[Any, Any, T], end_early: Callable[[], bool | None
     except asyncio.CancelledError:
         if not received:
             raise
-        raise Stopped(received[0]) from None
+        raise StoppedBySignal(received[0]) from None
 
 
 @contextlib.contextmanager
 def on_interrupt(callback: Callable[[], None]) -> Iterator[None]:
-    """Call a function before Ctrl-C raises KeyboardInterrupt, to wake the threads for which the clean-up waits."""
+    """Call a function before Ctrl-C raises KeyboardInterrupt, so that it can wake threads that block clean-up."""
 
     def interrupt(*_: object) -> None:
         callback()
@@ -70,12 +70,12 @@ def on_interrupt(callback: Callable[[], None]) -> Iterator[None]:
 
 
 def _signals_to_handle() -> Iterator[signal.Signals]:
-    """Yield the signals that would end this process; `nohup`, for one, has SIGHUP ignored."""
+    """Yield the termination signals that are not ignored, as SIGHUP is under `nohup`."""
     if threading.current_thread() is threading.main_thread():  # Python lets no other thread set handlers
         yield from (number for number in SIGNALS if signal.getsignal(number) is not signal.SIG_IGN)
 
 
-async def finish(work: Coroutine[Any, Any, T]) -> T:
+async def run_shielded(work: Coroutine[Any, Any, T]) -> T:
     """Shield a coroutine from cancellation, and let the cancellation take effect after it has finished.
 
     The coroutine needs a deadline of its own.

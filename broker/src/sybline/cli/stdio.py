@@ -23,7 +23,7 @@ _PAUSE_S_MIN, _PAUSE_S_MAX = 0.001, 0.05  # … and a slower one is checked less
 _GONE: Final = select.POLLERR | select.POLLHUP | select.POLLNVAL
 
 
-class Reader:
+class OutputWriter:
     """Writes message bodies to a file descriptor, and waits until the other end has read them."""
 
     def __init__(self, descriptor: int) -> None:
@@ -111,7 +111,7 @@ async def read_lines(descriptor: int) -> AsyncIterator[bytes]:
     """
     begun: list[bytes] = []  # parts of a line that has not ended yet
     size = 0
-    while chunk := await _read(descriptor):
+    while chunk := await _read_when_ready(descriptor):
         *ended, rest = chunk.split(b"\n")
         for line in ended:
             yield b"".join((*begun, line))
@@ -123,7 +123,7 @@ async def read_lines(descriptor: int) -> AsyncIterator[bytes]:
     yield b"".join(begun)
 
 
-async def _read(descriptor: int) -> bytes:
+async def _read_when_ready(descriptor: int) -> bytes:
     """Wait for input and read it. The event loop keeps running meanwhile, so that signals are handled."""
     loop, is_readable = asyncio.get_running_loop(), asyncio.Event()
     try:

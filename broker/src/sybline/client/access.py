@@ -26,11 +26,11 @@ class Certificates:
     pair: tuple[Path, Path] | None = field(default=None, compare=False)
     digest: bytes = field(default=b"", compare=False, repr=False)
 
-    def read_again(self) -> "Certificates":
+    def reload_from_files(self) -> "Certificates":
         """Reload the certificates from their files.
 
         Raises:
-            TlsFileError: a file cannot be used, for instance because the key is replaced and its certificate not yet.
+            TlsFileError: a file cannot be used, for instance because the key was rotated before its certificate.
         """
         from sybline.tls.files import read_file
 
@@ -84,12 +84,12 @@ class Access:
 
 
 def check_token_path(path: Path) -> None:
-    """Raise ValueError for a JWT in place of its path, because the error for a missing file would repeat it."""
+    """Raise ValueError for a JWT in place of its path, because the error for a missing file would leak the token."""
     if is_jwt(str(path)) and not os.access(path, os.F_OK):
         raise ValueError("there is no such token file; give its path, and not the token itself")
 
 
-def check_bare_token(token: str, source: Path | str) -> None:
+def reject_bearer_prefix(token: str, source: Path | str) -> None:
     """Raise ValueError for a token that was copied with the scheme of its Authorization header."""
     if token.lower().startswith("bearer "):
         raise ValueError(f'{source}: remove "Bearer " from the start, so that only the token is left')
@@ -99,7 +99,7 @@ def read_token_file(path: Path) -> str:
     """Return the JWT in a file.
 
     Raises:
-        ValueError: the file cannot be read, or has none.
+        ValueError: the file cannot be read, or contains no JWT.
     """
     from sybline.tls.files import TlsFileError, read_file
 
@@ -108,7 +108,7 @@ def read_token_file(path: Path) -> str:
         token = trim(read_file(path).decode(errors="replace"))
     except TlsFileError as error:
         raise ValueError(str(error)) from error
-    check_bare_token(token, path)
+    reject_bearer_prefix(token, path)
     if not is_jwt(token):
         raise ValueError(f"{path}: not a JWT")
     return token
@@ -129,7 +129,7 @@ def choose_login(access: Access, token_file: Path | str | None) -> Access:
 def load_certificates(ca: Path, pair: tuple[Path, Path] | None, *, server_name: str = "") -> Certificates:
     """Read PEM files: the CAs, and a certificate with its key.
 
-    gRPC names no file in its errors, and reads fewer kinds of PEM. So the files are parsed here, and encoded again
+    gRPC names no file in its errors, and accepts fewer PEM formats. So the files are parsed here, and encoded again
     for gRPC.
 
     Raises:

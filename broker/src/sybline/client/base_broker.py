@@ -13,7 +13,7 @@ from sybline.client.access import Access
 from sybline.client.connection import DEFAULT_TIMEOUT_S, Connection
 from sybline.client.consumer import Consumer, check_prefetch, check_priority
 from sybline.client.declarations import OPTION_METHODS, build_definition, declare_queue, read_defaults, update_queue
-from sybline.client.errors import BrokerError, find_members_too_old
+from sybline.client.errors import BrokerError, as_members_too_old_error
 from sybline.client.exchanges import ExchangeMethods
 from sybline.client.frame import Skipped
 from sybline.client.headers import NO_HEADERS, Headers
@@ -47,7 +47,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
         self._connection = Connection(access, open_channel=open_channel, is_monitored=True)
         self._resources = Resources(self._connection, timeout)
         self._publisher = self._resources.publisher
-        finalize(self, _abandon, self._resources, self._describe()).atexit = False
+        finalize(self, _close_unreferenced_broker, self._resources, self._describe()).atexit = False
 
     def _describe(self) -> str:
         return f"{self._access.user}@{','.join(self._access.addresses)}{format_path(self._access.vhost)}"
@@ -218,8 +218,8 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
             priority: This consumer gets messages only while those with a higher priority have their prefetch full.
             start: Where to begin in a stream: `"first"`, `"last"`, `"next"` (the default), an offset, a datetime, or an
                 age such as `"1h"`. Every consumer of a stream gets every message.
-            reader: A name under which the cluster stores the progress in a stream. A name that has an offset ignores
-                `start`. This consumer replaces the one that has the name.
+            reader: A name under which the cluster stores the progress in a stream. If it has a stored offset, `start`
+                is ignored. This consumer replaces any running consumer with that name.
             filters: Only the messages of a stream whose header `x-stream-filter-value` has one of these values.
             match_unfiltered: With `filters`, also the messages without that header.
         """
@@ -293,7 +293,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
             rate_period_ms (int): The period of a `rate_limit` that is a number. Default: one second.
             rate_burst (int): The most deliveries at once. Default: one second's worth, and at least 2.
             max_unacked (int): The most messages that all consumers together hold.
-            group_max_unacked (int): The same for each group, and groups take turns.
+            group_max_unacked (int): The most unacked messages per group. Groups are served round-robin.
 
         Raises:
             ValueError: an option is out of range.
@@ -345,7 +345,9 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
             left_s = max(0.0, ends_s - loop.time())
             if method not in OPTION_METHODS:
                 return await self._call(method, request, left_s)
-            response = await self._connection.call(method, request, timeout_s=left_s, rejection=find_members_too_old)
+            response = await self._connection.call(
+                method, request, timeout_s=left_s, rejection=as_members_too_old_error
+            )
             for warning in response.warnings:
                 log.warning("queue %s: %s", request.name, warning)
             return response
@@ -446,8 +448,8 @@ class SendingPublisher(Publisher):
 _closing: set["asyncio.Task[None]"] = set()  # the event loop holds only weak references to tasks
 
 
-def _abandon(resources: Resources, description: str) -> None:
-    """Close a broker that the program has dropped. Any thread may call this."""
+def _close_unreferenced_broker(resources: Resources, description: str) -> None:
+    """Close a broker that was garbage-collected while open. Any thread may call this."""
     connection = resources.connection
     if connection.own_loop is None or connection.is_closed or connection.is_inherited:
         return

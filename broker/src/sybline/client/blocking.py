@@ -68,7 +68,7 @@ class BlockingPublisher:
             self._handed_bytes = 0
         self._handed_bytes += len(body) + MESSAGE_COST
         headers = dict(headers) if headers else NO_HEADERS  # likewise
-        self._loop.call(partial(_put, self._publisher, key, body, headers, chosen))
+        self._loop.call(partial(_put_or_record_error, self._publisher, key, body, headers, chosen))
 
     def flush(self, *, timeout: float | None = None) -> None:
         """Wait until all messages sent so far are confirmed, or raise the first error since the last call.
@@ -90,7 +90,9 @@ class BlockingPublisher:
         self.close()
 
 
-def _put(publisher: Publisher, key: str, body: bytes, headers: Headers, options: PublishOptions | None) -> None:
+def _put_or_record_error(
+    publisher: Publisher, key: str, body: bytes, headers: Headers, options: PublishOptions | None
+) -> None:
     try:
         publisher.put(key, body, headers, options)
     except (BrokerError, TypeError) as error:
@@ -116,13 +118,13 @@ class _Runtime:
             _runtimes.discard(self)
 
     def abandon(self) -> None:
-        """Close after the program has dropped the broker. This does not wait, because any thread may call it."""
+        """Close in the background after the broker was garbage-collected. Any thread may call this."""
         if not (self.loop.is_inherited or self.loop.has_stopped):
             self._is_abandoned = True
-            self.loop.start(self.broker._resources.close_abandoned, self._end)
+            self.loop.start(self.broker._resources.close_abandoned, self._on_closed)
             warnings.warn(f"unclosed Sybline broker {self.broker._describe()}", ResourceWarning, stacklevel=3)
 
-    def _end(self, _: object) -> None:
+    def _on_closed(self, _: object) -> None:
         self.loop.stop_soon()
         _runtimes.discard(self)
 
@@ -147,14 +149,14 @@ def _flush_all() -> None:
         runtime.flush()
 
 
-def _blocking(
+def _make_blocking(
     method: Callable[Concatenate[BaseBroker, _P], Coroutine[Any, Any, _T]],
 ) -> Callable[Concatenate["BlockingBroker", _P], _T]:
     """Return the blocking form of an asyncio method, with the same signature and docstring."""
 
     @wraps(method)
     def call(self: "BlockingBroker", /, *values: _P.args, **options: _P.kwargs) -> _T:
-        result: _T = self._loop.run(getattr(self._here, method.__name__), *values, **options)
+        result: _T = self._loop.run(getattr(self._async_broker, method.__name__), *values, **options)
         return result
 
     # From Python 3.13 on, `Mock(spec=…)` follows `__wrapped__`, and would return coroutines.
@@ -171,12 +173,12 @@ class BlockingBroker(compat.BrokerAliases):
 
     def __init__(self, broker: BaseBroker) -> None:
         self._broker = broker
-        self._process = forks.check()
+        self._process = forks.detect_fork()
         self._runtimes: dict[int, _Runtime] = {}  # by process id
         self._is_closed = False
-        self._start(broker)
+        self._start_runtime(broker)
 
-    def _start(self, broker: BaseBroker) -> _Runtime:
+    def _start_runtime(self, broker: BaseBroker) -> _Runtime:
         runtime = _Runtime(broker)
         winner = self._runtimes.setdefault(forks.process, runtime)  # no lock: it might be held at a fork
         if winner is runtime:
@@ -187,21 +189,21 @@ class BlockingBroker(compat.BrokerAliases):
 
     @property
     def _runtime(self) -> _Runtime:
-        runtime = self._runtimes.get(forks.check())
+        runtime = self._runtimes.get(forks.detect_fork())
         if runtime is None and self._is_closed:
             raise ClosedError
-        return runtime or self._start(self._broker._copy())
+        return runtime or self._start_runtime(self._broker._copy())
 
     @property
     def _loop(self) -> LoopThread:
         return self._runtime.loop
 
     @property
-    def _here(self) -> BaseBroker:
+    def _async_broker(self) -> BaseBroker:
         return self._runtime.broker
 
     def __repr__(self) -> str:
-        is_connected = forks.check() in self._runtimes and self.is_connected
+        is_connected = forks.detect_fork() in self._runtimes and self.is_connected
         state = "closed" if self._is_closed else "connected" if is_connected else "disconnected"
         return f"<BlockingBroker {self._broker._describe()} {state}>"
 
@@ -210,20 +212,20 @@ class BlockingBroker(compat.BrokerAliases):
         """Whether the latest attempt reached a member that has a leader. It never blocks, so it suits health probes."""
         if self._is_closed:
             return False
-        if forks.check() not in self._runtimes:
+        if forks.detect_fork() not in self._runtimes:
             # A child that gets no traffic until it is ready would otherwise never connect. Failures are logged.
-            self._loop.start(self._here.ping, lambda _: None)
-        return self._here.is_connected
+            self._loop.start(self._async_broker.ping, lambda _: None)
+        return self._async_broker.is_connected
 
     @property
     def is_inherited(self) -> bool:
         """Return whether the broker was inherited from a parent process."""
-        return self._process != forks.check()
+        return self._process != forks.detect_fork()
 
     def open(self, *, timeout: float | None = None) -> "BlockingBroker":
         """Log in and return this broker, as `with` does. If the login fails, the broker is closed."""
         try:
-            self._loop.run(self._here.open, timeout=timeout)
+            self._loop.run(self._async_broker.open, timeout=timeout)
         except (BrokerError, KeyboardInterrupt):
             self._is_closed = True
             self._loop.stop()
@@ -257,7 +259,9 @@ class BlockingBroker(compat.BrokerAliases):
         **options: Unpack[PublishKeywords],
     ) -> dict[int, Skipped] | None:
         """Return once all messages are fsynced on a majority of members, or raise as `Broker.publish_many` does."""
-        return self._loop.run(self._here.publish_many, key, to_batch(bodies), headers, timeout=timeout, **options)
+        return self._loop.run(
+            self._async_broker.publish_many, key, to_batch(bodies), headers, timeout=timeout, **options
+        )
 
     def request(
         self,
@@ -272,13 +276,20 @@ class BlockingBroker(compat.BrokerAliases):
     ) -> BlockingMessage:
         """Publish a request and return its reply, or raise as `Broker.request` does."""
         reply = self._loop.run(
-            self._here.request, key, body, headers, timeout=timeout, exchange=exchange, priority=priority, group=group
+            self._async_broker.request,
+            key,
+            body,
+            headers,
+            timeout=timeout,
+            exchange=exchange,
+            priority=priority,
+            group=group,
         )
         return BlockingMessage(self._loop, reply, None)
 
     def publisher(self) -> BlockingPublisher:
         """Return a publisher that does not wait for each confirm: `with broker.publisher() as orders`."""
-        return BlockingPublisher(self._loop, self._here.publisher(), self)
+        return BlockingPublisher(self._loop, self._async_broker.publisher(), self)
 
     def consume(
         self,
@@ -293,7 +304,7 @@ class BlockingBroker(compat.BrokerAliases):
         match_unfiltered: bool = False,
     ) -> BlockingConsumer:
         """Return a consumer of a queue. See `Broker.consume`."""
-        consumer = self._here.consume(
+        consumer = self._async_broker.consume(
             queue,
             prefetch=prefetch,
             prefetch_bytes=prefetch_bytes,
@@ -305,21 +316,21 @@ class BlockingBroker(compat.BrokerAliases):
         )
         return BlockingConsumer(self._loop, consumer, self)
 
-    ping = _blocking(BaseBroker.ping)
-    create_queue = _blocking(BaseBroker.create_queue)
-    update_queue = _blocking(BaseBroker.update_queue)
-    queue_defaults = _blocking(BaseBroker.queue_defaults)
-    delete_queue = _blocking(BaseBroker.delete_queue)
-    purge = _blocking(BaseBroker.purge)
-    queue_info = _blocking(BaseBroker.queue_info)
-    create_exchange = _blocking(BaseBroker.create_exchange)
-    delete_exchange = _blocking(BaseBroker.delete_exchange)
-    exchange_info = _blocking(BaseBroker.exchange_info)
-    bindings = _blocking(BaseBroker.bindings)
-    bind = _blocking(BaseBroker.bind)
-    unbind = _blocking(BaseBroker.unbind)
-    bind_exchange = _blocking(BaseBroker.bind_exchange)
-    unbind_exchange = _blocking(BaseBroker.unbind_exchange)
+    ping = _make_blocking(BaseBroker.ping)
+    create_queue = _make_blocking(BaseBroker.create_queue)
+    update_queue = _make_blocking(BaseBroker.update_queue)
+    queue_defaults = _make_blocking(BaseBroker.queue_defaults)
+    delete_queue = _make_blocking(BaseBroker.delete_queue)
+    purge = _make_blocking(BaseBroker.purge)
+    queue_info = _make_blocking(BaseBroker.queue_info)
+    create_exchange = _make_blocking(BaseBroker.create_exchange)
+    delete_exchange = _make_blocking(BaseBroker.delete_exchange)
+    exchange_info = _make_blocking(BaseBroker.exchange_info)
+    bindings = _make_blocking(BaseBroker.bindings)
+    bind = _make_blocking(BaseBroker.bind)
+    unbind = _make_blocking(BaseBroker.unbind)
+    bind_exchange = _make_blocking(BaseBroker.bind_exchange)
+    unbind_exchange = _make_blocking(BaseBroker.unbind_exchange)
 
     def close(self) -> None:
         """Flush buffered messages, stop all consumers, log out, and close the connection.
@@ -327,7 +338,7 @@ class BlockingBroker(compat.BrokerAliases):
         In a forked child, the parent's connection stays open.
         """
         self._is_closed = True
-        runtime = self._runtimes.get(forks.check())
+        runtime = self._runtimes.get(forks.detect_fork())
         if runtime is not None:
             runtime.close()
 

@@ -49,11 +49,11 @@ class BlockingMessage(Delivered):
         return self._message.is_lost
 
     def _wait_for_resume(self) -> None:
-        """After a broken RPC, wait until the resume has decided `is_lost`.
+        """After a broken RPC, wait until reconnecting shows whether the lease survived.
 
         For a queue, that takes at most `SUSPENDED_S`.
         """
-        while self._message._is_in_doubt:
+        while self._message._is_awaiting_resume:
             time.sleep(RESUME_POLL_S)
 
     @property
@@ -72,7 +72,7 @@ class BlockingMessage(Delivered):
             AckError: With `wait`, if the lease had expired or the streaming RPC ended first.
             UnavailableError: With `wait`, if no member confirmed the ack in time.
         """
-        self._settle(self._message.ack, wait, timeout)
+        self._send_ack_or_nack(self._message.ack, wait, timeout)
 
     def nack(self, *, delay: Duration | None = 0.0, wait: bool = False, timeout: float | None = None) -> None:
         """Requeue the message at its place in the queue. This counts toward the queue's `max_attempts`.
@@ -83,7 +83,7 @@ class BlockingMessage(Delivered):
             timeout: Seconds to wait; implies `wait`. Default: the broker's timeout.
         """
         read_delay_ms(delay)  # An invalid one raises in this thread.
-        self._settle(partial(self._message.nack, delay=delay), wait, timeout)
+        self._send_ack_or_nack(partial(self._message.nack, delay=delay), wait, timeout)
 
     def reject(self, *, wait: bool = False, timeout: float | None = None) -> None:
         """Dead-letter the message, or delete it if its queue has no dead-letter queue.
@@ -92,7 +92,7 @@ class BlockingMessage(Delivered):
             wait: Block until the reject is stored, and raise as `ack` does.
             timeout: Seconds to wait; implies `wait`. Default: the broker's timeout.
         """
-        self._settle(self._message.reject, wait, timeout)
+        self._send_ack_or_nack(self._message.reject, wait, timeout)
 
     def reply(self, body: Body, headers: Headers = NO_HEADERS, *, timeout: float | None = None) -> None:
         """Publish the reply to a request, and return once it is confirmed. This does not ack the request.
@@ -109,9 +109,9 @@ class BlockingMessage(Delivered):
         """
         self._loop.run(self._message.reply, body, headers, timeout=timeout)
 
-    def _settle(self, settle: Callable[..., Confirmation], wait: bool, timeout: float | None) -> None:
+    def _send_ack_or_nack(self, settle: Callable[..., Confirmation], wait: bool, timeout: float | None) -> None:
         if wait or timeout is not None:
-            self._loop.run(_confirm, settle, timeout)
+            self._loop.run(_await_ack_confirmation, settle, timeout)
         else:
             self._loop.call(settle)
         self._consumer = None
@@ -126,14 +126,14 @@ class BlockingMessage(Delivered):
         self._consumer = None
 
 
-async def _confirm(settle: Callable[..., Confirmation], timeout: float | None) -> None:
+async def _await_ack_confirmation(settle: Callable[..., Confirmation], timeout: float | None) -> None:
     await settle(timeout=timeout)
 
 
 class BlockingConsumer:
     """An iterator over the messages of one queue. Several threads may share it.
 
-    It closes itself when the program drops it, for instance by leaving its loop.
+    It closes itself when it is garbage-collected, for instance after the program leaves its `for` loop.
     """
 
     def __init__(self, loop: LoopThread, consumer: Consumer, broker: object) -> None:
@@ -143,22 +143,22 @@ class BlockingConsumer:
         self._messages: _Arrivals = new_thread_queue()
         self._is_stopped = False
         # These callbacks hold no reference to this object, so an abandoned consumer can be collected.
-        loop.start(partial(_receive, consumer, self._messages), partial(_signal_end, self._messages))
-        finalize(self, _abandon, loop, consumer).atexit = False
+        loop.start(partial(_forward_messages, consumer, self._messages), partial(_signal_end, self._messages))
+        finalize(self, _close_unreferenced_consumer, loop, consumer).atexit = False
 
     def __repr__(self) -> str:
         return f"<BlockingConsumer queue={self._consumer.subscription.queue!r}>"
 
     @property
     def missed(self) -> int:
-        """The messages of a stream that were trimmed or lost before this consumer got them."""
+        """The number of stream messages that were trimmed or lost before this consumer got them."""
         return self._consumer.missed
 
     def __iter__(self) -> "BlockingConsumer":
         return self
 
     def __next__(self) -> BlockingMessage:
-        message = self._take(math.inf)
+        message = self._next_message(math.inf)
         assert message is not None
         return message
 
@@ -176,16 +176,16 @@ class BlockingConsumer:
         subscription = self._consumer.subscription
         timeout_s = subscription.timeout if timeout is None else check_timeout(timeout)
         try:
-            message = self._take(time.monotonic() + timeout_s)
+            message = self._next_message(time.monotonic() + timeout_s)
         except StopIteration:
             raise ClosedError("the consumer is closed") from None
         if message is None:
             subscription.check_connection()
         return message
 
-    def _take(self, ends_s: float) -> BlockingMessage | None:
+    def _next_message(self, ends_s: float) -> BlockingMessage | None:
         """Return the next message, or None at the deadline. Raise StopIteration once the consumer has ended."""
-        self._loop.check()
+        self._loop.raise_if_closed()
         while not self._is_stopped:
             if self._consumer.subscription.is_suspended:  # Other consumers may have the buffered messages by now.
                 if time.monotonic() >= ends_s:
@@ -236,11 +236,11 @@ class BlockingConsumer:
             BrokerError: The consumer cannot continue, for instance because its queue was deleted.
         """
         check_workers(workers)
-        handlers.check_functions(handle, on_error, is_async=False)
+        handlers.check_handlers(handle, on_error, is_async=False)
         self._loop.call(partial(self._consumer.subscription.raise_minimum_prefetch, workers))
         threads = ThreadPoolExecutor(workers, "sybline-worker")
         try:
-            working = [threads.submit(self._work, handle, on_error) for _ in range(workers)]
+            working = [threads.submit(self._handle_messages, handle, on_error) for _ in range(workers)]
             while not wait(working, WAKE_S, FIRST_COMPLETED).done:
                 pass
         finally:
@@ -252,7 +252,7 @@ class BlockingConsumer:
         for worker in working:
             worker.result()
 
-    def _work(
+    def _handle_messages(
         self,
         handle: Callable[[BlockingMessage], object],
         on_error: Callable[[BlockingMessage, Exception], object] | None,
@@ -302,7 +302,7 @@ class BlockingConsumer:
         self.close()
 
 
-async def _receive(consumer: Consumer, messages: _Arrivals) -> None:
+async def _forward_messages(consumer: Consumer, messages: _Arrivals) -> None:
     consumer._reports_starvation = False
     async for message in consumer:
         messages.put(message)
@@ -312,6 +312,6 @@ def _signal_end(messages: _Arrivals, receiving: "asyncio.Task[None]") -> None:
     messages.put(None if receiving.cancelled() else receiving.exception())
 
 
-def _abandon(loop: LoopThread, consumer: Consumer) -> None:
+def _close_unreferenced_consumer(loop: LoopThread, consumer: Consumer) -> None:
     with suppress(ClosedError):
         loop.call(consumer.subscription.close_soon)

@@ -56,7 +56,7 @@ def connect(
         ca: A PEM file with the CAs of the members' certificates. It turns TLS on. Default: the PEM text in the
             variable SYB_CA.
         certificate: PEM files of a client certificate and its key, for mutual TLS. Without a password or a token
-            file, the certificate logs in.
+            file, the certificate authenticates the user.
         timeout: Seconds that a call may take, with its retries while no member is available. Default: 60. With 0, a
             call is not retried; with `math.inf`, it is retried for ever.
 

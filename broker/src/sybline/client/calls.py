@@ -75,7 +75,7 @@ class Call(ABC):
         self._changed.set()
 
     def end(self, code: grpc.StatusCode, text: str = "") -> None:
-        """End the call, unless it has ended."""
+        """Set the call's final status, unless it already has one."""
         if self.code is None:
             self.code, self._text = code, text
             self._changed.set()
@@ -86,9 +86,9 @@ class UnaryCall:
 
     def __init__(self, call: Call, request: Any, timeout_s: float | None) -> None:
         self._call = call
-        self._response = asyncio.create_task(self._exchange(request, timeout_s))
+        self._response = asyncio.create_task(self._send_and_receive(request, timeout_s))
 
-    async def _exchange(self, request: Any, timeout_s: float | None) -> Any:
+    async def _send_and_receive(self, request: Any, timeout_s: float | None) -> Any:
         try:
             async with asyncio.timeout(timeout_s):
                 with suppress(asyncio.InvalidStateError):

@@ -51,8 +51,8 @@ def _disable_grpc_after_fork() -> None:
 def open_channel(address: str, access: Access) -> Any:
     """Return a channel to one member."""
     global _uses_grpc
-    forks.check()
-    if _parent_used_grpc or green.library():  # as a greenlet, the thread of `grpc.aio` would block all others
+    forks.detect_fork()
+    if _parent_used_grpc or green.patching_library():  # as a greenlet, the thread of `grpc.aio` would block all others
         from sybline.client.http2 import Http2Channel
 
         return Http2Channel(address, access)

@@ -71,7 +71,7 @@ def find_old_class(name: str, module: Mapping[str, Any]) -> Any:
     return module[CLASSES[name]]
 
 
-def _rename(options: dict[str, Any], old_names: Iterable[str]) -> dict[str, Any]:
+def _rename_legacy_kwargs(options: dict[str, Any], old_names: Iterable[str]) -> dict[str, Any]:
     for old in options.keys() & old_names:
         if ARGUMENTS[old] in options:
             raise TypeError(f"{old} is the old name of {ARGUMENTS[old]}: pass only one of them")
@@ -84,7 +84,7 @@ def rename_queue_options(options: Mapping[str, Any], *, dead_letters: bool) -> d
 
     With dead letters, `retry_limit=0` means one attempt, whereas `max_attempts=0` means no limit.
     """
-    renamed = _rename({**options}, (each.python_alias for each in LIMITS))
+    renamed = _rename_legacy_kwargs({**options}, (each.python_alias for each in LIMITS))
     if dead_letters and options.get("retry_limit") == 0:
         renamed["max_attempts"] = 1
     if unknown := renamed.keys() - {each.name for each in FIELDS}:
@@ -97,10 +97,10 @@ def accepts_legacy_kwargs(*old_names: str) -> Callable[[F], F]:
 
     def decorate(function: F) -> F:
         def call(*values: Any, **options: Any) -> Any:
-            return function(*values, **_rename(options, old_names))
+            return function(*values, **_rename_legacy_kwargs(options, old_names))
 
         async def call_async(*values: Any, **options: Any) -> Any:
-            return await function(*values, **_rename(options, old_names))
+            return await function(*values, **_rename_legacy_kwargs(options, old_names))
 
         return cast("F", wraps(function)(call_async if iscoroutinefunction(function) else call))
 

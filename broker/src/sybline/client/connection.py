@@ -124,7 +124,7 @@ class Connection(LoopBound):
         Raises:
             AuthenticationError: the password is wrong.
             UnavailableError: no member accepted the login in time.
-            BrokerError: the virtual host does not exist for this user, or the members have none.
+            BrokerError: the virtual host does not exist for this user, or the members are too old for virtual hosts.
             ClosedError: `close` was called.
         """
         return await self._session(self._deadline(timeout_s))
@@ -147,7 +147,7 @@ class Connection(LoopBound):
                         partial(self._try_login_step, partial(self._confirm_vhost, vhost, ends_s)), deadline
                     )
         except TimeoutError:  # another task is logging in, with a later deadline
-            raise self._unavailable(None) from None
+            raise self._timeout_error(None) from None
 
     async def call(
         self,
@@ -167,7 +167,7 @@ class Connection(LoopBound):
             request: Its request.
             more: Metadata in addition to the session's.
             at: The address of a specific member.
-            vhost: The virtual host of this call, or "" for the default one. Default: that of the access.
+            vhost: The virtual host of this call, or "" for the default one. Default: the connection's.
             timeout_s: Seconds for the whole call, including login and retries. With 0, each member is tried once. With
                 None, attempts start within the connection's `timeout_s`, and each has the timeout `call_s`.
             rejection: Returns the exception for an error that must not be retried, or None.
@@ -178,7 +178,7 @@ class Connection(LoopBound):
         deadline = self._deadline(timeout_s)
         may_be_done = False
 
-        async def once() -> Any:
+        async def attempt() -> Any:
             nonlocal may_be_done
             session = await self._session(deadline)
             try:
@@ -187,7 +187,7 @@ class Connection(LoopBound):
             except TimeoutError:  # the loop was blocked, or the call waits for another task's login
                 may_be_done = True
                 self.members.fail_over(session.channel)
-                raise self._unavailable(None) from None
+                raise self._timeout_error(None) from None
             except grpc.aio.AioRpcError as error:
                 if (rejected := rejection(error)) is not None:
                     raise rejected from error
@@ -198,7 +198,7 @@ class Connection(LoopBound):
             return response
 
         try:
-            return await self._retry(once, deadline)
+            return await self._retry(attempt, deadline)
         except BrokerError as error:
             if may_be_done:
                 error.outcome_unknown = True
@@ -206,7 +206,7 @@ class Connection(LoopBound):
             raise
 
     async def _probe(self) -> None:
-        """Update `status` by one call that needs a leader. It needs no valid session, so it never costs a login."""
+        """Update `status` by one call that needs a leader. It needs no valid session, so it never triggers a login."""
         member = self.members.get()
         try:
             ask = member.method("Accounts.WhoAmI")
@@ -230,7 +230,7 @@ class Connection(LoopBound):
     ) -> Any:
         """Make one attempt at a call. If the session has expired, log in again and retry once.
 
-        `more`, `at` and `vhost` are as in `call`. `ends_s`: on the clock of the loop.
+        `more`, `at` and `vhost` are as in `call`. `ends_s` is the deadline on the event loop's clock.
 
         Raises:
             AioRpcError: The member rejected the call, or did not respond.
@@ -280,7 +280,7 @@ class Connection(LoopBound):
         """Prepare a retry after an error, by dropping the session or failing over.
 
         Raises:
-            BrokerError: A retry would fail too.
+            BrokerError: The error is not retryable.
         """
         if error.code() is grpc.StatusCode.UNAUTHENTICATED and not self._access.token:
             if self.login.metadata is session.credentials:  # otherwise another task has logged in again already
@@ -307,16 +307,16 @@ class Connection(LoopBound):
         try:
             return await self._retry_while(work, lambda _: True, deadline)
         except grpc.aio.AioRpcError as error:
-            raise self._unavailable(error) from error
+            raise self._timeout_error(error) from error
 
-    async def ask_any(self, ask: Callable[[], Awaitable[T]], is_retried: IsRetried, *, ends_s: float) -> T:
+    async def retry_with_failover(self, ask: Callable[[], Awaitable[T]], is_retried: IsRetried, *, ends_s: float) -> T:
         """Retry `ask` or `open_session` with failover, for a caller that acts on behalf of other users.
 
         Raises:
-            AioRpcError: That of the last attempt.
+            AioRpcError: The error of the last attempt.
         """
 
-        async def once() -> T:
+        async def attempt() -> T:
             channel = self.members.get().channel
             try:
                 return await ask()
@@ -326,7 +326,7 @@ class Connection(LoopBound):
                 raise
 
         retry_until_s = min(ends_s, self.loop().time() + self._timeout_s)
-        return await self._retry_while(once, is_retried, _Deadline(retry_until_s, ends_s))
+        return await self._retry_while(attempt, is_retried, _Deadline(retry_until_s, ends_s))
 
     async def _retry_while(self, work: Callable[[], Awaitable[T]], is_retried: IsRetried, deadline: _Deadline) -> T:
         members, (until_s, ends_s) = len(self.members.addresses), deadline
@@ -334,7 +334,7 @@ class Connection(LoopBound):
             work, grpc.aio.AioRpcError, is_retried, until_s=until_s, members=members, ends_s=ends_s
         )
 
-    def _unavailable(self, error: grpc.aio.AioRpcError | None) -> UnavailableError:
+    def _timeout_error(self, error: grpc.aio.AioRpcError | None) -> UnavailableError:
         """Return the exception for a call that timed out. `error` is that of its last attempt, if it made one."""
         if error is None:
             text = f"no member completed the call in time: {self.status.last_failure}"

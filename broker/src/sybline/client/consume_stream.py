@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from sybline import limits
 from sybline.client.errors import AckError, UnavailableError
-from sybline.client.holdings import Acks, Failures, write_ranges
+from sybline.client.holdings import Acks, NackedOffsets, encode_id_ranges
 from sybline.client.publisher import Publisher
 from sybline.client.status import log
 from sybline.v1 import streams_pb2 as pb
@@ -76,7 +76,7 @@ class ConsumeStream:
         # Resuming:
         self.session = b""  # It is empty if the stream cannot be resumed.
         self.held: set[int] = set()  # The messages whose acks are not sent yet.
-        self.failures: Failures | None = None  # Those of a named reader.
+        self.failures: NackedOffsets | None = None  # Those of a named reader.
         self.is_suspended = False  # Its RPC has ended, and it is not known yet which messages it keeps.
         self.is_paused = False  # It sends nothing while a resume is in flight.
         self.successor: ConsumeStream | None = None
@@ -131,8 +131,8 @@ class ConsumeStream:
                 self.requests += 1
                 self.granted += credit
                 if messages:
-                    self._note_sent(Acks(self.requests, lists, delays_ms))
-                done, returned, rejected = (write_ranges(ids, delays_ms) for ids in lists)
+                    self._record_sent_acks(Acks(self.requests, lists, delays_ms))
+                done, returned, rejected = (encode_id_ranges(ids, delays_ms) for ids in lists)
                 request = pb.ConsumeRequest(
                     credit=credit, done=done, returned=returned, rejected=rejected, keepalive=is_keepalive
                 )
@@ -146,7 +146,7 @@ class ConsumeStream:
                 await call.done_writing()
                 return
 
-    def _note_sent(self, acks: Acks) -> None:
+    def _record_sent_acks(self, acks: Acks) -> None:
         self._unconfirmed.append(acks)
         self.held.difference_update(*acks.lists)
         if self.failures is not None:
@@ -163,7 +163,7 @@ class ConsumeStream:
         else:
             held, resume.next_offset = self.held, next_offset
             resume.failed.extend(self.failures.write())
-        resume.held.CopyFrom(write_ranges(list(held), {}))
+        resume.held.CopyFrom(encode_id_ranges(list(held), {}))
         return resume
 
     def unpause(self) -> None:
@@ -215,12 +215,12 @@ class ConsumeStream:
         return stream
 
     def close(self) -> None:
-        """Half-close the RPC of a stream that was replaced. The messages that it still has are lost."""
+        """Half-close the RPC of a stream that was replaced. Its remaining messages lose their leases."""
         self._is_replaced = True
         self.unpause()
 
     def suspend(self) -> None:
-        """Mark the RPC as ended, but not the stream, which may be resumed."""
+        """Record that the RPC has ended, and keep the stream's state so that a new RPC can resume it."""
         self.is_suspended = True
         if self._keepalive is not None:
             self._keepalive.cancel()
@@ -238,14 +238,14 @@ class ConsumeStream:
         self.has_pending.set()
         self._schedule_keepalive(call)
         if (self.held or self._unconfirmed) and self.session and self.failures is None:
-            asyncio.get_running_loop().call_later(KEEPALIVE_RESPONSE_S, self._check_response, self._responses)
+            asyncio.get_running_loop().call_later(KEEPALIVE_RESPONSE_S, self._check_keepalive_response, self._responses)
 
-    def _check_response(self, responses: int) -> None:
+    def _check_keepalive_response(self, responses: int) -> None:
         if self._responses == responses and self.on_silence is not None and not self.is_ending.is_set():
             self.on_silence()
 
     def note_response(self, response: pb.ConsumeResponse) -> None:
-        """Record which acks the member has stored. It reports how many were too late, but not which."""
+        """Record which acks the member has stored. The response counts acks of expired leases, without ids."""
         self._silent_keepalives = 0
         self._responses += 1
         if not response.answered:
@@ -277,7 +277,7 @@ class ConsumeStream:
         """Wait until the ack of a message is stored, on this stream or on one that resumes it.
 
         Raises:
-            AckError: it came too late, or the stream ended first.
+            AckError: the lease had expired, or the stream ended first.
             UnavailableError: the timeout passed first.
         """
         stream, request = self.locate(id_, request)

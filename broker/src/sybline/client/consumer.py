@@ -43,7 +43,7 @@ def check_workers(workers: int) -> None:
 class Consumer:
     """An asynchronous iterator over the messages of one queue. Several consumers can share a queue.
 
-    It closes itself when the program drops it, for instance by leaving its loop.
+    It closes itself when it is garbage-collected, for instance after the program leaves its `async for` loop.
     """
 
     def __init__(self, subscription: Subscription, broker: object) -> None:
@@ -58,7 +58,7 @@ class Consumer:
 
     @property
     def missed(self) -> int:
-        """The messages of a stream that were trimmed or lost before this consumer got them."""
+        """The number of stream messages that were trimmed or lost before this consumer got them."""
         return self.subscription.cursor.missed
 
     def __aiter__(self) -> "Consumer":
@@ -136,9 +136,9 @@ class Consumer:
             BrokerError: The consumer cannot continue, for instance because its queue was deleted.
         """
         check_workers(workers)
-        handlers.check_functions(handle, on_error, is_async=True)
+        handlers.check_handlers(handle, on_error, is_async=True)
         self.subscription.raise_minimum_prefetch(workers)
-        working = [asyncio.create_task(self._work(handle, on_error)) for _ in range(workers)]
+        working = [asyncio.create_task(self._handle_messages(handle, on_error)) for _ in range(workers)]
         try:
             await asyncio.gather(*working)
         finally:
@@ -147,7 +147,7 @@ class Consumer:
             await asyncio.gather(*working, return_exceptions=True)
             await self.close()
 
-    async def _work(
+    async def _handle_messages(
         self, handle: Callable[[Message], object], on_error: Callable[[Message, Exception], object] | None
     ) -> None:
         async for message in self:

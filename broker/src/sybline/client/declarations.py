@@ -32,8 +32,8 @@ async def declare_queue(
 ) -> None:
     """Create a queue unless it exists with the specified options.
 
-    Programs written for earlier releases rely on one attempt for a queue with dead letters, so that applies if nothing
-    else sets a limit.
+    With `dead_letters`, `max_attempts` is 1 unless an option or a default sets it. Programs written for earlier
+    releases rely on that.
 
     Raises:
         BrokerError: the queue exists with other options, or the call failed.
@@ -44,7 +44,9 @@ async def declare_queue(
         and not (await read_defaults(call)).max_attempts
     ):
         try:
-            await _create(call, name, key, options, replace(defaults, max_attempts=1), dead_letters=True)
+            await _create_with_legacy_fallback(
+                call, name, key, options, replace(defaults, max_attempts=1), dead_letters=True
+            )
         except BrokerError as error:
             if error.reason != "QUEUE_EXISTS":
                 raise
@@ -52,11 +54,13 @@ async def declare_queue(
             log.warning("queue %s: the first failed attempt dead-letters a message; set max_attempts to choose", name)
             return
     try:
-        await _create(call, name, key, options, defaults, dead_letters=dead_letters)
+        await _create_with_legacy_fallback(call, name, key, options, defaults, dead_letters=dead_letters)
     except BrokerError as error:
         if error.reason != "QUEUE_EXISTS" or not defaults.specified():
             raise
-        await _create(call, name, key, options, QueueOptions(), dead_letters=dead_letters)  # A default need not match.
+        await _create_with_legacy_fallback(
+            call, name, key, options, QueueOptions(), dead_letters=dead_letters
+        )  # A default need not match.
 
 
 def build_definition(
@@ -107,7 +111,7 @@ async def update_limits(call: _Call, queue: queues_pb2.Queue, options: QueueOpti
     merged = options.with_defaults(QueueOptions.from_queue(queue))
     changed: queues_pb2.Queue
     if merged.has_zero_length_limit:
-        changed = (await call("Queues.ConfigureQueue", plan_zero_length(queue.name, merged))).queue
+        changed = (await call("Queues.ConfigureQueue", build_zero_max_messages_request(queue.name, merged))).queue
     else:
         request = queues_pb2.UpdateQueueRequest(
             name=queue.name, limits=merged.to_limits(), explicit=[*options.limits()]
@@ -116,13 +120,13 @@ async def update_limits(call: _Call, queue: queues_pb2.Queue, options: QueueOpti
     return changed
 
 
-def plan_zero_length(name: str, options: QueueOptions) -> queues_pb2.ConfigureQueueRequest:
+def build_zero_max_messages_request(name: str, options: QueueOptions) -> queues_pb2.ConfigureQueueRequest:
     """Return the request that sets limits with `max_messages=0`, which UpdateQueue would take for the default."""
     chosen: dict[str, Any] = {each.name: getattr(options, each.name) for each in LIMITS}
     return queues_pb2.ConfigureQueueRequest(name=name, options=chosen | {"limits_exclude_unacked": True})
 
 
-async def _create(
+async def _create_with_legacy_fallback(
     call: _Call, name: str, key: str, options: QueueOptions, defaults: QueueOptions, *, dead_letters: bool
 ) -> None:
     """Create a queue with the service Queues, and fall back to the original API where members need that.

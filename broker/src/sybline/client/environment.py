@@ -48,7 +48,7 @@ def has_ca() -> bool:
 
 
 def read_certificates(pair: tuple[Path, Path] | None = None) -> Certificates:
-    """Return the CAs in the environment, with the client certificate and key in these files.
+    """Return the CAs in the environment, with the client certificate and key from the files in `pair`.
 
     Raises:
         TlsFileError: the variable or a file cannot be used; the text names it.

@@ -34,10 +34,10 @@ class BrokerError(compat.ErrorAliases, Exception):
 
     def __reduce__(self) -> tuple[Any, ...]:
         # By default, pickle calls `__init__` with `args`, which holds only the text.
-        return _restore, (type(self), self.args), self.__dict__
+        return _unpickle_error, (type(self), self.args), self.__dict__
 
 
-def _restore(kind: type[BrokerError], args: tuple[object, ...]) -> BrokerError:
+def _unpickle_error(kind: type[BrokerError], args: tuple[object, ...]) -> BrokerError:
     error = kind.__new__(kind)
     error.args = args
     return error
@@ -89,7 +89,7 @@ class AuthenticationError(AccessError):
 
 
 class TokenExpiredError(AuthenticationError):
-    """The token file has not been renewed in time. Running consumers and Celery workers wait for that."""
+    """The token file has not been renewed in time. Running consumers and Celery workers wait for the renewal."""
 
 
 class PermissionDeniedError(AccessError):
@@ -160,7 +160,7 @@ def is_too_large(error: grpc.aio.AioRpcError) -> bool:
     return classify(error).is_too_large
 
 
-def find_members_too_old(error: grpc.aio.AioRpcError) -> BrokerError | None:
+def as_members_too_old_error(error: grpc.aio.AioRpcError) -> BrokerError | None:
     """Return the error for a call that needs all members upgraded, or None if the call failed for another reason.
 
     An upgrade takes longer than a call should wait, so the client does not retry.

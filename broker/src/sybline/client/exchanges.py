@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any, TypeAlias
 
 from sybline.client.connection import Connection
-from sybline.client.errors import find_members_too_old
+from sybline.client.errors import as_members_too_old_error
 from sybline.client.listing import list_all
 from sybline.exchange_kinds import ExchangeKind, kind_from_proto, kind_to_proto
 from sybline.v1 import exchanges_pb2 as pb
@@ -28,7 +28,7 @@ class ExchangeInfo:
         auto_delete: Whether it is deleted when its last binding is removed.
         internal: Whether it rejects publishes, and gets messages only from other exchanges and from dead-lettering.
         hash_header: The header that a consistent-hash exchange hashes instead of the routing key, or "".
-        hash_property: Likewise, the AMQP property.
+        hash_property: The AMQP property that it hashes instead of the routing key, or "".
         policy: The name of the policy that matches it, or "".
         effective_alternate: `alternate`, or else that of the policy.
     """
@@ -64,7 +64,7 @@ class Binding:
     arguments: BindingArguments = field(default_factory=dict, hash=False)
 
 
-def _write_arguments(arguments: BindingArguments | None) -> str | None:
+def _encode_arguments(arguments: BindingArguments | None) -> str | None:
     if arguments is None:
         return None
     if not isinstance(arguments, Mapping):
@@ -75,7 +75,7 @@ def _write_arguments(arguments: BindingArguments | None) -> str | None:
         raise TypeError(f"arguments must be JSON-serializable: {error}") from error
 
 
-def _reject_arguments(arguments: BindingArguments | None) -> None:
+def _reject_default_exchange_arguments(arguments: BindingArguments | None) -> None:
     if arguments:
         raise ValueError("a binding to the default exchange cannot have arguments: pass exchange=…")
 
@@ -93,7 +93,7 @@ class ExchangeMethods(ABC):
 
     async def _call_exchanges(self, method: str, request: object, timeout: float | None) -> Any:
         return await self._connection.call(
-            f"Exchanges.{method}", request, timeout_s=self._timeout_s(timeout), rejection=find_members_too_old
+            f"Exchanges.{method}", request, timeout_s=self._timeout_s(timeout), rejection=as_members_too_old_error
         )
 
     async def create_exchange(
@@ -209,11 +209,11 @@ class ExchangeMethods(ABC):
         """
         if exchange:
             request = pb.BindRequest(
-                exchange=exchange, routing_key=key, queue=queue, arguments=_write_arguments(arguments)
+                exchange=exchange, routing_key=key, queue=queue, arguments=_encode_arguments(arguments)
             )
             await self._call_exchanges("Bind", request, timeout)
         else:
-            _reject_arguments(arguments)
+            _reject_default_exchange_arguments(arguments)
             await self._call("Queues.BindQueue", queues_pb2.BindQueueRequest(name=queue, routing_key=key), timeout)
 
     async def unbind(
@@ -231,16 +231,16 @@ class ExchangeMethods(ABC):
             queue: The name of the queue.
             key: The routing key or pattern of the binding.
             exchange: The name of the exchange. Default: the default exchange.
-            arguments: Remove only the binding with these arguments. Default: whatever they are.
+            arguments: Remove only the binding with these arguments. Default: ignore the arguments.
             timeout: Seconds for the whole call.
         """
         if exchange:
             request = pb.UnbindRequest(
-                exchange=exchange, routing_key=key, queue=queue, arguments=_write_arguments(arguments)
+                exchange=exchange, routing_key=key, queue=queue, arguments=_encode_arguments(arguments)
             )
             await self._call_exchanges("Unbind", request, timeout)
         else:
-            _reject_arguments(arguments)
+            _reject_default_exchange_arguments(arguments)
             await self._call("Queues.UnbindQueue", queues_pb2.UnbindQueueRequest(name=queue, routing_key=key), timeout)
 
     async def bind_exchange(
@@ -262,7 +262,7 @@ class ExchangeMethods(ABC):
             timeout: Seconds for the whole call.
         """
         request = pb.BindRequest(
-            exchange=exchange, routing_key=key, destination_exchange=destination, arguments=_write_arguments(arguments)
+            exchange=exchange, routing_key=key, destination_exchange=destination, arguments=_encode_arguments(arguments)
         )
         await self._call_exchanges("Bind", request, timeout)
 
@@ -285,6 +285,6 @@ class ExchangeMethods(ABC):
             timeout: Seconds for the whole call.
         """
         request = pb.UnbindRequest(
-            exchange=exchange, routing_key=key, destination_exchange=destination, arguments=_write_arguments(arguments)
+            exchange=exchange, routing_key=key, destination_exchange=destination, arguments=_encode_arguments(arguments)
         )
         await self._call_exchanges("Unbind", request, timeout)

@@ -3,7 +3,7 @@
 import os
 from collections.abc import Callable
 
-process = os.getpid()  # as of the last `check`; for paths where a system call costs too much
+process = os.getpid()  # as of the last `detect_fork`; for paths where a system call costs too much
 _callbacks: list[Callable[[], None]] = []
 
 
@@ -13,7 +13,7 @@ def on_fork(callback: Callable[[], None]) -> Callable[[], None]:
     return callback
 
 
-def check() -> int:
+def detect_fork() -> int:
     """Return the process id. If it has changed, call the registered functions first."""
     global process
     current = os.getpid()
@@ -24,4 +24,4 @@ def check() -> int:
     return current
 
 
-os.register_at_fork(after_in_child=check)
+os.register_at_fork(after_in_child=detect_fork)

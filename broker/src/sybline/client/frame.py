@@ -167,10 +167,10 @@ class Frame:
         return next(iter(errors.values()), None), chain.from_iterable(skipped.values())
 
     def has_stored(self, refusals: Sequence[pb.PublishRefusal]) -> bool:
-        """Return whether the response with these rejections confirms any message of this frame."""
-        return sum(len(self._indexes(refusal)) for refusal in refusals) < len(self.bodies)
+        """Return whether at least one message of this frame is not covered by `refusals`."""
+        return sum(len(self._to_message_indexes(refusal)) for refusal in refusals) < len(self.bodies)
 
-    def _indexes(self, messages: pb.PublishRefusal | pb.PublishSkip) -> range:
+    def _to_message_indexes(self, messages: pb.PublishRefusal | pb.PublishSkip) -> range:
         """Convert a range of sequence numbers to message indexes, clipped to this frame."""
         first = messages.sequence - self.sequence
         return range(max(0, first), min(first + messages.count, len(self.bodies)))
@@ -178,7 +178,7 @@ class Frame:
     def _read_skips(self, skips: Sequence[pb.PublishSkip]) -> dict[int, Skipped]:
         skipped: dict[int, Skipped] = {}
         for skip in skips:
-            for index in self._indexes(skip):
+            for index in self._to_message_indexes(skip):
                 skipped[index] = (*skipped.get(index, ()), skip.queue)
         return skipped
 
@@ -187,7 +187,7 @@ class Frame:
         return {
             index: PublishError(refusal.text, refusal.reason, retryable=refusal.retry_after_ms > 0)
             for refusal in refusals
-            for index in self._indexes(refusal)
+            for index in self._to_message_indexes(refusal)
             if not (index in optional and refusal.reason in NO_ROUTE)
         }
 

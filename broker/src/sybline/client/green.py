@@ -27,7 +27,7 @@ _RECORDS_MAX: Final = 1_000
 _POLLIN, _POLLOUT = 1, 4  # eventlet removes them from `select`
 
 
-def library() -> str:
+def patching_library() -> str:
     """Return "gevent" or "eventlet" if it has patched this process, otherwise ""."""
     gevent, eventlet = sys.modules.get("gevent.monkey"), sys.modules.get("eventlet.patcher")
     if gevent is not None and gevent.is_anything_patched():
@@ -36,7 +36,7 @@ def library() -> str:
 
 
 def _get_unpatched(module: str, name: str) -> Any:
-    if library() == "gevent":
+    if patching_library() == "gevent":
         return import_module("gevent.monkey").get_original(module, name)
     return getattr(import_module("eventlet.patcher").original(module), name)
 
@@ -52,7 +52,7 @@ class GreenQueue(Generic[T]):
     def __init__(self) -> None:
         self._items: deque[T] = deque()
         self._wakers: list[Callable[[], object]] = []
-        self._wait = self._wait_in_gevent if library() == "gevent" else self._wait_in_eventlet
+        self._wait = self._wait_in_gevent if patching_library() == "gevent" else self._wait_in_eventlet
 
     def put(self, item: T) -> None:
         """Add an item. Any thread may call this."""
@@ -100,15 +100,15 @@ class GreenQueue(Generic[T]):
 _deferred_records: deque[logging.LogRecord] = deque(maxlen=_RECORDS_MAX)
 
 
-def _defer_record(record: logging.LogRecord) -> bool:
+def _defer_log_record(record: logging.LogRecord) -> bool:
     """Defer the native thread's log records to a greenlet, because eventlet's locks work in only one thread."""
-    if library() == "eventlet" and isinstance(asyncio._get_running_loop(), NativeLoop):
+    if patching_library() == "eventlet" and isinstance(asyncio._get_running_loop(), NativeLoop):
         _deferred_records.append(record)
         return False
     return True
 
 
-log.addFilter(_defer_record)
+log.addFilter(_defer_log_record)
 
 
 class _NativeSelector(selectors.SelectSelector):
@@ -149,7 +149,7 @@ class NativeLoop(asyncio.SelectorEventLoop):
     async def create_connection(  # type: ignore[override]  # only the form that `http2.py` uses
         self, factory: Any, host: str, port: int, **options: Any
     ) -> Any:
-        """Connect to the first address of a host that accepts."""
+        """Connect to the first address of a host that accepts the connection."""
         failure = OSError(f"{host} has no address")
         for family, kind, protocol, _, address in await self._resolve(host, port):
             socket: Any = _socket.socket(family, kind, protocol)

@@ -29,7 +29,7 @@ class _Ackable(Protocol):
 M = TypeVar("M", bound=_Ackable)
 
 
-def check_functions(handle: object, on_error: object, *, is_async: bool) -> None:
+def check_handlers(handle: object, on_error: object, *, is_async: bool) -> None:
     """Raise TypeError if a handler is not callable, is a generator function, or is async in the blocking client."""
     for name, function in (("handle", handle), *([] if on_error is None else [("on_error", on_error)])):
         if not callable(function):
@@ -52,7 +52,7 @@ def retry_delay_s(failures: int) -> float:
 class Backoff:
     """Chooses the nack delay for `run`.
 
-    A queue with its own backoff gets no delay, which would override that backoff.
+    A queue with its own backoff gets no nack delay, because a delay would override that backoff.
     """
 
     def __init__(self, connection: Connection, queue: str) -> None:
@@ -92,14 +92,14 @@ def handle_blocking(
         try:
             if on_error is None:
                 raise
-            _check_result("on_error", on_error(message, error), is_async=False)
+            _reject_unexecuted_result("on_error", on_error(message, error), is_async=False)
             is_handled = True
         finally:
             if not is_handled:
                 before_last_nack()
             message.nack(delay=delay_s)
     else:
-        _check_result("handle", result, is_async=False)
+        _reject_unexecuted_result("handle", result, is_async=False)
         message.ack()
 
 
@@ -120,16 +120,18 @@ async def handle_async(
             if on_error is None:
                 raise
             result = on_error(message, error)
-            _check_result("on_error", await result if inspect.isawaitable(result) else result, is_async=True)
+            _reject_unexecuted_result(
+                "on_error", await result if inspect.isawaitable(result) else result, is_async=True
+            )
         finally:
             message.nack(delay=delay_s)
     else:
         if result is not None:
-            _check_result("handle", result, is_async=True)
+            _reject_unexecuted_result("handle", result, is_async=True)
         message.ack()
 
 
-def _check_result(name: str, result: Any, *, is_async: bool) -> None:
+def _reject_unexecuted_result(name: str, result: Any, *, is_async: bool) -> None:
     """Raise TypeError if a function returned an object whose code has not run, such as a coroutine."""
     if result is None or (is_async and isinstance(result, Confirmation | asyncio.Future)):
         return  # The result of an ack, or a task that runs on its own.

@@ -25,7 +25,7 @@ def encode_headers(headers: Headers) -> EncodedHeaders:
 
     Raises:
         TypeError: a name is not a string, or a value is neither a string nor bytes.
-        PublishError: there are too many or too long ones.
+        PublishError: the headers exceed a count or size limit, or are not valid Unicode.
     """
     encoded = pb.Headers()
     for name, value in headers.items():

@@ -19,8 +19,8 @@ class Acks:
         self.messages = sum(map(len, lists))
 
 
-class Failures:
-    """The messages that a named reader has nacked, and has not acked since. The log stores only its offset."""
+class NackedOffsets:
+    """The messages that a named reader has nacked, and has not acked since. The cluster stores only its offset."""
 
     def __init__(self) -> None:
         self._failed: dict[int, tuple[int, float]] = {}  # By offset: the number of nacks, and when it is due.
@@ -47,12 +47,12 @@ class Failures:
         ]
 
 
-def read_ranges(ranges: pb.MessageRanges) -> set[int]:
+def decode_id_ranges(ranges: pb.MessageRanges) -> set[int]:
     """Expand ranges, each a first id and a count, into message ids."""
     return {id_ for first, count in zip(ranges.ids, ranges.counts, strict=True) for id_ in range(first, first + count)}
 
 
-def write_ranges(ids: list[int], delays_ms: Mapping[int, int]) -> pb.MessageRanges:
+def encode_id_ranges(ids: list[int], delays_ms: Mapping[int, int]) -> pb.MessageRanges:
     """Encode message ids as ranges. Messages with different delays go into different ranges."""
     ids.sort()
     starts = [

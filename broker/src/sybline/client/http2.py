@@ -83,7 +83,7 @@ class Http2Channel(Channel):
         metadata: tuple[tuple[str, str], ...],
         timeout_s: float | None,
     ) -> "Http2Call":
-        """Begin a call, and a connection if there is none."""
+        """Start a call, connecting first if necessary."""
         headers = [
             (":method", "POST"),
             (":scheme", "http" if self._tls is None else "https"),
@@ -141,9 +141,9 @@ class Http2Call(Call):
         self._received = bytearray()
         self._connection: _Connection | None = None
         self._id = 0
-        self._beginning = asyncio.create_task(self._begin(channel, headers))
+        self._beginning = asyncio.create_task(self._connect_and_send_headers(channel, headers))
 
-    async def _begin(self, channel: Http2Channel, headers: _Headers) -> None:
+    async def _connect_and_send_headers(self, channel: Http2Channel, headers: _Headers) -> None:
         try:
             connection = await channel.connection()
             while not await connection.wait_for_stream_slot():
@@ -306,7 +306,7 @@ class _Connection(asyncio.Protocol):
             frame = bytes(self._received[:end])
             del self._received[:end]
             if frame[3] == _GO_AWAY:
-                self._go_away(int.from_bytes(frame[_FRAME_HEADER_BYTES:][:4], "big"))
+                self._handle_goaway(int.from_bytes(frame[_FRAME_HEADER_BYTES:][:4], "big"))
                 continue
             try:
                 events = self._h2.receive_data(frame)
@@ -334,7 +334,7 @@ class _Connection(asyncio.Protocol):
         if self._timer is not None:
             self._timer.cancel()
         for number in list(self._calls):
-            self._end(number, grpc.StatusCode.UNAVAILABLE, "the connection broke")
+            self._end_call(number, grpc.StatusCode.UNAVAILABLE, "the connection broke")
         self._room.set()
         self._gone.set()
 
@@ -356,18 +356,18 @@ class _Connection(asyncio.Protocol):
             call.on_response_trailers(cast("_Headers", event.headers))
         elif isinstance(event, StreamReset):
             code = _RESETS.get(cast("ErrorCodes", event.error_code), grpc.StatusCode.INTERNAL)
-            self._end(event.stream_id, code, "the member ended the call")
+            self._end_call(event.stream_id, code, "the member ended the call")
         elif isinstance(event, StreamEnded):
-            self._end(event.stream_id, grpc.StatusCode.UNKNOWN, "the member ended the call without a status")
+            self._end_call(event.stream_id, grpc.StatusCode.UNKNOWN, "the member ended the call without a status")
             with suppress(ProtocolError):  # it is closed already, unless there was more to send
                 self._h2.reset_stream(event.stream_id, ErrorCodes.CANCEL)
 
-    def _end(self, number: int, code: grpc.StatusCode, text: str) -> None:
+    def _end_call(self, number: int, code: grpc.StatusCode, text: str) -> None:
         self._calls.pop(number).end(code, text)
         self._room.set()
         self._close_if_idle()
 
-    def _go_away(self, last: int) -> None:
+    def _handle_goaway(self, last: int) -> None:
         """Handle GOAWAY: accept no further calls, and let those in flight finish.
 
         The frame is hidden from h2, which would reject any further frame of these calls.
@@ -375,7 +375,7 @@ class _Connection(asyncio.Protocol):
         self.takes_calls = False
         self._room.set()
         for number in [number for number in self._calls if number > last]:
-            self._end(number, grpc.StatusCode.UNAVAILABLE, "the member accepts no more calls on this connection")
+            self._end_call(number, grpc.StatusCode.UNAVAILABLE, "the member accepts no more calls on this connection")
         self._close_if_idle()
 
     def _close_if_idle(self) -> None:
@@ -398,7 +398,7 @@ class _Connection(asyncio.Protocol):
             self._schedule_ping()
 
     def _check_pong(self) -> None:
-        """Check the keepalive.
+        """Abort the connection if nothing has arrived since the last ping.
 
         Any received data counts, because on a slow link the ping's ack waits behind a large message.
         """

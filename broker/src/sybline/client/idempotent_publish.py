@@ -1,4 +1,4 @@
-"""A publish with an idempotency key. It is a unary call, because streams have no such keys."""
+"""A publish with an idempotency key. It is a unary call, because the streaming RPC has no such keys."""
 
 from functools import partial
 from typing import Final
@@ -7,7 +7,7 @@ import grpc
 
 from sybline import limits
 from sybline.client.connection import IDEMPOTENCY_KEY, NO_SESSION, Connection
-from sybline.client.errors import PublishError, find_members_too_old, is_retryable, is_too_large, read_reason
+from sybline.client.errors import PublishError, as_members_too_old_error, is_retryable, is_too_large, read_reason
 from sybline.client.frame import NO_ROUTE, Skipped
 from sybline.client.headers import Headers, encode_headers
 from sybline.client.payload import Body, check_idempotency_key, check_key, check_size, to_bytes
@@ -64,9 +64,9 @@ async def publish_idempotently(
 
 
 def _find_publish_error(error: grpc.aio.AioRpcError) -> PublishError | None:
-    """Return the error that a stream would raise for a rejected message, or None if the call itself failed."""
+    """Return the error that the streaming RPC would raise for a rejected message, or None if the call itself failed."""
     reason, text = read_reason(error), error.details() or ""
-    if (too_old := find_members_too_old(error)) is not None:
+    if (too_old := as_members_too_old_error(error)) is not None:
         return PublishError(str(too_old), too_old.reason, retryable=True)
     if is_too_large(error):
         return PublishError(f"the message is too large: {text}", "INVALID_ARGUMENT")

@@ -52,19 +52,19 @@ class Login:
             try:
                 await self._log_in_from_file(members, left_s())
             except grpc.aio.AioRpcError as error:
-                if read_reason(error) == "INVALID_LOGIN" and self._has_expired():
+                if read_reason(error) == "INVALID_LOGIN" and self._is_jwt_expired():
                     raise self._report_expiry() from error
                 raise
             if self._following is None and not members.is_closed:
                 self._following = asyncio.create_task(self._watch_credential_file(members))
             return
         try:
-            await self._resume(member, access.password, left_s())
+            await self._open_or_resume_session(member, access.password, left_s())
         except grpc.aio.AioRpcError as error:
             untrimmed = access.untrimmed_password
             if read_reason(error) != "INVALID_LOGIN" or untrimmed in ("", access.password):
                 raise
-            await self._resume(member, untrimmed, left_s())
+            await self._open_or_resume_session(member, untrimmed, left_s())
 
     def _read_token_file(self) -> str:
         """Return the newest JWT. A file that is being replaced may be empty or missing for a moment."""
@@ -76,8 +76,8 @@ class Login:
                 raise AuthenticationError(str(error), "INVALID_LOGIN") from error
         return self._read_jwt
 
-    def _has_expired(self) -> bool:
-        """Return whether the token has expired, by its own claim. Members do not say why they reject a token."""
+    def _is_jwt_expired(self) -> bool:
+        """Return whether the token has expired, by its `exp` claim. Members do not say why they reject a token."""
         skew_s = _CLOCK_SKEW_S if self._read_jwt == self._accepted else 0
         try:
             claims = json.loads(base64.urlsafe_b64decode(self._read_jwt.split(".")[1] + "=="))
@@ -92,19 +92,19 @@ class Login:
             log.warning("%s; consumers wait for a new one", text)
         return TokenExpiredError(text, "INVALID_LOGIN")
 
-    def _read_file(self, members: Members) -> str | bytes:
+    def _reload_credential(self, members: Members) -> str | bytes:
         return members.reload_changed_certificates() if self.access.token_file is None else self._read_token_file()
 
     async def _log_in_from_file(self, members: Members, timeout_s: float) -> None:
-        credential = self._read_file(members)
-        await self._resume(members.get(), credential if isinstance(credential, str) else "", timeout_s)
+        credential = self._reload_credential(members)
+        await self._open_or_resume_session(members.get(), credential if isinstance(credential, str) else "", timeout_s)
         self._accepted = credential
 
     async def _watch_credential_file(self, members: Members) -> None:
         """Renew the session with each new JWT or certificate, so that its leases survive the old one's expiry."""
         while True:
             await asyncio.sleep(TOKEN_POLL_S)
-            if not self.has_own_session or self._read_file(members) == self._accepted:
+            if not self.has_own_session or self._reload_credential(members) == self._accepted:
                 continue
             member = members.get()
             try:
@@ -123,7 +123,7 @@ class Login:
             self._following.cancel()
             await asyncio.gather(self._following, return_exceptions=True)
 
-    async def _resume(self, member: Member, password: str, timeout_s: float) -> None:
+    async def _open_or_resume_session(self, member: Member, password: str, timeout_s: float) -> None:
         credentials = mq_pb2.Credentials(username=self.access.user, password=password)
         by_certificate = ((CERTIFICATE_LOGIN_KEY, "true"),) if self.access.is_certificate_login else ()
         self.last_session = await self.open_session(member, credentials, self.last_session + by_certificate, timeout_s)

@@ -24,7 +24,7 @@ class LoopBound(ABC):
             return loop  # A thread runs one loop at a time, and looking it up takes a system call before Python 3.12.
         loop = asyncio.get_running_loop()
         if self._loop is None:
-            self._loop, self._thread, self._process = loop, get_ident(), forks.check()
+            self._loop, self._thread, self._process = loop, get_ident(), forks.detect_fork()
             self._on_first_use()
         self.check_process()
         if self._loop is not loop:
@@ -39,7 +39,7 @@ class LoopBound(ABC):
     @property
     def is_inherited(self) -> bool:
         """Whether this object was inherited from a parent process that had used it."""
-        return self._process not in (0, forks.check())
+        return self._process not in (0, forks.detect_fork())
 
     def check_process(self) -> None:
         """Raise RuntimeError if this object was inherited from a parent process."""

@@ -27,11 +27,11 @@ class ThreadQueue(Protocol[T]):
 
 
 def new_thread_queue() -> ThreadQueue[Any]:
-    """Return a queue whose `get` suits the process: it lets other greenlets run, if there are any."""
-    return green.GreenQueue() if green.library() else queue.SimpleQueue()
+    """Return a thread-safe queue. Under gevent or eventlet, its `get` yields to other greenlets."""
+    return green.GreenQueue() if green.patching_library() else queue.SimpleQueue()
 
 
-class _Work(Generic[T]):
+class _CrossThreadTask(Generic[T]):
     """A coroutine that the loop's thread creates and runs for another thread."""
 
     def __init__(
@@ -69,24 +69,24 @@ class LoopThread:
     """An event loop in a thread, which runs coroutines for other threads."""
 
     def __init__(self) -> None:
-        self._process = forks.check()
+        self._process = forks.detect_fork()
         self._calls: deque[Callable[[], object]] = deque()
         self._is_woken = self._is_stopping = False
         self._ended: ThreadQueue[None] = new_thread_queue()
         self._thread: threading.Thread | None = None
         self._loop: asyncio.AbstractEventLoop
-        if green.library():
+        if green.patching_library():
             self._loop = green.NativeLoop()
-            green.start_native_thread(self._serve)
+            green.start_native_thread(self._run_loop)
         else:
             self._loop = asyncio.new_event_loop()
-            self._thread = threading.Thread(target=self._serve, name="sybline", daemon=True)
+            self._thread = threading.Thread(target=self._run_loop, name="sybline", daemon=True)
             self._thread.start()
 
-    def _serve(self) -> None:
+    def _run_loop(self) -> None:
         try:
             self._loop.run_forever()
-            self._loop.run_until_complete(_cancel_others())
+            self._loop.run_until_complete(_cancel_other_tasks())
         finally:
             self._loop.close()
             self._ended.put(None)
@@ -97,11 +97,11 @@ class LoopThread:
         The loop's thread creates the coroutine, and reports its end by a queue. So an interrupt leaves no coroutine
         behind that never began, and holds no lock that the loop needs, wherever it hits this thread.
         """
-        self.check()
+        self.raise_if_closed()
         if asyncio._get_running_loop() is self._loop:  # from a log handler or a finalizer; it would wait for itself
             raise RuntimeError("a blocking call cannot be made in the client's own thread")
         ended: ThreadQueue[asyncio.Task[T]] = new_thread_queue()
-        work = _Work(partial(function, *values, **options), ended.put)
+        work = _CrossThreadTask(partial(function, *values, **options), ended.put)
         try:
             self._schedule(self._begin, work)
             while True:
@@ -110,7 +110,7 @@ class LoopThread:
                     if task.cancelled():  # by `stop`, which another thread called
                         raise ClosedError(outcome_unknown=True)
                     return task.result()
-                self.check()
+                self.raise_if_closed()
         finally:
             if not work.has_ended:
                 with suppress(ClosedError):
@@ -120,16 +120,16 @@ class LoopThread:
         self, function: Callable[[], Coroutine[Any, Any, None]], on_done: "Callable[[asyncio.Task[None]], object]"
     ) -> None:
         """Start a coroutine. `on_done` is called in the loop's thread when it ends."""
-        self.check()
-        self._schedule(self._begin, _Work(function, on_done))
+        self.raise_if_closed()
+        self._schedule(self._begin, _CrossThreadTask(function, on_done))
 
-    def _begin(self, work: "_Work[Any]") -> None:
+    def _begin(self, work: "_CrossThreadTask[Any]") -> None:
         self._run_pending()  # Earlier `call`s go first, even if an interrupt kept them from waking the loop.
         work.begin()
 
     def call(self, function: Callable[[], object]) -> None:
         """Schedule a function. Calls share one wakeup of the loop, because thread switches are slow."""
-        self.check()
+        self.raise_if_closed()
         self._calls.append(function)
         if not self._is_woken:
             self._is_woken = True
@@ -149,7 +149,7 @@ class LoopThread:
     @property
     def is_inherited(self) -> bool:
         """Whether this object was inherited from the parent process."""
-        return self._process != forks.check()
+        return self._process != forks.detect_fork()
 
     @property
     def has_stopped(self) -> bool:
@@ -162,12 +162,12 @@ class LoopThread:
             self._schedule(self._stop_once)
 
     def _stop_once(self) -> None:
-        if not self._is_stopping:  # a second `stop` would cut off `_cancel_others`
+        if not self._is_stopping:  # a second `stop` would cut off `_cancel_other_tasks`
             self._is_stopping = True
             self._loop.stop()
 
     def stop(self) -> None:
-        """End the thread, and wait for that."""
+        """Stop the event loop and join its thread."""
         self.stop_soon()
         self.join()
 
@@ -179,7 +179,7 @@ class LoopThread:
             with suppress(queue.Empty):
                 self._ended.put(self._ended.get(timeout=2 * _STOP_S))  # put back for other callers
 
-    def check(self) -> None:
+    def raise_if_closed(self) -> None:
         """Raise ClosedError if the loop has stopped or belongs to the parent process."""
         if self.is_inherited:
             raise ClosedError("this object belongs to the parent process: create a new one after the fork")
@@ -187,7 +187,7 @@ class LoopThread:
             raise ClosedError
 
 
-async def _cancel_others() -> None:
+async def _cancel_other_tasks() -> None:
     others = asyncio.all_tasks() - {asyncio.current_task()}
     for task in others:
         task.cancel()

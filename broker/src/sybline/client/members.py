@@ -47,7 +47,7 @@ class Member:
         self._stubs = {service: stub(channel) for service, stub in _STUBS.items()}
 
     def method(self, name: str) -> Any:
-        """Return a method of the original API or of Admin by its name, others as `Service.Method`."""
+        """Return the stub method for `Service.Method`. A bare name is looked up in MQEndpoints, then Admin."""
         service, _, method = name.rpartition(".")
         if service:
             return getattr(self._stubs[service], method)
@@ -93,7 +93,7 @@ class Members:
 
             self._read_due_s = monotonic() + CERTIFICATE_POLL_S
             try:
-                tls, self._file_problem = tls.read_again(), ""
+                tls, self._file_problem = tls.reload_from_files(), ""
             except TlsFileError as error:
                 if str(error) != self._file_problem:
                     log.warning("keeping the previous certificates: %s", error)

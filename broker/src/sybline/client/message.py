@@ -21,7 +21,7 @@ INTERRUPTED_S: Final = 1.0
 
 
 class Confirmation:
-    """The result of `ack`, `nack` and `reject`. Await it to wait until the cluster has stored that, or ignore it.
+    """The result of `ack`, `nack` and `reject`. Await it to wait for the cluster's confirmation, or ignore it.
 
     Raises:
         AckError: The lease had expired, or the streaming RPC ended first.
@@ -61,13 +61,15 @@ class Message(Delivered):
             return False
         is_over = self._locate()[0].is_over  # First, because the loop's thread may resume and end it meanwhile.
         stream, request = self._locate()
-        return request in stream.late or (is_over and stream.is_over and stream.redelivers and not self._is_stored())
+        return request in stream.late or (
+            is_over and stream.is_over and stream.redelivers and not self._is_ack_stored()
+        )
 
     def _locate(self) -> tuple[ConsumeStream, int]:
         return self._stream.locate(self.id, self._request)
 
     @property
-    def _is_in_doubt(self) -> bool:
+    def _is_awaiting_resume(self) -> bool:
         """Whether the message's RPC has broken, and the pending resume will decide if it is lost."""
         return self._locate()[0].is_suspended
 
@@ -76,7 +78,7 @@ class Message(Delivered):
         """The offset of the message in its stream, or None if it comes from an ordinary queue."""
         return None if self._stream.missed is None else self.id
 
-    def _is_stored(self) -> bool:
+    def _is_ack_stored(self) -> bool:
         """Return whether a member has confirmed the ack, nack or reject."""
         stream, request = self._locate()
         return 0 < request <= stream.stored_requests and request not in stream.late

@@ -41,7 +41,7 @@ class Prefetch:
         """Adapt the prefetch, because the program wants a message and none is buffered.
 
         `in_progress` is the number of its unacked messages. The prefetch doubles if all of it is in progress, or if it
-        lasts less than TARGET_BUFFER_S.
+        is consumed in less than TARGET_BUFFER_S.
         """
         wanted = self.messages
         if in_progress:

@@ -22,7 +22,7 @@ class PublishKeywords(TypedDict, total=False):
         exchange: The exchange that routes the message. Default: the routing keys of the queues.
         delay: Seconds, a timedelta or a text such as "5min" until the message is ready for consumers, up to 30 days.
         deliver_at: When the message is ready, as a datetime with a time zone, up to 30 days from now.
-        ttl: Likewise, the time after which the message expires, counted from when it is ready.
+        ttl: The duration after which the message expires, counted from when it is ready.
         priority: From 0 to 255; higher is delivered first. A queue caps it at its `max_priority`.
         group: Messages of one group are delivered one at a time, in order. At most 255 bytes.
         mandatory: Whether it is an error if no queue is bound to the routing key. Default: True.
@@ -105,7 +105,7 @@ def _read_deliver_at_ms(at: datetime) -> int:
     if not isinstance(at, datetime):
         raise TypeError(f"deliver_at must be a datetime, not {type(at).__name__}")
     if at.utcoffset() is None:
-        raise ValueError(f"deliver_at must have a time zone, as datetime.now(UTC) has, but {at.isoformat()} has none")
+        raise ValueError(f"deliver_at must have a time zone, like datetime.now(UTC), but {at.isoformat()} has none")
     at_ms = -((_EPOCH - at) // timedelta(milliseconds=1))  # rounded up
     # Members check this too, but they reject all messages of the frame with that routing key.
     if at_ms - SystemClock().wall_ms() > limits.DELAY_MS_MAX + 1:

@@ -30,7 +30,7 @@ from sybline.client.frame import MESSAGE_COST, Frame
 from sybline.client.retries import PAUSE_S
 from sybline.client.status import log
 from sybline.client.streams import run_duplex
-from sybline.client.timeouts import Alarm, wait_limit_s
+from sybline.client.timeouts import DeadlineTimer, wait_limit_s
 from sybline.v1 import streams_pb2 as pb
 
 FRAME_MESSAGES_MAX: Final = 4_000
@@ -59,7 +59,7 @@ class PublishStream:
         self._error: Exception | None = None  # The first error of a message that no caller awaited.
         self._may_send = asyncio.Event()
         self._progress = asyncio.Event()  # Set and replaced whenever messages are confirmed or fail.
-        self._alarm = Alarm(self._expire)
+        self._alarm = DeadlineTimer(self._expire)
         self._task: asyncio.Task[None] | None = None
         self._call: Any = None  # of the open stream
         # Until a message of an extended frame is stored, members may end the stream for one. So it has no plain
@@ -114,9 +114,9 @@ class PublishStream:
         frame.sequence = self._next
         self._next += len(frame.bodies)
 
-    def _confirm(self, response: pb.PublishResponse) -> None:
+    def _on_confirm(self, response: pb.PublishResponse) -> None:
         refusals, skips = response.refusals, response.skips
-        self._frame_messages = self._choose_frame_messages()
+        self._frame_messages = self._target_messages_per_frame()
         while self._sent and self._sent[0].sequence + len(self._sent[0].bodies) <= response.confirmed + 1:
             frame = self._sent.popleft()
             self._bytes -= frame.size
@@ -131,7 +131,7 @@ class PublishStream:
         self._notify_progress()
         self._may_send.set()
 
-    def _choose_frame_messages(self) -> int:
+    def _target_messages_per_frame(self) -> int:
         """Return the target frame size: half the messages in flight, so that storing and producing overlap."""
         in_flight = sum(len(frame.bodies) for frame in self._sent)
         return FRAME_MESSAGES_MAX if in_flight < HALVES_FROM else min(in_flight // 2, FRAME_MESSAGES_MAX)
@@ -234,7 +234,7 @@ class PublishStream:
 
     # --- streams ---
     async def _run(self) -> None:
-        """Keep a stream open while there is something to send. Only deadlines and definite errors end the attempts."""
+        """Keep a stream open while there is something to send. Only deadlines and permanent errors end the attempts."""
         pause_s = PAUSE_S[0]
         while True:
             while not self._frames():
@@ -244,7 +244,7 @@ class PublishStream:
             oldest = self._frames()[0]
             try:
                 with suppress(UnavailableError):
-                    await self._serve(await self._connection.session(self._timeout))
+                    await self._run_rpc_and_recover(await self._connection.session(self._timeout))
             except BrokerError as error:
                 self._fail_all(error, if_sent=_unknown_outcome_error(error))
             if oldest.is_done:
@@ -255,16 +255,16 @@ class PublishStream:
                 await asyncio.sleep(pause_s)
                 pause_s = min(2 * pause_s, PAUSE_S[1])
 
-    async def _serve(self, session: SessionChannel) -> None:
+    async def _run_rpc_and_recover(self, session: SessionChannel) -> None:
         """Use one stream until it ends, and prepare for the next one.
 
         Raises:
-            BrokerError: A new stream would fail too.
+            BrokerError: A non-retryable error occurred.
         """
         connection, producer = self._connection, self._producer
         try:
             with connection.members.using(session.channel):
-                await self._stream(session)
+                await self._run_rpc(session)
         except grpc.aio.AioRpcError as error:
             is_rejected = is_too_large(error) or read_reason(error) == "INVALID_ARGUMENT"
             if self._producer is not producer:  # `_expire` has abandoned the stream.
@@ -286,7 +286,7 @@ class PublishStream:
         else:
             connection.members.fail_over(session.channel)
 
-    async def _stream(self, session: SessionChannel) -> None:
+    async def _run_rpc(self, session: SessionChannel) -> None:
         open_stream: Any = session.channel.stream_stream(  # the types of grpcio lose those of the messages
             _PATH,
             response_deserializer=pb.PublishResponse.FromString,
@@ -300,7 +300,7 @@ class PublishStream:
     async def _read(self, call: Any, producer: bytes) -> None:
         while (response := await call.read()) is not grpc.aio.EOF:
             if producer is self._producer:  # Otherwise the sequence numbers belong to dropped frames.
-                self._confirm(response)
+                self._on_confirm(response)
 
     async def _write(self, call: Any, producer: bytes) -> None:
         await call.wait_for_connection()  # until then frames count as unsent, so their outcome stays known
@@ -322,7 +322,7 @@ def _is_oversized(frame: Frame) -> bool:
 
 
 def _is_cluster_too_old(error: grpc.aio.AioRpcError) -> bool:
-    """Return whether the stream ended because this member, or another one, does not know extended frames."""
+    """Return whether the stream ended because a member does not support publish options or empty bodies."""
     reason = read_reason(error)
     return reason == _TOO_OLD or (reason == "INVALID_ARGUMENT" and _NO_ROUTING_KEYS in (error.details() or ""))
 

@@ -233,7 +233,7 @@ class Publisher(PublishStream):
             check_key(key, options.exchange)
         if type(body) is not bytes:
             body = to_bytes(body)
-        encoded = self._encode(headers) if headers else None
+        encoded = self._encode_headers_cached(headers) if headers else None
         size = check_size(len(body), 0 if encoded is None else encoded.size)
         is_extended = not body or (options is not DEFAULT_OPTIONS and options.is_extended)
         if self._open.bodies and (
@@ -257,7 +257,7 @@ class Publisher(PublishStream):
         frame = self._open
         return len(frame.bodies) < limits.MARKED_ROWS_MAX and (self._takes_extended or is_extended == frame.is_extended)
 
-    def _encode(self, headers: Headers) -> EncodedHeaders:
+    def _encode_headers_cached(self, headers: Headers) -> EncodedHeaders:
         if type(headers) is not dict and not isinstance(headers, Mapping):  # The first test is much faster.
             raise TypeError(f"headers must be a mapping of names to values, not {type(headers).__name__}")
         if self._headers is None or self._headers.items != tuple(headers.items()):

@@ -22,9 +22,9 @@ class QueueInfo(compat.QueueInfoAliases):
         options: The queue's own options, named as in `create_queue`. A limit of 0 means no limit.
         scheduled: Messages that were published with a delay that has not passed yet.
         blocked: The part of `ready` that waits for an earlier message of its ordering group.
-        effective_options: `options` with the changes of its policies. `max_attempts` and `max_messages` are from here.
+        effective_options: `options` with policies applied; the source of `max_attempts` and `max_messages`.
         policy: The name of the policy that matches the queue, or "".
-        operator_policy: Likewise, the operator policy.
+        operator_policy: The name of the operator policy that matches the queue, or "".
         queue_type: `classic`, `quorum` or `stream`, or "" for a queue that was declared without a type.
         arguments: The arguments that it was declared with.
         offsets: The offsets that a stream retains, or None for an ordinary queue.

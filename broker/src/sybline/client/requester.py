@@ -10,7 +10,7 @@ from sybline import limits
 from sybline.client.connection import Connection
 from sybline.client.consumer import Consumer
 from sybline.client.declarations import declare_queue
-from sybline.client.errors import BrokerError, ClosedError, RequestTimeoutError, find_members_too_old
+from sybline.client.errors import BrokerError, ClosedError, RequestTimeoutError, as_members_too_old_error
 from sybline.client.headers import Headers
 from sybline.client.message import Message
 from sybline.client.payload import Body
@@ -49,7 +49,7 @@ class _ReplyQueue:
         await asyncio.gather(self._task, return_exceptions=True)
 
     async def _run(self) -> None:
-        call = partial(self._connection.call, timeout_s=self._timeout, rejection=find_members_too_old)
+        call = partial(self._connection.call, timeout_s=self._timeout, rejection=as_members_too_old_error)
         while self.waiting:  # If the queue has vanished, the replies that are still to come need its name.
             await declare_queue(
                 call, self.name, self.name, QueueOptions(exclusive=True), QueueOptions(), dead_letters=False

@@ -47,6 +47,6 @@ class Resources:
             await self.connection.close(wait_limit_s(None, self._timeout))
 
     async def close_abandoned(self) -> None:
-        """Close for an abandoned broker. Errors have no caller to go to, and publishers have logged theirs."""
+        """Close after the broker was garbage-collected. Errors are suppressed; publishers have logged them."""
         with suppress(BrokerError, TypeError):
             await self.close()

@@ -51,7 +51,7 @@ class StreamCursor:
         return self._next or 0
 
     def next_options(self) -> pb.StreamOptions | None:
-        """Return the options of the next call."""
+        """Return the stream options for the next consume RPC, which continue at the cursor after a reconnect."""
         if self._next is not None:
             self._options.start, self._options.reconnect = str(self._next), True
         return self._options if self._options.ListFields() else None

@@ -19,7 +19,7 @@ from sybline.client.consume_stream import ConsumeStream
 from sybline.client.delivery import read_rows
 from sybline.client.errors import AuthenticationError, UnavailableError, from_rpc
 from sybline.client.handlers import Backoff
-from sybline.client.holdings import Failures, read_ranges
+from sybline.client.holdings import NackedOffsets, decode_id_ranges
 from sybline.client.message import Message
 from sybline.client.prefetch import Prefetch
 from sybline.client.publisher import Publisher
@@ -90,11 +90,11 @@ class Subscription:
             self._task.add_done_callback(self._on_task_done)
 
     async def wait(self) -> None:
-        """Return when there may be a message.
+        """Wait until a message may be buffered.
 
         Raises:
-            BrokerError: A new stream would fail too.
-            StopAsyncIteration: this is stopped or closed.
+            BrokerError: A non-retryable error occurred.
+            StopAsyncIteration: The subscription is stopped or closed.
         """
         if self._error is not None:
             raise self._error
@@ -107,7 +107,7 @@ class Subscription:
         """Wait until a stream reader's start offset is resolved, so that `start="next"` sees every later publish.
 
         Raises:
-            BrokerError: It cannot start, or no member has responded in time.
+            BrokerError: The reader was rejected, or no member has responded in time.
         """
         try:
             async with asyncio.timeout(wait_limit_s(None, self.timeout)):
@@ -117,7 +117,8 @@ class Subscription:
                         await self.wait()
         except TimeoutError:
             await self.close()
-            raise UnavailableError("no member opened the reader in time", "UNAVAILABLE", retryable=True) from None
+            text = "timed out waiting for the broker to resolve the stream's start offset"
+            raise UnavailableError(text, "UNAVAILABLE", retryable=True) from None
 
     def raise_minimum_prefetch(self, in_progress: int) -> None:
         """Raise the adaptive prefetch to the number of messages that the program handles concurrently."""
@@ -137,13 +138,13 @@ class Subscription:
         self._apply_prefetch()
 
     def _apply_prefetch(self) -> None:
-        prefetch = self._free_prefetch()
+        prefetch = self._available_prefetch()
         for stream in self._streams:
             if stream.prefetch != prefetch and not stream.is_ending.is_set():
                 stream.prefetch = prefetch
                 stream.has_pending.set()
 
-    def _free_prefetch(self) -> int:
+    def _available_prefetch(self) -> int:
         """Return the prefetch for the newest stream: the total minus the unacked messages of draining streams."""
         held = sum(stream.unacked for stream in self._streams if stream.is_ending.is_set())
         return max(0, self._prefetch.messages - held)
@@ -174,11 +175,11 @@ class Subscription:
     async def flush(self) -> None:
         """Wait until all acks so far are stored. The streams log those that fail."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(self._close_s()):
+            async with asyncio.timeout(self._close_timeout_s()):
                 for stream in filter(None, (self._resumable, *self._streams)):
                     await stream.flush()
 
-    def _close_s(self) -> float:
+    def _close_timeout_s(self) -> float:
         return min(_CLOSE_S, wait_limit_s(None, self.timeout))
 
     def abandon(self) -> None:
@@ -211,7 +212,7 @@ class Subscription:
             if not stream.is_open:
                 serving.cancel()
         if tasks:
-            _, late = await asyncio.wait(tasks, timeout=self._close_s())
+            _, late = await asyncio.wait(tasks, timeout=self._close_timeout_s())
             for task in late:
                 task.cancel()
             await asyncio.gather(*late, return_exceptions=True)
@@ -222,7 +223,7 @@ class Subscription:
         """Keep a consume stream open, reconnecting with backoff.
 
         Raises:
-            BrokerError: A new stream would fail too.
+            BrokerError: A non-retryable error occurred.
         """
         clock, pause_s = asyncio.get_running_loop().time, PAUSE_S[0]
         while not self._closing.is_set() or self.is_suspended:
@@ -230,13 +231,13 @@ class Subscription:
             stream = ConsumeStream(
                 self.queue,
                 self._closing,
-                self._free_prefetch(),
+                self._available_prefetch(),
                 counts_bytes=self._prefetch_bytes > 0,
                 timeout=self.timeout,
                 publisher=self._publisher,
             )
-            serving = self._streams[stream] = asyncio.create_task(self._serve(stream))
-            serving.add_done_callback(partial(self._forget, stream))
+            serving = self._streams[stream] = asyncio.create_task(self._run_rpc(stream))
+            serving.add_done_callback(partial(self._on_stream_task_done, stream))
             ending = asyncio.create_task(stream.is_ending.wait())
             try:
                 await asyncio.wait((serving, ending), return_when=asyncio.FIRST_COMPLETED)
@@ -254,7 +255,7 @@ class Subscription:
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, PAUSE_S[1])
 
-    def _forget(self, stream: ConsumeStream, serving: "asyncio.Task[None]") -> None:
+    def _on_stream_task_done(self, stream: ConsumeStream, serving: "asyncio.Task[None]") -> None:
         self._streams.pop(stream, None)
         self._apply_prefetch()
         if not serving.cancelled():
@@ -269,11 +270,11 @@ class Subscription:
             self._abandon_resume(self._resumable)
         self._wakeup.set()
 
-    async def _serve(self, stream: ConsumeStream) -> None:
+    async def _run_rpc(self, stream: ConsumeStream) -> None:
         """Open a stream and receive its messages until it ends.
 
         Raises:
-            BrokerError: A new stream would fail too.
+            BrokerError: A non-retryable error occurred.
         """
         try:
             session = await self._connection.session(self.timeout)
@@ -347,7 +348,7 @@ class Subscription:
             asyncio.get_running_loop().call_later(SUSPENDED_S, self._abandon_resume, stream)
 
     def _abandon_resume(self, stream: ConsumeStream | None) -> None:
-        """Stop trying to resume a stream. Its messages are lost once its RPC has ended."""
+        """Stop trying to resume a stream. Its messages lose their leases once its RPC has ended."""
         if stream is not None and stream is self._resumable:
             if stream.is_suspended:
                 stream.end()
@@ -367,10 +368,10 @@ class Subscription:
         """Handle the first response of a stream."""
         stream.session, self._is_standby = given.id, False
         if self.cursor.is_named:
-            stream.failures = Failures()
+            stream.failures = NackedOffsets()
         if former is not None:
             if not former.is_over and given.HasField("kept"):
-                former.transfer_to(stream, read_ranges(given.kept))
+                former.transfer_to(stream, decode_id_ranges(given.kept))
             elif given.kept.ids:  # The program was told that they are lost. Closing the stream requeues them.
                 stream.is_ending.set()
             former.close()

@@ -28,7 +28,7 @@ def wait_limit_s(timeout: float | None, default: float) -> float:
     return (default if timeout is None else check_timeout(timeout)) or CALL_S
 
 
-class Alarm:
+class DeadlineTimer:
     """One timer for the earliest of many deadlines."""
 
     def __init__(self, ring: Callable[[float], None]) -> None:

@@ -26,7 +26,7 @@ class Url:
 
 
 def is_url(text: str) -> bool:
-    """Return whether a text is meant as a URL, and not as an address. It may hold a password then."""
+    """Return whether a text is meant as a URL, and not as an address. A URL may contain a password."""
     return "@" in text or ("://" in text and not trim(text).startswith("dns:"))
 
 
@@ -57,7 +57,7 @@ def format_path(vhost: str) -> str:
 
 
 def _parse_hosts(hosts: str) -> tuple[str, ...] | None:
-    """Return the addresses, or None. The error of an address is dropped, because it quotes the text."""
+    """Return the addresses, or None. Parse errors are dropped, because they could quote the password."""
     try:
         return tuple(map(parse_member_address, hosts.split(",")))
     except ValueError:

@@ -32,7 +32,7 @@ class ConfirmedVhosts:
         return vhost in ("", USUAL_DEFAULT_VHOST) or vhost in self._names
 
     def confirm(self, vhost: str, reported: str) -> None:
-        """Compare a name with the one that a member has reported in `WhoAmIResponse.vhost`.
+        """Record `vhost` as confirmed if it equals the one that a member has reported in `WhoAmIResponse.vhost`.
 
         Raises:
             AioRpcError: The member has ignored the name.

@@ -13,7 +13,7 @@ from typing import Any, Final
 from sybline import limits
 from sybline.config.problems import ConfigError, format_unknown_key, quote_value
 from sybline.config.settings import KEYS, PREFIX, SECTIONS, variable_of
-from sybline.documents.document import DocumentError, KeyPath, cut_unknown_key
+from sybline.documents.document import DocumentError, KeyPath, redact_value_in_key
 from sybline.documents.yaml_reader import read_json_or_yaml
 from sybline.queue_options.setting_names import STORED_SETTINGS, stored_setting_name
 from sybline.util.text import explain_invisible_character, trim
@@ -220,7 +220,7 @@ class _TreeReader:
         key = stored_setting_name(written)
         if key not in KEYS:
             known = _NAMES if "." in key else (*SECTIONS, *_NAMES)
-            shown = cut_unknown_key(key)[:_SHOWN_KEY_CHARACTERS_MAX]
+            shown = redact_value_in_key(key)[:_SHOWN_KEY_CHARACTERS_MAX]
             name = self._name_of(shown if shown.isprintable() and shown.isascii() else ascii(shown), path)
             self._reading.problems.append(format_unknown_key(name, shown, known) + explain_invisible_character(key))
             return

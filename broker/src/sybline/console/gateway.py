@@ -41,7 +41,7 @@ class Gateway:
             more.append(("authorization", f"Bearer {token}"))
         ends_s = asyncio.get_running_loop().time() + within_s
         ask = partial(self._connection.ask, method, request, more=tuple(more), ends_s=ends_s, vhost=vhost)
-        return await (ask(at=at) if at else self._connection.ask_any(ask, _should_fail_over, ends_s=ends_s))
+        return await (ask(at=at) if at else self._connection.retry_with_failover(ask, _should_fail_over, ends_s=ends_s))
 
     async def log_in(self, username: str, password: str) -> str:
         """Return the token of a new session.
@@ -52,7 +52,7 @@ class Gateway:
         credentials = mq_pb2.Credentials(username=username, password=password)
         ends_s = asyncio.get_running_loop().time() + CALL_S
         ask = partial(self._connection.open_session, credentials, ends_s=ends_s)
-        headers = await self._connection.ask_any(ask, _should_fail_over, ends_s=ends_s)
+        headers = await self._connection.retry_with_failover(ask, _should_fail_over, ends_s=ends_s)
         return str(dict(headers)["syb-token"])
 
     async def close(self) -> None:

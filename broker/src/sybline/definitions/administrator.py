@@ -40,7 +40,7 @@ class FirstAdministrator:
         cluster: ReplicatedLog,
         machine: Callable[[], StateMachine],
     ) -> None:
-        """`earlier_passwords` are the forms in which release 0.1.0 may have read the password."""
+        """`earlier_passwords` holds the password as release 0.1.0 may have parsed it."""
         self._settings = settings
         self.earlier_passwords = earlier_passwords
         self._hasher = hasher
@@ -50,7 +50,7 @@ class FirstAdministrator:
     def read(self) -> tuple[str, str] | None:
         """Return the user name and password, or None if no password is configured.
 
-        The file may have changed since the start, because Kubernetes mounts a changed Secret again.
+        The file may have changed since the start, because Kubernetes updates mounted Secrets.
         """
         password = self._settings.password.get_secret_value()
         if self._settings.password_file is not None:

@@ -57,7 +57,7 @@ def extra_timeout_s(call: Change) -> int:
     return call.parts // _CHANGES_PER_S
 
 
-def describe_splits(calls: Iterable[Change]) -> Iterator[str]:
+def split_batch_warnings(calls: Iterable[Change]) -> Iterator[str]:
     """Yield a warning for each virtual host whose changes do not fit one batch."""
     for vhost, count in Counter(each.vhost for each in calls if each.method == APPLY_CHANGES).items():
         if count > 1:
@@ -76,7 +76,7 @@ def plan_calls(current: Definitions, changes: Iterable[Change]) -> Iterator[Chan
             continue
         yield from (each for each in group if not _belongs_in_batch(each, queues) and each.method not in _REMOVALS)
         switches = [each for each in group if _belongs_in_batch(each, queues)]
-        yield from join_changes(switches) if needs_batch(switches, len(queues)) else switches
+        yield from build_batches(switches) if needs_batch(switches, len(queues)) else switches
         yield from (each for each in group if each.method in _REMOVALS)
 
 
@@ -87,7 +87,7 @@ def plan_previews(current: Definitions, changes: Iterable[Change]) -> Iterator[C
             (each for each in changes if each.method in _OPTION_FIELDS), lambda each: each.vhost
         ):
             if queues := _list_queues(current, vhost):
-                yield from join_changes([each for each in group if _belongs_in_batch(each, queues)], is_dry_run=True)
+                yield from build_batches([each for each in group if _belongs_in_batch(each, queues)], is_dry_run=True)
 
 
 def _changes_vhost_contents(change: Change) -> bool:
@@ -106,7 +106,7 @@ def _belongs_in_batch(change: Change, queues: Collection[str]) -> bool:
     return is_batchable(change.method, request) and (not change.method.startswith("Queues.") or request.name in queues)
 
 
-def join_changes(changes: Sequence[Change], *, is_dry_run: bool = False) -> Iterator[Change]:
+def build_batches(changes: Sequence[Change], *, is_dry_run: bool = False) -> Iterator[Change]:
     """Yield the batches for changes of one virtual host. If they exceed one batch, bindings are split off first."""
     ordered = sorted(_merge_options(changes), key=lambda each: [*_FIELDS].index(each.method))
     most = len(next(_split_into_requests(ordered[::-1]), ()))

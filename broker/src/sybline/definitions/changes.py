@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cache
 
-from sybline.definitions.exchanges import change_bindings, change_exchanges, check_destinations, delete_exchanges
+from sybline.definitions.exchanges import check_destinations, plan_bindings, plan_exchange_deletions, plan_exchanges
 from sybline.definitions.model import (
     CONTENT_SECTIONS,
     EXPRESSIONS,
@@ -16,19 +16,19 @@ from sybline.definitions.model import (
     Definitions,
     InvalidDefinitions,
     describe_object,
-    show_differences,
-    show_names,
+    format_differences,
+    format_names,
 )
-from sybline.definitions.queues import change_queues, warn_of_arguments
+from sybline.definitions.queues import plan_queues, warn_of_arguments
 from sybline.definitions.users import (
-    change_assignments,
-    change_user,
-    rank_restriction,
+    plan_user,
+    plan_vhost_access,
     restricts_user,
     role_of,
-    warn_of_users,
+    self_revocation_sort_key,
+    warn_of_disabled_users,
 )
-from sybline.definitions.vhosts import change_policies, change_vhost, check_vhosts, delete_vhosts
+from sybline.definitions.vhosts import check_vhosts, plan_policies, plan_vhost_deletions, plan_vhost_options
 from sybline.queue_options import QueueOptions
 from sybline.queue_options.advice import find_warnings
 from sybline.queue_options.setting_names import documented_setting_name
@@ -47,7 +47,7 @@ class ChangePlan:
     previews: Sequence[Change] = ()
 
 
-def compare(current: Definitions, wanted: Definitions, *, delete: bool, caller: str) -> ChangePlan:
+def diff_definitions(current: Definitions, wanted: Definitions, *, delete: bool, caller: str) -> ChangePlan:
     """Return the plan that makes a cluster match a file.
 
     Args:
@@ -70,19 +70,19 @@ def compare(current: Definitions, wanted: Definitions, *, delete: bool, caller: 
     if delete:
         check_destinations(current, wanted)
     current, wanted = current.without(current.managers), wanted.without(current.managers)
-    users = {name: [*change_user(name, current.users.get(name), user)] for name, user in wanted.users.items()}
+    users = {name: [*plan_user(name, current.users.get(name), user)] for name, user in wanted.users.items()}
     own = users.pop(caller, [])
-    warnings += _warn_of_sections(current, wanted, SECTIONS) if delete else ()
-    warnings += (*warn_of_users(current, wanted), *_warn_of_queues(current, wanted))
+    warnings += _warn_of_omitted_sections(current, wanted, SECTIONS) if delete else ()
+    warnings += (*warn_of_disabled_users(current, wanted), *_warn_of_queues(current, wanted))
     # The entry of the default virtual host has only its options, which must fit the queues at the top level.
-    first, later = change_vhost(whole, wanted, whole.default_vhost)
+    first, later = plan_vhost_options(whole, wanted, whole.default_vhost)
     changes = [
-        *_change_settings(current.settings, wanted.settings),
-        *_change_roles(current, wanted),
+        *_plan_settings(current.settings, wanted.settings),
+        *_plan_roles(current, wanted),
         *(change for each in users.values() for change in each),
         *(change for change in own if not restricts_user(change)),
         *first,
-        *change_contents(current, wanted, delete=delete),
+        *plan_vhost_contents(current, wanted, delete=delete),
         *later,
     ]
     for name in (name for name in wanted.vhosts if name != whole.default_vhost):
@@ -90,11 +90,11 @@ def compare(current: Definitions, wanted: Definitions, *, delete: bool, caller: 
         changes += plan.changes
         warnings += plan.warnings
     if delete:
-        changes += (*delete_vhosts(whole, wanted), *_delete_users(current, wanted, caller))
-        changes += _reset_settings(current, wanted)
+        changes += (*plan_vhost_deletions(whole, wanted), *_plan_user_deletions(current, wanted, caller))
+        changes += _plan_setting_resets(current, wanted)
     # The caller keeps its permissions for as long as it can. It must give up a role before that can be deleted.
-    last = sorted(filter(restricts_user, own), key=rank_restriction)
-    roles = [*_delete_roles(current, wanted, held_roles)] if delete else []
+    last = sorted(filter(restricts_user, own), key=self_revocation_sort_key)
+    roles = [*_plan_role_deletions(current, wanted, held_roles)] if delete else []
     early = [change for change in last if roles and role_of(change) in current.roles.keys() - wanted.roles.keys()]
     changes += [*early, *roles, *(change for change in last if change not in early)]
     return ChangePlan(changes, warnings)
@@ -119,26 +119,26 @@ def _compare_vhost(cluster: Definitions, file: Definitions, name: str, *, delete
         if delete:
             check_destinations(current, wanted)
         current, wanted = current.without(current.managers), wanted.without(current.managers)
-        assigned, unassigned = change_assignments(current, wanted, delete=delete)
-        inside = [*assigned, *change_contents(current, wanted, delete=delete), *unassigned]
+        assigned, unassigned = plan_vhost_access(current, wanted, delete=delete)
+        inside = [*assigned, *plan_vhost_contents(current, wanted, delete=delete), *unassigned]
     except InvalidDefinitions as error:
         raise InvalidDefinitions(f"vhost {name}: {error}") from error
-    warnings += _warn_of_sections(current, wanted, VHOST_SECTIONS) if delete else ()
+    warnings += _warn_of_omitted_sections(current, wanted, VHOST_SECTIONS) if delete else ()
     warnings += _warn_of_queues(current, wanted)
-    first, later = change_vhost(cluster, file, name)
+    first, later = plan_vhost_options(cluster, file, name)
     changes = [*first, *(change.in_vhost(name) for change in inside), *later]
     return ChangePlan(changes, [f"vhost {name}: {warning}" for warning in warnings])
 
 
-def change_contents(current: Definitions, wanted: Definitions, *, delete: bool) -> Iterator[Change]:
+def plan_vhost_contents(current: Definitions, wanted: Definitions, *, delete: bool) -> Iterator[Change]:
     """Yield the changes inside one virtual host. Policies come first, so that they apply to new queues at once."""
-    yield from change_policies(current, wanted, delete=delete)
-    yield from change_exchanges(current, wanted)
-    yield from change_queues(current, wanted)
-    yield from change_bindings(current, wanted, delete=delete)
+    yield from plan_policies(current, wanted, delete=delete)
+    yield from plan_exchanges(current, wanted)
+    yield from plan_queues(current, wanted)
+    yield from plan_bindings(current, wanted, delete=delete)
     if delete:
-        yield from delete_exchanges(current, wanted)
-        yield from _delete_queues(current, wanted)
+        yield from plan_exchange_deletions(current, wanted)
+        yield from _plan_queue_deletions(current, wanted)
 
 
 def _warn_of_managed_objects(current: Definitions, wanted: Definitions) -> Iterator[str]:
@@ -148,7 +148,7 @@ def _warn_of_managed_objects(current: Definitions, wanted: Definitions) -> Itera
             yield f"{what} left alone, because it belongs to {manager}"
 
 
-def _warn_of_sections(current: Definitions, wanted: Definitions, sections: Iterable[str]) -> Iterator[str]:
+def _warn_of_omitted_sections(current: Definitions, wanted: Definitions, sections: Iterable[str]) -> Iterator[str]:
     # An export has the other sections only if there is something in them.
     expected = {"queues", "roles", "users", "settings"} | {each for each in CONTENT_SECTIONS if getattr(current, each)}
     if current.vhosts.keys() - {current.default_vhost}:
@@ -183,14 +183,14 @@ def _warn_of_queues(current: Definitions, wanted: Definitions) -> Iterator[str]:
 
 
 # --- settings and roles ---
-def _change_settings(current: Mapping[str, str], wanted: Mapping[str, str]) -> Iterator[Change]:
+def _plan_settings(current: Mapping[str, str], wanted: Mapping[str, str]) -> Iterator[Change]:
     for name, value in wanted.items():
         if current.get(name) != value:
             text = f"set {documented_setting_name(name)} to {value or 'none'} (now {current.get(name) or 'none'})"
             yield Change(text, "UpdateSettings", admin_pb2.UpdateSettingsRequest(values={name: value}))
 
 
-def _change_roles(current: Definitions, wanted: Definitions) -> Iterator[Change]:
+def _plan_roles(current: Definitions, wanted: Definitions) -> Iterator[Change]:
     for name, rights in wanted.roles.items():
         asked = [accounts_pb2.Right(action=action, **right) for action, right in rights.items()]
         expressions = wanted.expressions.get(name, {})
@@ -198,16 +198,16 @@ def _change_roles(current: Definitions, wanted: Definitions) -> Iterator[Change]
         request = accounts_pb2.PutRoleRequest(name=name, rights=asked, expressions=listed)
         if name not in current.roles:
             yield Change(f"create role {name}", "Accounts.PutRole", request)
-        elif differences := show_differences(_show_permissions(current.roles[name]), _show_permissions(rights)) or (
-            show_differences(current.expressions.get(name, {}), expressions) if expressions else ""
-        ):
+        elif differences := format_differences(
+            _normalize_permissions(current.roles[name]), _normalize_permissions(rights)
+        ) or (format_differences(current.expressions.get(name, {}), expressions) if expressions else ""):
             yield Change(f"replace role {name}", "Accounts.PutRole", request, differences)
 
 
-def _show_permissions(rights: Definition) -> dict[str, str]:
+def _normalize_permissions(rights: Definition) -> dict[str, str]:
     """Return permissions in a normal form that ignores order, duplicates and empty lists."""
     return {
-        f"{action} {verdict}": show_names(names)
+        f"{action} {verdict}": format_names(names)
         for action, right in rights.items()
         for verdict, names in right.items()
         if names
@@ -215,7 +215,7 @@ def _show_permissions(rights: Definition) -> dict[str, str]:
 
 
 # --- what the file does not name ---
-def _delete_queues(current: Definitions, wanted: Definitions) -> Iterator[Change]:
+def _plan_queue_deletions(current: Definitions, wanted: Definitions) -> Iterator[Change]:
     if "queues" not in wanted.sections:
         return
     for name in sorted(current.queues):  # so a queue comes before its dead-letter queue
@@ -230,19 +230,19 @@ def _delete_queues(current: Definitions, wanted: Definitions) -> Iterator[Change
             yield Change(f"delete queue {name}", "Queues.DeleteQueue", queues_pb2.DeleteQueueRequest(name=name), held)
 
 
-def _delete_users(current: Definitions, wanted: Definitions, caller: str) -> Iterator[Change]:
+def _plan_user_deletions(current: Definitions, wanted: Definitions, caller: str) -> Iterator[Change]:
     for name in sorted(current.users.keys() - wanted.users.keys() - {caller}) if "users" in wanted.sections else ():
         request = accounts_pb2.DeleteUserRequest(username=name)
         yield Change(f"delete user {name}", "Accounts.DeleteUser", request)
 
 
-def _delete_roles(current: Definitions, wanted: Definitions, spared: set[str]) -> Iterator[Change]:
+def _plan_role_deletions(current: Definitions, wanted: Definitions, spared: set[str]) -> Iterator[Change]:
     for name in sorted(current.roles.keys() - wanted.roles.keys() - spared) if "roles" in wanted.sections else ():
         request = accounts_pb2.DeleteRoleRequest(name=name)
         yield Change(f"delete role {name}", "Accounts.DeleteRole", request)
 
 
-def _reset_settings(current: Definitions, wanted: Definitions) -> Iterator[Change]:
+def _plan_setting_resets(current: Definitions, wanted: Definitions) -> Iterator[Change]:
     for name in sorted(current.chosen - wanted.settings.keys()) if "settings" in wanted.sections else ():
         reset = admin_pb2.UpdateSettingsRequest(reset=[name])
         yield Change(

@@ -1,4 +1,4 @@
-"""The names of the operator's claims, which are `NOUN/NAME`. The operator writes them, and definitions read them."""
+"""The names (`NOUN/NAME`) of claims, by which the operator marks the objects that it manages."""
 
 import json
 from enum import StrEnum

@@ -1,6 +1,6 @@
 """A dry run of changes on a copy of the cluster, so that a file is applied completely or not at all.
 
-The copy is in memory and has all that the cluster's definitions have, but no messages. It runs the real API
+The copy is in memory and has all of the cluster's definitions, but no messages. It runs the real API
 and state machine, so it rejects what the cluster would reject, including commands that members of an earlier release do
 not support. Only a concurrent change can still make the real run fail.
 """
@@ -17,7 +17,7 @@ from sybline.auth.password_hash_text import format_pepper_id, write_password_has
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.tokens import hash_token, new_consumer_id
 from sybline.clock import SystemClock
-from sybline.definitions.changes import compare
+from sybline.definitions.changes import diff_definitions
 from sybline.definitions.in_process_client import InProcessClient
 from sybline.definitions.model import POLICY_SECTIONS, Change, Definition, Definitions, InvalidDefinitions
 from sybline.errors import MembersTooOld
@@ -65,13 +65,13 @@ async def dry_run_changes(current: Definitions, changes: Sequence[Change], *, ca
         return
     copy = _ScratchCluster(current)
     try:
-        await copy.fill()
-        await _apply_changes(copy.log_in(caller or _find_root(current)), changes)
+        await copy.load_definitions()
+        await _apply_changes(copy.log_in(caller or _find_root_user(current)), changes)
     finally:
         copy.close()
 
 
-def _find_root(current: Definitions) -> str:
+def _find_root_user(current: Definitions) -> str:
     """Return a user with the role ROOT, and with no other role if there is such a user, because roles may deny."""
     roles = {name: user["roles"] for name, user in current.users.items()}
     holders = {name: (DENY in each, len(each)) for name, each in roles.items() if ROOT in each}
@@ -106,8 +106,8 @@ class _ScratchCluster:
     def __init__(self, current: Definitions) -> None:
         self._current = current
         clock = SystemClock()
-        self._log = _Log(clock)
-        self._hasher = _Hasher()
+        self._log = _VersionGatedLog(clock)
+        self._hasher = _StubHasher()
         parts = build_in_memory_context(self._log, clock, self._hasher, _Settings(current.settings))
         parts = replace(parts, default_vhost=current.default_vhost or parts.default_vhost)
         services = MemberServices(parts)
@@ -117,7 +117,7 @@ class _ScratchCluster:
         self._log.apply(RaiseVersion(min(max(current.state_version, versions.VHOSTS), versions.KNOWN)))
         self._log.apply(BootstrapAdmin(_SETUP_USER, _PASSWORD))
 
-    async def fill(self) -> None:
+    async def load_definitions(self) -> None:
         """Populate the copy with the cluster's definitions."""
         current = _without_obsolete_patterns(self._current)
         setup_client = self.log_in(_SETUP_USER)
@@ -133,7 +133,8 @@ class _ScratchCluster:
         )
         try:
             await _apply_changes(
-                setup_client, compare(made, replace(current, users=users), delete=False, caller=_SETUP_USER).changes
+                setup_client,
+                diff_definitions(made, replace(current, users=users), delete=False, caller=_SETUP_USER).changes,
             )
         except InvalidDefinitions as error:
             raise InvalidDefinitions(
@@ -186,11 +187,11 @@ class _ScratchCluster:
         return client
 
     def close(self) -> None:
-        """Stop the threads."""
+        """Stop the password hasher's threads."""
         self._hasher.close()
 
 
-class _Log(InMemoryLog):
+class _VersionGatedLog(InMemoryLog):
     """Accepts only the commands that all members of the cluster support."""
 
     version = versions.KNOWN
@@ -211,7 +212,7 @@ class _Settings(FixedSettings):
         return self._listed
 
 
-class _Hasher(PasswordHasher):
+class _StubHasher(PasswordHasher):
     """A stub password hasher that knows the ids of the cluster's peppers, but not their values."""
 
     def __init__(self) -> None:

@@ -52,7 +52,7 @@ def _read_bindings(name: str, exchange: Definition) -> dict[_Binding, None]:
     )
 
 
-def change_exchanges(current: Definitions, wanted: Definitions) -> Iterator[Change]:
+def plan_exchanges(current: Definitions, wanted: Definitions) -> Iterator[Change]:
     """Yield the changes that create or update the wanted exchanges, without their bindings.
 
     Raises:
@@ -110,11 +110,11 @@ def check_declaration_fields_supported(current: Definitions, wanted: Definitions
                 )
 
 
-def change_bindings(current: Definitions, wanted: Definitions, *, delete: bool) -> Iterator[Change]:
+def plan_bindings(current: Definitions, wanted: Definitions, *, delete: bool) -> Iterator[Change]:
     """Yield the changes of the bindings of the wanted exchanges. New ones come first, so that no message is missed.
 
     Programs bind their own queues to shared exchanges, so without `delete` a binding is removed only if the file also
-    names its destination. Where arguments do not affect the routing, an entry without any stands for all of them.
+    names its destination. Where arguments do not affect the routing, an entry without arguments matches any.
     """
     obsolete: list[_Binding] = []
     for name, exchange in wanted.exchanges.items():
@@ -132,7 +132,7 @@ def change_bindings(current: Definitions, wanted: Definitions, *, delete: bool) 
             yield Change(binding.describe("unbind", "from"), "Exchanges.Unbind", pb.UnbindRequest(**binding._asdict()))
 
 
-def delete_exchanges(current: Definitions, wanted: Definitions) -> Iterator[Change]:
+def plan_exchange_deletions(current: Definitions, wanted: Definitions) -> Iterator[Change]:
     """Yield the deletions of the exchanges that the file omits, if it has an `exchanges` section."""
     if "exchanges" in wanted.sections:
         for name in sorted(current.exchanges.keys() - wanted.exchanges.keys()):

@@ -22,11 +22,11 @@ from sybline.definitions.model import (
     Definition,
     Definitions,
     InvalidDefinitions,
-    define_policy,
+    build_policy_entry,
     read_queue_request,
 )
 from sybline.definitions.spellings import EXPORTED, NO_LIMIT, SETTINGS_PREFIX, merge_limits
-from sybline.documents.document import Document, DocumentError, KeyPath, cut_unknown_key, quote_key
+from sybline.documents.document import Document, DocumentError, KeyPath, quote_key, redact_value_in_key
 from sybline.documents.yaml_reader import Unquoted, read_json_or_yaml
 from sybline.exchange_kinds import HASH_PROPERTIES, KINDS
 from sybline.queue_options import (
@@ -143,7 +143,7 @@ def read_password(path: Path, user: str, file: str) -> str:
     """Return the password in the file that the definitions file `path` names for a user.
 
     Raises:
-        InvalidDefinitions: there is none, or it cannot be read.
+        InvalidDefinitions: the password file is empty, unreadable or not UTF-8.
     """
     try:
         return decode_password(file, read_password_file(path.parent / file))
@@ -198,10 +198,10 @@ class _Entry:
         return ((key, self._child(key)) for key in self.value or ())
 
     def as_fields(self, known: Collection[str]) -> dict[str, "_Entry"]:
-        """Return the entries that have a value."""
+        """Return the non-null entries of a mapping, and reject keys that are not in `known`."""
         for key, _ in self.as_entries():
             if key not in known:
-                shown = quote_key(cut_unknown_key(key))
+                shown = quote_key(redact_value_in_key(key))
                 raise self.error(
                     f"{shown} is unknown; known are {', '.join(known)}{explain_invisible_character(key)}", at=key
                 )
@@ -391,7 +391,7 @@ def _read_policy(entry: _Entry) -> Definition:
     policy = _read_fields(entry, _POLICY)
     for key in (key for key in ("pattern", "definition") if key not in policy):
         raise entry.error(f"{key} is missing")
-    return define_policy(**policy)
+    return build_policy_entry(**policy)
 
 
 def _read_expressions(entry: _Entry, keys: Collection[str]) -> Definition:
@@ -470,7 +470,7 @@ def decode_password(file: str, raw: bytes) -> str:
 
 
 def _read_settings(section: _Entry) -> dict[str, str]:
-    """Return settings with their values as the cluster stores them. Null is "none"."""
+    """Return settings with their values as the cluster stores them. A null value becomes an empty string."""
     from sybline.config.common import COMMON_KEYS, check_value
     from sybline.service.context import InvalidSetting
 

@@ -17,7 +17,7 @@ policies:
 vhosts:
   billing: {limits: {max_queues: 100}, queues: {invoices: {}}, users: {shop: {roles: [PRODUCER]}}}
 
-The top level describes the default virtual host and what is global. In memory, a limit has its released key
+The top level describes the default virtual host and what is global. In memory, a limit has its legacy key
 (`Limit.key`). An export leaves out what has its default, and spells the rest so that all members can read it.
 """
 
@@ -81,16 +81,16 @@ class VhostApiCall(Protocol):
 
 
 def describe_object(section: str, name: str) -> str:
-    """Return an object's name in a sentence, such as `operator policy cap`."""
+    """Return an object's kind and name for messages, such as `operator policy cap`."""
     return f"{section.replace('_', ' ').replace('policies', 'policy').removesuffix('s')} {name}"
 
 
-def show_names(names: Iterable[str]) -> str:
+def format_names(names: Iterable[str]) -> str:
     """Return names as a sorted list without duplicates."""
     return f"[{', '.join(sorted({*names}))}]"
 
 
-def show_differences(old: Mapping[str, str], new: Mapping[str, str]) -> str:
+def format_differences(old: Mapping[str, str], new: Mapping[str, str]) -> str:
     """Return the values that differ, such as `max_messages: 500 -> 600`, or "" if all are equal."""
     pairs = ((key, old.get(key, "none"), new.get(key, "none")) for key in {**old, **new})
     return "; ".join(f"{key}: {before} -> {after}" for key, before, after in pairs if before != after)
@@ -184,7 +184,7 @@ class Definitions:
         found: dict[bool, dict[str, Definition]] = {False: {}, True: {}}
         for each in policies:
             definition = json.loads(each.definition)
-            found[each.operator][each.name] = define_policy(each.pattern, definition, each.apply_to, each.priority)
+            found[each.operator][each.name] = build_policy_entry(each.pattern, definition, each.apply_to, each.priority)
         return replace(self, policies=found[False], operator_policies=found[True])
 
     def with_claims(self, claims: Iterable[vhosts_pb2.Claim]) -> "Definitions":
@@ -212,7 +212,7 @@ class Definitions:
             if each.auto_delete:
                 managers["exchanges", each.name] = DECLARER
             if has_record or not each.auto_delete:
-                defined[each.name] = define_exchange(each, has_record=has_record)
+                defined[each.name] = build_exchange_entry(each, has_record=has_record)
         for binding in bindings:
             fields = {
                 "routing_key": binding.routing_key,
@@ -230,7 +230,7 @@ class Definitions:
         return owner if owner != queue and self.queues.get(owner, {}).get("dead_letters") else None
 
     def as_content(self, spelling: Spelling = "new") -> dict[str, Any]:
-        """Return the content of a file that describes this cluster. Earlier releases reject the later sections."""
+        """Return this cluster's definitions file as a dict. Empty sections that old releases lack are omitted."""
         roles = {
             name: rights | ({"expressions": self.expressions[name]} if name in self.expressions else {})
             for name, rights in self.roles.items()
@@ -273,7 +273,7 @@ class Definitions:
         return {"queues": {name: rename_limits_for_export(queue, spelling) for name, queue in queues.items()}, **later}
 
 
-def define_exchange(exchange: exchanges_pb2.Exchange, *, has_record: bool) -> Definition:
+def build_exchange_entry(exchange: exchanges_pb2.Exchange, *, has_record: bool) -> Definition:
     """Return an exchange's definitions entry, without bindings and unset fields."""
     fields: Definition = {key: getattr(exchange, key) for key in ("alternate", "internal", "auto_delete", *HASH_KEYS)}
     if exchange.alternate == exchange.name:  # AMQP allows that. It has no effect, and CreateExchange rejects it.
@@ -286,18 +286,18 @@ def define_exchange(exchange: exchanges_pb2.Exchange, *, has_record: bool) -> De
     return defined | {"bindings": []}
 
 
-def define_policy(pattern: str, definition: Definition, apply_to: str = "all", priority: int = 0) -> Definition:
+def build_policy_entry(pattern: str, definition: Definition, apply_to: str = "all", priority: int = 0) -> Definition:
     """Return a policy without the fields that have their defaults."""
     optional = {"apply_to": "" if apply_to == "all" else apply_to, "priority": priority}
     return {"pattern": pattern, **{key: value for key, value in optional.items() if value}, "definition": definition}
 
 
-def write_definition(policy: Definition) -> str:
+def policy_definition_json(policy: Definition) -> str:
     """Return the definition of a policy as the API takes it."""
     return json.dumps(policy["definition"], ensure_ascii=False, separators=(",", ":"))
 
 
-def define_vhost_options(vhost: vhosts_pb2.Vhost) -> Definition:
+def build_vhost_options(vhost: vhosts_pb2.Vhost) -> Definition:
     """Return the options of a virtual host that are set."""
     options = {
         "description": vhost.description,
@@ -322,7 +322,7 @@ def _is_implicit_dead_letter_queue(dead_letters: Definition, owner: Definition) 
     return not (has_own_limits or has_features or is_restricted or dead_letters["routing_keys"])
 
 
-def define(
+def definitions_from_responses(
     queues: Iterable[queues_pb2.Queue],
     roles: Iterable[accounts_pb2.Role],
     users: accounts_pb2.ListUsersResponse,
@@ -330,22 +330,22 @@ def define(
 ) -> Definitions:
     """Return the definitions of a cluster, without its built-in roles, and without temporary queues."""
     queues, roles = [*queues], [*roles]
-    transient = _find_transient(queues)
+    transient = _find_temporary_queues(queues)
     queues = [
         queue for queue in queues if queue.name not in transient or _is_declared_durable(queue, settings.state_version)
     ]
     empty_roles = {role.name for role in roles if not role.rights}
     return Definitions(
-        queues={queue.name: define_queue(queue, settings.state_version) for queue in queues},
+        queues={queue.name: build_queue_entry(queue, settings.state_version) for queue in queues},
         roles={
-            role.name: {right.action: _define_permission(right) for right in role.rights}
+            role.name: {right.action: _build_permission_entry(right) for right in role.rights}
             for role in roles
             if not role.built_in and role.rights  # Only a managed user's own role can be empty.
         },
         expressions={
             role.name: dict(zip(EXPRESSIONS, role.expressions, strict=True)) for role in roles if role.expressions
         },
-        users={user.name: _define_user(user, empty_roles) for user in users.users},
+        users={user.name: _build_user_entry(user, empty_roles) for user in users.users},
         settings={setting.name: setting.value for setting in settings.settings},
         chosen=frozenset(
             setting.name for setting in settings.settings if setting.source == admin_pb2.SETTING_SOURCE_ADMINISTRATOR
@@ -370,19 +370,19 @@ def _is_declared_durable(queue: queues_pb2.Queue, state_version: int) -> bool:
     return state_version >= DEFINITIONS_SINCE and is_durable and not is_temporary
 
 
-def _find_transient(queues: Iterable[queues_pb2.Queue]) -> set[str]:
+def _find_temporary_queues(queues: Iterable[queues_pb2.Queue]) -> set[str]:
     """Return the queues that are deleted with their consumers, and their dead-letter queues."""
     found = (queue for queue in queues if queue.options.exclusive or queue.options.auto_delete)
     return {name for queue in found for name in (queue.name, queue.dead_letter_queue) if name}
 
 
-def define_queue(queue: queues_pb2.Queue, state_version: int) -> Definition:
+def build_queue_entry(queue: queues_pb2.Queue, state_version: int) -> Definition:
     """Return the entry of a queue that the API lists."""
     defined: Definition = {"routing_keys": [*queue.routing_keys], **QueueOptions.from_queue(queue).to_keys()}
     if state_version >= DEFINITIONS_SINCE and queue.routing_keys and not queue.dead_letters_of:
         if queue.options.auto_delete and defined.get("overflow") == "skip":
             del defined["overflow"]  # It is the default, which the entry would otherwise make explicit.
-        defined |= _define_option_sources(queue.definition)
+        defined |= _build_option_sources(queue.definition)
     if queue.dead_letter_queue:
         defined["dead_letters"] = True
     for side in SIDES:
@@ -391,7 +391,7 @@ def define_queue(queue: queues_pb2.Queue, state_version: int) -> Definition:
     return defined
 
 
-def _define_option_sources(definition: queues_pb2.QueueDefinition) -> Definition:
+def _build_option_sources(definition: queues_pb2.QueueDefinition) -> Definition:
     """Return the entry fields that a queue's options derive from: type, arguments, defaults and explicit options.
 
     The export also keeps the resulting option values, because existing scripts read them.
@@ -426,17 +426,17 @@ def list_identities(user: Definition) -> list[accounts_pb2.Identity]:
     return [accounts_pb2.Identity(issuer=issuer, subject=subject) for issuer, subject in sorted(pairs)]
 
 
-def _define_user(user: accounts_pb2.User, empty_roles: set[str]) -> Definition:
+def _build_user_entry(user: accounts_pb2.User, empty_roles: set[str]) -> Definition:
     password_hash = {"password_hash": user.password_hash} if user.password_hash else {}
     tags = {"tags": [*user.tags]} if user.tags else {}
     subjects = {
         each.issuer: [one.subject for one in user.identities if one.issuer == each.issuer] for each in user.identities
     }
     identities = {"identities": subjects} if subjects else {}
-    return {**define_access(user, empty_roles), **tags, **identities, **password_hash}
+    return {**build_access_entry(user, empty_roles), **tags, **identities, **password_hash}
 
 
-def define_access(user: accounts_pb2.User, empty_roles: set[str]) -> Definition:
+def build_access_entry(user: accounts_pb2.User, empty_roles: set[str]) -> Definition:
     """Return the roles and permissions of a user in one virtual host."""
     defined: Definition = {"roles": [role for role in user.roles if role not in empty_roles]}
     if user.HasField("permissions"):
@@ -446,5 +446,5 @@ def define_access(user: accounts_pb2.User, empty_roles: set[str]) -> Definition:
     return defined
 
 
-def _define_permission(right: accounts_pb2.Right) -> Definition:
+def _build_permission_entry(right: accounts_pb2.Right) -> Definition:
     return {verdict: [*names] for verdict, names in (("allow", right.allow), ("deny", right.deny)) if names}

@@ -1,6 +1,6 @@
 """Detects users whose password differs from the one in the definitions, or in the password file that they name.
 
-Both apply only when the user is created. Editing them later has no effect, so the leader reports the difference.
+Such a password applies only to a new user. Editing it later has no effect, so the leader reports the difference.
 """
 
 import asyncio
@@ -80,7 +80,7 @@ class PasswordDriftCheck:
     def _is_current_hash(self, user: str, text: str | None) -> bool:
         """Return False only if the user's password certainly differs from this hash.
 
-        A login upgrades hashes of earlier releases, so a different hash is not always proof.
+        A login upgrades hashes of earlier releases, so a different hash does not always mean a different password.
         """
         credential = self._machine().credential(user)
         if credential is None or not text:

@@ -8,8 +8,8 @@ from typing import Any
 
 from sybline.client.listing import Calling, list_all
 from sybline.client.previews import describe_losses
-from sybline.definitions.batches import describe_splits, plan_calls, plan_previews
-from sybline.definitions.changes import ChangePlan, compare
+from sybline.definitions.batches import plan_calls, plan_previews, split_batch_warnings
+from sybline.definitions.changes import ChangePlan, diff_definitions
 from sybline.definitions.dry_run import dry_run_changes
 from sybline.definitions.exchanges import check_declaration_fields_supported
 from sybline.definitions.model import (
@@ -22,9 +22,9 @@ from sybline.definitions.model import (
     Definitions,
     InvalidDefinitions,
     VhostApiCall,
-    define,
-    define_access,
-    define_vhost_options,
+    build_access_entry,
+    build_vhost_options,
+    definitions_from_responses,
 )
 from sybline.definitions.spellings import Spelling
 from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, queues_pb2, vhosts_pb2
@@ -40,7 +40,7 @@ async def fetch_definitions(call: VhostApiCall, *, password_hashes: bool = False
     roles = await list_all(call, "Accounts.ListRoles", accounts.ListRolesRequest(), accounts.ListRolesResponse())
     users = await _list_users(call, password_hashes=password_hashes)
     settings = await call("ListSettings", admin_pb2.ListSettingsRequest())
-    defined = define(queues, roles.roles, users, settings)
+    defined = definitions_from_responses(queues, roles.roles, users, settings)
     # Before these versions it has no such objects, and the member may not know the calls.
     if defined.state_version >= EXCHANGES_SINCE:
         defined = await _add_exchanges(call, defined)
@@ -57,13 +57,15 @@ async def fetch_definitions(call: VhostApiCall, *, password_hashes: bool = False
         if not vhost.is_default:
             inside = partial(call, vhost=vhost.name)
             with _suppress_permission_denied():
-                seen = define(await _list_queues(inside), (), accounts.ListUsersResponse(), settings)
+                seen = definitions_from_responses(
+                    await _list_queues(inside), (), accounts.ListUsersResponse(), settings
+                )
                 seen = await _add_policies(inside, await _add_exchanges(inside, seen))
                 found = replace(seen, sections=frozenset(VHOST_SECTIONS))
             for user in (await _list_users(inside)).users if vhost.name in with_users else ():
-                if any((access := define_access(user, empty_roles)).values()):
+                if any((access := build_access_entry(user, empty_roles)).values()):
                     found.users[user.name] = access
-        vhosts[vhost.name] = replace(found, options=define_vhost_options(vhost))
+        vhosts[vhost.name] = replace(found, options=build_vhost_options(vhost))
     return replace(defined, vhosts=vhosts, default_vhost=me.vhost)
 
 
@@ -147,7 +149,7 @@ def check_not_empty(where: str, wanted: Definitions) -> None:
     """Reject definitions without any section, such as the file that a failed export leaves.
 
     Raises:
-        InvalidDefinitions: they have none.
+        InvalidDefinitions: there is no section.
     """
     if not wanted.sections:
         raise InvalidDefinitions(f"{where}: is empty; it needs at least one of the sections {', '.join(SECTIONS)}")
@@ -178,7 +180,7 @@ async def plan_changes_from(
     """Like `plan_changes`, for a caller that has fetched the cluster's definitions."""
     me = await call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
     _check_readable(current, wanted.vhosts)
-    plan = compare(current, wanted, delete=delete, caller=me.username)
+    plan = diff_definitions(current, wanted, delete=delete, caller=me.username)
     is_in_copy = me.username in current.users  # Only the cluster can check the permissions of an unbound token.
     await dry_run_changes(current, plan.changes, caller=me.username if is_in_copy and not is_dry_run else None)
     return replace(plan, calls=[*plan_calls(current, plan.changes)], previews=[*plan_previews(current, plan.changes)])
@@ -192,7 +194,7 @@ async def describe_effects(
     `failure` is what `call` raises. It is reported as a line of output, so that a read-only user can still compare a
     file.
     """
-    lines = [*describe_splits(plan.calls)]
+    lines = [*split_batch_warnings(plan.calls)]
     for each in plan.previews:
         try:
             preview = await call(each.method, each.request, vhost=each.vhost)

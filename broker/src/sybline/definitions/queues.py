@@ -4,7 +4,7 @@ import json
 from collections.abc import Iterator
 
 from sybline import limits
-from sybline.client.declarations import plan_zero_length
+from sybline.client.declarations import build_zero_max_messages_request
 from sybline.definitions.model import (
     DEAD_LETTER_LIMITS,
     DEFINITIONS_SINCE,
@@ -15,9 +15,9 @@ from sybline.definitions.model import (
     Definition,
     Definitions,
     InvalidDefinitions,
+    format_differences,
+    format_names,
     read_queue_request,
-    show_differences,
-    show_names,
 )
 from sybline.queue_options import FEATURE_FIELDS, LIMITS, InvalidOption, QueueOptions, check_dead_letter_queue
 from sybline.state_machine.declared.arguments import STREAM, list_misspellings
@@ -27,7 +27,7 @@ from sybline.state_machine.permissions.access import NOBODY
 from sybline.v1 import queues_pb2
 
 
-def change_queues(current: Definitions, wanted: Definitions) -> Iterator[Change]:
+def plan_queues(current: Definitions, wanted: Definitions) -> Iterator[Change]:
     """Yield the changes that create or update the wanted queues, regardless of who manages them.
 
     Raises:
@@ -41,7 +41,7 @@ def change_queues(current: Definitions, wanted: Definitions) -> Iterator[Change]
         elif has is not None and ((owner := current.find_dead_letter_source(name)) or not has["routing_keys"]):
             # Only a dead-letter queue can be without routing keys. Without an owner, it has outlived its queue.
             _check_dead_letter_queue(name, given)
-            yield from _change_dead_letter_queue(
+            yield from _plan_dead_letter_queue_update(
                 name, has, given, current.queues[owner] if owner else defaults.to_keys()
             )
         else:
@@ -51,9 +51,11 @@ def change_queues(current: Definitions, wanted: Definitions) -> Iterator[Change]
             keeps_pause = has is not None and not read_queue_request(given).specifies_paused
             is_stored = current.state_version >= DEFINITIONS_SINCE
             if has is None:
-                yield from _create_queue(name, queue, definition if is_stored or definition.type else None)
+                yield from _plan_queue_creation(name, queue, definition if is_stored or definition.type else None)
             else:
-                yield from _change_queue(name, has, queue, definition if is_stored else None, keeps_pause=keeps_pause)
+                yield from _plan_queue_update(
+                    name, has, queue, definition if is_stored else None, keeps_pause=keeps_pause
+                )
             if queue.get("dead_letters"):
                 yield from _plan_dead_letter_queue(name + limits.DEAD_LETTER_SUFFIX, queue, current, wanted)
 
@@ -85,7 +87,7 @@ def _desired_definition(name: str, given: Definition, has: Definition, defaults:
 
 
 def warn_of_arguments(queue: Definition) -> Iterator[str]:
-    """Yield a warning for each queue argument that would not have its apparent effect."""
+    """Yield warnings for queue arguments that are overridden, misspelled, or set an option omitted from an export."""
     request = read_queue_request(queue)
     is_exported = "routing_keys" in queue and request.options.max_messages is not None  # Then it had every option.
     for name, value in request.read_arguments().specified().items():
@@ -109,7 +111,7 @@ def _build_definition(definition: QueueDefinition) -> queues_pb2.QueueDefinition
     return queues_pb2.QueueDefinition(**fields)
 
 
-def _create_queue(name: str, queue: Definition, definition: QueueDefinition | None) -> Iterator[Change]:
+def _plan_queue_creation(name: str, queue: Definition, definition: QueueDefinition | None) -> Iterator[Change]:
     fields = {"name": name, "routing_keys": queue["routing_keys"], "dead_letters": queue.get("dead_letters")}
     options, action = QueueOptions.from_keys(queue), f"create queue {name}"
     if definition is not None:
@@ -120,7 +122,7 @@ def _create_queue(name: str, queue: Definition, definition: QueueDefinition | No
         yield Change(action, "Queues.DeclareQueue", declaration)
     else:  # Members of release 0.2.0 have only this method.
         yield Change(action, "Queues.CreateQueue", queues_pb2.CreateQueueRequest(**fields, limits=_build_limits(queue)))
-    yield from _change_access(name, {}, queue)
+    yield from _plan_access_lists(name, {}, queue)
 
 
 def _plan_dead_letter_queue(
@@ -136,7 +138,7 @@ def _plan_dead_letter_queue(
     ):  # CreateQueue creates or adopts it, and gives it the limits of its queue
         has = {"routing_keys": [], **has, **_inherit_limits(owner)}
     if given is not None:
-        yield from _change_dead_letter_queue(name, has, given, owner)
+        yield from _plan_dead_letter_queue_update(name, has, given, owner)
 
 
 def _inherit_limits(owner: Definition) -> Definition:
@@ -154,13 +156,15 @@ def _check_dead_letter_queue(name: str, given: Definition) -> None:
         raise InvalidDefinitions(f"queue {name}: {error}") from error
 
 
-def _change_dead_letter_queue(name: str, has: Definition, given: Definition, defaults: Definition) -> Iterator[Change]:
+def _plan_dead_letter_queue_update(
+    name: str, has: Definition, given: Definition, defaults: Definition
+) -> Iterator[Change]:
     keys = [*dict.fromkeys(given.get("routing_keys", ()))]
     queue = {**_inherit_limits(defaults), **given, "routing_keys": keys}
-    return _change_queue(name, has, queue, None, keeps_pause="paused" not in given)
+    return _plan_queue_update(name, has, queue, None, keeps_pause="paused" not in given)
 
 
-def _change_queue(
+def _plan_queue_update(
     name: str, has: Definition, queue: Definition, definition: QueueDefinition | None, *, keeps_pause: bool
 ) -> Iterator[Change]:
     pb = queues_pb2
@@ -170,9 +174,9 @@ def _change_queue(
         raise InvalidDefinitions(
             f"queue {name}: dead_letters cannot change; make another queue, or delete this one first"
         )
-    yield from _change_access(name, has, queue)  # before a new routing key brings messages
-    changes = [*_change_limits(name, has, queue), *_change_features(name, has, queue)]
-    yield from changes if definition is None else _redefine(name, has, definition, changes)
+    yield from _plan_access_lists(name, has, queue)  # before a new routing key brings messages
+    changes = [*_plan_limits(name, has, queue), *_plan_non_limit_options(name, has, queue)]
+    yield from changes if definition is None else _plan_redefinition(name, has, definition, changes)
     bound, keys = {*has["routing_keys"]}, {*queue["routing_keys"]}
     for key in (key for key in queue["routing_keys"] if key not in bound):
         yield Change(f"bind queue {name} to {key}", "Queues.BindQueue", pb.BindQueueRequest(name=name, routing_key=key))
@@ -181,14 +185,14 @@ def _change_queue(
         yield Change(f"unbind queue {name} from {key}", "Queues.UnbindQueue", unbind)
 
 
-def _redefine(name: str, has: Definition, wanted: QueueDefinition, changes: list[Change]) -> Iterator[Change]:
+def _plan_redefinition(name: str, has: Definition, wanted: QueueDefinition, changes: list[Change]) -> Iterator[Change]:
     """Yield one call that replaces the queue's whole definition, so that old and new options are never mixed."""
     current = read_queue_request(has).to_definition(QueueOptions())
     if current == wanted:
         return
     old, new = (derive_options(each, {}) for each in (current, wanted))
     unchanged = {option for option in old if old[option] == new[option]}
-    origins = show_differences(_show_option_sources(current, unchanged), _show_option_sources(wanted, unchanged))
+    origins = format_differences(_format_option_sources(current, unchanged), _format_option_sources(wanted, unchanged))
     action = changes[-1].action if changes and not origins else f"definition of queue {name}"
     request = queues_pb2.DefineQueueRequest(name=name, definition=_build_definition(wanted), replace=True)
     if old["paused"] and not new["paused"]:
@@ -197,7 +201,7 @@ def _redefine(name: str, has: Definition, wanted: QueueDefinition, changes: list
     yield Change(action, "Queues.DefineQueue", request, details)
 
 
-def _show_option_sources(definition: QueueDefinition, options: set[str]) -> dict[str, str]:
+def _format_option_sources(definition: QueueDefinition, options: set[str]) -> dict[str, str]:
     """Return the type, durability, arguments and whether each option is explicit or implied, for a diff."""
     explicit = dict(definition.options)
     return {
@@ -208,17 +212,22 @@ def _show_option_sources(definition: QueueDefinition, options: set[str]) -> dict
     }
 
 
-def _change_limits(name: str, has: Definition, queue: Definition) -> Iterator[Change]:
+def _plan_limits(name: str, has: Definition, queue: Definition) -> Iterator[Change]:
     old, new = ({named: str(each[key]) for key, named in LIMIT_NAMES.items() if each.get(key)} for each in (has, queue))
-    differences, options = show_differences(old, new), QueueOptions.from_keys(queue)
+    differences, options = format_differences(old, new), QueueOptions.from_keys(queue)
     if differences and options.has_zero_length_limit:  # UpdateQueue would take the 0 for the default.
-        yield Change(f"limits of queue {name}", "Queues.ConfigureQueue", plan_zero_length(name, options), differences)
+        yield Change(
+            f"limits of queue {name}",
+            "Queues.ConfigureQueue",
+            build_zero_max_messages_request(name, options),
+            differences,
+        )
     elif differences:
         update = queues_pb2.UpdateQueueRequest(name=name, limits=_build_limits(queue))
         yield Change(f"limits of queue {name}", "Queues.UpdateQueue", update, differences)
 
 
-def _change_features(name: str, has: Definition, queue: Definition) -> Iterator[Change]:
+def _plan_non_limit_options(name: str, has: Definition, queue: Definition) -> Iterator[Change]:
     """Yield the change to a queue's options other than limits. Omitted options are reset to their defaults."""
     old, new = (QueueOptions.from_keys(each).completed().features() for each in (has, queue))
     changed = [each for each in FEATURE_FIELDS if old[each.name] != new[each.name]]
@@ -230,23 +239,23 @@ def _change_features(name: str, has: Definition, queue: Definition) -> Iterator[
     if changed:
         shown = ({each.name: each.format_value(side[each.name]) or "none" for each in changed} for side in (old, new))
         request = queues_pb2.ConfigureQueueRequest(name=name, options={each.name: new[each.name] for each in changed})
-        yield Change(f"options of queue {name}", "Queues.ConfigureQueue", request, show_differences(*shown))
+        yield Change(f"options of queue {name}", "Queues.ConfigureQueue", request, format_differences(*shown))
 
 
-def _change_access(name: str, has: Definition, queue: Definition) -> Iterator[Change]:
+def _plan_access_lists(name: str, has: Definition, queue: Definition) -> Iterator[Change]:
     old, new = ({side: sorted({*each.get(side, ())}) for side in SIDES} for each in (has, queue))
     if old != new:
-        differences = show_differences(
-            *({side: _show_access_entries(each[side]) for side in SIDES} for each in (old, new))
+        differences = format_differences(
+            *({side: _format_access_entries(each[side]) for side in SIDES} for each in (old, new))
         )
         request = queues_pb2.SetQueueAccessRequest(name=name, access=queues_pb2.QueueAccess(**new))
         yield Change(f"access list of queue {name}", "Queues.SetQueueAccess", request, differences)
 
 
-def _show_access_entries(entries: list[str]) -> str:
+def _format_access_entries(entries: list[str]) -> str:
     if not entries:
         return "unrestricted"
-    return "nobody" if entries == [NOBODY] else show_names(entries)
+    return "nobody" if entries == [NOBODY] else format_names(entries)
 
 
 def _build_limits(queue: Definition) -> queues_pb2.QueueLimits:

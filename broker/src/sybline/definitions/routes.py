@@ -28,7 +28,7 @@ _SWITCHES: Final = {"1": True, "true": True, "0": False, "false": False}
 
 
 def definition_routes(dispatch: Dispatch) -> Iterator[Route]:
-    """Yield the routes."""
+    """Yield the routes that export and apply definitions."""
     export = Operation(partial(_export, dispatch), query=("password_hashes",))
     apply = Operation(partial(_apply, dispatch), query=("dry_run", "delete"), reads_body=True)
     return build_routes({_PATH: {"GET": export, "POST": apply}})
@@ -68,12 +68,12 @@ def _read_definitions(body: bytes) -> Definitions:
         document = read_json(body, values_max=FILE_VALUES_MAX)
     except DocumentError as error:
         raise InvalidDefinitions(error.describe(_SOURCE)) from error
-    wanted = read_document(_SOURCE, document, _reject_file)
+    wanted = read_document(_SOURCE, document, _reject_password_file)
     check_not_empty(_SOURCE, wanted)
     return wanted
 
 
-def _reject_file(_name: str) -> bytes:
+def _reject_password_file(_name: str) -> bytes:
     """Reject a password file, because it would be read on the member."""
     raise InvalidDefinitions("password_file is not supported over REST; give a password_hash")
 
@@ -99,10 +99,10 @@ def _with_text(error: CallError, text: str) -> CallError:
 def _bind_caller(dispatch: Dispatch, request: Request) -> VhostApiCall:
     if request.headers.get(VHOST_KEY):  # Otherwise a tenant's file would change the default virtual host.
         raise invalid(VHOST_KEY, f"definitions describe all virtual hosts; leave out the header {VHOST_KEY}")
-    return call_as(dispatch, request)
+    return build_caller_for_request(dispatch, request)
 
 
-def call_as(dispatch: Dispatch, request: Request) -> VhostApiCall:
+def build_caller_for_request(dispatch: Dispatch, request: Request) -> VhostApiCall:
     """Return a function that calls this member's API with the credentials of a request."""
     scope = request.scope
     others = [(key, value) for key, value in request.headers.raw if key != VHOST_KEY.encode()]

@@ -13,8 +13,8 @@ from sybline.definitions.model import (
     InvalidDefinitions,
     describe_object,
     list_identities,
+    policy_definition_json,
     read_queue_request,
-    write_definition,
 )
 from sybline.service.errors import CallError, build_text
 from sybline.service.validation import (
@@ -40,13 +40,13 @@ from sybline.state_machine.patterns.version4 import is_obsolete
 
 
 def check_rules(where: str, wanted: Definitions) -> None:
-    """Check definitions from a file.
+    """Validate the names, policies, permissions and password hashes in definitions, without a cluster.
 
     Raises:
         InvalidDefinitions: no cluster would accept them. The message begins with `where`.
     """
     try:
-        _check(wanted)
+        _check_sections(wanted)
         for name in wanted.vhosts:
             check_vhost_name(name, field="name")
     except CallError as error:
@@ -61,7 +61,7 @@ def check_rules(where: str, wanted: Definitions) -> None:
 
 def _check_policy(section: str, name: str, policy: Definition) -> None:
     check_policy_name(name)
-    named, definition = describe_object(section, name), write_definition(policy)
+    named, definition = describe_object(section, name), policy_definition_json(policy)
     if max(len(definition.encode()), len(policy["pattern"].encode())) > limits.POLICY_BYTES_MAX:
         raise InvalidDefinitions(
             f"{named}: its pattern and its definition must each be at most {limits.POLICY_BYTES_MAX} bytes"
@@ -98,7 +98,7 @@ def _check_permissions(name: str, user: Definition) -> None:
             check_topic_regexes(TopicExpressions(**topic, vhost_name="vhost"), name)
 
 
-def _check(wanted: Definitions) -> None:
+def _check_sections(wanted: Definitions) -> None:
     notes = (wanted.options.get("description", ""), *wanted.options.get("tags", ()))
     check_metadata_size(notes, what="description with the tags", field="description")
     for section in POLICY_SECTIONS:

@@ -38,10 +38,10 @@ def merge_limits(entry: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
     """Return a file's queue or settings with both names of each limit merged under the old name.
 
     Raises:
-        InvalidOption: the two names of a limit contradict each other, or the record is malformed.
+        InvalidOption: the two names of a limit contradict each other, or `exported_limits` is malformed.
     """
     merged = dict(entry)
-    exported = _read_record(prefix + EXPORTED, merged.pop(prefix + EXPORTED, ""))
+    exported = _parse_exported_limits(prefix + EXPORTED, merged.pop(prefix + EXPORTED, ""))
     # Removing one name of a limit removes the limit. Removing all old or all new names only tidies the file.
     has_both = any(prefix + each.key in entry for each in LIMITS) and any(
         prefix + each.name in entry for each in LIMITS
@@ -59,7 +59,7 @@ def merge_limits(entry: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
     return merged
 
 
-def _read_record(key: str, text: str) -> dict[str, int]:
+def _parse_exported_limits(key: str, text: str) -> dict[str, int]:
     record = {}
     for part in text.split():
         if (found := _RECORDED.fullmatch(part)) is None:

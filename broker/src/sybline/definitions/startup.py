@@ -101,26 +101,26 @@ class ConfigurationApplier:
         return "" if is_follower else self._last_error
 
     async def follow(self) -> None:
-        """Check periodically for something to apply. Never returns."""
+        """While this member is the leader, apply its changed settings and definitions file. Never returns."""
         while True:
             await asyncio.sleep(LOOK_S)
             status = self._log.status()
             if status.role != "leader" or not status.ready or self._machine().version < AdoptSettings.since:
                 continue
             try:
-                await self._adopt(self._settings.values_to_adopt())
+                await self._propose_settings(self._settings.values_to_adopt())
                 if self._definitions is not None:
-                    await self._apply(self._definitions)
+                    await self._apply_file_if_changed(self._definitions)
             except SyblineError as error:  # such as a change of leader
                 log.info("takeover_interrupted", reason=str(error))
                 await asyncio.sleep(RETRY_S)
 
-    async def _adopt(self, values: tuple[tuple[str, str], ...]) -> None:
+    async def _propose_settings(self, values: tuple[tuple[str, str], ...]) -> None:
         if values:
             await self._log.propose(AdoptSettings(values), deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
             log.info("settings_adopted_by_cluster", values=dict(values))
 
-    async def _apply(self, file: DefinitionsFile) -> None:
+    async def _apply_file_if_changed(self, file: DefinitionsFile) -> None:
         machine = self._machine()
         is_applied = machine.settings.adopted.get(_KEY) == file.sha256
         if is_applied or not machine.is_bootstrapped or asyncio.get_running_loop().time() < self._next_try_s:

@@ -7,31 +7,31 @@ from sybline.definitions.model import (
     Definition,
     Definitions,
     InvalidDefinitions,
+    format_differences,
+    format_names,
     list_identities,
-    show_differences,
-    show_names,
 )
 from sybline.state_machine.accounts.roles import DENY, ROOT
 from sybline.state_machine.permissions.actions import ADMINISTRATOR
 from sybline.v1 import accounts_pb2 as pb
 
 
-def warn_of_users(current: Definitions, wanted: Definitions) -> Iterator[str]:
-    """Yield warnings about user settings that the file leaves unchanged."""
+def warn_of_disabled_users(current: Definitions, wanted: Definitions) -> Iterator[str]:
+    """Yield a warning for each user that stays disabled although the file does not say so."""
     for name, user in wanted.users.items():
         if _stays_disabled(current.users.get(name), user):
             yield f"user {name} stays disabled; enable it with `disabled: false` or `sybline users enable`"
 
 
 def _stays_disabled(has: Definition | None, user: Definition) -> bool:
-    """Return whether a user stays disabled because the file does not mention it.
+    """Return whether a disabled user's entry has neither `disabled` nor the role DENY, so it stays disabled.
 
-    It may have been disabled after an incident.
+    An old file must not enable a user that was disabled after an incident.
     """
     return has is not None and DENY in has["roles"] and DENY not in user.get("roles", ()) and "disabled" not in user
 
 
-def change_user(name: str, has: Definition | None, user: Definition) -> Iterator[Change]:
+def plan_user(name: str, has: Definition | None, user: Definition) -> Iterator[Change]:
     """Yield the changes of a user, with its permissions in the default virtual host."""
     listed = user.get("roles", [])
     if DENY in listed and user.get("disabled") is False:
@@ -49,9 +49,9 @@ def change_user(name: str, has: Definition | None, user: Definition) -> Iterator
         yield Change(
             f"create user {name}{note} with the roles {', '.join(roles) or 'none'}", "Accounts.CreateUser", new
         )
-    yield from _change_tags(name, has or {}, user)
-    yield from _set_permissions(name, has or {}, user)
-    yield from _change_identities(name, has or {}, user)
+    yield from _plan_tags(name, has or {}, user)
+    yield from _plan_permission_updates(name, has or {}, user)
+    yield from _plan_identities(name, has or {}, user)
     if has is None:
         return
     for role in (role for role in roles if role not in has["roles"]):
@@ -60,34 +60,32 @@ def change_user(name: str, has: Definition | None, user: Definition) -> Iterator
     for role in sorted((role for role in has["roles"] if role not in roles), key=lambda role: role == DENY):
         text = f"enable user {name}" if role == DENY else f"take the role {role} from user {name}"
         yield Change(text, "Accounts.UnassignRole", pb.UnassignRoleRequest(username=name, role=role))
-    yield from _clear_permissions(name, has, user)
+    yield from _plan_permission_removals(name, has, user)
 
 
-def _change_tags(name: str, has: Definition, user: Definition) -> Iterator[Change]:
-    """Plan a change of tags. Older files leave them unchanged. An import rewrites even equal tags, to activate them.
+def _plan_tags(name: str, has: Definition, user: Definition) -> Iterator[Change]:
+    """Plan a change of tags, unless the entry omits `tags`.
 
-    Older files leave tags unchanged. Only an import sets equal tags again, to activate them.
+    An import also sets unchanged tags, to activate those that release 0.4.0 only stored.
     """
     old = has.get("tags", [])
     new = [tag for tag in user.get("tags", ()) if tag not in user.get("inactive_tags", ())]  # Setting activates all.
     if "tags" in user and ({*old} not in ({*user["tags"]}, {*new}) or user.get("activates_tags")):
         request = pb.SetUserTagsRequest(username=name, tags=new)
-        details = f"{show_names(old)} -> {show_names(new)}"
+        details = f"{format_names(old)} -> {format_names(new)}"
         yield Change(f"tags of user {name}", "Accounts.SetUserTags", request, details)
 
 
-def _change_identities(name: str, has: Definition, user: Definition) -> Iterator[Change]:
-    """Plan a change of identities.
+def _plan_identities(name: str, has: Definition, user: Definition) -> Iterator[Change]:
+    """Plan a change of login identities.
 
-    They are kept if the file omits `identities`, because an unbound subject would get the permissions in its token's
+    They are kept if the file omits `identities`: a token subject mapped to no user would get the permissions in its
     claims.
-
-    Without the key they are kept, because an unbound subject gets what its claims allow.
     """
     old, new = list_identities(has), list_identities(user)
     if "identities" in user and old != new:
         request = pb.SetIdentitiesRequest(username=name, identities=new)
-        details = " -> ".join(show_names([each.subject for each in side]) for side in (old, new))
+        details = " -> ".join(format_names([each.subject for each in side]) for side in (old, new))
         yield Change(f"identities of user {name}", "Accounts.SetIdentities", request, details)
 
 
@@ -104,45 +102,45 @@ def restricts_user(change: Change) -> bool:
     return change.method in methods or role_of(change) == DENY
 
 
-def rank_restriction(change: Change) -> int:
+def self_revocation_sort_key(change: Change) -> int:
     """Return the sort key for changes that restrict the caller's own user."""
     return {ROOT: 1, DENY: 2}.get(role_of(change), 0)
 
 
-def change_assignments(current: Definitions, wanted: Definitions, *, delete: bool) -> tuple[list[Change], list[Change]]:
+def plan_vhost_access(current: Definitions, wanted: Definitions, *, delete: bool) -> tuple[list[Change], list[Change]]:
     """Return the changes that grant, and those that revoke, permissions in a non-default virtual host."""
     given: list[Change] = []
     taken: list[Change] = []
     for name in {**wanted.users, **(current.users if delete and "users" in wanted.sections else {})}:
         has, user = current.users.get(name, {}), wanted.users.get(name, {"topic_permissions": {}})
         old, new = (dict.fromkeys(each.get("roles", ())) for each in (has, user))
-        given += _set_permissions(name, has, user)
+        given += _plan_permission_updates(name, has, user)
         for role in (role for role in new if role not in old):
             assign = pb.AssignRoleRequest(username=name, role=role)
             given.append(Change(f"give user {name} the role {role}", "Accounts.AssignRole", assign))
         for role in (role for role in old if role not in new):
             unassign = pb.UnassignRoleRequest(username=name, role=role)
             taken.append(Change(f"take the role {role} from user {name}", "Accounts.UnassignRole", unassign))
-        taken += _clear_permissions(name, has, user)
+        taken += _plan_permission_removals(name, has, user)
     return given, taken
 
 
-def _set_permissions(name: str, has: Definition, user: Definition) -> Iterator[Change]:
+def _plan_permission_updates(name: str, has: Definition, user: Definition) -> Iterator[Change]:
     """Plan the permissions to set. Topic permissions restrict access, so they are set first and cleared last."""
     for exchange, topic in user.get("topic_permissions", {}).items():
-        if details := _show_expressions(has.get("topic_permissions", {}).get(exchange, {}), topic):
+        if details := _format_permission_diff(has.get("topic_permissions", {}).get(exchange, {}), topic):
             restrict = pb.SetTopicPermissionsRequest(username=name, permissions={"exchange": exchange, **topic})
             action = f"topic permissions of user {name} on {exchange}"
             yield Change(action, "Accounts.SetTopicPermissions", restrict, details)
-    if "permissions" in user and (details := _show_expressions(has.get("permissions", {}), user["permissions"])):
+    if "permissions" in user and (details := _format_permission_diff(has.get("permissions", {}), user["permissions"])):
         request = pb.SetPermissionsRequest(username=name, permissions=user["permissions"], keep_roles=True)
         yield Change(f"permissions of user {name}", "Accounts.SetPermissions", request, details)
 
 
-def _clear_permissions(name: str, has: Definition, user: Definition) -> Iterator[Change]:
+def _plan_permission_removals(name: str, has: Definition, user: Definition) -> Iterator[Change]:
     """Plan the permissions to clear.
 
-    Without the key `topic_permissions` those are kept, because clearing them widens access.
+    Topic permissions are kept if the entry omits `topic_permissions`, because clearing them widens access.
     """
     if "permissions" in has and "permissions" not in user:
         request = pb.ClearPermissionsRequest(username=name, keep_roles=True)
@@ -155,5 +153,5 @@ def _clear_permissions(name: str, has: Definition, user: Definition) -> Iterator
         )
 
 
-def _show_expressions(old: Definition, new: Definition) -> str:
-    return show_differences(*({key: f"'{value}'" for key, value in each.items()} for each in (old, new)))
+def _format_permission_diff(old: Definition, new: Definition) -> str:
+    return format_differences(*({key: f"'{value}'" for key, value in each.items()} for each in (old, new)))

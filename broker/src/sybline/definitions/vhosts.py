@@ -14,9 +14,9 @@ from sybline.definitions.model import (
     Definitions,
     InvalidDefinitions,
     describe_object,
-    show_differences,
-    show_names,
-    write_definition,
+    format_differences,
+    format_names,
+    policy_definition_json,
 )
 from sybline.v1 import vhosts_pb2 as pb
 
@@ -25,7 +25,7 @@ def check_vhosts(current: Definitions, wanted: Definitions) -> None:
     """Check the entries of `vhosts` against a cluster.
 
     Raises:
-        InvalidDefinitions: the cluster has no virtual hosts yet, or the file describes the default one twice.
+        InvalidDefinitions: the members are too old for virtual hosts, or the file describes the default one twice.
     """
     if wanted.vhosts and current.state_version < VHOSTS_SINCE:
         raise InvalidDefinitions(
@@ -39,7 +39,7 @@ def check_vhosts(current: Definitions, wanted: Definitions) -> None:
         )
 
 
-def change_vhost(cluster: Definitions, file: Definitions, name: str) -> tuple[list[Change], list[Change]]:
+def plan_vhost_options(cluster: Definitions, file: Definitions, name: str) -> tuple[list[Change], list[Change]]:
     """Return two lists of changes to a virtual host's options: to apply before its queue changes, and after them.
 
     An export may have more queues than its `max_queues`, because lowering a limit deletes nothing. In that case the
@@ -56,27 +56,27 @@ def change_vhost(cluster: Definitions, file: Definitions, name: str) -> tuple[li
     )
     most = options.get("limits", {}).get("max_queues", count)
     if most >= count or most == (old or {}).get("limits", {}).get("max_queues"):
-        return [*_put_vhost(name, old, options)], []
+        return [*_plan_put_vhost(name, old, options)], []
     unlimited = options | {"limits": {key: value for key, value in options["limits"].items() if key != "max_queues"}}
-    return [*_put_vhost(name, old, unlimited)], [*_put_vhost(name, unlimited, options)]
+    return [*_plan_put_vhost(name, old, unlimited)], [*_plan_put_vhost(name, unlimited, options)]
 
 
-def _put_vhost(name: str, old: Definition | None, new: Definition) -> Iterator[Change]:
+def _plan_put_vhost(name: str, old: Definition | None, new: Definition) -> Iterator[Change]:
     request = pb.PutVhostRequest(name=name, **new)
     if old is None:
         yield Change(f"create vhost {name}", "Vhosts.PutVhost", request)
-    elif differences := show_differences(show_options(old), show_options(new)):
+    elif differences := format_differences(flatten_vhost_options(old), flatten_vhost_options(new)):
         yield Change(f"options of vhost {name}", "Vhosts.PutVhost", request, differences)
 
 
-def show_options(options: Definition) -> dict[str, str]:
+def flatten_vhost_options(options: Definition) -> dict[str, str]:
     """Flatten a virtual host's options and limits into one mapping of strings."""
     flat = {key: value for key, value in options.items() if key != "limits"} | options.get("limits", {})
-    return {key: show_names(value) if key == "tags" else str(value) for key, value in flat.items()}
+    return {key: format_names(value) if key == "tags" else str(value) for key, value in flat.items()}
 
 
-def delete_vhosts(current: Definitions, wanted: Definitions) -> Iterator[Change]:
-    """Yield the deletions of the virtual hosts that the file does not name, unless a controller has something there."""
+def plan_vhost_deletions(current: Definitions, wanted: Definitions) -> Iterator[Change]:
+    """Yield the deletions of virtual hosts that the file omits, unless a controller manages them or their objects."""
     if "vhosts" not in wanted.sections:
         return
     for name in sorted(current.vhosts.keys() - wanted.vhosts.keys() - {current.default_vhost}):
@@ -88,23 +88,23 @@ def delete_vhosts(current: Definitions, wanted: Definitions) -> Iterator[Change]
         yield Change(f"delete vhost {name}", "Vhosts.DeleteVhost", pb.DeleteVhostRequest(name=name), details)
 
 
-def change_policies(current: Definitions, wanted: Definitions, *, delete: bool) -> Iterator[Change]:
+def plan_policies(current: Definitions, wanted: Definitions, *, delete: bool) -> Iterator[Change]:
     """Yield the changes of the policies and operator policies of one virtual host."""
     for section in POLICY_SECTIONS:
         is_operator, has, listed = section == "operator_policies", getattr(current, section), getattr(wanted, section)
         for name, policy in listed.items():
-            fields = policy | {"name": name, "operator": is_operator, "definition": write_definition(policy)}
+            fields = policy | {"name": name, "operator": is_operator, "definition": policy_definition_json(policy)}
             request, named = pb.PutPolicyRequest(policy=pb.Policy(**fields)), describe_object(section, name)
             if name not in has:
                 yield Change(f"create {named}", "Vhosts.PutPolicy", request)
-            elif differences := show_differences(show_policy(has[name]), show_policy(policy)):
+            elif differences := format_differences(flatten_policy(has[name]), flatten_policy(policy)):
                 yield Change(f"replace {named}", "Vhosts.PutPolicy", request, differences)
         for name in sorted(has.keys() - listed.keys()) if delete and section in wanted.sections else ():
             deletion = pb.DeletePolicyRequest(name=name, operator=is_operator)
             yield Change(f"delete {describe_object(section, name)}", "Vhosts.DeletePolicy", deletion)
 
 
-def show_policy(policy: Definition) -> dict[str, str]:
+def flatten_policy(policy: Definition) -> dict[str, str]:
     """Return the fields of a policy and the keys of its definition as texts."""
     fields = {"apply_to": "all", "priority": 0} | {key: value for key, value in policy.items() if key != "definition"}
     return {key: json.dumps(value, ensure_ascii=False) for key, value in (policy["definition"] | fields).items()}

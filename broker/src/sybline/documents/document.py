@@ -64,6 +64,6 @@ def quote_key(key: str) -> str:
     return repr(key if len(key) <= _QUOTED_CHARACTERS_MAX else key[:_QUOTED_CHARACTERS_MAX] + "...")
 
 
-def cut_unknown_key(key: str) -> str:
+def redact_value_in_key(key: str) -> str:
     """Strip a value that a typo has joined to an unknown key, as in `{password:secret}`, to keep it out of errors."""
     return re.sub(r"(?s)([:=\s])\s*\S.*", r"\1...", key)

@@ -76,7 +76,7 @@ def parse_json(
     except json.JSONDecodeError as error:
         raise _explain_syntax(error) from None  # its `doc` is the whole text
     except _DuplicateKeyError:
-        raise _find_duplicate(raw) from None
+        raise _duplicate_key_error(raw) from None
     except _NumberError as error:
         number = error.args[0].encode()
         offset = next(token.start() for token in _TOKEN.finditer(raw) if token[0].startswith(number))
@@ -159,7 +159,7 @@ def _error_at(raw: bytes, offset: int, reason: str) -> DocumentError:
     return DocumentError(reason, raw.count(b"\n", 0, offset) + 1, column)
 
 
-def _walk(raw: bytes) -> Iterator[tuple[list[str | int], int]]:
+def _iter_entry_positions(raw: bytes) -> Iterator[tuple[list[str | int], int]]:
     """Yield the path and offset of each key and list item, as far as the text is valid. The list is reused."""
     path: list[str | int] = []
     for token in _TOKEN.finditer(raw):
@@ -177,9 +177,9 @@ def _walk(raw: bytes) -> Iterator[tuple[list[str | int], int]]:
                 path.append(-1 if first in b"[" else "")
 
 
-def _find_duplicate(raw: bytes) -> DocumentError:
+def _duplicate_key_error(raw: bytes) -> DocumentError:
     keys: list[set[str | int]] = []  # of each container on the path
-    for path, offset in _walk(raw):
+    for path, offset in _iter_entry_positions(raw):
         del keys[len(path) :]
         if len(keys) < len(path):
             keys.append(set())
@@ -191,4 +191,6 @@ def _find_duplicate(raw: bytes) -> DocumentError:
 
 def _find_line(raw: bytes, wanted: KeyPath) -> int | None:
     target = [*wanted]
-    return next((raw.count(b"\n", 0, offset) + 1 for path, offset in _walk(raw) if path == target), None)
+    return next(
+        (raw.count(b"\n", 0, offset) + 1 for path, offset in _iter_entry_positions(raw) if path == target), None
+    )

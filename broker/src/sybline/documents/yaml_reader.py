@@ -153,7 +153,7 @@ class _Builder:
         if len(path) >= DEPTH_MAX and isinstance(event, yaml.CollectionStartEvent):
             raise _error_at(event, f"nested too deeply: more than {DEPTH_MAX} levels")
         values, characters = self._values, self._characters
-        self._count(event, 1)
+        self._count_toward_limit(event, 1)
         if event.tag not in _KNOWN_TAGS:
             raise _error_at(event, f"'!' starts a tag, and tags are not supported; {_QUOTE_IT}")
         value: Any
@@ -222,14 +222,14 @@ class _Builder:
         if event.anchor not in self._anchors:
             raise _error_at(event, f"not valid YAML; '*' starts an alias, and this one has no anchor; {_QUOTE_IT}")
         value, values, characters = self._anchors[event.anchor]
-        self._count(event, values)
+        self._count_toward_limit(event, values)
         self._characters += characters
         self._aliased_characters += characters
         if self._aliased_characters > _ALIASED_CHARACTERS_MAX:
             raise _error_at(event, f"aliases expand to more than {_ALIASED_CHARACTERS_MAX} characters")
         return value
 
-    def _count(self, event: Any, values: int) -> None:
+    def _count_toward_limit(self, event: Any, values: int) -> None:
         self._values += values
         if self._values > self._values_max:
             raise _error_at(event, f"more than {self._values_max} values")

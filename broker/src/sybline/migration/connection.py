@@ -81,7 +81,7 @@ class BrokerConnection:
         self.receivers: dict[int, Callable[[Message], None]] = {}  # by channel
 
     @contextlib.contextmanager
-    def using(self) -> Iterator[Any]:
+    def use_client(self) -> Iterator[Any]:
         """Yield py-amqp's connection, and translate its errors to ChannelClosed and ConnectionLost."""
         side = self.listener.side
         try:
@@ -143,18 +143,18 @@ class BrokerConnection:
             self.receivers[channel](self._incomplete.pop(channel))
 
     @property
-    def server(self) -> dict[str, Any]:
+    def server_properties(self) -> dict[str, Any]:
         """The properties that the broker has announced."""
-        with self.using() as client:
+        with self.use_client() as client:
             return dict(client.server_properties)
 
     @property
     def is_rabbitmq(self) -> bool:
-        return self.server.get("product") != "Sybline"
+        return self.server_properties.get("product") != "Sybline"
 
-    def measure(self, queue: str) -> Depth:
+    def queue_depth(self, queue: str) -> Depth:
         """Return the depth of a queue. That also restarts its `x-expires`, except on RabbitMQ's quorum queues."""
-        with self.using() as client:
+        with self.use_client() as client:
             if self._probes is None or not self._probes.is_open:
                 self._probes = client.channel()
             return Depth(*self._probes.queue_declare(queue, passive=True)[1:])
@@ -164,12 +164,12 @@ class BrokerConnection:
 
         Comparing cluster names is not enough, because two clusters may share one.
         """
-        if self.server.get("cluster_name") != other.server.get("cluster_name"):
+        if self.server_properties.get("cluster_name") != other.server_properties.get("cluster_name"):
             return False
-        with self.using() as client, client.channel() as channel:
+        with self.use_client() as client, client.channel() as channel:
             queue = channel.queue_declare(exclusive=True).queue
             try:
-                other.measure(queue)
+                other.queue_depth(queue)
             except ChannelClosed as error:
                 return bool(error.code == amqp.ResourceLocked.code)
             finally:
@@ -179,6 +179,6 @@ class BrokerConnection:
     def close(self) -> None:
         """Close the connection, which requeues what is not acked."""
         if self._client is not None:
-            with contextlib.suppress(ConnectionLost), self.using() as client:  # A broken connection does the same.
+            with contextlib.suppress(ConnectionLost), self.use_client() as client:  # A broken connection does the same.
                 client.close()
         self._client = None

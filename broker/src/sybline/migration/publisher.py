@@ -23,7 +23,7 @@ _HEADER_FRAME_OVERHEAD_BYTES: Final = 20
 class MoveOutcome(NamedTuple):
     """The result of a publish: stored messages, or a permanently rejected one.
 
-    Nacked or returned ones may be retried.
+    Nacked or returned messages are in no outcome, and may be retried.
     """
 
     messages: list[Message]
@@ -78,11 +78,16 @@ class QueuePublisher:
     def list_replaced_exchanges(self, queue: str, messages: Sequence[Message]) -> set[tuple[str, str]]:
         """Return the (old, new) exchange names for the Celery tasks among these messages, for checking permissions."""
         found = set()
-        with self._connection.using() as client:
+        with self._connection.use_client() as client:
             for each in () if client.server_capabilities.get(ORIGIN_HEADER) else messages:
                 with suppress(MalformedData):  # `publish` reports it.
                     if "task" in split_table(split_properties(each.properties).get("headers", b"")):
-                        found.add((each.method.exchange or _DEFAULT, _prepare(client, queue, each)[1] or _DEFAULT))
+                        found.add(
+                            (
+                                each.method.exchange or _DEFAULT,
+                                _build_publish_arguments(client, queue, each)[1] or _DEFAULT,
+                            )
+                        )
         return found
 
     def _can_publish_in_batch(self, message: Message) -> bool:
@@ -92,8 +97,8 @@ class QueuePublisher:
         """Return the messages that are stored, and why one of the others was rejected."""
         confirms, rejection = _Confirms(group), ""
         try:
-            with self._connection.using() as client:
-                publishes = [_prepare(client, queue, each) for each in group]
+            with self._connection.use_client() as client:
+                publishes = [_build_publish_arguments(client, queue, each) for each in group]
                 channel = client.channel()
                 for exchange in {exchange for _, exchange, _ in publishes if exchange}:
                     channel.exchange_declare(exchange, "fanout", durable=True, auto_delete=True)
@@ -128,7 +133,7 @@ class _Confirms:
     def on_return(self, _: Message) -> None:
         """Handle a returned message: the queue was deleted, so its confirms are void.
 
-        A returned message is acked too.
+        The broker sends a basic.ack even for a returned message.
         """
         self._has_return = True
         self.stored.clear()
@@ -144,11 +149,11 @@ def _user_of(message: Message) -> bytes | None:
     return split_properties(message.properties).get("user-id")
 
 
-def _prepare(client: Any, queue: str, message: Message) -> tuple[_Content, str, str]:
+def _build_publish_arguments(client: Any, queue: str, message: Message) -> tuple[_Content, str, str]:
     """Return the content, the exchange and the routing key to publish, or raise MalformedData."""
     exchange, key = message.method.exchange, message.method.routing_key
     if (exchange + key).encode(errors="replace").decode() != exchange + key:
-        raise MalformedData("its exchange or routing key is not UTF-8")
+        raise MalformedData("the message's exchange or routing key is not UTF-8")
     values = split_properties(message.properties)
     headers = split_table(values.get("headers", b""))
     if headers.pop(DELIVERY_COUNT_HEADER, None):
@@ -160,7 +165,7 @@ def _prepare(client: Any, queue: str, message: Message) -> tuple[_Content, str, 
         exchange = "" if key == queue and "CC" not in headers else _fanout_exchange_name(queue)
     properties = join_properties(values | ({"headers": b"".join(headers.values())} if headers else {}))
     if len(properties) + _HEADER_FRAME_OVERHEAD_BYTES > client.frame_max:
-        raise MalformedData(f"its properties exceed the frame size of {client.frame_max} bytes")
+        raise MalformedData(f"the message's properties exceed the frame size of {client.frame_max} bytes")
     return _Content(bytes(message.body), properties), exchange, key
 
 

@@ -39,7 +39,7 @@ class QueueReport:
 
 
 class QueueMove:
-    """The state of one queue's move. Losing it is safe, because unmoved messages stay at the source."""
+    """The state of one queue's move. It need not survive a crash, because unmoved messages stay at the source."""
 
     def __init__(
         self,
@@ -65,7 +65,7 @@ class QueueMove:
         self._target_used_s = -math.inf
 
     def step(self) -> bool:
-        """Move one batch if that is safe, and return whether a message was moved or set aside.
+        """Move one batch if that is safe, and return whether a message was moved or permanently rejected.
 
         Raises:
             ConnectionLost: the step can be repeated.
@@ -90,10 +90,10 @@ class QueueMove:
     def _find_blocker(self) -> str:
         if self.at_target is None:
             return _MISSING
-        depth = self._target.measure(self._name)
+        depth = self._target.queue_depth(self._name)
         if not any(depth) and needs_keepalive(self._target, self.at_target, self._target_used_s):
             self._target_used_s = time.monotonic()
-            SourceQueue(self._target, self.at_target).visit()
+            SourceQueue(self._target, self.at_target).prevent_expiry()
         if not depth.consumers and (self.source.depth.consumers or not self._moves_idle):
             return "the queue has no consumer at the target"
         if len(self.source.held) >= _HELD_MAX:
@@ -102,7 +102,7 @@ class QueueMove:
             return denial
         self._room.update(self.at_target, depth)
         if self.source.depth.consumers and not self.source.pending:
-            self._room.share_with_source(depth)
+            self._room.limit_to_one_per_consumer(depth)
         has_room = self._room.count_fitting([1]) and not self.source.pending
         self.may_progress = bool((self.source.depth.ready or self.source.pending) and (has_room or depth.consumers))
         return ""
@@ -110,7 +110,7 @@ class QueueMove:
     def _move_batch(self) -> bool:
         queue, room = self.source, self._room
         if not queue.pending and self.source.depth.ready and room.count_fitting([1]):
-            queue.take(self._choose_batch_size())
+            queue.consume_batch(self._choose_batch_size())
             if not queue.pending:
                 self._obstacle = _SILENT
                 return False
@@ -121,12 +121,12 @@ class QueueMove:
                 return False
         before = len(queue.pending)
         for message in [each for each in queue.pending if each.size > room.bytes_max]:
-            queue.hold(message, f"it exceeds the target's max-length-bytes of {room.bytes_max}")
+            queue.hold_rejected(message, f"it exceeds the target's max-length-bytes of {room.bytes_max}")
         if fitting := queue.pending[: room.count_fitting([each.size for each in queue.pending])]:
             room.add(sum(each.size for each in fitting))
         for messages, rejection in self._publisher.publish(self._name, fitting):
             if rejection:
-                queue.hold(messages[0], rejection)
+                queue.hold_rejected(messages[0], rejection)
             else:
                 self._moved += len(messages)
                 queue.ack(messages)

@@ -24,7 +24,7 @@ class Recount:
         self._source, self._vhosts, self._queues = source, vhosts, queues
         self._has_stale_figures = False
 
-    def confirm(self, reports: Iterable[QueueReport], stop: threading.Event) -> list[QueueReport]:
+    def update_reports(self, reports: Iterable[QueueReport], stop: threading.Event) -> list[QueueReport]:
         """Update the reports with the source's current counts. Reports that already give a reason are unchanged.
 
         Success takes two counts, because a dead letter can pass from an uncounted queue to a counted one.
@@ -62,7 +62,7 @@ def _count_queue(connection: BrokerConnection, listed: RunningQueue, *, is_curre
     unacked, hidden = (listed.messages_unacknowledged, listed.messages_hidden) if is_current else (0, 0)
     try:
         depth = (
-            connection.measure(listed.name)
+            connection.queue_depth(listed.name)
             if listed.is_movable
             else Depth(max(0, (listed.messages or 0) - (unacked or 0)), 0)
         )

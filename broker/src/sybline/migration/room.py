@@ -15,7 +15,7 @@ _STALE_S: Final = 15.0  # The figures of the management API include a publish af
 class TargetCapacity:
     """The free capacity of a target queue.
 
-    One with consumers is filled only halfway, to leave room for its producers.
+    A queue with consumers is filled only halfway, to leave room for its producers.
     """
 
     def __init__(self) -> None:
@@ -40,7 +40,7 @@ class TargetCapacity:
         elif is_current and listed.message_bytes is not None:
             self._used_bytes = listed.message_bytes
 
-    def share_with_source(self, depth: Depth) -> None:
+    def limit_to_one_per_consumer(self, depth: Depth) -> None:
         """Limit the move to one message per consumer, and only once the consumers have received all earlier ones."""
         self.messages = min(self.messages, 0 if depth.ready else depth.consumers)
 

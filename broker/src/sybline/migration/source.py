@@ -61,15 +61,15 @@ class SourceQueue:
         """The queue's delivery limit, if requeueing by closing the channel counts toward it."""
         return self.listed.delivery_limit() if self._is_quorum else None
 
-    def _measure(self) -> None:
+    def _refresh_depth(self) -> None:
         """Update `depth`. A quorum queue counts a cancelled consumer until all its acks are committed."""
-        ready, consumers = self._connection.measure(self.listed.name)
+        ready, consumers = self._connection.queue_depth(self.listed.name)
         self._is_quorum = _is_quorum(self._connection, self.listed)
         self._forget_if_closed()
         own = len({each.method.consumer_tag for each in self.unacked}) if self._is_quorum else 0
         self.depth = Depth(ready, max(0, consumers - own))
 
-    def visit(self) -> None:
+    def prevent_expiry(self) -> None:
         """Keep an idle source queue from expiring, and requeue any message that was consumed to do so."""
         if self.keep_alive():
             self.release()
@@ -79,17 +79,17 @@ class SourceQueue:
 
         Return whether a consumer had to be started. The caller must then move or release any message that it received.
         """
-        self._measure()
+        self._refresh_depth()
         if time.monotonic() > self._checked_s + _OVERDUE_S:
             self._checked_s = time.monotonic()
             for message in filter(self._is_last_attempt, self.unacked):
                 self._republish_at_tail(message)
         if self.depth.consumers or self.unacked or not needs_keepalive(self._connection, self.listed, self._taken_s):
             return False
-        self.take(1)
+        self.consume_batch(1)
         return True
 
-    def take(self, count: int) -> None:
+    def consume_batch(self, count: int) -> None:
         """Fill `pending` with up to `count` messages, and stop early at BATCH_BYTES."""
         listed = self.listed
         is_small = (listed.messages or 0) >= self.depth.ready and (listed.message_bytes or math.inf) <= BATCH_BYTES
@@ -105,7 +105,7 @@ class SourceQueue:
     def _consume(self, count: int) -> int:
         """Add messages to `pending`, and return how many. A dedicated consumer avoids prefetching too many."""
         before = len(self.pending)
-        with self._connection.using() as client:
+        with self._connection.use_client() as client:
             if self._channel is None:
                 self._channel, self._checked_s = client.channel(), time.monotonic()
                 self._connection.receivers[self._channel.channel_id] = self.pending.append
@@ -129,7 +129,7 @@ class SourceQueue:
             if self.held.pop(message, None) is None:
                 self.pending.remove(message)
         tags = [each.method.delivery_tag for each in messages]
-        with self._connection.using():
+        with self._connection.use_client():
             for tag in tags if self.unacked else [max(tags)]:
                 self._channel.basic_ack(tag, multiple=not self.unacked)
         self._acked_s = time.monotonic()
@@ -140,12 +140,12 @@ class SourceQueue:
         if not self._is_quorum:
             return
         others, ends_s = self.depth.consumers, time.monotonic() + _COMMIT_S
-        self._measure()
+        self._refresh_depth()
         while self.depth.consumers > others and time.monotonic() < ends_s:
             time.sleep(_COMMIT_POLL_S)
-            self._measure()
+            self._refresh_depth()
 
-    def hold(self, message: Message, rejection: str) -> None:
+    def hold_rejected(self, message: Message, rejection: str) -> None:
         """Keep a pending message unacked, so that later ones can move."""
         if not self._is_last_attempt(message):
             message.body.clear()
@@ -162,7 +162,7 @@ class SourceQueue:
         dropped = sum(not self._republish_at_tail(each) for each in self.unacked if self._is_last_attempt(each))
         if self._is_quorum and self.unacked:  # Their consumer stays, so nothing shows when its acks are committed.
             time.sleep(max(0, self._acked_s + _COMMIT_S - time.monotonic()))
-        with self._connection.using():
+        with self._connection.use_client():
             self._channel.close()
         self.depth = self.depth._replace(ready=self.depth.ready + len(self.unacked) - dropped)
         self._forget_if_closed()
@@ -179,7 +179,7 @@ class SourceQueue:
 
     def _republish_at_tail(self, message: Message) -> bool:
         """Republish a message at the tail of its source queue, and return whether the source accepted the copy."""
-        if len(message.body) < message.size:  # The limit was lowered after `hold` had freed the body.
+        if len(message.body) < message.size:  # The limit was lowered after `hold_rejected` had freed the body.
             return False
         outcomes = QueuePublisher(self._connection).publish(self.listed.name, [message])
         stored = [each for outcome in outcomes if not outcome.rejection for each in outcome.messages]

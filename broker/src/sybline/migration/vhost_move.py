@@ -42,7 +42,7 @@ class MoveOptions:
     moves_idle: bool = True
 
 
-class QueueShare(NamedTuple):
+class QueuePartition(NamedTuple):
     """The hash partition of a virtual host's queues that one worker moves."""
 
     vhost: str
@@ -53,12 +53,12 @@ class QueueShare(NamedTuple):
         return zlib.crc32(queue.encode()) % self.workers == self.worker
 
 
-def assign_queues_to_workers(queues: Iterable[RunningQueue], limited: Collection[str]) -> list[QueueShare]:
-    """Divide the virtual hosts of these queues among workers. One with `limited` connections gets only one."""
+def assign_queues_to_workers(queues: Iterable[RunningQueue], limited: Collection[str]) -> list[QueuePartition]:
+    """Divide the virtual hosts of these queues among workers. A virtual host in `limited` gets only one worker."""
     counts = Counter(each.vhost for each in queues)
     most = max(1, min(_WORKERS_PER_VHOST_MAX, _WORKERS // len(counts)))
     workers = {vhost: 1 if vhost in limited else min(count, most) for vhost, count in sorted(counts.items())}
-    return [QueueShare(vhost, worker, count) for vhost, count in workers.items() for worker in range(count)]
+    return [QueuePartition(vhost, worker, count) for vhost, count in workers.items() for worker in range(count)]
 
 
 class VhostMove:
@@ -67,7 +67,7 @@ class VhostMove:
     One thread calls `run`; others may read `reports` and `problem`.
     """
 
-    def __init__(self, share: QueueShare, source: Broker, target: Broker, options: MoveOptions) -> None:
+    def __init__(self, share: QueuePartition, source: Broker, target: Broker, options: MoveOptions) -> None:
         self.vhost, self._target_vhost = share.vhost, options.target_vhost or share.vhost
         self.reports: dict[str, QueueReport] = {}
         self.problem = ""
@@ -88,7 +88,7 @@ class VhostMove:
             except FAILURES as error:
                 self.problem = str(error)
             finally:
-                self._release()
+                self._requeue_unmoved()
 
     def _start(self, stop: threading.Event) -> bool:
         """Connect, and return whether to continue. Errors are retried only with --follow."""
@@ -130,7 +130,7 @@ class VhostMove:
         with contextlib.suppress(ConnectionLost):
             for source in (each.source for each in self._queues.values() if each.source.listed.is_movable):
                 with contextlib.suppress(ChannelClosed):
-                    source.visit()
+                    source.prevent_expiry()
 
     def _seems_done(self) -> bool:
         return not (self._options.follows or any(each.may_progress for each in self._queues.values()))
@@ -168,7 +168,7 @@ class VhostMove:
             self._queues[name].source.listed, self._queues[name].at_target = each, at_target.get(name)
         self._listed_s = time.monotonic()
 
-    def _release(self) -> None:
+    def _requeue_unmoved(self) -> None:
         for name, queue in self._queues.items():
             try:
                 problem = queue.release()

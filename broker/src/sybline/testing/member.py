@@ -68,10 +68,11 @@ class MemoryMember(Channel):
             log.apply(PutVhost(caller, vhost, VhostSettings()))
         log.on_applied(self._applied.set, is_awaited=lambda: True)
         self._tasks = [
-            asyncio.create_task(each) for each in (self._tick(), supply_routing_keys(log, api_context.machine))
+            asyncio.create_task(each)
+            for each in (self._apply_timed_changes(), supply_routing_keys(log, api_context.machine))
         ]
 
-    async def _tick(self) -> None:
+    async def _apply_timed_changes(self) -> None:
         """Apply timed changes when they are due, such as the end of a delay or a TTL."""
         log = self._log
         while True:
@@ -206,7 +207,7 @@ class _CallContext:
 
 
 class _NoSettings(FixedSettings):
-    """The settings of a test: no call changes them."""
+    """The settings of a test broker, which reject every change."""
 
     def normalize_value(self, name: str, text: str) -> str:
         raise InvalidSetting(f"{name}: a test broker has no settings")

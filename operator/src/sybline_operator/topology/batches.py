@@ -9,7 +9,7 @@ from contextlib import suppress
 
 import structlog
 
-from sybline.definitions.batches import extra_timeout_s, is_batchable, join_changes, needs_batch
+from sybline.definitions.batches import build_batches, extra_timeout_s, is_batchable, needs_batch
 from sybline.definitions.model import Change
 from sybline_operator import limits
 from sybline_operator.resource.claimed import BINDING_KIND, EXCHANGE_KIND, POLICY_KIND
@@ -95,6 +95,6 @@ def _select_accepted(vhost: Vhost, groups: list[list[Change]]) -> list[Change]:
 
 
 def _send_batches(vhost: Vhost, changes: list[Change], *, is_dry_run: bool) -> None:
-    for batch in join_changes(changes, is_dry_run=is_dry_run):
+    for batch in build_batches(changes, is_dry_run=is_dry_run):
         extra_s = extra_timeout_s(batch)
         vhost.call(batch.method, batch.request, timeout_s=limits.TOPOLOGY_RETRY_S + extra_s if extra_s else None)

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from sybline.definitions.batches import is_batchable
 from sybline.definitions.claims import BindingKey
-from sybline.definitions.model import BATCHES_SINCE, Change, Definitions, define
+from sybline.definitions.model import BATCHES_SINCE, Change, Definitions, definitions_from_responses
 from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, queues_pb2, vhosts_pb2
 from sybline_operator.json_object import Json
 from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, OnDelete, default_vhost, resolve_vhost
@@ -210,7 +210,7 @@ class Topology:
 
     def definitions_of_queues(self, queues: Collection[queues_pb2.Queue]) -> Definitions:
         """Like `definitions`, but only for the given queues."""
-        return define(queues, (), accounts_pb2.ListUsersResponse(), self._settings)
+        return definitions_from_responses(queues, (), accounts_pb2.ListUsersResponse(), self._settings)
 
     def owned(self) -> dict[OwnedObject, accounts_pb2.Owner]:
         """Return the broker objects owned by Kubernetes resources, each with its owner record."""

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from sybline import limits
 from sybline.definitions.model import SIDES, Change, Definition, Definitions, InvalidDefinitions, read_queue_request
-from sybline.definitions.queues import change_queues, warn_of_arguments
+from sybline.definitions.queues import plan_queues, warn_of_arguments
 from sybline.queue_options import Duration, QueueOptions, check_combination, count_messages
 from sybline.queue_options.advice import find_warnings
 from sybline.role_names import ROLE_PREFIX
@@ -140,7 +140,7 @@ def _roll_back_queue(topology: Topology, vhost: Vhost, name: str) -> None:
     now = topology.definitions_of_queues(
         [vhost.call("Queues.GetQueue", pb.GetQueueRequest(name=each)).queue for each in before]
     )
-    for change in change_queues(now, Definitions(before, {}, {}, {})):
+    for change in plan_queues(now, Definitions(before, {}, {}, {})):
         vhost.call(change.method, change.request)
 
 
@@ -208,7 +208,7 @@ def _plan_queue_changes(current: Definitions, resource: Resource) -> list[Change
             **letters_options.features(),
         }
     try:
-        return list(change_queues(current, Definitions(wanted, {}, {}, {})))
+        return list(plan_queues(current, Definitions(wanted, {}, {}, {})))
     except InvalidDefinitions as error:
         raise NotReady(Reason.INVALID_SPEC, with_spec_field_names(error)) from error
 

@@ -13,7 +13,7 @@ from sybline.auth.rabbitmq_expressions import NameSet, compile_expression, regex
 from sybline.definitions.dry_run import dry_run_changes
 from sybline.definitions.file import parse_text
 from sybline.definitions.rules import check_rules
-from sybline.definitions.users import change_user
+from sybline.definitions.users import plan_user
 from sybline.state_machine.accounts.grants import Grants
 from sybline.state_machine.accounts.roles import Role
 from sybline.state_machine.commands import Permission
@@ -186,7 +186,7 @@ def test_reimport_replaces_a_legacy_role_unless_topic_permissions_would_be_lost(
         expressions=old.expressions,
         inactive_tags={"u": frozenset({"policymaker"})},
     )
-    changes = change_user("u", current.users["u"], imported(export, current)[0].users["u"])
+    changes = plan_user("u", current.users["u"], imported(export, current)[0].users["u"])
     methods = [each.method.removeprefix("Accounts.") for each in changes]
     assert methods == ["SetUserTags", "SetTopicPermissions", "SetPermissions", "UnassignRole"]
     wanted, reasons = imported(export | {"topic_permissions": []}, current)
@@ -203,13 +203,13 @@ async def test_stored_policy_with_a_now_invalid_regex_does_not_block_user_creati
     policies = {"p": {"pattern": "^q**$", "definition": {"max-length": 1}}}
     current = replace(EMPTY, users={"root": {"roles": ["ROOT"]}}, policies=policies)
     check_rules("file", current)
-    await dry_run_changes(current, list(change_user("u", None, {"password": "given"})), caller=None)
+    await dry_run_changes(current, list(plan_user("u", None, {"password": "given"})), caller=None)
 
 
 def test_applying_an_export_does_not_activate_inactive_tags() -> None:
     has = {"roles": [], "tags": ["administrator", "monitoring"]}
     current = replace(EMPTY, users={"u": has}, inactive_tags={"u": frozenset({"administrator"})})
     exported = parse_text("export", json.dumps(current.as_content()).encode(), str.encode).users["u"]
-    assert [*change_user("u", has, exported)] == []
-    assert [each.request.tags for each in change_user("u", {"roles": []}, exported)] == [["monitoring"]]
-    assert [*change_user("u", {"roles": [], "tags": ["monitoring"]}, exported)] == []
+    assert [*plan_user("u", has, exported)] == []
+    assert [each.request.tags for each in plan_user("u", {"roles": []}, exported)] == [["monitoring"]]
+    assert [*plan_user("u", {"roles": [], "tags": ["monitoring"]}, exported)] == []

@@ -9,9 +9,9 @@ import pytest
 
 from sybline.api.admin.option_requests import read_definition as read_request
 from sybline.api.admin.queues import show_queue
-from sybline.definitions.changes import compare
+from sybline.definitions.changes import diff_definitions
 from sybline.definitions.file import parse_text
-from sybline.definitions.model import Definitions, define
+from sybline.definitions.model import Definitions, definitions_from_responses
 from sybline.queue_options import DEFAULTS
 from sybline.state_machine import versions
 from sybline.state_machine.commands import RaiseVersion, Tick
@@ -75,11 +75,13 @@ def test_an_export_reads_back_as_the_same_definitions():
     settings = admin_pb2.ListSettingsResponse(
         state_version=versions.KNOWN, settings=[{"name": "queues.messages", "value": "7"}]
     )
-    current = define([show_queue(each, ((), ()), 0) for each in queues], (), accounts_pb2.ListUsersResponse(), settings)
+    current = definitions_from_responses(
+        [show_queue(each, ((), ()), 0) for each in queues], (), accounts_pb2.ListUsersResponse(), settings
+    )
     file = parse_text("export", json.dumps(current.as_content()).encode(), None)
-    assert [each.text for each in compare(current, file, delete=True, caller="").changes] == []
+    assert [each.text for each in diff_definitions(current, file, delete=True, caller="").changes] == []
     empty = Definitions({}, {}, {}, {}, state_version=versions.KNOWN)
-    created = [each.request for each in compare(empty, file, delete=False, caller="").changes]
+    created = [each.request for each in diff_definitions(empty, file, delete=False, caller="").changes]
     assert len(created) > 800
     for request in created[1:]:  # The first changes the setting.
         assert read_request(request).to_definition(DEFAULTS) == log.machine.queue_definition(request.name)

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from sybline import limits
-from sybline.cli.arguments import add_command, add_group, one_of, seconds, whole_number
+from sybline.cli.arguments import add_command, add_group, integer_parser, one_of, seconds
 from sybline.cli.bench.figures import END_TO_END, TIME_BYTES
 from sybline.cli.connection import UsageError, add_connection_arguments, add_vhost_argument
 from sybline.cli.runner import run_client
@@ -38,48 +38,48 @@ Exit status 0: success; 1: failure, or a queue is left behind; 2: invalid argume
 def add_to(commands: Any) -> None:
     """Register the commands."""
     actions = add_group(commands, "bench", "measure the throughput and latency of a cluster", _EXAMPLES)
-    _add_fleet(actions)
+    _add_fleet_command(actions)
 
-    parser = _add_action(actions, "publish", "measure publish throughput and confirm latency")
+    parser = _add_subcommand(actions, "publish", "measure publish throughput and confirm latency")
     waiting = parser.add_mutually_exclusive_group()
-    _add_connections(parser, "producers")
-    _add_in_flight(waiting)
+    _add_connection_count_option(parser, "producers")
+    _add_in_flight_option(waiting)
     waiting.add_argument("--no-wait", action="store_true", help="do not wait for confirms; measures throughput only")
     _add_stop_conditions(parser)
     _add_rate(parser)
 
-    parser = _add_action(actions, "consume", "publish a backlog, then measure consume throughput")
-    _add_connections(parser, "consumers")
+    parser = _add_subcommand(actions, "consume", "publish a backlog, then measure consume throughput")
+    _add_connection_count_option(parser, "consumers")
     parser.add_argument(
         "--count",
-        type=whole_number(1, _MESSAGES_MAX),
+        type=integer_parser(1, _MESSAGES_MAX),
         default=100_000,
         metavar="N",
         help="messages in the backlog (default: %(default)s)",
     )
 
-    parser = _add_action(actions, "latency", "measure end-to-end latency")
-    _add_connections(parser, "producers")
-    _add_in_flight(parser)
-    _add_connections(parser, "consumers")
+    parser = _add_subcommand(actions, "latency", "measure end-to-end latency")
+    _add_connection_count_option(parser, "producers")
+    _add_in_flight_option(parser)
+    _add_connection_count_option(parser, "consumers")
     _add_stop_conditions(parser)
     _add_rate(parser, default=500)
 
 
-def _add_fleet(actions: Any) -> None:
-    parser = _add_action(actions, "fleet", "measure many connections that each handle one message at a time")
-    _add_connections(parser, "producers", default=200)
-    _add_connections(parser, "consumers", default=50)
+def _add_fleet_command(actions: Any) -> None:
+    parser = _add_subcommand(actions, "fleet", "measure many connections that each handle one message at a time")
+    _add_connection_count_option(parser, "producers", default=200)
+    _add_connection_count_option(parser, "consumers", default=50)
     parser.add_argument(
         "--queues",
-        type=whole_number(1, _CONNECTIONS_MAX),
+        type=integer_parser(1, _CONNECTIONS_MAX),
         default=1,
         metavar="N",
         help="number of queues, over which producers and consumers are spread (default: %(default)s)",
     )
     parser.add_argument(
         "--prefetch",
-        type=whole_number(1, _PREFETCH_MAX),
+        type=integer_parser(1, _PREFETCH_MAX),
         default=10,
         metavar="N",
         help="maximum unacked messages per consumer (default: %(default)s)",
@@ -88,7 +88,7 @@ def _add_fleet(actions: Any) -> None:
     _add_rate(parser)
 
 
-def _add_action(actions: Any, name: str, text: str) -> Any:
+def _add_subcommand(actions: Any, name: str, text: str) -> Any:
     parser = add_command(actions, name, text, examples=_EXAMPLES)
     parser.add_argument(
         "--size",
@@ -112,20 +112,20 @@ def _add_action(actions: Any, name: str, text: str) -> Any:
     return parser
 
 
-def _add_connections(parser: Any, name: str, *, default: int = 1) -> None:
+def _add_connection_count_option(parser: Any, name: str, *, default: int = 1) -> None:
     parser.add_argument(
         f"--{name}",
-        type=whole_number(1, _CONNECTIONS_MAX),
+        type=integer_parser(1, _CONNECTIONS_MAX),
         default=default,
         metavar="N",
         help=f"number of {name}, each with its own connection (default: %(default)s)",
     )
 
 
-def _add_in_flight(parser: Any) -> None:
+def _add_in_flight_option(parser: Any) -> None:
     parser.add_argument(
         "--in-flight",
-        type=whole_number(1, _IN_FLIGHT_MAX),
+        type=integer_parser(1, _IN_FLIGHT_MAX),
         default=100,
         metavar="N",
         help="maximum unconfirmed messages per producer (default: %(default)s)",
@@ -135,7 +135,7 @@ def _add_in_flight(parser: Any) -> None:
 def _add_rate(parser: Any, *, default: int | None = None) -> None:
     parser.add_argument(
         "--rate",
-        type=whole_number(1, _RATE_MAX),
+        type=integer_parser(1, _RATE_MAX),
         default=default,
         metavar="N",
         help=f"total messages per second (default: {default or 'unlimited'})",
@@ -145,12 +145,12 @@ def _add_rate(parser: Any, *, default: int | None = None) -> None:
 def _add_stop_conditions(parser: Any) -> None:
     end = parser.add_mutually_exclusive_group()
     end.add_argument("--seconds", type=seconds, metavar="S", help="how long to publish (default: 10)")
-    end.add_argument("--count", type=whole_number(1, _MESSAGES_MAX), metavar="N", help="how many messages to publish")
+    end.add_argument("--count", type=integer_parser(1, _MESSAGES_MAX), metavar="N", help="how many messages to publish")
 
 
 def _size_parser(*, first: int) -> Callable[[str], tuple[int, ...]]:
     """Return a parser for sizes of at least `first`."""
-    parse_one = whole_number(first, limits.BODY_BYTES_DEFAULT)
+    parse_one = integer_parser(first, limits.BODY_BYTES_DEFAULT)
 
     def parse(text: str) -> tuple[int, ...]:
         return tuple(map(parse_one, text.split(",")))

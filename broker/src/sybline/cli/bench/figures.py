@@ -50,12 +50,12 @@ class Latencies:
         lines = []
         for power in range(min(rows, default=0), max(rows, default=-1) + 1):
             bar = "#" * math.ceil(_BAR * rows[power] / most)
-            lines.append(f"  up to {_show_ms(2.0**power / 1000):>9}  {rows[power]:>11,}  {bar}".rstrip())
+            lines.append(f"  up to {_format_ms(2.0**power / 1000):>9}  {rows[power]:>11,}  {bar}".rstrip())
         return lines
 
 
 @dataclass
-class Figures:
+class BenchResults:
     """The results of one measurement."""
 
     action: str
@@ -105,8 +105,8 @@ class Figures:
             f"rate: {figures['messages_per_s']:,.0f}/s, {figures['bytes_per_s'] / _MIB:,.1f} MiB/s",
         ]
         if self.latencies.count:
-            shown = [f"p{percent:g} {_show_ms(self.latencies.percentile_s(percent))}" for percent in _PERCENTILES]
-            lines.append(f"latency: {', '.join(shown)}, max {_show_ms(self.latencies.longest_s)}")
+            shown = [f"p{percent:g} {_format_ms(self.latencies.percentile_s(percent))}" for percent in _PERCENTILES]
+            lines.append(f"latency: {', '.join(shown)}, max {_format_ms(self.latencies.longest_s)}")
             lines += self.latencies.histogram()
         if self.client_cores is not None:
             advice = "; it is the bottleneck, so run several at once" if self.client_cores >= _BUSY_CORES else ""
@@ -114,7 +114,7 @@ class Figures:
         return "\n".join(lines)
 
 
-def _show_ms(seconds: float) -> str:
+def _format_ms(seconds: float) -> str:
     """Format a time in milliseconds with three significant digits."""
     ms = seconds * 1000
     return f"{ms:,.{max(0, 2 - math.floor(math.log10(max(ms, 0.001))))}f} ms"

@@ -17,9 +17,9 @@ from itertools import cycle
 from typing import Any, Final
 
 from sybline import limits
-from sybline.cli.bench.figures import END_TO_END, TIME_BYTES, Figures
+from sybline.cli.bench.figures import END_TO_END, TIME_BYTES, BenchResults
 from sybline.cli.member_client import CommandFailed
-from sybline.cli.signals import finish
+from sybline.cli.signals import run_shielded
 from sybline.client.access import Access
 from sybline.client.broker import Broker
 from sybline.client.errors import BrokerError
@@ -46,7 +46,7 @@ class Bench:
         self._queues = [f"{name}-{n}" for n in range(arguments.queues)] if arguments.queues > 1 else [name]
         self._is_fleet = arguments.action == "fleet"
         self._is_timed = arguments.action in END_TO_END
-        self._figures = Figures(arguments.action, arguments.producers, arguments.consumers)
+        self._figures = BenchResults(arguments.action, arguments.producers, arguments.consumers)
         self._sizes = cycle(arguments.size)
         self._noise = os.urandom(min(limits.BODY_BYTES_DEFAULT, max(arguments.size)))  # nothing can compress it
         self._began_s = 0.0  # 0 until the measurement starts
@@ -73,10 +73,10 @@ class Bench:
                 created: list[str] = []
                 try:
                     for queue in self._queues:
-                        await finish(self._create_queue(broker, queue, created))
+                        await run_shielded(self._create_queue(broker, queue, created))
                     await self._measure(broker)
                 finally:
-                    await finish(self._delete_queues(broker, created))
+                    await run_shielded(self._delete_queues(broker, created))
         except BrokerError as error:
             raise CommandFailed(f"{error} ({error.reason})") from error
         return 0
@@ -90,7 +90,7 @@ class Bench:
             try:
                 await broker.delete_queue(queue)
             except BrokerError as error:
-                others = f", and so are {len(queues) - number} more" if number < len(queues) else ""
+                others = f", nor were {len(queues) - number} more" if number < len(queues) else ""
                 raise CommandFailed(
                     f"the queue {queue} could not be deleted{others}: {error} ({error.reason})"
                 ) from error

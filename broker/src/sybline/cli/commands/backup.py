@@ -6,7 +6,7 @@ from importlib import import_module
 from typing import Any, Final
 
 from sybline import limits
-from sybline.cli.arguments import add_command, add_settings_arguments, one_of, parse_text, seconds, whole_number
+from sybline.cli.arguments import add_command, add_settings_arguments, integer_parser, one_of, parse_text, seconds
 from sybline.cli.connection import add_connection_arguments
 from sybline.cli.output import add_output_arguments
 from sybline.util.durations import parse_duration_ms
@@ -56,17 +56,17 @@ def _add_backup(commands: Any) -> None:
     _add_backup_options(create)
     for option in create._actions:  # A default would replace an option that is typed before `create`.
         option.default = option.help = argparse.SUPPRESS
-    _add_actions(actions)
+    _add_subcommands(actions)
 
 
 def _add_backup_options(parser: Any) -> None:
-    _add_store(parser, "--to", "take")
-    _add_key(parser)
+    _add_store_options(parser, "--to", "take")
+    _add_encryption_key_option(parser)
     _add_retention_options(parser)
     parser.add_argument("--pin", action="store_true", help="keep this backup until it is unpinned")
     parser.add_argument(
         "--rate",
-        type=whole_number(1, 100_000),
+        type=integer_parser(1, 100_000),
         default=limits.BACKUP_MIB_PER_S_DEFAULT,
         metavar="MIB",
         help="transfer at most this many MiB per second (default: %(default)s)",
@@ -83,21 +83,21 @@ def _add_backup_options(parser: Any) -> None:
     parser.set_defaults(usage_error=parser.error)
 
 
-def _add_actions(actions: Any) -> None:
+def _add_subcommands(actions: Any) -> None:
     def add(name: str, text: str) -> Any:
         parser = add_command(actions, name, text, examples=_S3)
-        _add_store(parser, "--from", name)
+        _add_store_options(parser, "--from", name)
         return parser
 
     add("list", "list the backups in a store")
     verify = add("verify", "check a backup as a restore does, without writing it to a disk")
     _add_backup_selection(verify, "id of the backup, `latest` or `all`")
-    _add_key(verify)
+    _add_encryption_key_option(verify)
     _add_result_file(verify)
     prune = add("prune", "delete expired backups and unused chunks")
     _add_retention_options(prune)
     _add_source_cluster(prune)
-    _add_key(prune)
+    _add_encryption_key_option(prune)
     prune.add_argument("--dry-run", action="store_true", help="only print which backups would be deleted")
     for name, text, what in (
         ("delete", "delete backups", "id of a backup, or a cluster UID for all of its backups"),
@@ -115,12 +115,12 @@ def _add_restore(commands: Any) -> None:
         description="Restore a backup as the first member of a new cluster, under the same or another cluster id.",
         examples=_RESTORE_EXAMPLES + _S3,
     )
-    _add_store(parser, "--from", "restore")
-    _add_key(parser)
+    _add_store_options(parser, "--from", "restore")
+    _add_encryption_key_option(parser)
     _add_backup_selection(parser, "id of the backup, or `latest`")
     parser.add_argument(
         "--voters",
-        type=whole_number(1, limits.MEMBERS_MAX),
+        type=integer_parser(1, limits.MEMBERS_MAX),
         default=1,
         metavar="N",
         help="reject publishes until the new cluster has N voters (default: %(default)s)",
@@ -140,7 +140,7 @@ def _add_restore(commands: Any) -> None:
     add_settings_arguments(parser)
 
 
-def _add_store(parser: Any, flag: str, action: str) -> None:
+def _add_store_options(parser: Any, flag: str, action: str) -> None:
     parser.add_argument(
         flag,
         dest="location",
@@ -160,7 +160,7 @@ def _add_store(parser: Any, flag: str, action: str) -> None:
     )
     text = "seconds to retry a request while the store is unavailable (default: %(default)g)"
     parser.add_argument(
-        "--retry-for", type=_parse_period, default=limits.BACKUP_RETRY_S_DEFAULT, metavar="S", help=text
+        "--retry-for", type=_parse_retry_period, default=limits.BACKUP_RETRY_S_DEFAULT, metavar="S", help=text
     )
     add_output_arguments(parser, may_watch=False)
     parser.set_defaults(run=_run, action=action)
@@ -178,21 +178,23 @@ def _add_source_cluster(parser: Any) -> None:
     parser.add_argument("--source-cluster", type=parse_text, default="", metavar="ID", help=text)
 
 
-def _add_key(parser: Any) -> None:
+def _add_encryption_key_option(parser: Any) -> None:
     text = "file with the key that encrypts the backups, such as the output of `openssl rand -base64 32`"
     parser.add_argument("--encryption-key-file", type=trim_path, metavar="FILE", help=text)
 
 
 def _add_retention_options(parser: Any) -> None:
-    parser.add_argument("--keep", type=whole_number(1), metavar="N", help="delete all but a cluster's newest N backups")
+    parser.add_argument(
+        "--keep", type=integer_parser(1), metavar="N", help="delete all but a cluster's newest N backups"
+    )
     text = "delete backups older than this, such as 30d; a backup stays if any --keep option keeps it"
     parser.add_argument("--keep-for", type=_parse_age, metavar="DURATION", help=text)
     for flag, periods in (("--keep-hourly", "hours"), ("--keep-daily", "days")):
         text = f"keep one backup for each of the last N {periods} that have one"
-        parser.add_argument(flag, type=whole_number(1), default=0, metavar="N", help=text)
+        parser.add_argument(flag, type=integer_parser(1), default=0, metavar="N", help=text)
 
 
-def _parse_period(text: str) -> float:
+def _parse_retry_period(text: str) -> float:
     if (period_s := seconds(text)) > limits.BACKUP_RETRY_S_MAX:
         raise argparse.ArgumentTypeError(f"{text!a} is not allowed; allowed: at most {limits.BACKUP_RETRY_S_MAX:g} s")
     return period_s

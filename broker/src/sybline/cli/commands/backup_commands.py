@@ -24,7 +24,7 @@ from sybline.cli.connection import UsageError, load_access
 from sybline.cli.output import CommandResult, format_bytes, format_result, format_table
 from sybline.cli.profiles import ProfileError
 from sybline.cli.runner import WRONG_ARGUMENTS_STATUS
-from sybline.cli.signals import Stopped, on_interrupt, run_until_stopped
+from sybline.cli.signals import StoppedBySignal, on_interrupt, run_until_stopped
 from sybline.util.process import set_mmap_threshold
 from sybline.util.text import escape_controls
 
@@ -42,11 +42,11 @@ def run(arguments: Namespace) -> int:
         with on_interrupt(arguments.store.stop_retrying):
             result = _COMMANDS[arguments.action](repository, arguments)
     except (UsageError, ProfileError) as error:
-        return _fail(arguments, str(error), WRONG_ARGUMENTS_STATUS)
+        return _report_failure(arguments, str(error), WRONG_ARGUMENTS_STATUS)
     except BackupError as error:
-        return _fail(arguments, str(error), 1)
-    except Stopped as error:
-        return _fail(arguments, f"stopped by {error}; the next backup reuses what was uploaded", error.status)
+        return _report_failure(arguments, str(error), 1)
+    except StoppedBySignal as error:
+        return _report_failure(arguments, f"stopped by {error}; the next backup reuses what was uploaded", error.status)
     print(format_result(result, arguments.output))
     report = _summarise_verification(result.data) if arguments.action == "verify" else result.data
     return result.status if _write_result(arguments, report) else 1
@@ -58,26 +58,26 @@ def _open_repository(arguments: Namespace) -> Repository:
             raise UsageError(f"{flag} needs an s3:// URL, but {arguments.location} is a directory")
     key = load_key(arguments.encryption_key_file) if arguments.encryption_key_file else None
     connect = partial(open_store, arguments.location, arguments.endpoint, arguments.addressing_style)
-    arguments.store = RetryingStore(connect, arguments.retry_for, _notify)
+    arguments.store = RetryingStore(connect, arguments.retry_for, _print_notice)
     return Repository(arguments.store, key)
 
 
 def _take_backup(repository: Repository, arguments: Namespace) -> CommandResult:
     from sybline.backup.take import BackupOptions, BackupRun
 
-    policy = _read_policy(arguments)
+    policy = _read_retention_policy(arguments)
     options = BackupOptions(arguments.rate * limits.MIB, policy, arguments.full, arguments.pin, arguments.timeout)
     access = load_access(arguments)
     if arguments.server_name:
         if access.tls is None:
             raise UsageError("--server-name needs TLS: give --ca")
         access = replace(access, tls=replace(access.tls, server_name=arguments.server_name))
-    backup = BackupRun(access, repository, options, progress=_ProgressLines(), notify=_notify)
+    backup = BackupRun(access, repository, options, progress=_ProgressPrinter(), notify=_print_notice)
     began_s = time.monotonic()
     taken = run_until_stopped(backup.run(), end_early=arguments.store.stop_retrying)
     took_s, manifest = round(time.monotonic() - began_s, 1), taken.manifest
     if taken.warning:
-        _notify(f"warning: {taken.warning}")
+        _print_notice(f"warning: {taken.warning}")
     data = {
         **manifest.summary(),
         "uploaded_bytes": taken.uploaded_bytes,
@@ -100,7 +100,7 @@ def _describe_remaining(listed: Sequence[ListedBackup]) -> dict[str, Any]:
     return {"indexes": indexes, "until": max(indexes, default=0)}
 
 
-def _list(repository: Repository, _: Namespace) -> CommandResult:
+def _list_backups(repository: Repository, _: Namespace) -> CommandResult:
     data: list[Any] = []
     rows = [("BACKUP", "CLUSTER", "CLUSTER UID", "MEMBER", "SIZE", "STATE")]
     listed = repository.backups()
@@ -130,7 +130,7 @@ def _verify(repository: Repository, arguments: Namespace) -> CommandResult:
         raise BackupError(f"there is no backup{source and f' of {source}'} in {where}")
     data, lines = [], []
     for uid, backups in history.by_cluster_uid(listed).items():
-        verifier = Verifier(repository, repository.marks(uid), _ProgressLines(), _notify)
+        verifier = Verifier(repository, repository.marks(uid), _ProgressPrinter(), _print_notice)
         for each in backups:
             try:
                 problems = verifier.verify(each.manifest) if each.manifest else [each.problem]
@@ -166,9 +166,9 @@ def _prune(repository: Repository, arguments: Namespace) -> CommandResult:
     if unknown := next((each for each in listed if each.is_unknown and each.cluster_uid not in uids), None):
         raise BackupError(f"nothing was deleted, because the cluster of {unknown.id} is unknown: {unknown.problem}")
     uids |= repository.uids_with_chunks() - history.by_cluster_uid(everything).keys()
-    results, policy = [], _read_policy(arguments)
+    results, policy = [], _read_retention_policy(arguments)
     for uid in sorted(uids):
-        pruning = Pruning(repository, uid, _notify)
+        pruning = Pruning(repository, uid, _print_notice)
         if arguments.dry_run:
             results.append(replace(pruning.result, deleted=pruning.expired(policy)))
         else:
@@ -182,7 +182,7 @@ def _delete(repository: Repository, arguments: Namespace) -> CommandResult:
     for name in arguments.backups:
         chosen += groups.get(name) or [history.find_by_id(listed, name, repository.store.location)]
     groups = history.by_cluster_uid(list(dict.fromkeys(chosen)))
-    prunings = {uid: Pruning(repository, uid, _notify) for uid in groups}
+    prunings = {uid: Pruning(repository, uid, _print_notice) for uid in groups}
     if pinned := [each.id for each in chosen if prunings[each.cluster_uid].marks.has(each.id, "pinned")]:
         raise BackupError(f"nothing was deleted; first run `sybline backup unpin {' '.join(pinned)}`")
     return _describe_pruned([prunings[uid].delete(backups) for uid, backups in groups.items()])
@@ -197,17 +197,17 @@ def _describe_pruned(results: Sequence[PruneResult], *, is_dry_run: bool = False
     if any(each.is_deferred for each in results):
         lines.append("Unused chunks stay, because a backup is running, or was killed in the last 15 minutes.")
     for text in problems:
-        _notify(text)
+        _print_notice(text)
     data = {"deleted": deleted, "freed_bytes": freed_bytes, "problems": problems, "dry_run": is_dry_run}
     return CommandResult(data, "\n".join(lines), int(bool(problems)))
 
 
-def _pin(repository: Repository, arguments: Namespace) -> CommandResult:
+def _pin_or_unpin(repository: Repository, arguments: Namespace) -> CommandResult:
     listed, is_pinned = repository.backups(), arguments.action == "pin"
     chosen = [history.find_by_id(listed, name, repository.store.location) for name in arguments.backups]
     for each in chosen:
         if is_pinned:
-            pin(repository, each, _notify)
+            pin(repository, each, _print_notice)
         else:
             repository.marks(each.cluster_uid).add(each.id, "unpinned")
     lines = [f"backup {each.id} is {'pinned' if is_pinned else 'not pinned'}" for each in chosen]
@@ -227,10 +227,10 @@ def _choose_for_restore(repository: Repository, arguments: Namespace, own_id: st
     except history.NoBackup as error:
         if not may_be_empty or (listed and source != own_id):  # The name of another cluster may be mistyped.
             raise
-        _notify(str(error))
+        _print_notice(str(error))
         return None
     if repository.cipher.key_id and not manifest.key_id:
-        _notify(f"warning: backup {manifest.id} is not encrypted, so the key does not prove who wrote it")
+        _print_notice(f"warning: backup {manifest.id} is not encrypted, so the key does not prove who wrote it")
     return manifest
 
 
@@ -240,7 +240,7 @@ def _restore(repository: Repository, arguments: Namespace) -> CommandResult:
 
     try:
         restoration = Restoration(
-            load_settings_or_raise(arguments), arguments.voters, _notify, arguments.suspend_expiry
+            load_settings_or_raise(arguments), arguments.voters, _print_notice, arguments.suspend_expiry
         )
     except ConfigError as error:
         raise UsageError("; ".join(error.problems)) from error
@@ -248,7 +248,7 @@ def _restore(repository: Repository, arguments: Namespace) -> CommandResult:
     if arguments.skip_if_restored and (earlier := restoration.earlier_result()):
         return CommandResult(earlier, f"{member.data_dir} was restored before; nothing was changed")
     manifest = _choose_for_restore(repository, arguments, member.cluster_id)
-    result = restoration.run(repository, manifest, _ProgressLines())
+    result = restoration.run(repository, manifest, _ProgressPrinter())
     done = f"restored backup {manifest.id} of cluster {manifest.cluster_id}" if manifest else "there is no backup"
     text = (
         f"{done}: {member.data_dir} is member {result['member']} of the new cluster {member.cluster_id}.\n"
@@ -257,8 +257,8 @@ def _restore(repository: Repository, arguments: Namespace) -> CommandResult:
     return CommandResult(result, text)
 
 
-class _ProgressLines:
-    """Prints a line every few seconds."""
+class _ProgressPrinter:
+    """Prints a progress line every few seconds."""
 
     def __init__(self) -> None:
         self._began_s = self._printed_s = time.monotonic()
@@ -268,15 +268,15 @@ class _ProgressLines:
         if now_s - self._printed_s >= _PROGRESS_S:
             self._printed_s = now_s
             rate = format_bytes(done / (now_s - self._began_s))
-            _notify(f"{min(100, 100 * done // total)}%: {format_bytes(done)} of {format_bytes(total)}, {rate}/s")
+            _print_notice(f"{min(100, 100 * done // total)}%: {format_bytes(done)} of {format_bytes(total)}, {rate}/s")
 
 
-def _notify(text: str) -> None:
+def _print_notice(text: str) -> None:
     print(f"sybline: {escape_controls(text)}", file=sys.stderr, flush=True)
 
 
-def _fail(arguments: Namespace, text: str, status: int) -> int:
-    _notify(text)
+def _report_failure(arguments: Namespace, text: str, status: int) -> int:
+    _print_notice(text)
     _write_result(arguments, {"error": text[:_ERROR_CHARACTERS_MAX]})
     return status
 
@@ -286,22 +286,22 @@ def _write_result(arguments: Namespace, data: object) -> bool:
         if arguments.result_file is not None:
             arguments.result_file.write_text(json.dumps(data), encoding="utf-8")
     except OSError as error:
-        _notify(f"cannot write {arguments.result_file}: {error.strerror}")
+        _print_notice(f"cannot write {arguments.result_file}: {error.strerror}")
         return False
     return True
 
 
 _COMMANDS: Final = {
     "take": _take_backup,
-    "list": _list,
+    "list": _list_backups,
     "verify": _verify,
     "prune": _prune,
     "delete": _delete,
-    "pin": _pin,
-    "unpin": _pin,
+    "pin": _pin_or_unpin,
+    "unpin": _pin_or_unpin,
     "restore": _restore,
 }
 
 
-def _read_policy(arguments: Namespace) -> RetentionPolicy:
+def _read_retention_policy(arguments: Namespace) -> RetentionPolicy:
     return RetentionPolicy(arguments.keep, arguments.keep_for, arguments.keep_hourly, arguments.keep_daily)

@@ -9,7 +9,7 @@ from sybline.cli.arguments import (
     add_group,
     add_settings_arguments,
     load_settings_or_raise,
-    print_lines,
+    print_diagnostics,
 )
 
 if TYPE_CHECKING:
@@ -47,13 +47,13 @@ def run(arguments: argparse.Namespace) -> int:
     try:
         loaded = load_settings_or_raise(arguments)
     except ConfigError as error:
-        print_lines(error.problems)
-        print_lines(() if error.settings is None else _check_files(error.settings))
-        print_lines(error.warnings, kind="warning: ")
+        print_diagnostics(error.problems)
+        print_diagnostics(() if error.settings is None else _check_files(error.settings))
+        print_diagnostics(error.warnings, kind="warning: ")
         return WRONG_SETTINGS_STATUS
     problems = _check_files(loaded.settings)
-    print_lines(problems)
-    print_lines(loaded.warnings, kind="warning: ")
+    print_diagnostics(problems)
+    print_diagnostics(loaded.warnings, kind="warning: ")
     if problems:
         return WRONG_SETTINGS_STATUS
     rows = [
@@ -67,7 +67,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 def _check_files(settings: "Settings") -> list[str]:
-    """Read certificates, keys and definitions as a start would, and return a line for each fault."""
+    """Read certificates, keys and definitions as `serve` would, and return a line for each problem."""
     problems: list[str] = []
     has_redis = settings.sessions.store == "redis"
     if settings.tls.enabled or has_redis:

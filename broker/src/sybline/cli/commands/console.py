@@ -130,7 +130,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 def _serve(arguments: argparse.Namespace, access: Access) -> int:
-    from sybline.cli.signals import Stopped, run_until_stopped
+    from sybline.cli.signals import StoppedBySignal, run_until_stopped
     from sybline.console.serving import serve
     from sybline.telemetry.logging import configure_logging
 
@@ -149,7 +149,7 @@ def _serve(arguments: argparse.Namespace, access: Access) -> int:
                 say=_print_url,
             )
         )
-    except Stopped:  # nothing was under way that could be lost
+    except StoppedBySignal:  # nothing was under way that could be lost
         return 0
     except OSError as error:
         print(f"sybline: {error.strerror or error}", file=sys.stderr)
@@ -161,7 +161,7 @@ def _print_url(url: str) -> None:
 
 
 def _build_secret_reader(path: Path) -> Callable[[], str]:
-    """Return a function that returns the newest secret in a file."""
+    """Return a function that rereads a secret file, and falls back to the last value if that fails."""
     secret = load_secret(path)
 
     def read() -> str:

@@ -3,7 +3,7 @@
 Each message is acked after the reader of standard output has read it. The logout requeues the other leased messages
 without a failed attempt (S-5). While the reader is slow, few messages are leased.
 
-The command polls instead of using the client's consumer. A stream does not report that the queue is empty, and its
+The command polls instead of using the client's consumer. A consume RPC does not report an empty queue, and its
 leases end with its connection, so a member's crash would print messages twice or count a failed attempt.
 """
 
@@ -18,8 +18,8 @@ from sybline import limits
 from sybline.cli.connection import UsageError
 from sybline.cli.member_client import PAUSE_S, CallFailed, CommandFailed, MemberClient, connected
 from sybline.cli.output import as_dict
-from sybline.cli.signals import finish
-from sybline.cli.stdio import Reader
+from sybline.cli.signals import run_shielded
+from sybline.cli.stdio import OutputWriter
 from sybline.client.access import Access
 from sybline.util.text import escape_controls, format_count
 from sybline.v1 import messaging_pb2, mq_pb2
@@ -77,7 +77,7 @@ async def consume(arguments: argparse.Namespace, access: Access) -> int:
         CommandFailed: a call failed, or fewer messages than --count arrived.
         UsageError: `--peek` was given a token instead of a password.
     """
-    reader = open_output("nothing was fetched")
+    reader = open_stdout("nothing was fetched")
     format_ = _FORMATS[arguments.output]
     if arguments.peek:
         for message in await _peek(arguments, access, format_):
@@ -88,7 +88,7 @@ async def consume(arguments: argparse.Namespace, access: Access) -> int:
         try:
             await _consume(consumer, arguments)
         finally:
-            await finish(consumer.end())
+            await run_shielded(consumer.ack_read_and_requeue_rest())
     return 0
 
 
@@ -101,7 +101,7 @@ async def _peek(arguments: argparse.Namespace, access: Access, format_: _Format)
         try:
             return await format_.fetch(client, arguments.queue, arguments.count or _LEASED_MAX)
         finally:
-            await finish(_requeue(client))
+            await run_shielded(_requeue(client))
 
 
 async def _requeue(client: MemberClient) -> None:
@@ -112,16 +112,16 @@ async def _requeue(client: MemberClient) -> None:
         raise CommandFailed(text) from error
 
 
-def open_output(if_closed: str) -> Reader:
-    """Return the reader of standard output, or raise CommandFailed with this text if there is none."""
+def open_stdout(if_closed: str) -> OutputWriter:
+    """Return a handle for writing to stdout. If stdout is closed, raise CommandFailed ending in `if_closed`."""
     if sys.stdout is None:  # as after `>&-`
         raise CommandFailed(f"standard output is closed: {if_closed}")
     sys.stdout.flush()
-    return Reader(sys.stdout.fileno())
+    return OutputWriter(sys.stdout.fileno())
 
 
-async def print_body(reader: Reader, body: bytes) -> None:
-    """Print a body as one line, and return once the reader has read it."""
+async def print_body(reader: OutputWriter, body: bytes) -> None:
+    """Print a body as one line, and return once the process reading stdout has read it."""
     if sys.stdout.isatty():  # a terminal executes escape sequences, and any producer can send them
         body = escape_controls(body.decode(errors="backslashreplace"), is_multiline=True).encode()
     try:
@@ -158,9 +158,9 @@ def describe_shortfall(printed: int, arguments: argparse.Namespace) -> str:
 
 
 class _Consumer:
-    """A session that consumes a queue. It tracks the leased messages, and which of them the reader has read."""
+    """A session that consumes a queue. It tracks the leased messages, and which of them were read from stdout."""
 
-    def __init__(self, client: MemberClient, queue: str, reader: Reader, format_: _Format) -> None:
+    def __init__(self, client: MemberClient, queue: str, reader: OutputWriter, format_: _Format) -> None:
         self.printed = 0
         self._format = format_
         self._client = client
@@ -198,7 +198,7 @@ class _Consumer:
         """
         began_s = self._now_s()
         for message in fetched:
-            await self._deliver(self._format.line(message))
+            await self._print_while_renewing_leases(self._format.line(message))
             self._read_ids.append(message.id)
             self.printed += 1
             if self._now_s() - self._acked_s >= _ACK_S:
@@ -207,8 +207,8 @@ class _Consumer:
         await self._ack()
         self._amount = max(1, self._amount // 2) if is_slow else min(_LEASED_MAX, 2 * self._amount)
 
-    async def end(self) -> None:
-        """Ack the messages that the reader has read, and requeue the others.
+    async def ack_read_and_requeue_rest(self) -> None:
+        """Ack the messages that were read from stdout, and requeue the others.
 
         Raises:
             CommandFailed: either step failed. The text says what becomes of the messages.
@@ -229,7 +229,7 @@ class _Consumer:
             text = f"{format_count(self._leased, 'unread message')} will stay unacked in the session of the token"
             raise CommandFailed(f"{text}; the next `sybline consume` with that token gets them first")
 
-    async def _deliver(self, body: bytes) -> None:
+    async def _print_while_renewing_leases(self, body: bytes) -> None:
         """Print a body, and renew the leases while waiting for the reader."""
         printing = asyncio.ensure_future(print_body(self._reader, body))
         try:

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from textwrap import indent
 from typing import Any, Final
 
-from sybline.cli.arguments import print_lines
+from sybline.cli.arguments import print_diagnostics
 from sybline.cli.connection import UsageError
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult
@@ -14,10 +14,10 @@ from sybline.definitions.batches import extra_timeout_s
 from sybline.definitions.changes import ChangePlan
 from sybline.definitions.model import Change, Definitions, InvalidDefinitions, VhostApiCall
 from sybline.definitions.planning import describe_effects, export_definitions, plan_changes
-from sybline.definitions.rabbitmq.accounts import Logins
+from sybline.definitions.rabbitmq.accounts import UserImportOptions
 from sybline.definitions.rabbitmq.conversion import Conversion, plan_import
 from sybline.definitions.rabbitmq.omissions import describe_omissions
-from sybline.definitions.rabbitmq.readiness import assess
+from sybline.definitions.rabbitmq.readiness import build_import_report
 from sybline.definitions.spellings import Spelling
 from sybline.util.text import escape_controls
 from sybline.v1.accounts_pb2 import CreateUserRequest
@@ -32,56 +32,60 @@ async def export(client: MemberClient, arguments: Namespace) -> CommandResult:
         )
     except InvalidDefinitions as error:
         raise CommandFailed(str(error)) from error
-    print_lines(warnings, kind="warning: ")
+    print_diagnostics(warnings, kind="warning: ")
     return CommandResult(content, "")
 
 
 async def diff(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Return the changes that `apply` or `import` would make, with exit status 1 if there are any."""
     if arguments.export is None:
-        plan = await _plan(client, arguments, is_dry_run=True)
-        _warn(plan, arguments.wanted)
+        plan = await _plan_apply(client, arguments, is_dry_run=True)
+        _print_plan_warnings(plan, arguments.wanted)
     else:
-        plan, converted = await _plan_import(client, arguments, Logins(with_all=arguments.all_vhosts), is_dry_run=True)
+        plan, converted = await _plan_import(
+            client, arguments, UserImportOptions(with_all=arguments.all_vhosts), is_dry_run=True
+        )
         if converted.omissions:
             print(describe_omissions(converted.omissions), file=sys.stderr)
-    await _print_effects(client, arguments, plan, with_matches=True)
+    await _print_effects_on_queues(client, arguments, plan, with_matches=True)
     changes = plan.changes
-    return CommandResult([change.text for change in changes], _list(changes) or "nothing to change", int(bool(changes)))
+    return CommandResult(
+        [change.text for change in changes], _format_changes(changes) or "nothing to change", int(bool(changes))
+    )
 
 
 async def preview_apply(client: MemberClient, arguments: Namespace) -> str | None:
     """Return the deletions that `apply` would make, one per line, or None if there are none."""
-    plan = await _plan(client, arguments)
+    plan = await _plan_apply(client, arguments)
     deletions = [change for change in plan.changes if change.is_deletion]
     arguments.confirmed = {change.action for change in deletions}
     if not deletions:
         return None
-    await _print_effects(client, arguments, plan, with_matches=False)
-    return f"the file would\n{indent(_list(deletions), '  ')}\n"
+    await _print_effects_on_queues(client, arguments, plan, with_matches=False)
+    return f"the file would\n{indent(_format_changes(deletions), '  ')}\n"
 
 
 async def apply(client: MemberClient, arguments: Namespace) -> CommandResult:
-    """Apply the changes. After an error the earlier ones remain, and applying the file again makes the rest."""
-    plan = await _plan(client, arguments)
-    changes = _warn(plan, arguments.wanted)
+    """Apply the changes. An error rolls nothing back; applying the file again makes the remaining changes."""
+    plan = await _plan_apply(client, arguments)
+    changes = _print_plan_warnings(plan, arguments.wanted)
     unconfirmed = {change.action for change in changes if change.is_deletion} - arguments.confirmed
     if unconfirmed and not arguments.yes:
         raise CommandFailed(f"the cluster has changed, and the file would also {min(unconfirmed)}; nothing was changed")
     if not arguments.confirmed:  # Otherwise, they came with the question.
-        await _print_effects(client, arguments, plan, with_matches=False)
+        await _print_effects_on_queues(client, arguments, plan, with_matches=False)
     await _apply_changes(client, arguments, plan)
-    return CommandResult([change.text for change in changes], _list(changes) or "nothing to change")
+    return CommandResult([change.text for change in changes], _format_changes(changes) or "nothing to change")
 
 
-async def import_export(client: MemberClient, arguments: Namespace) -> CommandResult:
+async def import_rabbitmq_definitions(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Import the missing objects from a RabbitMQ definitions export, and return the changes and the report."""
     plan, converted = await _plan_import(client, arguments, arguments.logins, is_dry_run=arguments.dry_run)
     changes = plan.changes
-    await _print_effects(client, arguments, plan, with_matches=arguments.dry_run)
+    await _print_effects_on_queues(client, arguments, plan, with_matches=arguments.dry_run)
     if not arguments.dry_run:
         await _apply_changes(client, arguments, plan)
-    report = assess(arguments.export, converted, arguments.traffic)
+    report = build_import_report(arguments.export, converted, arguments.traffic)
     vhosts = [name for name, queues in converted.queues.items() if queues] or [*converted.queues]
     data = {
         "vhost": vhosts[0] or "/" if len(vhosts) == 1 else "/",  # Release 0.3.0 imports one, and scripts may read this.
@@ -90,17 +94,19 @@ async def import_export(client: MemberClient, arguments: Namespace) -> CommandRe
         **report.as_data(),
     }
     parts = (
-        _list(changes) or "nothing to change",
+        _format_changes(changes) or "nothing to change",
         describe_omissions(converted.omissions) if arguments.repair else report.describe(),
         "This was a dry run; nothing was changed." if arguments.dry_run else "",
     )
     return CommandResult(data, "\n\n".join(filter(None, parts)))
 
 
-async def _print_effects(client: MemberClient, arguments: Namespace, plan: ChangePlan, *, with_matches: bool) -> None:
+async def _print_effects_on_queues(
+    client: MemberClient, arguments: Namespace, plan: ChangePlan, *, with_matches: bool
+) -> None:
     call = _build_caller(client, arguments, extra_s=max(map(extra_timeout_s, plan.previews), default=0))
     lines = await describe_effects(call, plan, CommandFailed, with_matches=with_matches)
-    print_lines(map(escape_controls, lines))
+    print_diagnostics(map(escape_controls, lines))
 
 
 async def _apply_changes(client: MemberClient, arguments: Namespace, plan: ChangePlan) -> None:
@@ -123,7 +129,7 @@ def _build_caller(client: MemberClient, arguments: Namespace, *, extra_s: int = 
     return call
 
 
-async def _plan(client: MemberClient, arguments: Namespace, *, is_dry_run: bool = False) -> ChangePlan:
+async def _plan_apply(client: MemberClient, arguments: Namespace, *, is_dry_run: bool = False) -> ChangePlan:
     call = _build_caller(client, arguments)
     try:
         return await plan_changes(call, arguments.wanted, delete=arguments.delete, is_dry_run=is_dry_run)
@@ -132,7 +138,7 @@ async def _plan(client: MemberClient, arguments: Namespace, *, is_dry_run: bool 
 
 
 async def _plan_import(
-    client: MemberClient, arguments: Namespace, logins: Logins, *, is_dry_run: bool
+    client: MemberClient, arguments: Namespace, logins: UserImportOptions, *, is_dry_run: bool
 ) -> tuple[ChangePlan, Conversion]:
     try:
         return await plan_import(
@@ -146,7 +152,7 @@ async def _plan_import(
         raise UsageError(str(error)) from error
 
 
-def _warn(plan: ChangePlan, wanted: Definitions) -> list[Change]:
+def _print_plan_warnings(plan: ChangePlan, wanted: Definitions) -> list[Change]:
     """Print the warnings of a plan, and return its changes."""
     for warning in plan.warnings:
         print(f"sybline: {escape_controls(warning)}", file=sys.stderr)
@@ -155,7 +161,7 @@ def _warn(plan: ChangePlan, wanted: Definitions) -> list[Change]:
 
 
 def _warn_about_passwords(wanted: Definitions, changes: Iterable[Change]) -> None:
-    """Warn about password files that have no effect, because the user may just have edited one."""
+    """Warn that `password_file` is ignored for existing users."""
     created = {each.request.username for each in changes if isinstance(each.request, CreateUserRequest)}
     kept = [name for name, user in wanted.users.items() if user.get("password") and name not in created]
     if kept:
@@ -163,9 +169,9 @@ def _warn_about_passwords(wanted: Definitions, changes: Iterable[Change]) -> Non
         print(f"sybline: not compared: the passwords of {', '.join(kept)}: {text}", file=sys.stderr)
 
 
-def _list(changes: list[Change]) -> str:
+def _format_changes(changes: list[Change]) -> str:
     return "\n".join(change.text for change in changes)
 
 
-COMMANDS: Final = {"export": export, "diff": diff, "apply": apply, "import": import_export}
+COMMANDS: Final = {"export": export, "diff": diff, "apply": apply, "import": import_rabbitmq_definitions}
 PREVIEWS: Final = {"apply": preview_apply}

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from sybline.cli.arguments import add_group
 from sybline.cli.connection import UsageError
-from sybline.cli.runner import add_action, add_confirmation
+from sybline.cli.runner import add_confirmation, add_lazy_admin_command
 from sybline.util.text import trim, trim_path
 
 _MODULE: Final = "sybline.cli.commands.definition_commands"
@@ -32,7 +32,9 @@ def add_to(commands: Any) -> None:
     actions = add_group(
         commands, "definitions", "export and apply the topology, users and settings as a file", _EXAMPLES
     )
-    export = add_action(actions, _MODULE, "export", "export the definitions of the cluster", outputs=("yaml", "json"))
+    export = add_lazy_admin_command(
+        actions, _MODULE, "export", "export the definitions of the cluster", outputs=("yaml", "json")
+    )
     export.add_argument(
         "--password-hashes",
         action="store_true",
@@ -45,7 +47,7 @@ def add_to(commands: Any) -> None:
         help="name the limits only messages, bytes and deliveries, for scripts written before release 0.4.0",
     )
     for name, text in (("diff", "show what apply would change"), ("apply", "make the cluster match the file")):
-        parser = add_action(actions, _MODULE, name, text, has_steps=True)
+        parser = add_lazy_admin_command(actions, _MODULE, name, text, has_steps=True)
         parser.add_argument("file", type=trim_path, metavar="FILE", help="YAML or JSON; - for standard input")
         parser.add_argument(
             "--delete",
@@ -53,17 +55,17 @@ def add_to(commands: Any) -> None:
             help="delete the virtual hosts and queues (with their messages), exchanges, bindings, policies, roles and "
             "users that the file does not name, and reset such settings; a section that it leaves out is not touched",
         )
-        parser.set_defaults(prepare=_read, vhost=None, all_vhosts=False, export=None, repair=False)
+        parser.set_defaults(prepare=_read_definitions_file, vhost=None, all_vhosts=False, export=None, repair=False)
         if name == "apply":
             add_confirmation(parser, "Apply the file with these deletions?")
         else:
-            _add_vhost(parser)
+            _add_vhost_options(parser)
     _add_import(actions)
 
 
 def _add_import(actions: Any) -> None:
     text = "add the definitions of RabbitMQ, and report what carries over and what does not"
-    parser = add_action(actions, _MODULE, "import", text, has_steps=True)
+    parser = add_lazy_admin_command(actions, _MODULE, "import", text, has_steps=True)
     parser.add_argument(
         "source",
         metavar="SOURCE",
@@ -76,7 +78,7 @@ def _add_import(actions: Any) -> None:
         help=f"has the password of the URL's user (default: ${_PASSWORD_VARIABLE}, or the password in the URL)",
     )
     parser.add_argument("--rabbitmq-ca", type=trim_path, metavar="FILE", help="CA certificates of an https URL")
-    _add_vhost(parser)
+    _add_vhost_options(parser)
     parser.add_argument(
         "--passwords",
         type=trim_path,
@@ -90,7 +92,7 @@ def _add_import(actions: Any) -> None:
     parser.set_defaults(prepare=_read_export)
 
 
-def _add_vhost(parser: Any) -> None:
+def _add_vhost_options(parser: Any) -> None:
     text = "take only this virtual host of RabbitMQ; if the cluster lacks it, into the default one"
     choice = parser.add_mutually_exclusive_group()
     choice.add_argument("--vhost", metavar="NAME", help=text)
@@ -106,7 +108,7 @@ def _parse_export(where: str, raw: bytes, arguments: Any) -> Any:
     return read_export_with_legacy_selection(where, raw)
 
 
-def _read(arguments: Any) -> None:
+def _read_definitions_file(arguments: Any) -> None:
     """Read the file before connecting to the cluster."""
     from sybline.definitions.file import RabbitExportError, parse_text, read_password_file
     from sybline.definitions.model import InvalidDefinitions
@@ -136,14 +138,14 @@ def _read(arguments: Any) -> None:
 def _read_export(arguments: Any) -> None:
     """Read the export and the passwords before connecting to the cluster."""
     from sybline.definitions.model import InvalidDefinitions
-    from sybline.definitions.rabbitmq.accounts import Logins, read_passwords
+    from sybline.definitions.rabbitmq.accounts import UserImportOptions, read_passwords
 
     if arguments.repair and (arguments.passwords or arguments.guest):
         raise UsageError("--repair does not change users; leave out --passwords and --guest")
     try:
         arguments.export = _parse_export(*_read_source(arguments), arguments)
         passwords = read_passwords(arguments.passwords, arguments.export) if arguments.passwords else {}
-        arguments.logins = Logins(passwords, with_guest=arguments.guest, with_all=arguments.all_vhosts)
+        arguments.logins = UserImportOptions(passwords, with_guest=arguments.guest, with_all=arguments.all_vhosts)
     except InvalidDefinitions as error:
         raise UsageError(str(error)) from error
 

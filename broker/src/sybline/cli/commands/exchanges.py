@@ -6,9 +6,9 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any, Final
 
-from sybline.cli.arguments import check_text, one_of
+from sybline.cli.arguments import one_of, require_utf8
 from sybline.cli.command_groups import PREFIX, AddArguments, CommandGroup, argument, mutually_exclusive, repeatable
-from sybline.cli.commands.removals import describe_current_vhost, remove
+from sybline.cli.commands.removals import delete_if_exists, describe_current_vhost
 from sybline.cli.connection import UsageError
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, as_dict, format_table, without_empty_columns
@@ -52,7 +52,7 @@ _BINDING: Final = (
 
 def _parse_field(text: str) -> tuple[str, object]:
     """Parse NAME=TEXT or NAME:=JSON. The type matters, because the header 5 does not match the header "5"."""
-    name, sign, value = check_text(text).partition("=")
+    name, sign, value = require_utf8(text).partition("=")
     if not sign or name in ("", ":"):
         raise ArgumentTypeError(f"{text!r} is not NAME=TEXT or NAME:=JSON")
     try:
@@ -66,7 +66,7 @@ def _field_option(flag: str, text: str) -> AddArguments:
     return repeatable(flag, dest="fields", type=_parse_field, metavar="NAME=TEXT", help=f"{text}; {more}")
 
 
-def _read_fields(arguments: Namespace) -> str:
+def _fields_as_json(arguments: Namespace) -> str:
     """Return the headers or binding arguments as a JSON object, or "" if there are none."""
     for name, count in Counter(name for name, _ in arguments.fields).items():
         if count > 1:
@@ -74,18 +74,18 @@ def _read_fields(arguments: Namespace) -> str:
     return json.dumps(dict(arguments.fields)) if arguments.fields else ""
 
 
-async def _call(client: MemberClient, method: str, request: Any) -> Any:
+async def _call_exchanges_rpc(client: MemberClient, method: str, request: Any) -> Any:
     return await client.call_version_gated(f"Exchanges.{method}", request)
 
 
-async def _list(client: MemberClient, method: str, request: Any, found: Any) -> Any:
-    return await list_all(lambda _, page: _call(client, method, page), method, request, found)
+async def _list_all_pages(client: MemberClient, method: str, request: Any, found: Any) -> Any:
+    return await list_all(lambda _, page: _call_exchanges_rpc(client, method, page), method, request, found)
 
 
 @EXCHANGES.command("list", "list the exchanges that you may see", PREFIX)
 async def _list_exchanges(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.ListExchangesRequest(prefix=arguments.prefix)
-    found = await _list(client, "ListExchanges", request, pb.ListExchangesResponse())
+    found = await _list_all_pages(client, "ListExchanges", request, pb.ListExchangesResponse())
     return CommandResult(found, _describe_exchanges(found.exchanges))
 
 
@@ -116,7 +116,7 @@ def _describe_flags(exchange: pb.Exchange) -> str:
 
 @EXCHANGES.command("show", "show an exchange and its bindings", _NAME)
 async def _show(client: MemberClient, arguments: Namespace) -> CommandResult:
-    exchange = (await _call(client, "GetExchange", pb.GetExchangeRequest(name=arguments.name))).exchange
+    exchange = (await _call_exchanges_rpc(client, "GetExchange", pb.GetExchangeRequest(name=arguments.name))).exchange
     found = await _list_bindings(client, arguments.name, "")
     data = {"exchange": as_dict(exchange), "bindings": [as_dict(each) for each in found.bindings]}
     return CommandResult(data, f"{_describe_exchanges([exchange])}\n\n{_describe_bindings(found.bindings)}")
@@ -141,7 +141,7 @@ async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
         hash_header=arguments.hash_header,
         hash_property=arguments.hash_property,
     )
-    response = await _call(client, "CreateExchange", request)
+    response = await _call_exchanges_rpc(client, "CreateExchange", request)
     if not response.HasField("unchanged"):  # Members of earlier releases do not report it.
         outcome = "exists"
     elif not response.unchanged:
@@ -163,7 +163,9 @@ async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
 )
 async def _update(client: MemberClient, arguments: Namespace) -> CommandResult:
     alternate = _read_alternate(arguments)
-    response = await _call(client, "UpdateExchange", pb.UpdateExchangeRequest(name=arguments.name, alternate=alternate))
+    response = await _call_exchanges_rpc(
+        client, "UpdateExchange", pb.UpdateExchangeRequest(name=arguments.name, alternate=alternate)
+    )
     has = f"the alternate {alternate}" if alternate else "no alternate"
     return CommandResult(response, f"exchange {arguments.name} has {has}")
 
@@ -183,7 +185,7 @@ def _read_alternate(arguments: Namespace) -> str:
 async def _delete(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.DeleteExchangeRequest(name=arguments.name)
     missing = f"exchange {request.name} does not exist in {describe_current_vhost(client)}"
-    return await remove(
+    return await delete_if_exists(
         client, "Exchanges.DeleteExchange", request, done=f"exchange {request.name} is deleted", missing=missing
     )
 
@@ -203,7 +205,7 @@ async def _show_bindings(client: MemberClient, arguments: Namespace) -> CommandR
 
 async def _list_bindings(client: MemberClient, exchange: str, queue: str) -> Any:
     request = pb.ListBindingsRequest(exchange=exchange, queue=queue)
-    return await _list(client, "ListBindings", request, pb.ListBindingsResponse())
+    return await _list_all_pages(client, "ListBindings", request, pb.ListBindingsResponse())
 
 
 def _describe_bindings(bindings: Sequence[pb.Binding]) -> str:
@@ -211,7 +213,7 @@ def _describe_bindings(bindings: Sequence[pb.Binding]) -> str:
         {
             "EXCHANGE": each.exchange,
             "KEY": each.routing_key or _EMPTY_KEY,
-            "DESTINATION": _name_destination(each),
+            "DESTINATION": _describe_destination(each),
             "ARGUMENTS": each.arguments,
         }
         for each in bindings
@@ -219,7 +221,7 @@ def _describe_bindings(bindings: Sequence[pb.Binding]) -> str:
     return "\n".join(format_table(without_empty_columns(rows))) if rows else "no bindings"
 
 
-def _name_destination(binding: pb.Binding | pb.BindRequest | pb.UnbindRequest) -> str:
+def _describe_destination(binding: pb.Binding | pb.BindRequest | pb.UnbindRequest) -> str:
     return f"queue {binding.queue}" if binding.queue else f"exchange {binding.destination_exchange}"
 
 
@@ -231,7 +233,7 @@ def _name_destination(binding: pb.Binding | pb.BindRequest | pb.UnbindRequest) -
 )
 async def _bind(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.BindRequest(**_read_binding(arguments))
-    return CommandResult(await _call(client, "Bind", request), _describe_change(request, "is bound to"))
+    return CommandResult(await _call_exchanges_rpc(client, "Bind", request), _describe_change(request, "is bound to"))
 
 
 @EXCHANGES.command(
@@ -243,7 +245,7 @@ async def _bind(client: MemberClient, arguments: Namespace) -> CommandResult:
 async def _unbind(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.UnbindRequest(**_read_binding(arguments))
     missing = f"this binding does not exist in {describe_current_vhost(client)}"
-    return await remove(
+    return await delete_if_exists(
         client, "Exchanges.Unbind", request, done=_describe_change(request, "is not bound to"), missing=missing
     )
 
@@ -254,14 +256,14 @@ def _read_binding(arguments: Namespace) -> dict[str, Any]:
         "routing_key": arguments.routing_key,
         "queue": arguments.queue or "",
         "destination_exchange": arguments.to_exchange or "",
-        "arguments": _read_fields(arguments) or None,
+        "arguments": _fields_as_json(arguments) or None,
     }
 
 
 def _describe_change(request: pb.BindRequest | pb.UnbindRequest, relation: str) -> str:
     key = request.routing_key or _EMPTY_KEY
     more = f" and the arguments {request.arguments}" if request.arguments else ""
-    return f"{_name_destination(request)} {relation} exchange {request.exchange} with the key {key}{more}"
+    return f"{_describe_destination(request)} {relation} exchange {request.exchange} with the key {key}{more}"
 
 
 # --- routes ---
@@ -272,11 +274,11 @@ def _describe_change(request: pb.BindRequest | pb.UnbindRequest, relation: str) 
     argument("routing_key", nargs="?", default="", metavar="KEY", help="the routing key of the message"),
     _field_option("--header", "a header of the message"),
 )
-async def _trace(client: MemberClient, arguments: Namespace) -> CommandResult:
+async def _trace_route(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.TraceRouteRequest(
-        exchange=arguments.name, routing_key=arguments.routing_key, headers=_read_fields(arguments)
+        exchange=arguments.name, routing_key=arguments.routing_key, headers=_fields_as_json(arguments)
     )
-    route = await _call(client, "TraceRoute", request)
+    route = await _call_exchanges_rpc(client, "TraceRoute", request)
     return CommandResult(route, "\n".join([*map(_describe_hop, route.hops), route.summary]))
 
 

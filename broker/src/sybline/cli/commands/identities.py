@@ -4,7 +4,7 @@ from argparse import ArgumentTypeError, Namespace
 from typing import Any, Final
 
 from sybline.cli.command_groups import argument, repeatable
-from sybline.cli.commands.roles import describe_expressions
+from sybline.cli.commands.roles import format_regex_permissions
 from sybline.cli.connection import UsageError, load_token
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, format_duration
@@ -33,7 +33,7 @@ IDENTITIES: Final = (
 
 
 async def set_identities(client: MemberClient, arguments: Namespace) -> CommandResult:
-    """Replace the identities that log in as a user. Give none to remove all."""
+    """Replace the identities that log in as a user. Without identity options, all are removed."""
     if arguments.issuer and not arguments.subject:
         raise UsageError("--issuer needs --subject")
     given = (
@@ -61,7 +61,7 @@ def _read_token(arguments: Namespace) -> None:
 
 
 async def explain_token(client: MemberClient, arguments: Namespace) -> CommandResult:
-    """Show what a JWT would be allowed at the member, or why it is rejected. No session is opened."""
+    """Show the permissions that a JWT would get, or why it is rejected. No session is opened."""
     request = pb.ExplainTokenRequest(token=arguments.explained)
     found: pb.ExplainTokenResponse = await client.call_version_gated("Accounts.ExplainToken", request)
     rows = [
@@ -82,4 +82,4 @@ async def explain_token(client: MemberClient, arguments: Namespace) -> CommandRe
 def _describe_access(access: pb.VhostAccess) -> str:
     roles = f"roles {', '.join(access.roles)}" if access.roles else ""
     allowed = f"allows {', '.join(access.allowed)}" if access.allowed else ""
-    return "; ".join(filter(None, (roles, describe_expressions(access), allowed)))
+    return "; ".join(filter(None, (roles, format_regex_permissions(access), allowed)))

@@ -37,15 +37,15 @@ def add_to(commands: Any) -> None:
 
 def run_inspect(arguments: argparse.Namespace) -> int:
     """Print the contents of a data directory."""
-    return _run_guarded(arguments.directory, lambda: _inspect(arguments.directory, as_json=arguments.json))
+    return _run_reporting_errors(arguments.directory, lambda: _inspect(arguments.directory, as_json=arguments.json))
 
 
 def run_verify(arguments: argparse.Namespace) -> int:
     """Print everything that is damaged in a data directory."""
-    return _run_guarded(arguments.directory, lambda: _verify(arguments.directory, as_json=arguments.json))
+    return _run_reporting_errors(arguments.directory, lambda: _verify(arguments.directory, as_json=arguments.json))
 
 
-def _run_guarded(directory: Path, work: Callable[[], int]) -> int:
+def _run_reporting_errors(directory: Path, work: Callable[[], int]) -> int:
     """Run `work` on a data directory and return the exit status. An error is printed as one line."""
     from sybline.storage.errors import CorruptData, DirectoryInUse
 

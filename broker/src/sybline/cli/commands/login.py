@@ -71,13 +71,16 @@ def _log_in(arguments: argparse.Namespace, access: Access) -> int:
 
 
 def run_logout(arguments: argparse.Namespace) -> int:
-    """End and forget a login, and return the exit status."""
+    """Delete a saved login, end its session, and return the exit status."""
     return run_client(
-        arguments, _log_out, if_stopped="the saved login is deleted, and its session will expire", load=_forget
+        arguments,
+        _log_out,
+        if_stopped="the saved login is deleted, and its session will expire",
+        load=_delete_saved_login,
     )
 
 
-def _forget(arguments: argparse.Namespace) -> Access:
+def _delete_saved_login(arguments: argparse.Namespace) -> Access:
     """Delete a saved login, and return its connection parameters so that the session can be ended."""
     name = select_profile_name(arguments)
     profile = read_profile(name, os.environ)

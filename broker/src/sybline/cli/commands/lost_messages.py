@@ -12,14 +12,14 @@ from sybline.v1 import admin_pb2 as pb
 _SHOWN_RANGES: Final = 5
 
 
-async def _list(client: MemberClient) -> pb.ListLostMessagesResponse:
+async def _fetch_lost_messages(client: MemberClient) -> pb.ListLostMessagesResponse:
     listed: pb.ListLostMessagesResponse = await client.call_version_gated(
         "ListLostMessages", pb.ListLostMessagesRequest()
     )
     return listed
 
 
-def _describe(listed: pb.ListLostMessagesResponse) -> str:
+def _format_lost_messages(listed: pb.ListLostMessagesResponse) -> str:
     if listed.queues:
         rows = [(each.vhost, each.queue, f"{each.messages:,}", _describe_ids(each)) for each in listed.queues]
         return "\n".join(format_table([("VHOST", "QUEUE", "LOST", "IDS"), *rows]))
@@ -35,19 +35,19 @@ def _describe_ids(lost: pb.LostMessages) -> str:
     return ", ".join(texts if len(texts) <= _SHOWN_RANGES else [*texts[:_SHOWN_RANGES], "..."])
 
 
-async def _preview(client: MemberClient, arguments: Namespace) -> str | None:
+async def _preview_discard(client: MemberClient, arguments: Namespace) -> str | None:
     if not arguments.discard:
         return None
-    arguments.confirmed = listed = await _list(client)
-    return _describe(listed) + "\n" if listed.queues else None
+    arguments.confirmed = listed = await _fetch_lost_messages(client)
+    return _format_lost_messages(listed) + "\n" if listed.queues else None
 
 
 async def _list_or_discard(client: MemberClient, arguments: Namespace) -> CommandResult:
-    listed = arguments.confirmed if "confirmed" in arguments else await _list(client)
+    listed = arguments.confirmed if "confirmed" in arguments else await _fetch_lost_messages(client)
     if not arguments.discard:
-        return CommandResult(listed, _describe(listed))
+        return CommandResult(listed, _format_lost_messages(listed))
     if not listed.queues:
-        return CommandResult(pb.DiscardLostMessagesResponse(), _describe(listed))
+        return CommandResult(pb.DiscardLostMessagesResponse(), _format_lost_messages(listed))
     done = await client.call_version_gated(
         "DiscardLostMessages", pb.DiscardLostMessagesRequest(fingerprint=listed.fingerprint)
     )
@@ -59,5 +59,5 @@ LOST_MESSAGES: Final = AdminCommand(
     [argument("--discard", action="store_true", help="discard them, so that their queues can be read again")],
     in_vhost=False,
     confirm="Discard these messages? This cannot be undone.",
-    preview=_preview,
+    preview=_preview_discard,
 )

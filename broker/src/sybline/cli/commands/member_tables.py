@@ -25,11 +25,11 @@ def role_of(member: admin.Member) -> str:
 
 
 def format_membership(view: admin.Membership) -> str:
-    """Return the table of `list`."""
+    """Return the output of `sybline members list`."""
     rows: list[tuple[str, ...]] = [("ID", "NAME", "ADDRESS", "ROLE", "LAG", "HEARTBEAT", "STATE")]
-    rows += [_row(view, each) for each in view.members]
+    rows += [_member_row(view, each) for each in view.members]
     warnings = [f"clocks differ: {view.clock_warning}"] if view.clock_warning else []
-    return "\n".join([_headline(view), *format_table(rows), *_describe_integrity(view), *warnings])
+    return "\n".join([_format_cluster_summary(view), *format_table(rows), *_describe_integrity(view), *warnings])
 
 
 def _describe_integrity(view: admin.Membership) -> Iterator[str]:
@@ -45,7 +45,7 @@ def _describe_integrity(view: admin.Membership) -> Iterator[str]:
         yield from (f"{describe_member(each.member)}: {text}" for text in (*integrity.warnings, *counted))
 
 
-def _headline(view: admin.Membership) -> str:
+def _format_cluster_summary(view: admin.Membership) -> str:
     pending = "" if view.committed else " (not committed yet)"
     leader = f"leader {view.leader}" if view.leader else "no leader is known"
     source = "confirmed by a quorum" if view.confirmed else f"local view of member {view.observer}"
@@ -61,7 +61,7 @@ def _describe_state_version(view: admin.Membership) -> str:
     return f", state version {view.state_version}{f' ({because})' if because else ''}"
 
 
-def _row(view: admin.Membership, each: admin.MemberView) -> tuple[str, ...]:
+def _member_row(view: admin.Membership, each: admin.MemberView) -> tuple[str, ...]:
     member = each.member
     lag = f"{each.lag_entries:,}" if each.HasField("lag_entries") else "-"
     heard = f"{each.heard_age_ms / 1000:.1f} s ago" if each.HasField("heard_age_ms") else "-"
@@ -87,14 +87,14 @@ def state_of(view: admin.Membership, each: admin.MemberView) -> str:
 
 
 def format_status(status: admin.MemberStatusResponse) -> str:
-    """Return the lines of `status`."""
+    """Return the output of `sybline members status`."""
     member = status.member
     role = "removed from the cluster" if status.removed else role_of(member)
     raft = admin.RaftRole.Name(status.raft_role).removeprefix("RAFT_ROLE_").lower()
     rows = [
         ("member", f"{member.id}{f' ({member.name})' if member.name else ''}, {role}, {raft}"),
         ("address", member.address or "-"),
-        ("cluster", f"{status.cluster_id}, {_show_uid(status.cluster_uid)}"),
+        ("cluster", f"{status.cluster_id}, {_format_uid(status.cluster_uid)}"),
         ("configuration", str(status.configuration_version)),
         ("ready", "yes" if status.ready else f"no: {status.not_ready_because}"),
         ("publishes", f"rejected: {because}" if (because := status.publishes_refused_because) else "accepted"),
@@ -105,7 +105,7 @@ def format_status(status: admin.MemberStatusResponse) -> str:
             else "accepted",
         ),
         *(("token logins", f"cannot refresh the keys: {each}") for each in status.issuer_problems),
-        ("settings", _show_settings(status)),
+        ("settings", _format_reload_status(status)),
         ("version", status.version),
         ("gRPC engine", status.grpc_engine or "grpcio"),  # Earlier releases have no other.
         ("term", f"{status.term}, {f'leader {status.leader}' if status.leader else 'no leader'}"),
@@ -118,29 +118,29 @@ def format_status(status: admin.MemberStatusResponse) -> str:
         ("applied", f"{status.applied_index:,}"),
         ("disk", f"{format_bytes(status.disk_free_bytes)} free"),
         ("alarms", ", ".join(status.short_of) or "none"),
-        ("certificates", "; ".join(map(_show_certificate, status.certificates)) or "none, TLS is off"),
+        ("certificates", "; ".join(map(_format_certificate_expiry, status.certificates)) or "none, TLS is off"),
     ]
     return "\n".join(format_table(rows))
 
 
-def _show_settings(status: admin.MemberStatusResponse) -> str:
+def _format_reload_status(status: admin.MemberStatusResponse) -> str:
     if status.settings_refused_because:
         return f"unchanged, the file is invalid: {status.settings_refused_because}"
     parts = [f"restart for {', '.join(status.settings_pending)}"] if status.settings_pending else []
     return "; ".join((*parts, *status.settings_outweighed)) or "applied"
 
 
-def _show_certificate(certificate: admin.MemberCertificate) -> str:
+def _format_certificate_expiry(certificate: admin.MemberCertificate) -> str:
     expiry = f"expires in {format_duration(certificate.ends_in_ms)}" if certificate.ends_in_ms else "has expired"
     return f"for {certificate.usage} {expiry}{', renew it' if certificate.ends_soon else ''}"
 
 
-def _show_uid(uid: int) -> str:
+def _format_uid(uid: int) -> str:
     return f"{uid:016x}" if uid else "not formed yet"
 
 
-def format_verdict(verdict: admin.MayStopResponse) -> str:
-    """Return the lines of `may-stop`."""
+def format_may_stop(verdict: admin.MayStopResponse) -> str:
+    """Return the output of `sybline members may-stop`."""
     answer = "yes" if verdict.allowed else "no"
     line = f"{answer}: {verdict.text}"
     if verdict.evidence.hand_over_to:

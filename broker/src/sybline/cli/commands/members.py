@@ -12,15 +12,15 @@ from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from sybline.cli.arguments import add_command, whole_number
+from sybline.cli.arguments import add_command, integer_parser
 from sybline.cli.command_groups import AddArguments, argument
 from sybline.cli.commands.member_tables import (
     describe_change,
     describe_forced_removal,
     describe_member,
+    format_may_stop,
     format_membership,
     format_status,
-    format_verdict,
     role_of,
 )
 from sybline.cli.member_client import PAUSE_S, CallFailed, CommandFailed, MemberClient, connected
@@ -49,16 +49,16 @@ examples:
 Any member can be the server. Exit status 0: success, or yes; 1: failure, or no; 2: invalid arguments.
 More: docs/operations/without-kubernetes.md
 """
-_ID: Final = argument("id", type=whole_number(1), metavar="ID", help="member ID")
+_ID: Final = argument("id", type=integer_parser(1), metavar="ID", help="member ID")
 _VERSION: Final = argument(
     "--expected-version",
-    type=whole_number(0),
+    type=integer_parser(0),
     metavar="N",
     help="fail unless the configuration has this version (default: the current one)",
 )
 
 
-class _MemberGroup:
+class _MemberCommandGroup:
     """Like `CommandGroup`, for commands that keep the first release's --json and abbreviated options."""
 
     def __init__(self) -> None:
@@ -97,7 +97,7 @@ class _MemberGroup:
             add_to(actions)
 
 
-MEMBERS: Final = _MemberGroup()
+MEMBERS: Final = _MemberCommandGroup()
 
 
 def _run(arguments: argparse.Namespace) -> int:
@@ -150,7 +150,7 @@ class _Command:
     client: MemberClient
     arguments: argparse.Namespace
 
-    def note(self, line: str) -> None:
+    def print_progress(self, line: str) -> None:
         """Print progress on standard error, apart from the result."""
         print(line, file=sys.stderr, flush=True)
 
@@ -167,7 +167,7 @@ class _Command:
             return given
         return (await self.membership()).configuration.version
 
-    async def change(self, method: str, request: Any, is_done: _IsDone) -> admin.Configuration:
+    async def change_membership(self, method: str, request: Any, is_done: _IsDone) -> admin.Configuration:
         """Apply a change whose request has an expected version. Retries apply it at most once.
 
         Raises:
@@ -221,7 +221,7 @@ async def _status(session: _Command) -> CommandResult:
 async def _may_stop(session: _Command) -> CommandResult:
     member = session.arguments.id
     verdict = await session.client.call("MayStop", admin.MayStopRequest(id=member))
-    return CommandResult(verdict, format_verdict(verdict), 0 if verdict.allowed else 1)
+    return CommandResult(verdict, format_may_stop(verdict), 0 if verdict.allowed else 1)
 
 
 # --- changes ---
@@ -243,7 +243,7 @@ async def _add(session: _Command) -> CommandResult:
         address=arguments.address, name=arguments.name, expected_version=await session.expected_version()
     )
     try:
-        configuration = await session.change(
+        configuration = await session.change_membership(
             "AddMember", request, lambda now: _find_by_address(now, arguments.address) is not None
         )
         failure = CommandFailed("the new member was removed again by another command")
@@ -254,10 +254,10 @@ async def _add(session: _Command) -> CommandResult:
     member = _find_by_address(configuration, arguments.address)
     if member is None:
         raise failure
-    session.note(f"{describe_member(member)} is a {role_of(member)}")
+    session.print_progress(f"{describe_member(member)} is a {role_of(member)}")
     if member.role == admin.MEMBER_ROLE_LEARNER and not arguments.learner:
         configuration = await _promote_when_caught_up(session, member)
-    return _show_change(configuration, member.id)
+    return _build_change_result(configuration, member.id)
 
 
 async def _wait_for_listener(session: _Command, address: str) -> None:
@@ -277,7 +277,7 @@ async def _wait_for_listener(session: _Command, address: str) -> None:
             if not is_early or clock() + PAUSE_S >= ends_s:
                 raise
             if not is_reported:
-                session.note(f"waiting for a member at {address}")
+                session.print_progress(f"waiting for a member at {address}")
                 is_reported = True
         await asyncio.sleep(PAUSE_S)
 
@@ -300,7 +300,7 @@ async def _promote_when_caught_up(session: _Command, member: admin.Member) -> ad
                 text = str(error)
         now_s = asyncio.get_running_loop().time()
         if text != reported and now_s - reported_s >= _PROGRESS_S:
-            session.note(f"{name}: {text}")
+            session.print_progress(f"{name}: {text}")
             reported, reported_s = text, now_s
         if session.client.left_s <= PAUSE_S:
             raise CommandFailed(
@@ -336,8 +336,8 @@ async def _promote(session: _Command) -> CommandResult:
         found = _find_by_id(now, member)
         return found is not None and found.role == admin.MEMBER_ROLE_VOTER
 
-    configuration = await session.change("PromoteMember", request, is_done)
-    return _show_change(configuration, member)
+    configuration = await session.change_membership("PromoteMember", request, is_done)
+    return _build_change_result(configuration, member)
 
 
 @MEMBERS.command(
@@ -354,8 +354,10 @@ async def _remove(session: _Command) -> CommandResult:
     request = admin.RemoveMemberRequest(
         id=arguments.id, force=arguments.force, expected_version=await session.expected_version()
     )
-    configuration = await session.change("RemoveMember", request, lambda now: _find_by_id(now, arguments.id) is None)
-    return _show_change(configuration, arguments.id)
+    configuration = await session.change_membership(
+        "RemoveMember", request, lambda now: _find_by_id(now, arguments.id) is None
+    )
+    return _build_change_result(configuration, arguments.id)
 
 
 @MEMBERS.command(
@@ -375,8 +377,8 @@ async def _update(session: _Command) -> CommandResult:
         found = _find_by_id(now, arguments.id)
         return found is not None and found.address == arguments.address
 
-    configuration = await session.change("UpdateMember", request, is_done)
-    return _show_change(configuration, arguments.id)
+    configuration = await session.change_membership("UpdateMember", request, is_done)
+    return _build_change_result(configuration, arguments.id)
 
 
 @MEMBERS.command(
@@ -384,7 +386,7 @@ async def _update(session: _Command) -> CommandResult:
     "transfer leadership to another member",
     argument(
         "id",
-        type=whole_number(1),
+        type=integer_parser(1),
         nargs="?",
         default=0,
         metavar="ID",
@@ -406,7 +408,7 @@ async def _transfer_leadership(session: _Command) -> CommandResult:
 
 
 # --- helpers ---
-def _show_change(configuration: admin.Configuration, member: int) -> CommandResult:
+def _build_change_result(configuration: admin.Configuration, member: int) -> CommandResult:
     return CommandResult(configuration, describe_change(configuration, _find_by_id(configuration, member), member))
 
 

@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Any, Final, cast
 
 from sybline import limits
-from sybline.cli.arguments import add_command, one_of, parse_text, signed_number, warn_of_missing_unit, whole_number
+from sybline.cli.arguments import add_command, integer_parser, one_of, parse_int32, parse_text, warn_of_missing_unit
 from sybline.cli.commands.stream_flags import position_flag_kwargs
 from sybline.cli.connection import add_vhost_argument
 from sybline.cli.runner import add_client_arguments, run_client
@@ -105,7 +105,7 @@ def add_to(commands: Any) -> None:
     consume = _add_command(commands, "consume", "print and ack messages", _CONSUME_EXAMPLES)
     consume.add_argument("queue", metavar="QUEUE", help="queue to consume from")
     consume.add_argument(
-        "--count", type=whole_number(1), metavar="N", help="number of messages (default: until the queue is empty)"
+        "--count", type=integer_parser(1), metavar="N", help="number of messages (default: until the queue is empty)"
     )
     consume.add_argument("--from", dest="start", **position_flag_kwargs("where to start in a stream"))
     consume.add_argument("--reader", metavar="NAME", help="in a stream, continue where this name has stopped")
@@ -116,7 +116,7 @@ def add_to(commands: Any) -> None:
     mode.add_argument("--peek", action="store_true", help="print messages and leave them in the queue; see below")
     mode.add_argument(
         "--priority",
-        type=signed_number,
+        type=parse_int32,
         metavar="N",
         help="consumer priority: get messages only while consumers with a higher one are busy",
     )
@@ -144,7 +144,7 @@ def _add_message_options(parser: Any, route: Any) -> None:
     )
     parser.add_argument(
         "--priority",
-        type=whole_number(0, limits.PRIORITY_MAX),
+        type=integer_parser(0, limits.PRIORITY_MAX),
         default=0,
         metavar="N",
         help="higher is delivered first, in a queue with priorities (default: 0)",
@@ -173,7 +173,7 @@ def _parse_time(text: str) -> datetime:
 
 
 def _option_parser(name: str, convert: Callable[[str], object]) -> Callable[[str], object]:
-    """Return a parser for an option of a publish, with the client's checks."""
+    """Return a parser for a publish option that validates it as the Python client does."""
 
     def parse(text: str) -> object:
         try:

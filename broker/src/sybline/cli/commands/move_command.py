@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 from sybline.cli.connection import UsageError, load_secret
 from sybline.cli.output import CommandResult, format_result, format_table
 from sybline.cli.runner import WRONG_ARGUMENTS_STATUS
-from sybline.cli.signals import Stopped, run_until_stopped
+from sybline.cli.signals import StoppedBySignal, run_until_stopped
 from sybline.definitions.model import InvalidDefinitions
 from sybline.definitions.rabbitmq.management import ManagementApi
 from sybline.migration.connection import AmqpEndpoint
@@ -31,22 +31,22 @@ _AMQP_PORTS: Final = {"amqp": 5672, "amqps": 5671}
 def run(arguments: Namespace) -> int:
     """Run the command, print its report or error, and return the exit status."""
     try:
-        moves, recount = _plan(arguments)
+        moves, recount = _plan_moves(arguments)
     except (UsageError, InvalidDefinitions) as error:
-        _notify(str(error))
+        _print_notice(str(error))
         return WRONG_ARGUMENTS_STATUS
     stopped_status = 0
     try:
-        result = run_until_stopped(_move_and_count(moves, recount))
-    except Stopped as error:
-        _notify(f"stopped by {error}; run the command again for the rest")
+        result = run_until_stopped(_move_and_recount_source(moves, recount))
+    except StoppedBySignal as error:
+        _print_notice(f"stopped by {error}; run the command again for the rest")
         stopped_status = error.status
-        result = _summarise(_list_reports(moves), _list_problems(moves))
+        result = _build_result(_list_reports(moves), _list_problems(moves))
     print(format_result(result, arguments.output))
     return stopped_status or result.status
 
 
-def _plan(arguments: Namespace) -> tuple[list[VhostMove], Recount]:
+def _plan_moves(arguments: Namespace) -> tuple[list[VhostMove], Recount]:
     if arguments.target_vhost and len(arguments.vhost) != 1:
         raise UsageError("--target-vhost needs exactly one --vhost")
     if arguments.idle and not arguments.follow:
@@ -98,21 +98,21 @@ def _parse_amqp_url(side: str, url: str) -> tuple[str, int, bool]:
     return host, port or _AMQP_PORTS[parts.scheme], parts.scheme == "amqps"
 
 
-async def _move_and_count(moves: Sequence[VhostMove], recount: Recount) -> CommandResult:
-    await _run_all(moves)
+async def _move_and_recount_source(moves: Sequence[VhostMove], recount: Recount) -> CommandResult:
+    await _run_moves_in_threads(moves)
     reports, problems, stop = _list_reports(moves), _list_problems(moves), threading.Event()
     try:
         if not problems:
-            _notify("counting the source again")
-            reports = await asyncio.to_thread(recount.confirm, reports, stop)
+            _print_notice("counting the source again")
+            reports = await asyncio.to_thread(recount.update_reports, reports, stop)
     except FAILURES as error:
         problems = sorted({(each.vhost, f"the last count has failed: {error}") for each in moves})
     finally:
         stop.set()
-    return _summarise(reports, problems)
+    return _build_result(reports, problems)
 
 
-async def _run_all(moves: Sequence[VhostMove]) -> None:
+async def _run_moves_in_threads(moves: Sequence[VhostMove]) -> None:
     """Run each move in a thread. After a cancellation, they finish their batches, so that nothing is duplicated."""
     stop, shown = threading.Event(), set[str]()
     with ThreadPoolExecutor(len(moves), "move") as pool:
@@ -124,9 +124,9 @@ async def _run_all(moves: Sequence[VhostMove]) -> None:
                     each.result()
                 if not running:
                     return
-                lines = _describe(_list_reports(moves), _list_problems(moves))
+                lines = _describe_progress(_list_reports(moves), _list_problems(moves))
                 for line in (each for each in lines if each not in shown):
-                    _notify(line)
+                    _print_notice(line)
                 shown = {*lines}
         finally:
             stop.set()
@@ -141,7 +141,7 @@ def _list_problems(moves: Sequence[VhostMove]) -> list[tuple[str, str]]:
     return sorted({(each.vhost, each.problem) for each in moves if each.problem})
 
 
-def _describe(reports: Sequence[QueueReport], problems: Sequence[tuple[str, str]]) -> list[str]:
+def _describe_progress(reports: Sequence[QueueReport], problems: Sequence[tuple[str, str]]) -> list[str]:
     """Return a line for each problem, and then the totals."""
     moved, left = sum(each.moved for each in reports), sum(each.left for each in reports)
     return [
@@ -157,14 +157,14 @@ def _describe(reports: Sequence[QueueReport], problems: Sequence[tuple[str, str]
     ]
 
 
-def _summarise(reports: Sequence[QueueReport], problems: Sequence[tuple[str, str]]) -> CommandResult:
+def _build_result(reports: Sequence[QueueReport], problems: Sequence[tuple[str, str]]) -> CommandResult:
     errors = [{"vhost": vhost, "error": text} for vhost, text in problems]
     rows = [(each.vhost, each.name, f"{each.moved:,}", f"{each.left:,}") for each in reports if each.moved or each.left]
     table = [*format_table([("VHOST", "QUEUE", "MOVED", "LEFT"), *rows]), ""] if rows else []
     is_unfinished = bool(errors) or any(each.left or each.reasons for each in reports)
     data = {"queues": [*map(asdict, reports)], "errors": errors}
-    return CommandResult(data, "\n".join([*table, *_describe(reports, problems)]), int(is_unfinished))
+    return CommandResult(data, "\n".join([*table, *_describe_progress(reports, problems)]), int(is_unfinished))
 
 
-def _notify(text: str) -> None:
+def _print_notice(text: str) -> None:
     print(f"sybline: {escape_controls(text)}", file=sys.stderr, flush=True)

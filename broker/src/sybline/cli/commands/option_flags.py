@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from functools import partial
 from typing import Any
 
-from sybline.cli.arguments import one_of, parse_text, print_lines, warn_of_missing_unit, whole_number
+from sybline.cli.arguments import integer_parser, one_of, parse_text, print_diagnostics, warn_of_missing_unit
 from sybline.queue_options import (
     Duration,
     Flag,
@@ -41,14 +41,14 @@ def _describe_default(field: QueueField) -> str:
 
 
 def _value_parsing_kwargs(field: QueueField) -> dict[str, Any]:
-    """Return the arguments of `add_argument` that say how the value is written."""
+    """Return the arguments of `add_argument` that parse a field's value."""
     if isinstance(field, Duration):
         return {"type": partial(_parse_duration, field), "metavar": "DURATION"}
     if isinstance(field, RateLimit):
         return {"type": partial(_parse_rate_limit, field), "metavar": "RATE"}
     if isinstance(field, Number):
         return {
-            "type": whole_number(field.minimum, field.maximum, is_size=field.is_size),
+            "type": integer_parser(field.minimum, field.maximum, is_size=field.is_size),
             "metavar": "SIZE" if field.is_size else "N",
         }
     if isinstance(field, OneOf):
@@ -67,19 +67,19 @@ def _parse_rate_limit(field: RateLimit, text: str) -> int | str:
 
 
 def _parse_duration(field: Duration, text: str) -> int:
-    milliseconds = field.parse(trim(text), lambda warning: print_lines([warning], kind="warning: "))
+    milliseconds = field.parse(trim(text), lambda warning: print_diagnostics([warning], kind="warning: "))
     if milliseconds is None:
         raise argparse.ArgumentTypeError(f"{text!a} is not allowed; allowed: {field.allowed_text}")
     warn_of_missing_unit(text)
     return milliseconds
 
 
-def parse_arguments(text: str) -> dict[str, Any]:
-    """Return the arguments of a queue in a JSON object."""
+def parse_queue_arguments(text: str) -> dict[str, Any]:
+    """Parse RabbitMQ queue arguments from a JSON object."""
     try:
         arguments = json.loads(text)
     except (ValueError, RecursionError) as error:
-        raise argparse.ArgumentTypeError(f"it is not valid JSON: {error}") from error
+        raise argparse.ArgumentTypeError(f"the value is not valid JSON: {error}") from error
     if not isinstance(arguments, dict):
-        raise argparse.ArgumentTypeError('it must be a JSON object, such as {"x-max-length": 10}')
+        raise argparse.ArgumentTypeError('the value must be a JSON object, such as {"x-max-length": 10}')
     return arguments

@@ -4,10 +4,10 @@ import json
 from argparse import Namespace
 from typing import Final
 
-from sybline.cli.arguments import check_text, one_of, print_lines, signed_number
+from sybline.cli.arguments import one_of, parse_int32, print_diagnostics, require_utf8
 from sybline.cli.command_groups import CommandGroup, argument
-from sybline.cli.commands.previews import DRY_RUN, dry_run, print_effects
-from sybline.cli.commands.removals import describe_current_vhost, remove
+from sybline.cli.commands.previews import DRY_RUN, dry_run, print_change_preview
+from sybline.cli.commands.removals import delete_if_exists, describe_current_vhost
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, format_table
 from sybline.client.listing import list_all
@@ -53,10 +53,10 @@ async def _list(client: MemberClient, _: Namespace) -> CommandResult:
 
 _DEFINITION: Final = (
     _NAME,
-    argument("pattern", type=check_text, metavar="PATTERN", help="regular expression that is searched in names"),
+    argument("pattern", type=require_utf8, metavar="PATTERN", help="regular expression that is searched in names"),
     argument("definition", metavar="DEFINITION", help="JSON object with RabbitMQ's keys"),
     argument("--apply-to", **one_of(tuple(APPLY_TO)), help="default: all, or queues for an operator policy"),
-    argument("--priority", type=signed_number, default=0, metavar="N", help="default: %(default)s"),
+    argument("--priority", type=parse_int32, default=0, metavar="N", help="default: %(default)s"),
     _OPERATOR,
     DRY_RUN,
 )
@@ -96,7 +96,7 @@ async def _set(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.PutPolicyRequest(policy=policy)
     if arguments.dry_run:
         return await dry_run(client, put_policy=request)
-    await print_effects(client, put_policy=request)
+    await print_change_preview(client, put_policy=request)
     await client.call_version_gated("Vhosts.PutPolicy", request)
     if json.loads(policy.definition).get("paused"):
         await _warn_of_pause(client, policy)
@@ -107,7 +107,7 @@ async def _warn_of_pause(client: MemberClient, policy: pb.Policy) -> None:
     listed = await list_all(client.call, "Queues.ListQueues", ListQueuesRequest(), ListQueuesResponse())
     for queue in listed.queues:
         if (queue.operator_policy if policy.operator else queue.policy) == policy.name:
-            print_lines(
+            print_diagnostics(
                 [escape_controls(f"queue {queue.name}: {each}") for each in queue.flow.warnings], kind="warning: "
             )
 
@@ -117,7 +117,7 @@ async def _delete(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.DeletePolicyRequest(name=arguments.name, operator=arguments.operator)
     if arguments.dry_run:
         return await dry_run(client, delete_policy=request)
-    await print_effects(client, delete_policy=request)
+    await print_change_preview(client, delete_policy=request)
     named = f"{_policy_kind_label(is_operator=request.operator)} {request.name}"
     missing = f"{named} does not exist in {describe_current_vhost(client)}"
-    return await remove(client, "Vhosts.DeletePolicy", request, done=f"{named} is deleted", missing=missing)
+    return await delete_if_exists(client, "Vhosts.DeletePolicy", request, done=f"{named} is deleted", missing=missing)

@@ -4,7 +4,7 @@ from typing import Any, Final
 
 import grpc
 
-from sybline.cli.arguments import print_lines
+from sybline.cli.arguments import print_diagnostics
 from sybline.cli.command_groups import argument
 from sybline.cli.member_client import CallFailed, MemberClient
 from sybline.cli.output import CommandResult
@@ -25,7 +25,7 @@ async def dry_run(client: MemberClient, **change: Any) -> CommandResult:
     return CommandResult(preview, "\n".join([*map(escape_controls, lines), "This was a dry run; nothing was changed."]))
 
 
-async def print_effects(client: MemberClient, **change: Any) -> None:
+async def print_change_preview(client: MemberClient, **change: Any) -> None:
     """Print the `dry_run` preview of an upcoming change to standard error."""
     try:
         preview = await client.call_with_retries(_METHOD, pb.ApplyChangesRequest(changes=[change], dry_run=True))
@@ -33,5 +33,5 @@ async def print_effects(client: MemberClient, **change: Any) -> None:
         if error.code in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED):
             raise
         return  # A member of an earlier release cannot count, and the change itself reports any other error.
-    print_lines(escape_controls(each.text) for each in preview.policies)
-    print_lines(map(escape_controls, describe_losses(preview)), kind="warning: ")
+    print_diagnostics(escape_controls(each.text) for each in preview.policies)
+    print_diagnostics(map(escape_controls, describe_losses(preview)), kind="warning: ")

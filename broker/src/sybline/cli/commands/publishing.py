@@ -1,8 +1,7 @@
 """The implementation of `sybline publish` and `sybline request`, on the Python client.
 
-A plain message is published with an idempotency key rather than on a stream, because a stream needs the permission
-SubmitBatchedMessages, and this command has always needed only SubmitMessage. Only a stream takes options and empty
-bodies.
+Plain messages use the unary RPC with an idempotency key, which needs only the permission SubmitMessage. Options and
+empty bodies need the streaming RPC and SubmitBatchedMessages.
 """
 
 import argparse
@@ -17,10 +16,10 @@ from typing import Final
 
 import grpc
 
-from sybline.cli.arguments import print_lines
-from sybline.cli.commands.consuming import open_output, print_body
-from sybline.cli.member_client import RESTART_S, CallFailed, CommandFailed, SessionKeeper
-from sybline.cli.signals import finish
+from sybline.cli.arguments import print_diagnostics
+from sybline.cli.commands.consuming import open_stdout, print_body
+from sybline.cli.member_client import RESTART_S, CallFailed, CommandFailed, SessionRenewer
+from sybline.cli.signals import run_shielded
 from sybline.cli.stdio import read_lines
 from sybline.client.access import Access
 from sybline.client.broker import Broker
@@ -52,7 +51,7 @@ async def request(arguments: argparse.Namespace, access: Access) -> int:
     Raises:
         CommandFailed: the request was rejected, or no reply came in time.
     """
-    output = open_output("nothing was published")
+    output = open_stdout("nothing was published")
     async with connected_broker(access, arguments.timeout) as broker:
         reply = await broker.request(
             arguments.routing_key,
@@ -75,9 +74,9 @@ async def connected_broker(access: Access, timeout_s: float) -> AsyncIterator["C
         await broker.log_in()
         yield broker
     except BrokerError as error:
-        raise CommandFailed(broker.explain(error)) from error
+        raise CommandFailed(broker.format_error(error)) from error
     finally:
-        await finish(broker.close())
+        await run_shielded(broker.close())
 
 
 async def _publish_all(broker: "CommandBroker", arguments: argparse.Namespace) -> int:
@@ -94,19 +93,23 @@ async def _publish_all(broker: "CommandBroker", arguments: argparse.Namespace) -
     async for body in _read_bodies(arguments.texts):
         try:
             if is_plain and body:
-                await broker.publish_once(arguments.routing_key, body)
+                await broker.publish_idempotently(arguments.routing_key, body)
             elif skipped := await broker.publish(arguments.routing_key, body, timeout=broker.left_s, **options):
-                print_lines([escape_controls(f"full queues skipped message {published + 1}: {', '.join(skipped)}")])
+                print_diagnostics(
+                    [escape_controls(f"full queues skipped message {published + 1}: {', '.join(skipped)}")]
+                )
         except BrokerError as error:
             needs_queue = error.reason == "KEY_NOT_FOUND" and not arguments.create
             advice = "; --create makes a queue of that name" if needs_queue else ""
-            raise CommandFailed(f"{broker.explain(error)}{advice}; published before: {published}") from error
+            raise CommandFailed(
+                f"{broker.format_error(error)}{advice}; messages published so far: {published}"
+            ) from error
         published += 1
     return published
 
 
 class CommandBroker(Broker):
-    """A broker whose calls share the command's deadline."""
+    """A client whose calls share the command's deadline."""
 
     def __init__(self, access: Access, timeout_s: float) -> None:
         super().__init__(access, timeout=timeout_s)
@@ -120,16 +123,18 @@ class CommandBroker(Broker):
     async def log_in(self) -> None:
         """Log in, or renew a saved login. Wait for a leader until the deadline, but only briefly for a connection."""
 
-        async def once() -> None:
+        async def attempt() -> None:
             timeout_s = min(RESTART_S, self.left_s)
             if self._access.token:
-                return await SessionKeeper(self._access, partial(self._call, timeout=timeout_s)).renew()
+                return await SessionRenewer(self._access, partial(self._call, timeout=timeout_s)).renew()
             return await self.ping(timeout=timeout_s)
 
-        await retry_while(once, UnavailableError, lambda error: error.reason != "UNAVAILABLE", until_s=self._deadline_s)
+        await retry_while(
+            attempt, UnavailableError, lambda error: error.reason != "UNAVAILABLE", until_s=self._deadline_s
+        )
 
     async def ensure_queue(self, name: str) -> None:
-        """Create a queue with the cluster's defaults and dead letters. An existing queue stays as it is."""
+        """Create a queue with the cluster's defaults and a dead-letter queue. An existing queue stays as it is."""
         max_attempts = (await self.queue_defaults(timeout=self.left_s)).max_attempts or _MAX_ATTEMPTS
         try:
             await self.create_queue(name, max_attempts=max_attempts, dead_letters=True, timeout=self.left_s)
@@ -137,7 +142,7 @@ class CommandBroker(Broker):
             if error.reason != "QUEUE_EXISTS":
                 raise
 
-    async def publish_once(self, key: str, body: bytes) -> None:
+    async def publish_idempotently(self, key: str, body: bytes) -> None:
         """Publish a message so that it is stored at most once."""
         await retry_while(
             lambda: self.publish(key, body, timeout=self.left_s, idempotency_key=secrets.token_hex()),
@@ -147,7 +152,7 @@ class CommandBroker(Broker):
             until_s=self._deadline_s,
         )
 
-    def explain(self, error: BrokerError) -> str:
+    def format_error(self, error: BrokerError) -> str:
         """Return an error in the form that all commands use."""
         access = self._access
         if error.reason == NO_SESSION and access.token:

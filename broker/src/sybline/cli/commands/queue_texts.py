@@ -6,10 +6,10 @@ from typing import Final
 
 from sybline.cli.commands.queue_status import consumer_lines, status_rows
 from sybline.cli.output import (
+    format_body_preview,
     format_bytes,
     format_duration,
     format_table,
-    format_text,
     with_owner_column,
     without_empty_columns,
 )
@@ -82,7 +82,7 @@ def describe_queue(queue: pb.Queue) -> str:
         ("limits", _describe_limits(limited)),
         ("options", _describe_options(options)),
         *_policy_rows(queue, options),
-        ("failed messages", _describe_failures(queue, options)),
+        ("failed messages", _describe_failure_handling(queue, options)),
         ("access", describe_access(queue.access)),
         ("ready", f"{counts.ready:,}{blocked}"),
         ("unacked", f"{counts.leased:,} by {format_count(counts.consumers, 'consumer')}"),
@@ -129,13 +129,13 @@ def _policy_rows(queue: pb.Queue, effective: QueueOptions) -> Iterator[tuple[str
         changed = [each for each in FIELDS if queue.option_sources.get(each.name) == source]
         yield source, name if changed or not name else f"{name}, which changes no option"
         for each in changed:
-            now, before = (_show_value(each, getattr(options, each.name)) for options in (effective, own))
+            now, before = (_format_option_value(each, getattr(options, each.name)) for options in (effective, own))
             is_default = each.name in QueueOptions.from_proto(queue.definition.defaults).limits()
             origin = "its default" if is_default else "the queue's own"
             yield f"  {each.flags[0].removeprefix('--')}", f"{now} ({origin}: {before})"
 
 
-def _show_value(field: QueueField, value: object) -> str:
+def _format_option_value(field: QueueField, value: object) -> str:
     if isinstance(field, Limit):
         return "no limit" if value == field.maximum or (field.zero and not value) else f"{value:,}"
     return ("yes" if value else "no") if isinstance(value, bool) else field.format_value(value) if value else "none"
@@ -154,7 +154,7 @@ def _describe_options(options: QueueOptions) -> str:
     )
 
 
-def _describe_failures(queue: pb.Queue, options: QueueOptions) -> str:
+def _describe_failure_handling(queue: pb.Queue, options: QueueOptions) -> str:
     exchange, key = options.dead_letter_exchange, options.dead_letter_routing_key
     target = f"the exchange {exchange}" if exchange else f"the routing key {key}" if key else queue.dead_letter_queue
     if not options.max_attempts:
@@ -190,18 +190,18 @@ def _message_row(queue: str, message: pb.StoredMessage, now_ms: int) -> _Row:
         "STATE": _STATE_LABELS.get(state, state),
         "AGE": format_duration(message.age_ms),
         "FAILED": str(letter.failures or message.failures),
-        "REASON": _describe_deaths(message),
+        "REASON": _describe_dead_letter_reasons(message),
         "DUE": _time_until(message.ready_at_ms, now_ms),
         "EXPIRES": _time_until(message.expires_at_ms, now_ms),
         "PRIORITY": _format_nonzero(message.priority),
         "GROUP": message.group,
         "EXCHANGE": destination.exchange,
         "KEY": destination.routing_key if has_own_key else "",
-        "BODY": format_text(message.body, _BODY_CHARACTERS) or "(empty)",
+        "BODY": format_body_preview(message.body, _BODY_CHARACTERS) or "(empty)",
     }
 
 
-def _describe_deaths(message: pb.StoredMessage) -> str:
+def _describe_dead_letter_reasons(message: pb.StoredMessage) -> str:
     """Return why a message was dead-lettered, the latest reason first. Members of release 0.2.0 send only that one."""
     if not message.HasField("dead_letter"):
         return "-"

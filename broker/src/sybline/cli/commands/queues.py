@@ -10,10 +10,10 @@ from typing import Any, Final
 
 from google.protobuf.message import Message
 
-from sybline.cli.arguments import print_lines, whole_number
+from sybline.cli.arguments import integer_parser, print_diagnostics
 from sybline.cli.command_groups import PREFIX, AddArguments, CommandGroup, argument, repeatable
-from sybline.cli.commands.option_flags import add_option_flags, parse_arguments
-from sybline.cli.commands.previews import DRY_RUN, dry_run, print_effects
+from sybline.cli.commands.option_flags import add_option_flags, parse_queue_arguments
+from sybline.cli.commands.previews import DRY_RUN, dry_run, print_change_preview
 from sybline.cli.commands.queue_texts import (
     NOBODY,
     describe_access,
@@ -21,7 +21,7 @@ from sybline.cli.commands.queue_texts import (
     list_messages_table,
     list_queues_table,
 )
-from sybline.cli.commands.removals import describe_current_vhost, remove
+from sybline.cli.commands.removals import delete_if_exists, describe_current_vhost
 from sybline.cli.commands.stream_flags import position_flag_kwargs
 from sybline.cli.commands.stream_reading import replay
 from sybline.cli.connection import UsageError
@@ -51,7 +51,7 @@ Exit status: 0 on success, 1 if the request was rejected or failed, 2 for invali
 _NAME: Final = argument("name", metavar="QUEUE")
 _KEY: Final = argument("routing_key", metavar="KEY")
 _IDS: Final = repeatable(
-    "--id", type=whole_number(1), help="only the message with this ID, as shown by peek; repeatable"
+    "--id", type=integer_parser(1), help="only the message with this ID, as shown by peek; repeatable"
 )
 
 
@@ -88,7 +88,7 @@ async def _show(client: MemberClient, arguments: Namespace) -> CommandResult:
     ),
     argument(
         "--arguments",
-        type=parse_arguments,
+        type=parse_queue_arguments,
         metavar="JSON",
         help="RabbitMQ's arguments, such as '{\"x-max-length\": 10}'; they need a type",
     ),
@@ -96,7 +96,7 @@ async def _show(client: MemberClient, arguments: Namespace) -> CommandResult:
 )
 async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Create a queue. Omitted options get their defaults, or keep their values if the queue exists."""
-    response = await _call_with_options(client, *await _plan_creation(client, arguments))
+    response = await _call_and_print_option_warnings(client, *await _plan_creation(client, arguments))
     return CommandResult(response.queue, describe_queue(response.queue))
 
 
@@ -127,9 +127,9 @@ async def _update(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.ConfigureQueueRequest(name=arguments.name, options=options.specified())
     if arguments.dry_run:
         return await dry_run(client, configure_queue=request)
-    await print_effects(client, configure_queue=request)
+    await print_change_preview(client, configure_queue=request)
     try:
-        queue = await update_queue(partial(_call_with_options, client), arguments.name, options)
+        queue = await update_queue(partial(_call_and_print_option_warnings, client), arguments.name, options)
     except InvalidOption as error:
         raise CommandFailed(str(error)) from error
     return CommandResult(queue, describe_queue(queue))
@@ -142,14 +142,16 @@ async def _set_limits(client: MemberClient, arguments: Namespace) -> CommandResu
     """Update only the queue limits given as flags, as release 0.2.0 did."""
     queue = await _get_queue(client, arguments.name)
     options = _read_options(arguments)
-    await print_effects(client, configure_queue={"name": arguments.name, "options": options.specified()})
+    await print_change_preview(client, configure_queue={"name": arguments.name, "options": options.specified()})
     queue = await update_limits(client.call_with_retries, queue, options)
     return CommandResult(queue, describe_queue(queue))
 
 
 @QUEUES.command("pause", "stop the deliveries of a queue; publishes and acks go on", _NAME)
 async def _pause(client: MemberClient, arguments: Namespace) -> CommandResult:
-    queue = await update_queue(partial(_call_with_options, client), arguments.name, QueueOptions(paused=True))
+    queue = await update_queue(
+        partial(_call_and_print_option_warnings, client), arguments.name, QueueOptions(paused=True)
+    )
     unacked = f"; consumers still hold {format_count(queue.counts.leased, 'message')}" if queue.counts.leased else ""
     return CommandResult(queue, f"queue {queue.name} is paused{unacked}")
 
@@ -171,11 +173,11 @@ def _read_options(arguments: Namespace) -> QueueOptions:
         raise UsageError(str(error)) from error
 
 
-async def _call_with_options(client: MemberClient, method: str, request: object) -> Any:
+async def _call_and_print_option_warnings(client: MemberClient, method: str, request: object) -> Any:
     if method not in OPTION_METHODS:
         return await client.call_with_retries(method, request)
     response = await client.call_version_gated(method, request)
-    print_lines(map(escape_controls, response.warnings), kind="warning: ")
+    print_diagnostics(map(escape_controls, response.warnings), kind="warning: ")
     return response
 
 
@@ -203,7 +205,9 @@ async def _preview_deletion(client: MemberClient, arguments: Namespace) -> str:
 async def _delete(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.DeleteQueueRequest(name=arguments.name)
     missing = f"queue {request.name} does not exist in {describe_current_vhost(client)}"
-    return await remove(client, "Queues.DeleteQueue", request, done=f"queue {request.name} is deleted", missing=missing)
+    return await delete_if_exists(
+        client, "Queues.DeleteQueue", request, done=f"queue {request.name} is deleted", missing=missing
+    )
 
 
 @QUEUES.command("bind", "bind a queue to a routing key", _NAME, _KEY)
@@ -218,7 +222,7 @@ async def _unbind(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.UnbindQueueRequest(name=arguments.name, routing_key=arguments.routing_key)
     done = f"queue {request.name} no longer receives what is published to {request.routing_key}"
     missing = f"queue {request.name} has no routing key {request.routing_key} in {describe_current_vhost(client)}"
-    return await remove(client, "Queues.UnbindQueue", request, done=done, missing=missing)
+    return await delete_if_exists(client, "Queues.UnbindQueue", request, done=done, missing=missing)
 
 
 # --- messages ---
@@ -227,10 +231,10 @@ async def _unbind(client: MemberClient, arguments: Namespace) -> CommandResult:
     "show messages without consuming them",
     _NAME,
     argument(
-        "--count", type=whole_number(1, 1_000), default=20, help="number of messages to show (default: %(default)s)"
+        "--count", type=integer_parser(1, 1_000), default=20, help="number of messages to show (default: %(default)s)"
     ),
     argument(
-        "--after", type=whole_number(0), default=0, help="continue at this position, which the previous page printed"
+        "--after", type=integer_parser(0), default=0, help="continue at this position, which the previous page printed"
     ),
     argument(
         "--session",
@@ -253,7 +257,7 @@ async def _peek(client: MemberClient, arguments: Namespace) -> CommandResult:
     if response.next:
         session = f" --session {arguments.session}" if arguments.session else ""
         lines.append(
-            f"more: sybline queues peek {_queue_arguments(arguments, arguments.name)}{session} --after {response.next}"
+            f"more: sybline queues peek {_queue_cli_args(arguments, arguments.name)}{session} --after {response.next}"
         )
     return CommandResult(response, "\n".join(lines))
 
@@ -305,7 +309,7 @@ async def _trim(client: MemberClient, arguments: Namespace) -> CommandResult:
     "move dead letters back to their source queue",
     _NAME,
     _IDS,
-    argument("--count", type=whole_number(1), default=0, help="maximum number of messages to move, oldest first"),
+    argument("--count", type=integer_parser(1), default=0, help="maximum number of messages to move, oldest first"),
     argument("--reason", default="", help="only dead letters with this reason"),
     argument("--to", default="", metavar="QUEUE", help="move them to this queue instead"),
 )
@@ -352,7 +356,7 @@ QUEUES.command(
 
 
 # --- access ---
-def _user_flags(text: str) -> list[AddArguments]:
+def _access_list_flags(text: str) -> list[AddArguments]:
     return [
         repeatable(f"--{name}", metavar="USER", help=f"{text} {name}; role:NAME for a whole role")
         for name in ("publish", "consume")
@@ -363,7 +367,7 @@ def _user_flags(text: str) -> list[AddArguments]:
     "allow",
     "restrict publishing or consuming to the listed users",
     _NAME,
-    *_user_flags("user to allow to"),
+    *_access_list_flags("user to allow to"),
     argument("--anyone", action="store_true", help="clear the access lists first, so that roles alone decide"),
 )
 async def _allow(client: MemberClient, arguments: Namespace) -> CommandResult:
@@ -381,7 +385,7 @@ async def _allow(client: MemberClient, arguments: Namespace) -> CommandResult:
         and (letters := queue.dead_letter_queue)
         and not (await _get_queue(client, letters)).access.consumers
     ):
-        advice = f"`sybline queues allow {_queue_arguments(arguments, letters)} --consume USER` restricts it"
+        advice = f"`sybline queues allow {_queue_cli_args(arguments, letters)} --consume USER` restricts it"
         print(
             escape_controls(f"sybline: the dead-letter queue {letters} has no access list; {advice}"), file=sys.stderr
         )
@@ -389,7 +393,7 @@ async def _allow(client: MemberClient, arguments: Namespace) -> CommandResult:
 
 
 @QUEUES.command(
-    "disallow", "remove users from the access lists of a queue", _NAME, *_user_flags("user who may no longer")
+    "disallow", "remove users from the access lists of a queue", _NAME, *_access_list_flags("user who may no longer")
 )
 async def _disallow(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Remove users from an access list. The last one cannot be removed, because an empty list restricts nobody."""
@@ -407,13 +411,13 @@ async def _disallow(client: MemberClient, arguments: Namespace) -> CommandResult
         if entries and not left:
             raise CommandFailed(
                 f"no user would be left on the list for {name}, and an empty list restricts no user: `allow --anyone` "
-                "does that; to keep a user out, allow another one first"
+                "clears the lists; to keep a user out, allow another one first"
             )
         sides.append(left)
     return await _set_access(client, arguments.name, *sides)
 
 
-def _queue_arguments(arguments: Namespace, queue: str) -> str:
+def _queue_cli_args(arguments: Namespace, queue: str) -> str:
     """Return the arguments that name a queue in a suggested command."""
     return quote(queue) + (f" --vhost {quote(arguments.in_vhost)}" if arguments.in_vhost else "")
 

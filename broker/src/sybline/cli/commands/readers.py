@@ -4,7 +4,7 @@ from argparse import Namespace
 from typing import Final
 
 from sybline.cli.command_groups import CommandGroup, argument
-from sybline.cli.commands.removals import describe_current_vhost, remove
+from sybline.cli.commands.removals import delete_if_exists, describe_current_vhost
 from sybline.cli.commands.stream_flags import position_flag_kwargs
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, format_duration, format_table
@@ -77,4 +77,4 @@ async def _delete(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.DeleteReaderRequest(name=arguments.name, reader=arguments.reader)
     done = f"reader {request.reader} is deleted"
     missing = f"stream {request.name} has no reader {request.reader} in {describe_current_vhost(client)}"
-    return await remove(client, "Queues.DeleteReader", request, done=done, missing=missing)
+    return await delete_if_exists(client, "Queues.DeleteReader", request, done=done, missing=missing)

@@ -79,11 +79,11 @@ def run(arguments: argparse.Namespace) -> int:
     try:
         survivors = [read_survivor(files, directory) for directory in arguments.directories]
         outlook = compare(survivors)
-        print(_describe(outlook))
+        print(_describe_recovery_options(outlook))
         if chosen is not None:
             survivor = survivors[arguments.directories.index(chosen)]
             check_chosen_survivor(outlook, survivor, arguments.i_accept_data_loss)
-            _check_owner(chosen)
+            _require_directory_owner(chosen)
             others = [each for each in survivors if each is not survivor]
             print(_describe_result(survivor, make_sole_voter(files, survivor, others=others)))
     except BrokenPipeError:  # `main` handles it
@@ -94,8 +94,8 @@ def run(arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _check_owner(directory: Path) -> None:
-    """Refuse to write files that the member could not read.
+def _require_directory_owner(directory: Path) -> None:
+    """Check that this user owns the data directory, so that the member can read the files written here.
 
     Raises:
         RecoveryRefused: another user owns the directory's files.
@@ -115,7 +115,7 @@ def _describe_result(survivor: "Survivor", made: "Configuration") -> str:
     )
 
 
-def _describe(outlook: "SurvivorComparison") -> str:
+def _describe_recovery_options(outlook: "SurvivorComparison") -> str:
     from sybline.replication.recovery.forced_configuration import confirmation_token
 
     best = outlook.best

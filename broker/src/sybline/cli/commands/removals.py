@@ -6,7 +6,9 @@ from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult
 
 
-async def remove(client: MemberClient, method: str, request: Any, *, done: str, missing: str) -> CommandResult:
+async def delete_if_exists(
+    client: MemberClient, method: str, request: Any, *, done: str, missing: str
+) -> CommandResult:
     """Make the call, and return the text `done`, or `missing` if there was nothing to remove."""
     response = await client.call_version_gated(method, request)
     if not response.unchanged:

@@ -40,7 +40,7 @@ _ROLE: Final = argument("name", metavar="ROLE")
 
 
 def _parse_permission(text: str) -> tuple[str, str]:
-    """Parse ACTION[:NAME]. `ACTION:` is what an unset shell variable leaves, and must not mean every name."""
+    """Parse ACTION[:NAME]. An empty NAME, as from an unset shell variable, is rejected instead of matching all."""
     action, colon, entity = parse_text(text).partition(":")
     if not action or (colon and not entity):
         raise ArgumentTypeError(f"{text!r} is not ACTION or ACTION:NAME; use '*' to match all names")
@@ -67,7 +67,7 @@ async def _list_roles(client: MemberClient, arguments: Namespace) -> CommandResu
     rows = [("ROLE", "USERS", "PERMISSIONS")]
     for role in found.roles:
         name = f"{role.name} (built in)" if role.built_in else role.name
-        rows.append((name, str(role.users), _describe(role.rights)))
+        rows.append((name, str(role.users), _format_permissions(role.rights)))
     return CommandResult(found, "\n".join(format_table(rows)))
 
 
@@ -77,7 +77,7 @@ async def _show_role(client: MemberClient, arguments: Namespace) -> CommandResul
     if role is None:
         raise CommandFailed(f"there is no role {arguments.name}; `sybline roles list` shows all")
     rows = [("role", role.name), ("users", str(role.users))]
-    rows += [(right.action, _describe_names(right)) for right in role.rights]
+    rows += [(right.action, _format_allowed_and_denied(right)) for right in role.rights]
     rows += zip(("configure", "write", "read"), role.expressions, strict=False)
     return CommandResult(role, "\n".join(format_table(rows)))
 
@@ -91,7 +91,7 @@ def _read_permissions(arguments: Namespace) -> list[pb.Right]:
     return list(rights.values())
 
 
-def _by_action(rights: Iterable[pb.Right]) -> dict[str, tuple[set[str], set[str]]]:
+def _permissions_by_action(rights: Iterable[pb.Right]) -> dict[str, tuple[set[str], set[str]]]:
     return {each.action: (set(each.allow), set(each.deny)) for each in rights}
 
 
@@ -101,7 +101,7 @@ _DEFINITION: Final = (_ROLE, _permission_flag("allow"), _permission_flag("deny")
 @ROLES.command("create", "create a role; succeeds if it exists with the same permissions", *_DEFINITION)
 async def _create_role(client: MemberClient, arguments: Namespace) -> CommandResult:
     role = await find_role(client, arguments.name)
-    if role is not None and _by_action(role.rights) != _by_action(_read_permissions(arguments)):
+    if role is not None and _permissions_by_action(role.rights) != _permissions_by_action(_read_permissions(arguments)):
         raise CommandFailed(
             f"role {role.name} already exists with different permissions; `sybline roles put` replaces them"
         )
@@ -112,7 +112,7 @@ async def _create_role(client: MemberClient, arguments: Namespace) -> CommandRes
 async def _put_role(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.PutRoleRequest(name=arguments.name, rights=_read_permissions(arguments))
     response = await client.call_with_retries("Accounts.PutRole", request)
-    return CommandResult(response, f"role {arguments.name}: {_describe(request.rights)}")
+    return CommandResult(response, f"role {arguments.name}: {_format_permissions(request.rights)}")
 
 
 @ROLES.command("delete", "delete an unassigned role", _ROLE)
@@ -195,8 +195,8 @@ async def _who_am_i(client: MemberClient, _: Namespace) -> CommandResult:
         ("user", me.username),
         *([("virtual host", me.vhost)] if me.vhost else []),
         ("roles", ", ".join(me.roles) or "none"),
-        *([("permissions", _describe(me.rights))] if me.rights or not me.HasField("permissions") else []),
-        *([("expressions", shown)] if (shown := describe_expressions(me)) else []),
+        *([("permissions", _format_permissions(me.rights))] if me.rights or not me.HasField("permissions") else []),
+        *([("expressions", shown)] if (shown := format_regex_permissions(me)) else []),
         *([("tags", ", ".join(me.tags))] if me.tags else []),
         ("login expires in", format_duration(me.token_ends_in_ms)),
     ]
@@ -207,7 +207,7 @@ WHOAMI: Final = AdminCommand(_who_am_i)
 
 
 # --- helpers ---
-def describe_expressions(user: pb.User | pb.WhoAmIResponse | pb.VhostAccess) -> str:
+def format_regex_permissions(user: pb.User | pb.WhoAmIResponse | pb.VhostAccess) -> str:
     """Format RabbitMQ's permissions and topic permissions as one line, which is empty without any."""
     own = user.permissions
     parts = [f"configure '{own.configure}', write '{own.write}', read '{own.read}'"] * user.HasField("permissions")
@@ -215,7 +215,7 @@ def describe_expressions(user: pb.User | pb.WhoAmIResponse | pb.VhostAccess) -> 
     return "; ".join(parts)
 
 
-def _describe(rights: Iterable[pb.Right]) -> str:
+def _format_permissions(rights: Iterable[pb.Right]) -> str:
     """Format permissions as one line, grouping the actions that apply to the same names."""
     together: dict[tuple[str, str], list[str]] = {}
     for right in rights:
@@ -228,6 +228,6 @@ def _describe(rights: Iterable[pb.Right]) -> str:
     return "; ".join(parts) or "nothing"
 
 
-def _describe_names(right: pb.Right) -> str:
+def _format_allowed_and_denied(right: pb.Right) -> str:
     sides = (("", right.allow), ("not ", right.deny))
     return ", ".join(f"{verdict}{'all' if name == '*' else name}" for verdict, names in sides for name in names)

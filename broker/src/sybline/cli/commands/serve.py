@@ -78,7 +78,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 def import_member_modules() -> None:
-    """Import the modules of a member, which takes most of its start."""
+    """Import the modules of a member, which takes most of its startup time."""
     # Otherwise gRPC writes lines of its own for each failed handshake. It reads this variable when it is imported.
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
 

@@ -32,7 +32,7 @@ _SOURCES: Final = {
 }
 
 
-def _parse_value(text: str) -> tuple[str, str]:
+def _parse_assignment(text: str) -> tuple[str, str]:
     name, equals, value = parse_text(text).partition("=")
     if not (name and equals):
         raise ArgumentTypeError(f"{text!r} is not NAME=VALUE, such as queues.lease_s=60")
@@ -42,13 +42,13 @@ def _parse_value(text: str) -> tuple[str, str]:
 @SETTINGS.command("list", "list the cluster-wide settings")
 async def _list_settings(client: MemberClient, _: Namespace) -> CommandResult:
     response = await client.call("ListSettings", pb.ListSettingsRequest())
-    return CommandResult(response, _show(response.settings))
+    return CommandResult(response, _format_settings(response.settings))
 
 
 @SETTINGS.command(
     "set",
     "override settings on all members",
-    argument("value", nargs="+", type=_parse_value, metavar="NAME=VALUE", help="as in a member's configuration"),
+    argument("value", nargs="+", type=_parse_assignment, metavar="NAME=VALUE", help="as in a member's configuration"),
 )
 async def _set_settings(client: MemberClient, arguments: Namespace) -> CommandResult:
     for name, count in Counter(name for name, _ in arguments.value).items():
@@ -56,7 +56,7 @@ async def _set_settings(client: MemberClient, arguments: Namespace) -> CommandRe
             raise UsageError(f"{documented_setting_name(name)} is given twice")
     request = pb.UpdateSettingsRequest(values=dict(arguments.value))
     response = await client.call_with_retries("UpdateSettings", request)
-    return CommandResult(response, _show(response.settings))
+    return CommandResult(response, _format_settings(response.settings))
 
 
 @SETTINGS.command(
@@ -68,10 +68,10 @@ async def _reset_settings(client: MemberClient, arguments: Namespace) -> Command
     response = await client.call_with_retries(
         "UpdateSettings", pb.UpdateSettingsRequest(reset=map(stored_setting_name, arguments.name))
     )
-    return CommandResult(response, _show(response.settings))
+    return CommandResult(response, _format_settings(response.settings))
 
 
-def _show(settings: Iterable[pb.Setting]) -> str:
+def _format_settings(settings: Iterable[pb.Setting]) -> str:
     rows = [("SETTING", "VALUE", "FROM", "THIS MEMBER")]
     rows += [
         (

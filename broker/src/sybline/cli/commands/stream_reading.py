@@ -8,12 +8,12 @@ from argparse import Namespace
 from typing import Final
 
 from sybline import limits
-from sybline.cli.arguments import print_lines
-from sybline.cli.commands.consuming import describe_shortfall, open_output, print_body
+from sybline.cli.arguments import print_diagnostics
+from sybline.cli.commands.consuming import describe_shortfall, open_stdout, print_body
 from sybline.cli.connection import UsageError
 from sybline.cli.member_client import PAUSE_S, CommandFailed, MemberClient, connected
 from sybline.cli.output import CommandResult, as_dict
-from sybline.cli.signals import finish
+from sybline.cli.signals import run_shielded
 from sybline.client.access import Access
 from sybline.util.text import format_count
 from sybline.v1 import messaging_pb2, queues_pb2
@@ -37,7 +37,7 @@ async def consume(arguments: Namespace, access: Access) -> int:
                 client.extend(_END_S)
                 request.max_messages = 1
                 del request.stream.filters[:]  # This call only acks, so it need not search.
-                await finish(client.call_with_retries(_FETCH, request))
+                await run_shielded(client.call_with_retries(_FETCH, request))
     return 0
 
 
@@ -45,12 +45,12 @@ async def _print_messages(
     client: MemberClient, request: messaging_pb2.FetchMessagesRequest, arguments: Namespace
 ) -> None:
     """Print messages, and advance the request's cursor past each printed one."""
-    output, printed, wanted = open_output("nothing was read"), 0, arguments.count or sys.maxsize
+    output, printed, wanted = open_stdout("nothing was read"), 0, arguments.count or sys.maxsize
     while printed < wanted:
         request.max_messages, before = min(wanted - printed, limits.FETCHED_MESSAGES_MAX), request.cursor
         response = await client.call_with_retries(_FETCH, request)
         if response.missed:
-            _warn_of_missed(response.missed)
+            _warn_of_skipped_messages(response.missed)
         for message in response.messages:
             line = message.body if arguments.output == "body" else _json_line(message)
             try:
@@ -83,16 +83,16 @@ async def replay(client: MemberClient, arguments: Namespace) -> CommandResult:
     try:
         while True:
             client.extend(arguments.timeout)
-            await finish(_replay_batch(client, request, total))  # After Ctrl-C, the printed offset must be exact.
+            await run_shielded(_replay_batch(client, request, total))  # After Ctrl-C, the printed offset must be exact.
             if not (left := total.end_offset - total.next_offset):
                 break
             if time.monotonic() - shown_s >= _PROGRESS_S:
                 shown_s = time.monotonic()
-                print_lines([f"{total.replayed:,} of {format_count(total.replayed + left, 'message')} replayed"])
+                print_diagnostics([f"{total.replayed:,} of {format_count(total.replayed + left, 'message')} replayed"])
     finally:
         if total.next_offset < total.end_offset:
             advice = f"continue with --from {request.start} --until {request.end}"
-            print_lines([f"{format_count(total.replayed, 'message')} replayed; {advice}"])
+            print_diagnostics([f"{format_count(total.replayed, 'message')} replayed; {advice}"])
     if not total.replayed:
         raise CommandFailed("the stream retains no message in that range; `sybline queues show` prints what it has")
     text = f"{format_count(total.replayed, 'message')} replayed into {request.target}, including any that it still had"
@@ -102,14 +102,14 @@ async def replay(client: MemberClient, arguments: Namespace) -> CommandResult:
 async def _replay_batch(
     client: MemberClient, request: queues_pb2.ReplayStreamRequest, total: queues_pb2.ReplayStreamResponse
 ) -> None:
-    """Make one call, add it to the total, and advance the request."""
+    """Replay one batch, add its count to `total`, and move `request` on to the next batch."""
     done = await client.call_version_gated("Queues.ReplayStream", request)
     if request.start.isdigit() and (missed := done.next_offset - done.replayed - int(request.start)) > 0:
-        _warn_of_missed(missed)
+        _warn_of_skipped_messages(missed)
     total.replayed += done.replayed
     total.next_offset, total.end_offset = done.next_offset, done.end_offset
     request.start, request.end = str(done.next_offset), str(done.end_offset)
 
 
-def _warn_of_missed(messages: int) -> None:
-    print_lines([f"skipped {format_count(messages, 'message')}: deleted by retention, or lost"], kind="warning: ")
+def _warn_of_skipped_messages(messages: int) -> None:
+    print_diagnostics([f"skipped {format_count(messages, 'message')}: deleted by retention, or lost"], kind="warning: ")

@@ -32,12 +32,12 @@ async def consume(arguments: argparse.Namespace, access: Access) -> int:
         if arguments.peek:
             raise CommandFailed(f"{error}; `sybline queues peek` shows its messages") from error
     async with connected_broker(access, arguments.timeout) as broker:
-        await _stream(broker, arguments)
+        await _consume_by_streaming_rpc(broker, arguments)
     return 0
 
 
-async def _stream(broker: CommandBroker, arguments: argparse.Namespace) -> None:
-    reader, printed = consuming.open_output("nothing was consumed"), 0
+async def _consume_by_streaming_rpc(broker: CommandBroker, arguments: argparse.Namespace) -> None:
+    reader, printed = consuming.open_stdout("nothing was consumed"), 0
     async with broker.consume(arguments.queue, prefetch=1, priority=arguments.priority or 0) as consumer:
         while printed != arguments.count:
             if broker.left_s <= _IDLE_S:

@@ -7,7 +7,7 @@ import sys
 from typing import Any, Final
 
 from sybline import limits
-from sybline.cli.arguments import add_command, add_group, whole_number
+from sybline.cli.arguments import add_command, add_group, integer_parser
 from sybline.util.text import trim, trim_path
 
 DAYS_MAX: Final = 3650
@@ -51,7 +51,7 @@ def add_to(commands: Any) -> None:
     )
     parser.add_argument(
         "--members",
-        type=whole_number(1, limits.MEMBERS_MAX),
+        type=integer_parser(1, limits.MEMBERS_MAX),
         default=3,
         metavar="N",
         help=f"number of members, 1 to {limits.MEMBERS_MAX} (default: 3)",
@@ -65,7 +65,7 @@ def add_to(commands: Any) -> None:
     )
     parser.add_argument(
         "--days",
-        type=whole_number(1, DAYS_MAX),
+        type=integer_parser(1, DAYS_MAX),
         default=365,
         metavar="D",
         help="validity of member and client certificates in days (default: 365)",
@@ -108,12 +108,12 @@ def run(arguments: argparse.Namespace) -> int:
 def _parse_hosts(text: str) -> tuple[str, ...]:
     hosts = tuple(host.strip() for host in text.split(","))
     for host in hosts:
-        if not (_is_address(host) or _is_dns_name(host)):
+        if not (_is_ip_address(host) or _is_dns_name(host)):
             raise argparse.ArgumentTypeError(f"{host!a} is neither a host name nor an address")
     return hosts
 
 
-def _is_address(host: str) -> bool:
+def _is_ip_address(host: str) -> bool:
     try:
         ipaddress.ip_address(host)
     except ValueError:

@@ -5,10 +5,10 @@ from argparse import Namespace
 from contextlib import suppress
 from typing import Any, Final
 
-from sybline.cli.arguments import print_lines
+from sybline.cli.arguments import print_diagnostics
 from sybline.cli.command_groups import PREFIX, CommandGroup, argument, repeatable
 from sybline.cli.commands import identities
-from sybline.cli.commands.roles import describe_expressions, find_role
+from sybline.cli.commands.roles import find_role, format_regex_permissions
 from sybline.cli.commands.vhosts import find_vhost
 from sybline.cli.connection import UsageError, ask_password, load_secret
 from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
@@ -64,7 +64,7 @@ _OWN_PASSWORD: Final = "ChangePassword"  # noqa: S105 - an action, not a secret
 _DENY_ROLE: Final = "DENY"  # the role that forbids everything, whatever other roles allow
 
 
-def _add_new_password(parser: Any) -> None:
+def _add_new_password_option(parser: Any) -> None:
     parser.add_argument(
         "--new-password-file",
         type=trim_path,
@@ -78,7 +78,7 @@ def _read_new_password(arguments: Namespace) -> None:
     """Take the new password from its file, or from the terminal.
 
     Raises:
-        UsageError: there is neither.
+        UsageError: there is neither a password file nor a terminal.
     """
     path = arguments.new_password_file
     if getattr(arguments, "without_password", False):
@@ -109,7 +109,7 @@ async def _list_users(client: MemberClient, arguments: Namespace) -> CommandResu
             "USER": user.name,
             "SESSIONS": str(user.sessions),
             "ROLES": ", ".join(user.roles) or "-",
-            "EXPRESSIONS": describe_expressions(user),
+            "EXPRESSIONS": format_regex_permissions(user),
             "IDENTITIES": ", ".join(each.subject for each in user.identities),
             "VHOSTS": ", ".join(user.vhosts) if has_vhosts else "",
             "TAGS": ", ".join(tag + " (inactive)" * (tag in user.inactive_tags) for tag in user.tags),
@@ -124,7 +124,7 @@ async def _list_users(client: MemberClient, arguments: Namespace) -> CommandResu
     "create",
     "create a user",
     _NAME,
-    _add_new_password,
+    _add_new_password_option,
     argument("--without-password", action="store_true", help="it logs in only by a token or a certificate"),
     repeatable("--role", help="role to assign; repeatable"),
     *_PERMISSIONS,
@@ -161,7 +161,7 @@ async def _allow_user(client: MemberClient, arguments: Namespace) -> CommandResu
     found = await find_role(client, role)
     if found is not None and not found.users and role != own_role(arguments.name):
         found = None  # A deleted virtual host of this name may have left it.
-    await _allow(client, arguments, role, found)
+    await _grant_in_personal_role(client, arguments, role, found)
     request = pb.AssignRoleRequest(username=arguments.name, role=role)
     response = await client.call_with_retries("Accounts.AssignRole", request)
     return CommandResult(response, f"user {arguments.name} has the permission through the role {role}")
@@ -180,7 +180,7 @@ async def _create_personal_role(client: MemberClient, arguments: Namespace) -> t
     if await _find_user(client, arguments.name) is not None:
         raise CommandFailed(f"user {arguments.name} exists; `sybline users allow` adds permissions")
     role = await _personal_role_name(client, arguments.name)
-    await _allow(client, arguments, role, None)
+    await _grant_in_personal_role(client, arguments, role, None)
     return (role,)
 
 
@@ -193,7 +193,7 @@ async def _personal_role_name(client: MemberClient, user: str) -> str:
     return own_role(user, "" if vhost is not None and vhost.is_default else name)
 
 
-async def _allow(client: MemberClient, arguments: Namespace, name: str, role: pb.Role | None) -> None:
+async def _grant_in_personal_role(client: MemberClient, arguments: Namespace, name: str, role: pb.Role | None) -> None:
     """Grant the requested publish and consume permissions in a user's personal role, creating it if `role` is None."""
     rights = {right.action: right for right in role.rights} if role is not None else {}
     for actions, entities in ((_PUBLISHING, arguments.publish), (_CONSUMING, arguments.consume)):
@@ -224,7 +224,12 @@ async def _delete_user(client: MemberClient, arguments: Namespace) -> CommandRes
 
 
 @USERS.command(
-    "set-password", "change a user's password", _NAME, _add_new_password, examples=_CHANGE_EXAMPLES, in_vhost=False
+    "set-password",
+    "change a user's password",
+    _NAME,
+    _add_new_password_option,
+    examples=_CHANGE_EXAMPLES,
+    in_vhost=False,
 )
 async def _set_password(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Change a user's password. To change one's own, members require the old password."""
@@ -263,7 +268,7 @@ async def _set_permissions(client: MemberClient, arguments: Namespace) -> Comman
     given = pb.Permissions(configure=arguments.configure, write=arguments.write, read=arguments.read)
     request = pb.SetPermissionsRequest(username=arguments.name, permissions=given)
     response = await client.call_version_gated("Accounts.SetPermissions", request)
-    return CommandResult(response, f"user {arguments.name} may {describe_expressions(pb.User(permissions=given))}")
+    return CommandResult(response, f"user {arguments.name} may {format_regex_permissions(pb.User(permissions=given))}")
 
 
 @USERS.command("clear-permissions", "remove the three expressions of a user", _NAME)
@@ -288,8 +293,8 @@ async def _set_topic_permissions(client: MemberClient, arguments: Namespace) -> 
     response = await client.call_version_gated("Accounts.SetTopicPermissions", request)
     if await _lacks_topic_exchange(client, arguments.exchange):
         text = f"this has no effect until {arguments.exchange} exists as a topic exchange"
-        print_lines([escape_controls(text)], kind="warning: ")
-    shown = describe_expressions(pb.User(topic_permissions=[given]))
+        print_diagnostics([escape_controls(text)], kind="warning: ")
+    shown = format_regex_permissions(pb.User(topic_permissions=[given]))
     return CommandResult(response, f"user {arguments.name} is restricted to these {shown}")
 
 

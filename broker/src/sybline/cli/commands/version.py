@@ -21,12 +21,12 @@ def add_to(commands: Any) -> None:
 
 def run(_: argparse.Namespace) -> int:
     """Print the versions on one line."""
-    parts = [f"Python {platform.python_version()}", *(f"{n} {installed(n)}" for n in _SHOWN)]
-    print(f"sybline {installed('sybline')} ({', '.join(parts)})")
+    parts = [f"Python {platform.python_version()}", *(f"{n} {installed_version(n)}" for n in _SHOWN)]
+    print(f"sybline {installed_version('sybline')} ({', '.join(parts)})")
     return 0
 
 
-def installed(distribution: str) -> str:
+def installed_version(distribution: str) -> str:
     """Return the version of an installed distribution."""
     try:
         return version_of(distribution)

@@ -4,9 +4,9 @@ from argparse import Namespace
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from sybline.cli.arguments import one_of, whole_number
+from sybline.cli.arguments import integer_parser, one_of
 from sybline.cli.command_groups import AddArguments, CommandGroup, argument, mutually_exclusive
-from sybline.cli.commands.removals import remove
+from sybline.cli.commands.removals import delete_if_exists
 from sybline.cli.connection import UsageError
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, format_bytes, format_table, without_empty_columns
@@ -42,7 +42,7 @@ _SETTINGS: Final[dict[str, tuple[str, dict[str, Any]]]] = {
     **{
         name: (
             f"--{name.replace('_', '-')}",
-            {"type": whole_number(least, most, is_size=name == "max_bytes"), "metavar": "N", "help": text},
+            {"type": integer_parser(least, most, is_size=name == "max_bytes"), "metavar": "N", "help": text},
         )
         for name, (text, least, most) in _LIMITS.items()
     },
@@ -50,7 +50,7 @@ _SETTINGS: Final[dict[str, tuple[str, dict[str, Any]]]] = {
 _REMOVED: Final = object()  # The value of a setting whose `--no-` flag is given.
 
 
-def _flags(*, is_change: bool) -> list[AddArguments]:
+def _setting_flags(*, is_change: bool) -> list[AddArguments]:
     flags = []
     for name, (flag, options) in _SETTINGS.items():
         given = argument(flag, dest=name, **options)
@@ -73,39 +73,39 @@ def _read_settings(vhost: pb.Vhost) -> dict[str, Any]:
     }
 
 
-async def _list(client: MemberClient) -> pb.ListVhostsResponse:
+async def _fetch_vhosts(client: MemberClient) -> pb.ListVhostsResponse:
     listed: pb.ListVhostsResponse = await client.call_version_gated("Vhosts.ListVhosts", pb.ListVhostsRequest())
     return listed
 
 
 async def find_vhost(client: MemberClient, name: str) -> pb.Vhost | None:
     """Return a virtual host, or None if it does not exist or the user has no role in it."""
-    return next((each for each in (await _list(client)).vhosts if each.name == name), None)
+    return next((each for each in (await _fetch_vhosts(client)).vhosts if each.name == name), None)
 
 
-async def _get(client: MemberClient, name: str) -> pb.Vhost:
+async def _require_vhost(client: MemberClient, name: str) -> pb.Vhost:
     vhost = await find_vhost(client, name)
     if vhost is None:
         raise CommandFailed(f"there is no virtual host {name} in which you have a role (VHOST_NOT_FOUND)")
     return vhost
 
 
-async def _put(client: MemberClient, name: str, settings: dict[str, Any]) -> CommandResult:
+async def _put_vhost(client: MemberClient, name: str, settings: dict[str, Any]) -> CommandResult:
     fields = {key: value for key, value in settings.items() if value is not _REMOVED}
     limits = {key: fields.pop(key) for key in _LIMITS if key in fields}
     await client.call_version_gated("Vhosts.PutVhost", pb.PutVhostRequest(name=name, limits=limits, **fields))
-    return _show(await _get(client, name))
+    return _build_result(await _require_vhost(client, name))
 
 
-def _show(vhost: pb.Vhost) -> CommandResult:
-    return CommandResult(vhost, _describe([vhost]))
+def _build_result(vhost: pb.Vhost) -> CommandResult:
+    return CommandResult(vhost, _format_vhosts([vhost]))
 
 
-def _describe(vhosts: Sequence[pb.Vhost]) -> str:
-    return "\n".join(format_table(without_empty_columns([*map(_row, vhosts)]))) if vhosts else "no virtual hosts"
+def _format_vhosts(vhosts: Sequence[pb.Vhost]) -> str:
+    return "\n".join(format_table(without_empty_columns([*map(_vhost_row, vhosts)]))) if vhosts else "no virtual hosts"
 
 
-def _row(vhost: pb.Vhost) -> dict[str, str]:
+def _vhost_row(vhost: pb.Vhost) -> dict[str, str]:
     def usage(name: str, show: Callable[[int], str] = "{:,}".format) -> str:
         used, limit = show(getattr(vhost, name)), _read_settings(vhost).get(f"max_{name}")
         return used if limit is None else f"{used} of {show(limit)}"
@@ -124,37 +124,44 @@ def _row(vhost: pb.Vhost) -> dict[str, str]:
 
 @VHOSTS.command("list", "list the virtual hosts that you may use, with their usage and limits")
 async def _list_vhosts(client: MemberClient, _: Namespace) -> CommandResult:
-    listed = await _list(client)
-    return CommandResult(listed, _describe(listed.vhosts))
+    listed = await _fetch_vhosts(client)
+    return CommandResult(listed, _format_vhosts(listed.vhosts))
 
 
 @VHOSTS.command("show", "show the usage and limits of a virtual host", _NAME, may_watch=True)
 async def _show_vhost(client: MemberClient, arguments: Namespace) -> CommandResult:
-    return _show(await _get(client, arguments.name))
+    return _build_result(await _require_vhost(client, arguments.name))
 
 
 @VHOSTS.command(
-    "create", "create a virtual host; succeeds if it exists with the same options", _NAME, *_flags(is_change=False)
+    "create",
+    "create a virtual host; succeeds if it exists with the same options",
+    _NAME,
+    *_setting_flags(is_change=False),
 )
 async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
     wanted, vhost = _read_flags(arguments), await find_vhost(client, arguments.name)
     if vhost is None:
-        return await _put(client, arguments.name, wanted)
+        return await _put_vhost(client, arguments.name, wanted)
     existing = _read_settings(vhost)
     if other := [_SETTINGS[name][0] for name, value in wanted.items() if existing.get(name) != value]:
         raise CommandFailed(
             f"virtual host {arguments.name} exists with a different {', '.join(other)}; "
             "`sybline vhosts update` changes it"
         )
-    return _show(vhost)
+    return _build_result(vhost)
 
 
-@VHOSTS.command("update", "change options of a virtual host, and keep the others", _NAME, *_flags(is_change=True))
+@VHOSTS.command(
+    "update", "change options of a virtual host, and keep the others", _NAME, *_setting_flags(is_change=True)
+)
 async def _update(client: MemberClient, arguments: Namespace) -> CommandResult:
     changes = _read_flags(arguments)
     if not changes:
         raise UsageError("no option is given: pass at least one flag, such as --max-queues")
-    return await _put(client, arguments.name, _read_settings(await _get(client, arguments.name)) | changes)
+    return await _put_vhost(
+        client, arguments.name, _read_settings(await _require_vhost(client, arguments.name)) | changes
+    )
 
 
 async def _preview_deletion(client: MemberClient, arguments: Namespace) -> str:
@@ -174,6 +181,6 @@ async def _preview_deletion(client: MemberClient, arguments: Namespace) -> str:
 async def _delete(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.DeleteVhostRequest(name=arguments.name)
     missing = f"virtual host {request.name} does not exist"
-    return await remove(
+    return await delete_if_exists(
         client, "Vhosts.DeleteVhost", request, done=f"virtual host {request.name} is deleted", missing=missing
     )

@@ -65,7 +65,7 @@ class DevOptions:
         return ALL_INTERFACES if self.on_all_interfaces else HOST
 
     def ports(self, member: int) -> Mapping[str, int]:
-        """Return the ports of a member by setting. The next member has the next ports."""
+        """Return the ports of a member by setting. Members get consecutive port numbers."""
         return {
             "listen.grpc_port": self.grpc_port + member - 1,
             "listen.http_port": self.http_port + member - 1,
@@ -109,10 +109,12 @@ def plan_cluster(options: DevOptions, environment: Mapping[str, str]) -> list[Me
         raise DevError(f"{options.directory} is not a directory") from error
     except OSError as error:
         raise DevError(f"{error.filename or options.directory}: {error.strerror}") from error
-    return [_plan(options, member, ports, environment) for member, ports in chosen.items()]
+    return [_plan_member(options, member, ports, environment) for member, ports in chosen.items()]
 
 
-def _plan(options: DevOptions, member: int, ports: Mapping[str, int], environment: Mapping[str, str]) -> MemberPlan:
+def _plan_member(
+    options: DevOptions, member: int, ports: Mapping[str, int], environment: Mapping[str, str]
+) -> MemberPlan:
     settings = {
         "development": "true",
         "member.bootstrap": "true",
@@ -202,7 +204,7 @@ def _issue_certificates(options: DevOptions) -> None:
         raise DevError(str(error)) from error
 
 
-def warn_of_login(options: DevOptions, environment: Mapping[str, str]) -> Iterator[str]:
+def ignored_login_warnings(options: DevOptions, environment: Mapping[str, str]) -> Iterator[str]:
     """Yield a warning for each environment variable that conflicts with the existing administrator's login."""
     chosen, kept = _password_from_environment(environment), _password_path(options)
     if chosen and read_password_file(kept) != chosen:
@@ -277,7 +279,7 @@ def _check_member_count(options: DevOptions) -> None:
         )
 
 
-def warn_of_ports(options: DevOptions, plans: Sequence[MemberPlan]) -> Iterator[str]:
+def busy_port_warnings(options: DevOptions, plans: Sequence[MemberPlan]) -> Iterator[str]:
     """Yield a warning for each standard port that a member did not get."""
     for plan in plans:
         for key, address in ((AMQP_PORT, plan.amqp_address), (MANAGEMENT_PORT, plan.management_address)):
@@ -308,7 +310,7 @@ def _choose_ports(options: DevOptions) -> dict[int, dict[str, int]]:
 
 
 def _find_free_port(host: str, reserved: set[int]) -> int:
-    """Return a free port that is not reserved. Probes stay bound until then, so that no port is offered twice."""
+    """Return a free port that is not reserved. Rejected ports stay bound meanwhile, so none is offered twice."""
     with socket.socket() as probe:
         probe.bind((host, 0))
         port: int = probe.getsockname()[1]

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any
 
 from sybline import limits
-from sybline.cli.arguments import add_command, one_of, whole_number
+from sybline.cli.arguments import add_command, integer_parser, one_of
 from sybline.util.text import trim_path
 
 MEMBERS_MAX = 7
@@ -35,7 +35,7 @@ def add_to(commands: Any) -> None:
     )
     parser.add_argument(
         "--members",
-        type=whole_number(1, MEMBERS_MAX),
+        type=integer_parser(1, MEMBERS_MAX),
         default=3,
         metavar="N",
         help=f"number of members, 1 to {MEMBERS_MAX} (default: 3)",
@@ -70,34 +70,34 @@ def _add_ports(parser: argparse.ArgumentParser) -> None:
     for name, default in (("grpc", 2221), ("http", 7878), ("peer", 1111)):
         parser.add_argument(
             f"--{name}-port",
-            type=whole_number(1, limits.PORT_MAX),
+            type=integer_parser(1, limits.PORT_MAX),
             default=default,
             metavar="P",
             help=f"{name} port of member 1; the others use the following ports (default: {default})",
         )
     parser.add_argument(
         "--rest-port",
-        type=whole_number(1, limits.PORT_MAX),
+        type=integer_parser(1, limits.PORT_MAX),
         metavar="P",
         help="dedicated REST port of member 1 (default: none; the HTTP port always serves REST)",
     )
     parser.add_argument(
         "--amqp-port",
-        type=whole_number(1, limits.PORT_MAX),
+        type=integer_parser(1, limits.PORT_MAX),
         metavar="P",
         help=f"AMQP port of member 1; the others use the following ports (default: {limits.AMQP_PORT_DEFAULT}, or "
         f"{limits.AMQPS_PORT_DEFAULT} with --tls; a free port if that is in use, or with another --grpc-port)",
     )
     parser.add_argument(
         "--management-port",
-        type=whole_number(1, limits.PORT_MAX),
+        type=integer_parser(1, limits.PORT_MAX),
         metavar="P",
         help=f"port of member 1 for RabbitMQ's management API, like --amqp-port (default: "
         f"{limits.MANAGEMENT_PORT_DEFAULT}, or {limits.MANAGEMENT_TLS_PORT_DEFAULT} with --tls, or a free port)",
     )
     parser.add_argument(
         "--console-port",
-        type=whole_number(0, limits.PORT_MAX),
+        type=integer_parser(0, limits.PORT_MAX),
         default=8080,
         metavar="P",
         help="port of the web console; if it is in use, a free one is chosen (default: %(default)s)",

@@ -9,7 +9,7 @@ import secrets
 from collections.abc import Callable
 from typing import Any, Final
 
-from sybline.cli.dev.processes import MEMBERS_TO_LOSE_ONE, Fleet
+from sybline.cli.dev.processes import MEMBERS_TO_LOSE_ONE, MemberSupervisor
 from sybline.client.access import Access, Certificates
 from sybline.client.connection import IDEMPOTENCY_KEY, REPEATED, Connection
 from sybline.client.errors import BrokerError
@@ -31,7 +31,7 @@ class DemoRejected(DemoFailed):
     """The demo ended before any member was stopped, for example because the password was changed."""
 
 
-async def show(fleet: Fleet, username: str, password: str, *, say: Say) -> None:
+async def run_demo(fleet: MemberSupervisor, username: str, password: str, *, say: Say) -> None:
     """Run the demo.
 
     Raises:
@@ -46,7 +46,7 @@ async def show(fleet: Fleet, username: str, password: str, *, say: Say) -> None:
     demo = _Demo(fleet, connection, say)
     try:
         try:
-            leader, bodies = await demo.begin(username)
+            leader, bodies = await demo.publish_initial_messages(username)
         except BrokerError as error:
             raise DemoRejected(f"the cluster rejected a request: {error}") from error
         await demo.fail_over(leader, bodies)
@@ -57,24 +57,24 @@ async def show(fleet: Fleet, username: str, password: str, *, say: Say) -> None:
 
 
 class _Demo:
-    def __init__(self, fleet: Fleet, connection: Connection, say: Say) -> None:
+    def __init__(self, fleet: MemberSupervisor, connection: Connection, say: Say) -> None:
         self._fleet = fleet
         self._connection = connection
         self._say = say
 
-    async def begin(self, username: str) -> tuple[int, list[bytes]]:
+    async def publish_initial_messages(self, username: str) -> tuple[int, list[bytes]]:
         """Publish the first messages, and return the leader and the message bodies."""
         leader = await self._find_leader()
         self._say(f"demo: logged in as {username}; member {leader} is the leader")
         queue = mq_pb2.QueueInfo(routingKey=QUEUE, name=QUEUE, size=1000, retryLimit=3, hasDLQueue=True)
         await self._call(leader, "CreateQueue", queue)
         left = await self._consume(leader)
-        self._say(f"demo: declared queue {QUEUE}; waiting from the last run: {_count(len(left))}")
+        self._say(f"demo: declared queue {QUEUE}; waiting from the last run: {_format_message_count(len(left))}")
         run = secrets.token_hex(4)
         bodies = [f"message {n} of run {run}".encode() for n in range(1, MESSAGES + 2)]
         for body in bodies[:-1]:
             await self._publish(leader, body)
-        self._say(f"demo: published {_count(MESSAGES)}; a confirm means fsynced on a majority")
+        self._say(f"demo: published {_format_message_count(MESSAGES)}; a confirm means fsynced on a majority")
         return leader, bodies
 
     async def fail_over(self, leader: int, bodies: list[bytes]) -> None:
@@ -93,7 +93,7 @@ class _Demo:
         found = await self._consume(others[-1])
         missing = len(set(bodies) - set(found))
         if missing:
-            raise DemoFailed(f"{_count(missing)} of {len(bodies)} not delivered")
+            raise DemoFailed(f"{_format_message_count(missing)} of {len(bodies)} not delivered")
         self._say(f"demo: member {others[-1]} delivered all {len(bodies)}, acked; nothing is lost")
         if has_majority:
             await self._restart(leader)
@@ -106,10 +106,10 @@ class _Demo:
         self._say(f"demo: member {member} is back, pid {self._fleet.members[member].pid}")
 
     async def _find_leader(self) -> int:
-        """Return the leader. Fail if the cluster has members that were not started here, because they may all be down.
+        """Return the leader. Reject members started elsewhere: if they are down, the demo could lose the quorum.
 
         Raises:
-            DemoRejected: there are some.
+            DemoRejected: the cluster has members that this command did not start.
         """
         response = await self._connection.call("ListMembers", admin_pb2.ListMembersRequest())
         members = {member.id for member in response.membership.configuration.members}
@@ -138,5 +138,5 @@ class _Demo:
         return await self._connection.call(method, request, more=more, at=address)
 
 
-def _count(messages: int) -> str:
+def _format_message_count(messages: int) -> str:
     return f"{messages} message" + ("" if messages == 1 else "s")

@@ -30,10 +30,10 @@ def marker_path(directory: Path) -> Path:
 
 
 async def reconcile_guest(plans: Sequence[MemberPlan], login: tuple[str, str], marker: Path, *, wanted: bool) -> None:
-    """Add the user if it is wanted, and otherwise delete the one that an earlier run has added.
+    """Create the user guest if `wanted`; otherwise delete it if an earlier run created it.
 
     Raises:
-        GuestError: the cluster rejected that, or somebody else has created a user of this name.
+        GuestError: the cluster rejected a call, or somebody else has created a user of this name.
     """
     is_marked = await asyncio.to_thread(marker.exists)
     if not (wanted or is_marked):

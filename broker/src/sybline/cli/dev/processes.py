@@ -36,7 +36,7 @@ class MemberExited(Exception):
 
 @dataclass(frozen=True, slots=True)
 class MemberPlan:
-    """One member to run."""
+    """The addresses, environment and log file with which to start one member."""
 
     id: int
     grpc_address: str
@@ -89,7 +89,7 @@ class RunningMember:
         return self._process is not None and self._process.returncode is None
 
     @property
-    def ran_s(self) -> float:
+    def uptime_s(self) -> float:
         """Return seconds since the start."""
         return asyncio.get_running_loop().time() - self._started_s
 
@@ -140,7 +140,7 @@ class RunningMember:
         return f"; last output: {last}" if last else ""
 
 
-class Fleet:
+class MemberSupervisor:
     """The members of one cluster. An unexpected exit is reported, and with `restarts` the member is restarted."""
 
     def __init__(self, plans: Sequence[MemberPlan], *, report: Callable[[str], None]) -> None:
@@ -153,7 +153,7 @@ class Fleet:
         """Start and watch the named members, by default all."""
         for member in ids or tuple(self.members):
             await self.members[member].start()
-            self._watches[member] = asyncio.create_task(self._watch(self.members[member]))
+            self._watches[member] = asyncio.create_task(self._supervise(self.members[member]))
 
     async def wait_ready(self, *ids: int, deadline_s: float = READY_S) -> None:
         """Wait until the named members, by default all, are ready. A member that was removed is stopped instead.
@@ -217,7 +217,7 @@ class Fleet:
                 raise MemberExited(f"member {member.plan.id} exited before it was ready")
             await asyncio.sleep(READY_POLL_S)
 
-    async def _watch(self, member: RunningMember) -> None:
+    async def _supervise(self, member: RunningMember) -> None:
         pause_s = RESTART_S_MIN
         while True:
             status = await member.wait()
@@ -226,7 +226,7 @@ class Fleet:
             self._report(member.describe_exit(status))
             if not self.restarts:
                 return
-            pause_s = RESTART_S_MIN if member.ran_s > STEADY_S else pause_s
+            pause_s = RESTART_S_MIN if member.uptime_s > STEADY_S else pause_s
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, RESTART_S_MAX)
             await member.start()

@@ -20,13 +20,13 @@ from sybline.cli.dev.cluster import (
     AMQP_PORT,
     DevError,
     DevOptions,
+    busy_port_warnings,
+    ignored_login_warnings,
     plan_cluster,
-    warn_of_login,
-    warn_of_ports,
 )
-from sybline.cli.dev.demo import DemoFailed, DemoRejected, show
+from sybline.cli.dev.demo import DemoFailed, DemoRejected, run_demo
 from sybline.cli.dev.guest import GUEST, GuestError, marker_path, reconcile_guest
-from sybline.cli.dev.processes import Fleet, MemberExited
+from sybline.cli.dev.processes import MemberExited, MemberSupervisor
 from sybline.cli.runner import INTERRUPTED_STATUS
 from sybline.client.access import Access, load_certificates
 from sybline.config import load_settings
@@ -41,10 +41,10 @@ def run_cluster(options: DevOptions, *, as_json: bool, restart: bool, with_demo:
         for line in str(error).splitlines():
             _print_error(line)
         return 1
-    for warning in (*warn_of_login(options, os.environ), *warn_of_ports(options, plans)):
+    for warning in (*ignored_login_warnings(options, os.environ), *busy_port_warnings(options, plans)):
         _print_error(warning)
-    fleet = Fleet(plans, report=_print_error)
-    session = _Run(fleet, options, as_json=as_json, restart=restart, with_demo=with_demo)
+    fleet = MemberSupervisor(plans, report=_print_error)
+    session = _DevSession(fleet, options, as_json=as_json, restart=restart, with_demo=with_demo)
     return asyncio.run(session.run())
 
 
@@ -71,10 +71,12 @@ def _print_error(line: str) -> None:
     print(f"sybline dev: {line}", file=sys.stderr, flush=True)
 
 
-class _Run:
-    """One run of the cluster."""
+class _DevSession:
+    """Runs the development cluster and its console from startup to shutdown."""
 
-    def __init__(self, fleet: Fleet, options: DevOptions, *, as_json: bool, restart: bool, with_demo: bool) -> None:
+    def __init__(
+        self, fleet: MemberSupervisor, options: DevOptions, *, as_json: bool, restart: bool, with_demo: bool
+    ) -> None:
         self._fleet = fleet
         self._password_file = options.password_file
         self._console_host = options.listen_host if options.on_all_interfaces else _HOST
@@ -153,7 +155,7 @@ class _Run:
         """Run the demo. The cluster keeps running if it rejects the demo, for example after a password change."""
         password = self._password_file.read_text().strip()
         try:
-            await show(self._fleet, ADMIN, password, say=self._print_line)
+            await run_demo(self._fleet, ADMIN, password, say=self._print_line)
         except DemoRejected as error:
             _print_error(f"no demo: {error}")
 

@@ -48,14 +48,14 @@ def add_to(commands: Any) -> None:
 
 def run(arguments: argparse.Namespace) -> int:
     """Run the command and return the exit status."""
-    return run_client(arguments, lambda access: _show(arguments, access), if_stopped="nothing was changed")
+    return run_client(arguments, lambda access: _show_dashboard(arguments, access), if_stopped="nothing was changed")
 
 
-def _show(arguments: argparse.Namespace, access: Access) -> int:
-    from sybline.cli.signals import Stopped, run_until_stopped
-    from sybline.cli.top.figures import Watcher, print_once
+def _show_dashboard(arguments: argparse.Namespace, access: Access) -> int:
+    from sybline.cli.signals import StoppedBySignal, run_until_stopped
+    from sybline.cli.top.figures import ClusterPoller, print_once
 
-    watcher = Watcher(replace(access, vhost="") if arguments.all_vhosts else access, arguments.prefix)
+    watcher = ClusterPoller(replace(access, vhost="") if arguments.all_vhosts else access, arguments.prefix)
     if not sys.stdout.isatty() or os.environ.get("TERM") in (None, "dumb"):
         run_until_stopped(print_once(watcher))
         return 0
@@ -63,7 +63,7 @@ def _show(arguments: argparse.Namespace, access: Access) -> int:
 
     try:
         run_until_stopped(show_live(watcher, arguments.every))
-    except Stopped as stopped:
+    except StoppedBySignal as stopped:
         if stopped.status != INTERRUPTED_STATUS:
             raise
     return 0

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from sybline.cli.commands.member_tables import describe_member, role_of, state_of
-from sybline.cli.member_client import CommandFailed, SessionKeeper
+from sybline.cli.member_client import CommandFailed, SessionRenewer
 from sybline.cli.output import format_duration, format_table
 from sybline.client.access import Access
 from sybline.client.connection import NO_SESSION, Connection
@@ -26,7 +26,7 @@ MEMBER_COLUMNS: Final = ("MEMBER", "ROLE", "LAG", "STATE")
 Rows = Sequence[tuple[str, ...]]
 
 
-class ClusterFigures(NamedTuple):
+class ClusterStatistics(NamedTuple):
     """The result of one poll of the cluster."""
 
     headline: str
@@ -43,20 +43,20 @@ class _QueueRow(NamedTuple):
     held_by: str
 
 
-class Watcher:
+class ClusterPoller:
     """Polls the cluster through any member that responds, and logs in again when its session expires."""
 
     def __init__(self, access: Access, prefix: str) -> None:
         """Watch the queues whose names begin with `prefix`, in the virtual host of `access` or else in all."""
         self._connection = Connection(access.for_administration(), timeout_s=_RETRY_S, call_s=_CALL_S, is_in_order=True)
-        self._keeper = SessionKeeper(access, self._connection.call)
+        self._keeper = SessionRenewer(access, self._connection.call)
         self._if_session_ended = access.if_session_ended
         self._prefix = prefix
         self._vhost = access.vhost
         self._histories = Histories()
         self._may_see_members = True
 
-    async def poll(self) -> ClusterFigures:
+    async def poll(self) -> ClusterStatistics:
         """Return the current statistics.
 
         Raises:
@@ -90,7 +90,7 @@ class Watcher:
             headline += f", {troubled:,} with trouble"
         if membership.leader:
             headline += f", leader {membership.leader}"
-        return ClusterFigures(headline, columns, rows, _member_rows(membership))
+        return ClusterStatistics(headline, columns, rows, _member_rows(membership))
 
     async def close(self) -> None:
         """End the session and the connection."""
@@ -147,14 +147,14 @@ def _queue_rows(history: History, vhost: str, queues: Sequence[queues_pb2.Queue]
             (severity_sort_key(troubles[queue.name]), -totals[queue.name]),
             queue.name,
             vhost,
-            (*_cells(history, queue, totals), ", ".join(troubles[queue.name]) or "-"),
+            (*_format_queue_cells(history, queue, totals), ", ".join(troubles[queue.name]) or "-"),
             describe_active_limit(queue),
         )
         for queue in shown
     ]
 
 
-def _cells(history: History, queue: queues_pb2.Queue, totals: dict[str, int]) -> tuple[str, ...]:
+def _format_queue_cells(history: History, queue: queues_pb2.Queue, totals: dict[str, int]) -> tuple[str, ...]:
     _, rates_in, rates_out = history.time_series(queue.name)
     counts, dead = queue.counts, totals.get(queue.dead_letter_queue)
     return (
@@ -185,7 +185,7 @@ def _member_rows(membership: admin_pb2.Membership) -> Rows:
     ]
 
 
-async def print_once(watcher: Watcher) -> None:
+async def print_once(watcher: ClusterPoller) -> None:
     """Print all tables once, for a pipe or a file. It polls twice to compute the rates.
 
     Raises:

@@ -16,8 +16,8 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from sybline.cli.signals import finish
-from sybline.cli.top.figures import MEMBER_COLUMNS, ClusterFigures, Rows, Watcher
+from sybline.cli.signals import run_shielded
+from sybline.cli.top.figures import MEMBER_COLUMNS, ClusterPoller, ClusterStatistics, Rows
 from sybline.client.errors import UnavailableError
 from sybline.util.text import escape_controls
 
@@ -34,7 +34,7 @@ class Screen:
     """The latest statistics, and the error of the latest poll if it failed."""
 
     def __init__(self) -> None:
-        self.figures: ClusterFigures | None = None
+        self.figures: ClusterStatistics | None = None
         self.error = ""
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
@@ -52,16 +52,16 @@ class Screen:
         room = max(1, height - taken - 3)  # beside an empty line, the header, and how many queues are not shown
         queues = self.figures.queues
         yield Text()
-        yield lay_out(self.figures.queue_columns, queues[:room], width)
+        yield fit_table_to_width(self.figures.queue_columns, queues[:room], width)
         if len(queues) > room:
             yield Text(f"and {len(queues) - room:,} more", style="dim")
         if members:
             yield Text()
-            yield lay_out(MEMBER_COLUMNS, members, width)
+            yield fit_table_to_width(MEMBER_COLUMNS, members, width)
 
 
-def lay_out(columns: Sequence[str], rows: Rows, width: int) -> Table:
-    """Return a table of the columns that fit into this width. Numbers are never cut, only texts."""
+def fit_table_to_width(columns: Sequence[str], rows: Rows, width: int) -> Table:
+    """Return a table of the columns that fit into this width. Only text columns are truncated."""
     rows = [tuple(map(escape_controls, row)) for row in rows]
     widths = [max(map(cell_len, cells)) for cells in zip(columns, *rows, strict=True)]
     shown = list(range(len(columns)))
@@ -88,7 +88,7 @@ def lay_out(columns: Sequence[str], rows: Rows, width: int) -> Table:
     return table
 
 
-async def show_live(watcher: Watcher, every_s: float) -> None:
+async def show_live(watcher: ClusterPoller, every_s: float) -> None:
     """Show the statistics until the user presses `q`.
 
     Raises:
@@ -96,7 +96,7 @@ async def show_live(watcher: Watcher, every_s: float) -> None:
     """
     screen, ended = Screen(), asyncio.Event()
     try:
-        with _reading_keys(ended.set), Live(screen, screen=True, auto_refresh=False) as live:
+        with _watching_for_quit_key(ended.set), Live(screen, screen=True, auto_refresh=False) as live:
             asyncio.get_running_loop().add_signal_handler(signal.SIGWINCH, live.refresh)
             polling = asyncio.ensure_future(_keep_polling(watcher, every_s, screen, live))
             ending = asyncio.ensure_future(ended.wait())
@@ -109,10 +109,10 @@ async def show_live(watcher: Watcher, every_s: float) -> None:
                 ending.cancel()
                 await asyncio.gather(polling, ending, return_exceptions=True)
     finally:
-        await finish(watcher.close())
+        await run_shielded(watcher.close())
 
 
-async def _keep_polling(watcher: Watcher, every_s: float, screen: Screen, live: Live) -> None:
+async def _keep_polling(watcher: ClusterPoller, every_s: float, screen: Screen, live: Live) -> None:
     clock = asyncio.get_running_loop().time
     seen_s = clock()
     while True:
@@ -128,7 +128,7 @@ async def _keep_polling(watcher: Watcher, every_s: float, screen: Screen, live: 
 
 
 @contextlib.contextmanager
-def _reading_keys(end: Callable[[], None]) -> Iterator[None]:
+def _watching_for_quit_key(end: Callable[[], None]) -> Iterator[None]:
     """For the duration of a block, call `end` when the user presses `q`.
 
     Without a terminal as input, no key is read.

@@ -1,6 +1,6 @@
-"""Converts the users of an export. They get their expressions and tags, and an existing user keeps its own roles.
+"""Converts the users of an export. They get their permission regexes and tags; an existing user keeps its own roles.
 
-While members of an earlier release cannot evaluate expressions, each user gets a translated role instead.
+While members of an earlier release cannot evaluate the regexes, they are translated into a role for each user.
 
 A new user gets the password in its password file or in the export, or else RabbitMQ's hash. If it has none of them, it
 gets a random password that nobody learns.
@@ -54,7 +54,7 @@ _CANNOT_LOG_IN: Final = "so it cannot log in yet; set a password with `sybline u
 
 
 @dataclass(frozen=True, slots=True)
-class Logins:
+class UserImportOptions:
     """The options of an import that concern users and passwords."""
 
     passwords: Mapping[str, str] = field(default_factory=dict, repr=False)  # By user; they replace those of the export.
@@ -90,7 +90,11 @@ class RabbitAccounts:
     """The users and roles to import. The default virtual host has the empty name here."""
 
     def __init__(
-        self, users: Sequence[RabbitUser], vhosts: Mapping[str, ConvertedVhost], current: Definitions, logins: Logins
+        self,
+        users: Sequence[RabbitUser],
+        vhosts: Mapping[str, ConvertedVhost],
+        current: Definitions,
+        logins: UserImportOptions,
     ) -> None:
         self.users: dict[str, Definition] = {}  # with their roles in the default virtual host
         self.assignments: dict[str, dict[str, Definition]] = {name: {} for name in vhosts}  # in the others
@@ -118,7 +122,7 @@ class RabbitAccounts:
                 if self._evaluates and _SUBJECT.match(name) and not (user.password or user.password_hash):
                     self._add_certificate_user(user)
                 else:
-                    self._add(user)
+                    self._add_user(user)
             except InvalidDefinitions as error:
                 self.omissions.append(Omission(f"user {name}", str(error)))
 
@@ -136,12 +140,14 @@ class RabbitAccounts:
         identities = {"identities": {CERTIFICATES: [subject]}}
         check_rules("it needs another name", Definitions({}, {}, {name: identities}, {}))
         self._permissions[name], self._topics[name] = self._permissions.get(subject, {}), self._topics.get(subject, {})
-        self._add(RabbitUser(name=name, tags=user.tags, limits=user.limits), needs_password=False)
+        self._add_user(RabbitUser(name=name, tags=user.tags, limits=user.limits), needs_password=False)
         if not bound:
             self.users[name] |= identities
-            self._note(subject, "", f"its certificate is bound to the user {name}; set tls.client_login to use it")
+            self._note_partial_import(
+                subject, "", f"its certificate is bound to the user {name}; set tls.client_login to use it"
+            )
 
-    def _add(self, user: RabbitUser, *, needs_password: bool = True) -> None:
+    def _add_user(self, user: RabbitUser, *, needs_password: bool = True) -> None:
         name, has, tags = user.name, self._current.users.get(user.name), split_tags(user.tags)
         permissions, earlier = self._permissions.get(name, {}), self._find_existing_permissions(name)
         topics = self._topics.get(name, {}) if self._evaluates else {}
@@ -153,7 +159,7 @@ class RabbitAccounts:
         self._check_user(name, has, tags)
         self.users[name] = _find_access(self._current, name)
         for key in {**permissions, **topics}:
-            access = self._convert_access(name, key) if self._evaluates else self._translate_access(name, key)
+            access = self._convert_access(name, key) if self._evaluates else self._translate_access_to_role(name, key)
             (self.assignments[key] if key else self.users)[name] = access
         password = self._passwords.get(name)
         if has is None and needs_password:
@@ -166,9 +172,9 @@ class RabbitAccounts:
             self.users[name] |= {"tags": [], "activates_tags": True}
         if user.limits:
             notes.append("Sybline has no limits per user; limit its virtual host, or set amqp.max_connections")
-        self._note(name, "", *notes)
+        self._note_partial_import(name, "", *notes)
 
-    def _note(self, user: str, key: str, *reasons: str) -> None:
+    def _note_partial_import(self, user: str, key: str, *reasons: str) -> None:
         self.omissions += (Omission(f"user {user}", each, is_partial=True).in_vhost(key) for each in reasons)
 
     def _find_existing_permissions(self, name: str) -> dict[str, str]:
@@ -176,7 +182,7 @@ class RabbitAccounts:
         found = {}
         for key, vhost in self._vhosts.items():
             has = _find_access(vhost.current, name)
-            for role in (role for role in has["roles"] if _is_imported(role, name, key)):
+            for role in (role for role in has["roles"] if _is_imported_role(role, name, key)):
                 found[key] = f"it keeps the role {role} of an earlier import until `sybline users unassign`"
             if "permissions" in has:
                 where = key or self._current.default_vhost
@@ -212,11 +218,11 @@ class RabbitAccounts:
         if (permission := self._permissions.get(name, {}).get(key)) is None:
             return access
         translated = [
-            role for role in access["roles"] if role in self._current.expressions or _is_imported(role, name, key)
+            role for role in access["roles"] if role in self._current.expressions or _is_imported_role(role, name, key)
         ]
         for role in (role for role in translated if self._may_embed_topic_permissions(role, access)):
             remedy = "import RabbitMQ's own export, or run `sybline users clear-permissions` first"
-            self._note(
+            self._note_partial_import(
                 name, key, f"it keeps the role {role}, which has topic permissions that the file lacks; {remedy}"
             )
             return access
@@ -239,7 +245,7 @@ class RabbitAccounts:
     def _replace_invalid_patterns(
         self, name: str, key: str, expressions: Definition, exchange: str | None = None
     ) -> Definition:
-        """Replace each expression that members would reject by one that allows nothing, and report it."""
+        """Replace each permission regex that members would reject by one that allows nothing, and report it."""
         usable = dict(expressions)
         for side, expression in expressions.items():
             alone = dict.fromkeys(expressions, "") | {side: expression}
@@ -247,13 +253,15 @@ class RabbitAccounts:
             try:
                 check_rules(f"its {side} expression {expression} allows nothing", Definitions({}, {}, {name: user}, {}))
             except InvalidDefinitions as error:
-                self._note(name, key, str(error))
+                self._note_partial_import(name, key, str(error))
                 usable[side] = _NEVER_MATCHES
         return usable
 
-    def _translate_access(self, name: str, key: str) -> Definition:
+    def _translate_access_to_role(self, name: str, key: str) -> Definition:
         own = (
-            each for each in _find_access(self._vhosts[key].current, name)["roles"] if not _is_imported(each, name, key)
+            each
+            for each in _find_access(self._vhosts[key].current, name)["roles"]
+            if not _is_imported_role(each, name, key)
         )
         return {"roles": [*own, *self._add_role(key, self._permissions[name][key])]}
 
@@ -307,7 +315,7 @@ class RabbitAccounts:
             check_rules("it gets no role", Definitions({}, {role: rights} if rights else {}, {}, {}))
         except InvalidDefinitions as error:
             rights, notes = {}, [f"{error}; write one with prefixes, with `sybline roles put`"]
-        self._note(permission.user, key, *notes)
+        self._note_partial_import(permission.user, key, *notes)
         if not rights:
             return []
         self.roles[role] = rights
@@ -331,7 +339,7 @@ def _imported_role_name(user: str, vhost: str) -> str:
     return f"rabbitmq/{quote(vhost, safe='')}/{user}" if vhost else f"rabbitmq.{user}"
 
 
-def _is_imported(role: str, user: str, vhost: str) -> bool:
+def _is_imported_role(role: str, user: str, vhost: str) -> bool:
     return role == _imported_role_name(user, vhost) or bool(vhost and role.startswith(SHARED_ROLE_PREFIX))
 
 

@@ -14,15 +14,15 @@ from sybline.definitions.model import (
     Definitions,
     InvalidDefinitions,
     VhostApiCall,
-    show_differences,
+    format_differences,
 )
 from sybline.definitions.planning import fetch_definitions, plan_changes_from
-from sybline.definitions.rabbitmq.accounts import ConvertedVhost, Logins, RabbitAccounts
+from sybline.definitions.rabbitmq.accounts import ConvertedVhost, RabbitAccounts, UserImportOptions
 from sybline.definitions.rabbitmq.export import RabbitExport, RabbitVhost
 from sybline.definitions.rabbitmq.omissions import Omission
 from sybline.definitions.rabbitmq.topology import RabbitTopology
 from sybline.definitions.rules import check_rules
-from sybline.definitions.vhosts import show_options
+from sybline.definitions.vhosts import flatten_vhost_options
 
 _LIMITS: Final = {"max-connections": "max_connections", "max-queues": "max_queues"}
 _NOTHING: Final = Definitions({}, {}, {}, {})
@@ -38,8 +38,8 @@ class Conversion:
     counts: Mapping[str, int]  # of its other objects that the cluster has afterwards
 
 
-def convert(export: RabbitExport, current: Definitions, logins: Logins) -> Conversion:
-    """Convert an export for a cluster.
+def convert(export: RabbitExport, current: Definitions, logins: UserImportOptions) -> Conversion:
+    """Convert a RabbitMQ export to the definitions to add to the cluster `current`.
 
     Raises:
         InvalidDefinitions: the cluster can have only one virtual host, and it is unclear which one to import.
@@ -54,7 +54,7 @@ def convert(export: RabbitExport, current: Definitions, logins: Logins) -> Conve
         # Scripts of release 0.3.0 select a virtual host, and then find its queues in the default one.
         is_new = name != current.default_vhost and name not in current.vhosts
         if not has_vhosts or (export.is_selected and is_new):
-            omissions += _omit_options(vhost, has_vhosts=has_vhosts)
+            omissions += _list_lost_vhost_options(vhost, has_vhosts=has_vhosts)
             name = current.default_vhost
         else:
             options = _VhostOptions(vhost, name, current)
@@ -116,7 +116,7 @@ def convert_repairs(export: RabbitExport, current: Definitions) -> Conversion:
     return Conversion(replace(contents.pop("", _NOTHING), vhosts=contents), omissions, queues, Counter())
 
 
-def _omit_options(vhost: RabbitVhost, *, has_vhosts: bool) -> Iterator[Omission]:
+def _list_lost_vhost_options(vhost: RabbitVhost, *, has_vhosts: bool) -> Iterator[Omission]:
     """Yield the options that are lost if a virtual host is imported into the default one."""
     remedy = "create it first, or use --all-vhosts" if has_vhosts else "upgrade all members, and import again"
     if vhost.name not in ("", "/"):
@@ -147,11 +147,11 @@ class _VhostOptions:
             self.wanted = exported | has
             if merged := exported.get("limits", {}) | has.get("limits", {}):
                 self.wanted["limits"] = merged
-        kept, asked = show_options(self.wanted), show_options(exported)
-        if differences := show_differences({key: kept[key] for key in asked if key in kept}, asked):
-            self._note(f"it already exists with different options, and was not changed ({differences})")
+        kept, asked = flatten_vhost_options(self.wanted), flatten_vhost_options(exported)
+        if differences := format_differences({key: kept[key] for key in asked if key in kept}, asked):
+            self._note_partial_import(f"it already exists with different options, and was not changed ({differences})")
 
-    def _note(self, reason: str) -> None:
+    def _note_partial_import(self, reason: str) -> None:
         self.omissions.append(Omission(self._item, reason, is_partial=True))
 
     def _convert(self, vhost: RabbitVhost) -> Definition:
@@ -159,17 +159,19 @@ class _VhostOptions:
         if vhost.default_queue_type in ("classic", "quorum"):
             options["default_queue_type"] = vhost.default_queue_type
         elif vhost.default_queue_type not in ("", "undefined"):
-            self._note(f"its default queue type {vhost.default_queue_type} is left out; it must be classic or quorum")
+            self._note_partial_import(
+                f"its default queue type {vhost.default_queue_type} is left out; it must be classic or quorum"
+            )
         for key, value in vhost.limits.items():
             if key not in _LIMITS or type(value) is not int:
-                self._note(f"its limit {key} is left out; {' and '.join(_LIMITS)} can be whole numbers")
+                self._note_partial_import(f"its limit {key} is left out; {' and '.join(_LIMITS)} can be whole numbers")
             elif value >= 0:  # Every negative number means no limit.
                 options["limits"][_LIMITS[key]] = min(value, limits.QUEUE_NUMBER_MAX)
         return {key: value for key, value in options.items() if value}
 
 
 async def plan_import(
-    call: VhostApiCall, export: RabbitExport, logins: Logins, *, is_dry_run: bool, is_repair: bool = False
+    call: VhostApiCall, export: RabbitExport, logins: UserImportOptions, *, is_dry_run: bool, is_repair: bool = False
 ) -> tuple[ChangePlan, Conversion]:
     """Return an import's change plan and its conversion, after a successful dry run on a copy of the cluster.
 

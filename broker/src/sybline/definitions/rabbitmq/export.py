@@ -176,7 +176,7 @@ class RabbitExport:
         """Return the export with only `/`, or else with the only virtual host that has queues.
 
         Raises:
-            InvalidDefinitions: it has neither.
+            InvalidDefinitions: several virtual hosts are in use, and `/` is not among them.
         """
         candidates = self.find_used_vhosts()
         chosen = candidates if len(candidates) == 1 else [each for each in candidates if each.name == _DEFAULT_VHOST]
@@ -234,19 +234,19 @@ def _normalise(entry: Any) -> Any:
     if not isinstance(entry, dict):
         return entry
     return {
-        key: dict(value) if key in _TABLES and _is_pairs(value) else value
+        key: dict(value) if key in _TABLES and _is_key_value_list(value) else value
         for key, value in entry.items()
         if value is not None and (key, value) != ("apply-to", "")
     }
 
 
-def _is_pairs(value: object) -> bool:
+def _is_key_value_list(value: object) -> bool:
     return isinstance(value, list) and all(
         isinstance(pair, list) and len(pair) == 2 and isinstance(pair[0], str) for pair in value
     )
 
 
-class _Warning(msgspec.Struct):
+class _RecordedOmission(msgspec.Struct):
     """An omission that Sybline's own export has recorded."""
 
     item: str
@@ -280,13 +280,13 @@ class ExportReader:
         """Read all virtual hosts, or only `wanted`. It yields after each entry, so a member can do other work."""
         scoped: list[tuple[str, int, _InVhost]] = []
         for section, kind in _SCOPED.items():
-            for number, entry in enumerate(self._list(section, kind)):
+            for number, entry in enumerate(self._read_section(section, kind)):
                 scoped.append((section, number, entry))
                 yield
-        for user in self._list("users", RabbitUser):
+        for user in self._read_section("users", RabbitUser):
             self.export.users.append(user)
             yield
-        for vhost in self._list("vhosts", _Vhost):
+        for vhost in self._read_section("vhosts", _Vhost):
             self._add_vhost(vhost, is_listed=True)
             yield
         if not self._vhosts and all(entry.vhost is None for _, _, entry in scoped):
@@ -297,19 +297,19 @@ class ExportReader:
         for section, number, entry in scoped:
             self._add_entry(unnamed if entry.vhost is None else entry.vhost, section, number, entry)
             yield
-        for parameter in self._list("global_parameters", _Parameter):
+        for parameter in self._read_section("global_parameters", _Parameter):
             self._omissions |= dict.fromkeys(_omit_global_parameter(parameter))
             yield
-        self._finish(wanted)
+        self._select_vhosts_and_collect_omissions(wanted)
 
-    def _finish(self, wanted: str | None) -> None:
+    def _select_vhosts_and_collect_omissions(self, wanted: str | None) -> None:
         names = sorted(self._vhosts)
         if wanted is not None and wanted not in names:
             listed = ", ".join(names)
             raise InvalidDefinitions(f"{self._where}: has no virtual host {wanted}; choose one with --vhost: {listed}")
         reason = f"only {wanted} is selected; use --all-vhosts instead of --vhost or the default"
         omissions = [_omit_vhost(name, reason) for name in names if wanted not in (None, name)]
-        warnings = self._list("sybline_omissions", _Warning)
+        warnings = self._read_section("sybline_omissions", _RecordedOmission)
         omissions += (Omission(each.item, each.reason) for each in warnings if not each.item.endswith("for RabbitMQ"))
         omissions += self._omissions
         if wanted is None and self._root.get("vhosts"):
@@ -347,7 +347,7 @@ class ExportReader:
         else:
             vhost.omissions.append(_omit_parameter(entry))
 
-    def _list(self, section: str, kind: type[_Entry]) -> Iterator[_Entry]:
+    def _read_section(self, section: str, kind: type[_Entry]) -> Iterator[_Entry]:
         self._read_keys.add(section)
         entries, unknown = self._root.get(section, []), dict[str, None]()
         if not isinstance(entries, list):

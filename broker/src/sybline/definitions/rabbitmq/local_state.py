@@ -8,9 +8,9 @@ from sybline.definitions.model import (
     CONSUMERS,
     POLICY_SECTIONS,
     Definitions,
-    define_exchange,
-    define_policy,
-    define_queue,
+    build_exchange_entry,
+    build_policy_entry,
+    build_queue_entry,
 )
 from sybline.definitions.rabbitmq.export import RabbitVhost
 from sybline.exchange_kinds import ROUTING_KEYS_ALIAS
@@ -24,7 +24,7 @@ from sybline.state_machine.reads.vhost import VhostReads
 def read_referenced_objects(machine: StateMachine, vhost: int, part: RabbitVhost) -> Definitions:
     """Return the existing queues, exchanges and bindings that a part of an export names.
 
-    Policies are omitted, to be replaced.
+    Policies are included only for repairing a queue, so that imported policies replace existing ones.
     """
     names, managers = machine.vhost(vhost), dict[tuple[str, str], str]()
     found = Definitions({}, {}, {}, {}, state_version=machine.version, managers=managers)
@@ -38,7 +38,7 @@ def read_referenced_objects(machine: StateMachine, vhost: int, part: RabbitVhost
         if queue.options.exclusive:  # Only its connection may use it.
             managers["queues", name] = CONSUMERS
             continue
-        found.queues[name] = define_queue(show_queue(queue, access, 0), machine.version) if changes_queues else {}
+        found.queues[name] = build_queue_entry(show_queue(queue, access, 0), machine.version) if changes_queues else {}
         if owner := machine.queue_owner(key):
             managers["queues", name] = owner.name
         elif part.queues and "type" not in found.queues[name]:
@@ -52,14 +52,16 @@ def _add_policies(found: Definitions, names: VhostReads, queue: str) -> None:
     for kind in DEFAULT_TYPES:
         for section, policy in zip(POLICY_SECTIONS, names.queue_policies(queue, kind), strict=True):
             if policy is not None:
-                defined = define_policy(policy.pattern, json.loads(policy.definition), policy.apply_to, policy.priority)
+                defined = build_policy_entry(
+                    policy.pattern, json.loads(policy.definition), policy.apply_to, policy.priority
+                )
                 getattr(found, section)[policy.name] = defined
 
 
 def _add_exchanges(found: Definitions, names: VhostReads, part: RabbitVhost) -> None:
     ends = (name for each in part.bindings for name in (each.source, each.destination))
     for name in filter(names.exchange, (*(each.name for each in part.exchanges), *ends)):
-        found.exchanges[name] = define_exchange(describe_exchange(names, name), has_record=True)
+        found.exchanges[name] = build_exchange_entry(describe_exchange(names, name), has_record=True)
     for each in part.bindings:
         binding = Binding(each.source, each.routing_key, each.destination, each.destination_type == "exchange")
         if write_arguments(each.arguments) in names.binding_arguments(binding):

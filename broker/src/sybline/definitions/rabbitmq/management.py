@@ -52,7 +52,7 @@ class RunningQueue(msgspec.Struct):
 
     @property
     def messages_hidden(self) -> int:
-        """The messages that no consumer can get now."""
+        """The number of messages that are delayed or wait to be dead-lettered."""
         return (self.messages_delayed or 0) + (self.messages_dlx or 0)
 
     def settings(self, key: str) -> list[Any]:
@@ -131,7 +131,7 @@ def _load_tls(side: str, ca: Path | None, certificate: Path | None) -> ssl.SSLCo
 
 
 class ManagementApi:
-    """A client that only reads. It follows no redirect and uses no proxy, so the password goes only to this address."""
+    """A read-only management API client. It uses no redirects or proxies, so the password goes only to this address."""
 
     def __init__(
         self,
@@ -183,23 +183,25 @@ class ManagementApi:
         """Return the definitions of the whole broker.
 
         Raises:
-            InvalidDefinitions: RabbitMQ does not respond with them.
+            InvalidDefinitions: the request failed.
         """
         return self._get("/api/definitions")
 
     def fetch_traffic(self) -> Traffic:
         """Fetch the queues and connections."""
         queues = self.fetch_queues()
-        return Traffic(queues, self._list(f"/api/connections?columns={_CONNECTION_COLUMNS}", list[RunningConnection]))
+        return Traffic(
+            queues, self._get_json(f"/api/connections?columns={_CONNECTION_COLUMNS}", list[RunningConnection])
+        )
 
     def fetch_queues(self, vhost: str = "") -> list[RunningQueue]:
         """Fetch the queues of one virtual host, or of all."""
         path = f"/api/queues/{quote(vhost, safe='')}".rstrip("/")
         path += f"?columns={','.join(RunningQueue.__struct_fields__)}"
-        queues = self._list(path, list[RunningQueue])
+        queues = self._get_json(path, list[RunningQueue])
         if new := {(each.vhost, each.name): each for each in queues if each.effective_policy_definition is None}:
             # Until a queue has statistics, RabbitMQ shows its policies only in a list without them.
-            for each in self._list(f"{path}&disable_stats=true", list[RunningQueue]):
+            for each in self._get_json(f"{path}&disable_stats=true", list[RunningQueue]):
                 if (each.vhost, each.name) in new:
                     new[each.vhost, each.name].effective_policy_definition = each.effective_policy_definition
         return queues
@@ -207,7 +209,7 @@ class ManagementApi:
     def fetch_counts(self) -> list[RunningQueue]:
         """Like `fetch_queues`, with the totals that RabbitMQ has even without statistics."""
         queues = {(each.vhost, each.name): each for each in self.fetch_queues()}
-        for each in self._list("/api/queues?disable_stats=true&enable_queue_totals=true", list[_QueueTotals]):
+        for each in self._get_json("/api/queues?disable_stats=true&enable_queue_totals=true", list[_QueueTotals]):
             known = queues.setdefault((each.vhost, each.name), RunningQueue(each.vhost, each.name))
             if each.messages is not None:
                 known.messages, known.messages_unacknowledged = each.messages, each.messages_unacknowledged
@@ -215,20 +217,20 @@ class ManagementApi:
 
     def fetch_limited_vhosts(self) -> set[str]:
         """Fetch the virtual hosts that have a connection limit."""
-        listed = self._list("/api/vhost-limits", list[_VhostLimits])
+        listed = self._get_json("/api/vhost-limits", list[_VhostLimits])
         return {each.vhost for each in listed if each.value.get("max-connections", -1) >= 0}
 
     def fetch_permissions(self, vhost: str) -> list[UserPermissions]:
         """Fetch the permissions in a virtual host."""
-        return self._list(f"/api/vhosts/{quote(vhost, safe='')}/permissions", list[UserPermissions])
+        return self._get_json(f"/api/vhosts/{quote(vhost, safe='')}/permissions", list[UserPermissions])
 
     def fetch_amqp_port(self) -> int | None:
         """Fetch the AMQP port of the responding node: the TLS port if this API uses TLS."""
-        overview = self._list("/api/overview", _Overview)
+        overview = self._get_json("/api/overview", _Overview)
         wanted = overview.node, "amqp/ssl" if self.has_tls else "amqp"
         return next((each.port for each in overview.listeners if (each.node, each.protocol) == wanted), None)
 
-    def _list(self, path: str, kind: type[_Entry]) -> _Entry:
+    def _get_json(self, path: str, kind: type[_Entry]) -> _Entry:
         try:
             return msgspec.json.decode(self._get(path), type=kind)
         except (msgspec.DecodeError, RecursionError) as error:

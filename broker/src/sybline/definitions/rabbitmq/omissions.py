@@ -21,7 +21,7 @@ class Omission(NamedTuple):
 
 
 def describe_omissions(omissions: Iterable[Omission]) -> str:
-    """Return the list as text, or "" if it is empty. Items with the same reason share it."""
+    """Return the list as text, or "" if it is empty. Items are grouped by reason."""
     grouped: dict[bool, dict[str, list[str]]] = {False: {}, True: {}}
     for each in omissions:
         grouped[each.is_partial].setdefault(escape_controls(each.reason), []).append(escape_controls(each.item))

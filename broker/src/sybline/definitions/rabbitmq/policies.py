@@ -13,15 +13,15 @@ from sybline.definitions.model import (
     Definition,
     Definitions,
     InvalidDefinitions,
-    define_policy,
+    build_policy_entry,
     describe_object,
-    show_differences,
-    write_definition,
+    format_differences,
+    policy_definition_json,
 )
 from sybline.definitions.rabbitmq.export import RabbitPolicy, RabbitVhost
 from sybline.definitions.rabbitmq.omissions import Omission
 from sybline.definitions.rules import check_rules
-from sybline.definitions.vhosts import show_policy
+from sybline.definitions.vhosts import flatten_policy
 from sybline.state_machine import versions
 from sybline.state_machine.commands import Policy
 from sybline.state_machine.declared import policy_keys
@@ -35,7 +35,7 @@ from sybline.state_machine.vhosts.policies import CompiledPolicy, Policies, comp
 _KNOWN_KEYS: Final = INERT_KEYS | {*QUEUE_KEYS, *FLOW_KEYS, policy_keys.MAX_AGE, CONSUMER_TIMEOUT, ALTERNATE}
 
 
-def _explain_unknown(key: str) -> str:
+def _explain_unsupported_key(key: str) -> str:
     if key.startswith("federation-"):
         return f"{key} is left out: Sybline has no federation; republish the messages with a program of your own"
     return f"{key} is left out: it has no meaning in Sybline; check whether your programs rely on it"
@@ -66,9 +66,9 @@ class RabbitPolicies:
             for name, policy in getattr(current, section).items():
                 self._afterwards.put(_compile_stored(section, name, policy))
             for exported in sorted(getattr(vhost, section), key=lambda each: (-each.priority, each.name)):
-                self.omissions |= dict.fromkeys(self._add(section, exported))
+                self.omissions |= dict.fromkeys(self._import_policy(section, exported))
 
-    def _add(self, section: str, policy: RabbitPolicy) -> Iterator[Omission]:
+    def _import_policy(self, section: str, policy: RabbitPolicy) -> Iterator[Omission]:
         item = describe_object(section, policy.name)
         definition, is_imported = _convert_keys(policy), False
         try:
@@ -80,26 +80,29 @@ class RabbitPolicies:
         self._exported[section].append(exported)
         try:
             if definition or not policy.definition:
-                defined = define_policy(policy.pattern, definition, policy.apply_to, policy.priority)
-                yield from (Omission(item, note, is_partial=True) for note in self._define(section, exported, defined))
+                defined = build_policy_entry(policy.pattern, definition, policy.apply_to, policy.priority)
+                yield from (
+                    Omission(item, note, is_partial=True)
+                    for note in self._add_unless_existing(section, exported, defined)
+                )
                 is_imported = True
                 self.count += 1
         except InvalidDefinitions as error:
             yield Omission(item, str(error), fault="invalid")
         for key in (key for key in policy.definition if key not in definition):
-            yield Omission(item, _explain_unknown(key), is_imported, "invalid")
+            yield Omission(item, _explain_unsupported_key(key), is_imported, "invalid")
 
-    def _define(self, section: str, exported: _ExportedPolicy, policy: Definition) -> Iterator[str]:
+    def _add_unless_existing(self, section: str, exported: _ExportedPolicy, policy: Definition) -> Iterator[str]:
         """Add a policy unless the cluster has it, and yield notes."""
         current, name = self._current, exported.policy.name
         if current.state_version < VHOSTS_SINCE:
             raise InvalidDefinitions(
                 "members of an earlier release do not support policies; upgrade them, and import again"
             )
-        compiled = self._check(section, name, policy)
+        compiled = self._validate_and_compile(section, name, policy)
         if (has := getattr(current, section).get(name)) is not None:
             self._imported.put(compiled)
-            if differences := show_differences(show_policy(has), show_policy(policy)):
+            if differences := format_differences(flatten_policy(has), flatten_policy(policy)):
                 raise InvalidDefinitions(
                     f"the policy already exists with different values, and was not changed ({differences})"
                 )
@@ -123,15 +126,15 @@ class RabbitPolicies:
     ) -> CompiledPolicy | None:
         """Narrow a pattern to exclude some queues.
 
-        If there are too many, list the names that it matches in the export instead.
+        If that pattern would be too long, build one from the matching names in the export instead.
         """
         excluding = f"^(?!(?:{_names_to_pattern(foreign)})$).*(?:{policy['pattern']})"
         for pattern in (excluding, f"^(?:{_names_to_pattern(filter(exported.pattern.matches, self._names))})$"):
             with suppress(InvalidDefinitions):
-                return self._check(section, exported.policy.name, policy | {"pattern": pattern})
+                return self._validate_and_compile(section, exported.policy.name, policy | {"pattern": pattern})
         return None
 
-    def _check(self, section: str, name: str, policy: Definition) -> CompiledPolicy:
+    def _validate_and_compile(self, section: str, name: str, policy: Definition) -> CompiledPolicy:
         sections: dict[str, Any] = {section: {name: policy}}
         check_rules("rewrite it in the export", replace(Definitions({}, {}, {}, {}), **sections))
         try:
@@ -153,9 +156,11 @@ class RabbitPolicies:
         Raises:
             ValueError: a policy that matches has a value which Sybline does not support.
         """
-        return policy_keys.merge_with_operator_policy(*(self._find(section, name, kind) for section in POLICY_SECTIONS))
+        return policy_keys.merge_with_operator_policy(
+            *(self._find_exported_definition(section, name, kind) for section in POLICY_SECTIONS)
+        )
 
-    def _find(self, section: str, name: str, kind: str) -> policy_keys.Definition:
+    def _find_exported_definition(self, section: str, name: str, kind: str) -> policy_keys.Definition:
         matching = [
             each.policy for each in self._exported[section] if kind in each.kinds and each.pattern.matches(name)
         ]
@@ -198,5 +203,5 @@ def _names_to_pattern(names: Iterable[str]) -> str:
 
 
 def _compile(section: str, name: str, policy: Definition, version: int) -> CompiledPolicy:
-    fields = policy | {"definition": write_definition(policy)}
+    fields = policy | {"definition": policy_definition_json(policy)}
     return compile_policy(Policy(name=name, is_operator=section == "operator_policies", **fields), version)

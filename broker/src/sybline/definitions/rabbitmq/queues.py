@@ -51,17 +51,17 @@ class ConvertedQueue:
         self._queue = queue
         self._policies = policies
         self.kind = _find_type(queue, vhost)
-        self.notes = [*_explain_arguments(queue.arguments, self.kind)]
-        self.entry = self._declare(vhost)
+        self.notes = [*_explain_ignored_arguments(queue.arguments, self.kind)]
+        self.entry = self._build_entry(vhost)
         if queue.sybline is not None:
-            self._add_own_options(dict(queue.sybline))
+            self._add_sybline_options(dict(queue.sybline))
         if queue.auto_delete:
             self.entry["auto_delete"] = True
             self.notes.append("it is auto-delete, but collects messages until its first consumer has come and gone")
         self.options = _effective_options(self.entry)
         self._exported_policy = policies.find_in_rabbitmq(queue.name, self.kind)
 
-    def _declare(self, vhost: RabbitVhost) -> Definition:
+    def _build_entry(self, vhost: RabbitVhost) -> Definition:
         arguments = dict(self._queue.arguments)
         if QUEUE_TYPE in arguments:
             arguments[QUEUE_TYPE] = self.kind
@@ -73,7 +73,7 @@ class ConvertedQueue:
             entry["defaults"] = _QUORUM_DEFAULTS
         return entry
 
-    def _add_own_options(self, own: Definition) -> None:
+    def _add_sybline_options(self, own: Definition) -> None:
         """Add the Sybline-specific queue options, which only Sybline's own exports contain."""
         stand_ins = own.pop("exported_arguments", None)  # Those that stand in for options.
         if stand_ins not in (None, self._queue.arguments):
@@ -152,9 +152,9 @@ class ConvertedQueue:
     def compare(self, has: Definition, *, has_types: bool) -> str:
         """Return how an existing queue differs from this one, or "" if it does not."""
         if has_types or self.kind == STREAM:
-            return _show_differences(_describe(has), _describe(self.entry))
-        differences = _show_differences(_effective_options(has), _effective_options(self.entry | {"defaults": {}}))
-        return differences and _show_differences(_effective_options(has), _effective_options(self.to_legacy_entry()))
+            return _format_differences(_comparable_fields(has), _comparable_fields(self.entry))
+        differences = _format_differences(_effective_options(has), _effective_options(self.entry | {"defaults": {}}))
+        return differences and _format_differences(_effective_options(has), _effective_options(self.to_legacy_entry()))
 
 
 def _may_lose_more_messages(option: str, before: Any, after: Any) -> bool:
@@ -171,18 +171,18 @@ def _list_arguments(queue: Definition) -> dict[str, Any]:
     return {name: value for name, value in queue.get("arguments", {}).items() if name != QUEUE_TYPE}
 
 
-def _describe(queue: Definition) -> dict[str, Any]:
+def _comparable_fields(queue: Definition) -> dict[str, Any]:
     """Return a queue's type, options and arguments for comparison, ignoring the import's default delivery limit."""
     options = _effective_options(queue) | ({"max_attempts": 0} if queue.get("defaults") == _QUORUM_DEFAULTS else {})
     return {"type": queue.get("type"), **options, **_list_arguments(queue)}
 
 
-def _show_differences(has: Mapping[str, Any], wanted: Mapping[str, Any]) -> str:
+def _format_differences(has: Mapping[str, Any], wanted: Mapping[str, Any]) -> str:
     values = ((name, has.get(name), wanted.get(name)) for name in {**has, **wanted})
     return "; ".join(f"{name} is {old or 'none'}, not {new or 'none'}" for name, old, new in values if old != new)
 
 
-def _explain_arguments(arguments: Mapping[str, Any], kind: str) -> Iterator[str]:
+def _explain_ignored_arguments(arguments: Mapping[str, Any], kind: str) -> Iterator[str]:
     """Explain arguments that have no effect.
 
     RabbitMQ's storage tuning is skipped, because every queue is on disk here.

@@ -16,7 +16,7 @@ _INTERNAL: Final = "Direct"  # The connections of shovels and federation, which 
 
 
 @dataclass(frozen=True, slots=True)
-class Readiness:
+class ImportReport:
     """The report of the objects that an import covers, including those that already exist."""
 
     counts: dict[str, int]
@@ -46,7 +46,7 @@ class Readiness:
         return "\n\n".join(filter(None, parts))
 
 
-def assess(export: RabbitExport, converted: Conversion, traffic: Traffic | None) -> Readiness:
+def build_import_report(export: RabbitExport, converted: Conversion, traffic: Traffic | None) -> ImportReport:
     """Return the report of a conversion, with the traffic if RabbitMQ is running."""
     wanted = converted.wanted
     messages = {(each.vhost, each.name): each.messages for each in traffic.queues} if traffic else {}
@@ -58,7 +58,7 @@ def assess(export: RabbitExport, converted: Conversion, traffic: Traffic | None)
     counts = {"vhosts": len(converted.queues), "queues": len(queues), **converted.counts, "users": len(wanted.users)}
     omissions = [*converted.omissions, *(_list_traffic_omissions(converted, traffic) if traffic else ())]
     risks = [risk for vhost in export.vhosts for risk in find_risks(vhost, traffic.queues if traffic else ())]
-    return Readiness(counts, queues, omissions, risks)
+    return ImportReport(counts, queues, omissions, risks)
 
 
 def _list_traffic_omissions(converted: Conversion, traffic: Traffic) -> Iterator[Omission]:

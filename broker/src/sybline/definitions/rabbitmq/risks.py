@@ -35,14 +35,18 @@ class Risk(NamedTuple):
 def find_risks(vhost: RabbitVhost, running: Iterable[RunningQueue]) -> Iterator[Risk]:
     """Yield the risks of the queues in an export. `running` adds their backlog, if it is known."""
     backlog = {each.name: each.message_bytes or 0 for each in running if each.vhost == vhost.name}
-    sections = [_compile(vhost.policies), _compile(vhost.operator_policies)]
+    sections = [_compile_patterns(vhost.policies), _compile_patterns(vhost.operator_policies)]
     for each in vhost.queues:
         declared = each.arguments.get("x-queue-type") or each.type or vhost.default_queue_type
         if declared in ("stream", "rabbit_stream_queue"):
             yield Risk(vhost.name or "/", each.name, "stream")
             continue
         kind = "quorum" if declared == "quorum" else "classic"
-        keys = {key: value for section in sections for key, value in _match(section, each.name, kind).items()}
+        keys = {
+            key: value
+            for section in sections
+            for key, value in _possibly_applied_keys(section, each.name, kind).items()
+        }
         queue = RunningQueue(vhost.name, each.name, arguments=each.arguments, effective_policy_definition=keys)
         found = {
             "ttl": queue.settings("message-ttl"),
@@ -56,7 +60,7 @@ def find_risks(vhost: RabbitVhost, running: Iterable[RunningQueue]) -> Iterator[
         yield from (Risk(vhost.name or "/", each.name, risk) for risk, applies in found.items() if applies)
 
 
-def _compile(policies: Iterable[RabbitPolicy]) -> list[tuple[RabbitPolicy, NamePattern | None]]:
+def _compile_patterns(policies: Iterable[RabbitPolicy]) -> list[tuple[RabbitPolicy, NamePattern | None]]:
     compiled: list[tuple[RabbitPolicy, NamePattern | None]] = []
     for policy in sorted(policies, key=lambda each: -each.priority):
         try:
@@ -66,7 +70,9 @@ def _compile(policies: Iterable[RabbitPolicy]) -> list[tuple[RabbitPolicy, NameP
     return compiled
 
 
-def _match(policies: Iterable[tuple[RabbitPolicy, NamePattern | None]], name: str, kind: str) -> dict[str, Any]:
+def _possibly_applied_keys(
+    policies: Iterable[tuple[RabbitPolicy, NamePattern | None]], name: str, kind: str
+) -> dict[str, Any]:
     """Return all policy keys that may apply. RabbitMQ breaks ties arbitrarily, and supports more patterns."""
     keys: dict[str, Any] = {}
     decided = None

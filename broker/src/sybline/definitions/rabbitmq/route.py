@@ -17,8 +17,8 @@ import structlog
 from starlette.responses import Response
 
 from sybline import limits
-from sybline.definitions.batches import is_batchable, join_changes
-from sybline.definitions.changes import change_contents
+from sybline.definitions.batches import build_batches, is_batchable
+from sybline.definitions.changes import plan_vhost_contents
 from sybline.definitions.file import FILE_BYTES_MAX
 from sybline.definitions.model import Change, InvalidDefinitions
 from sybline.definitions.rabbitmq.export import (
@@ -32,7 +32,7 @@ from sybline.definitions.rabbitmq.export import (
 from sybline.definitions.rabbitmq.local_state import read_referenced_objects
 from sybline.definitions.rabbitmq.omissions import Omission
 from sybline.definitions.rabbitmq.topology import RabbitTopology
-from sybline.definitions.routes import call_as
+from sybline.definitions.routes import build_caller_for_request
 from sybline.documents.document import Document
 from sybline.management import permissions, users, vhosts
 from sybline.management.bodies import BODY_BYTES_MAX, decode, read_body, read_table
@@ -57,7 +57,7 @@ _ADVICE: Final = "`sybline definitions import` imports the rest, and lists what 
 
 
 async def import_definitions(dispatch: Dispatch, request: ManagementRequest) -> Response:
-    """Add the definitions in the body. With a virtual host in the path, only its contents count, and all go there."""
+    """Add the definitions in the body. With a virtual host in the path, import only topology and policies, into it."""
     await authorize_definitions(request)
     try:
         await _Import(dispatch, request).run(await _read_export(request))
@@ -95,7 +95,7 @@ class _Import:
 
     def __init__(self, dispatch: Dispatch, request: ManagementRequest) -> None:
         self._request = request
-        self._call = call_as(dispatch, request.http)
+        self._call = build_caller_for_request(dispatch, request.http)
         self._logged_notes = 0
 
     async def run(self, export: RabbitExport) -> None:
@@ -104,7 +104,7 @@ class _Import:
             # RabbitMQ admits it only from localhost, and its password is known.
             log.warning("definitions_user_skipped", username=_GUEST, advice="PUT /api/users/guest creates it")
             accounts, skipped = [each for each in accounts if each.name != _GUEST], _GUEST
-        await self._check(export, accounts)
+        await self._reject_unsupported(export, accounts)
         for vhost in (each for each in export.vhosts if each.is_listed):
             body = msgspec.convert(vhost, vhosts.VhostBody, from_attributes=True)
             await vhosts.set_vhost(await request.enter(request.vhost), vhost.name, body)
@@ -117,16 +117,18 @@ class _Import:
                 await vhosts.set_limits(await request.enter(vhost.name), values)
         await self._set_users(each for each in accounts if each.name == request.user)  # This may end the session.
 
-    async def _check(self, export: RabbitExport, accounts: list[RabbitUser]) -> None:
+    async def _reject_unsupported(self, export: RabbitExport, accounts: list[RabbitUser]) -> None:
         """Reject an export that uses unsupported features, before anything is changed."""
-        self._report((*export.omissions, *(each for vhost in export.vhosts for each in vhost.omissions)))
+        self._raise_or_log_omissions(
+            (*export.omissions, *(each for vhost in export.vhosts for each in vhost.omissions))
+        )
         for user in await self._request.select(accounts, lambda each: each.limits):
             raise InvalidDefinitions(
                 f"Sybline does not support per-user limits, such as those of {user.name}; {_ADVICE}"
             )
         await self._request.select(accounts, lambda each: _to_body(each).check(each.name))
 
-    def _report(self, omissions: Iterable[Omission]) -> None:
+    def _raise_or_log_omissions(self, omissions: Iterable[Omission]) -> None:
         for each in omissions:
             if each.fault:
                 text = escape_controls(f"{each.item}: {each.reason}; {_ADVICE}")
@@ -177,19 +179,21 @@ class _Import:
                 scope = await request.enter(vhost.name)
                 await scope.catch_up()
                 for outcome in await asyncio.gather(
-                    *(self._add(scope, each, batched) for each in batch), return_exceptions=True
+                    *(self._import_entry(scope, each, batched) for each in batch), return_exceptions=True
                 ):
                     if outcome is not None:
                         raise outcome
-        for change in join_changes([*(batched or {}).values()]):
+        for change in build_batches([*(batched or {}).values()]):
             await self._call(change.method, change.request, vhost=change.vhost)
 
-    async def _add(self, scope: ManagementRequest, part: RabbitVhost, batched: dict[str, Change] | None) -> None:
+    async def _import_entry(
+        self, scope: ManagementRequest, part: RabbitVhost, batched: dict[str, Change] | None
+    ) -> None:
         current = read_referenced_objects(scope.machine, scope.call.caller.vhost, part)
         topology = RabbitTopology(part, current, is_in_member=True)
-        self._report(each.in_vhost(scope.vhost) for each in topology.omissions)
+        self._raise_or_log_omissions(each.in_vhost(scope.vhost) for each in topology.omissions)
         vhost = "" if scope.vhost == scope.api_context.default_vhost else scope.vhost
-        for change in list(change_contents(current, topology.wanted, delete=False)):
+        for change in list(plan_vhost_contents(current, topology.wanted, delete=False)):
             is_new_queue = bool(part.queues) and not current.queues
             if batched is not None and not is_new_queue and is_batchable(change.method, change.request):
                 batched[change.action] = replace(change, vhost=vhost)  # Of two policies with one name, the last counts.

@@ -37,7 +37,7 @@ class _SkippedError(ValueError):
     """An entry is skipped, either on purpose or because the cluster already has an object with its name."""
 
 
-class _MissingError(ValueError):
+class _MissingEndpointError(ValueError):
     """The source or the destination of a binding does not exist."""
 
 
@@ -77,19 +77,19 @@ class RabbitTopology:
             try:
                 self._add_exchange(exchange)
             except ValueError as error:
-                self._omit(f"exchange {exchange.name}", error, exists=exchange.name in current.exchanges)
+                self._record_omission(f"exchange {exchange.name}", error, exists=exchange.name in current.exchanges)
         for queue in export.queues:
             try:
                 self._add_queue(queue)
             except ValueError as error:
-                self._omit(f"queue {queue.name}", error, exists=queue.name in current.queues)
+                self._record_omission(f"queue {queue.name}", error, exists=queue.name in current.queues)
         for binding in export.bindings:
             try:
                 self._add_binding(binding)
             except ValueError as error:
                 key = f" with the key {binding.routing_key}" if binding.routing_key else ""
                 item = f"binding of {binding.destination_type} {binding.destination} to {binding.source}{key}"
-                self._omit(item, error)
+                self._record_omission(item, error)
         exchanges = self._exported_exchanges.intersection(self.exchanges)
         self.counts = {"exchanges": len(exchanges), "bindings": self._bindings, "policies": self.policies.count}
         self.omissions += self.policies.omissions
@@ -100,13 +100,13 @@ class RabbitTopology:
         policies = self.policies.wanted
         return Definitions(self.queues, {}, {}, {}, self.exchanges, policies["policies"], policies["operator_policies"])
 
-    def _omit(self, item: str, error: ValueError, *, exists: bool = False) -> None:
+    def _record_omission(self, item: str, error: ValueError, *, exists: bool = False) -> None:
         omission = Omission(item, str(error))
         if not (exists or isinstance(error, _SkippedError)):
-            omission = omission._replace(fault="missing" if isinstance(error, _MissingError) else "invalid")
+            omission = omission._replace(fault="missing" if isinstance(error, _MissingEndpointError) else "invalid")
         self.omissions.append(omission)
 
-    def _note(self, item: str, reason: str) -> None:
+    def _note_partial_import(self, item: str, reason: str) -> None:
         self.omissions.append(Omission(item, reason, is_partial=True))
 
     def _check_supported(self, *names: str | None) -> None:
@@ -139,14 +139,16 @@ class RabbitTopology:
         elif self._lists_types and (repaired := converted.repair(has)):
             self.queues[name] = repaired
             if differences := converted.compare(repaired, has_types=True):
-                self._note(f"queue {name}", f"it is repaired, and keeps options that the export lacks ({differences})")
+                self._note_partial_import(
+                    f"queue {name}", f"it is repaired, and keeps options that the export lacks ({differences})"
+                )
         elif differences := converted.compare(has, has_types=self._lists_types):
             remedy = "change it with `sybline definitions apply`, which keeps its messages"
             raise ValueError(
                 f"the queue already exists with different options, and was not changed ({differences}); {remedy}"
             )
         for reason in converted.notes if queue.durable else (*converted.notes, _DURABLE):
-            self._note(f"queue {name}", reason)
+            self._note_partial_import(f"queue {name}", reason)
 
     # --- exchanges ---
     def _add_exchange(self, exchange: RabbitExchange) -> None:
@@ -171,11 +173,11 @@ class RabbitTopology:
         defined = {key: value for key, value in (fields | (recorded if self._declares else {})).items() if value}
         self._define_exchange(name, record.kind, defined | ({"durable": record.durable} if self._declares else {}))
         for key in () if self._declares else filter(recorded.get, recorded):
-            self._note(item, f"members of an earlier release cannot import its {key}")
+            self._note_partial_import(item, f"members of an earlier release cannot import its {key}")
         if not (exchange.durable or exchange.auto_delete):
-            self._note(item, _DURABLE)
+            self._note_partial_import(item, _DURABLE)
         for key in record.others if self._declares else ():
-            self._note(item, explain_ignored_argument(key))
+            self._note_partial_import(item, explain_ignored_argument(key))
 
     def _define_exchange(self, name: str, kind: str, fields: Mapping[str, Any]) -> None:
         if kind not in FIRST_KINDS and self._current.state_version < VHOSTS_SINCE:
@@ -192,7 +194,7 @@ class RabbitTopology:
         if has["kind"] != kind:
             raise ValueError(f"the exchange already exists with type {has['kind']}, not {kind}; delete it first")
         for reason in _compare_exchanges(has, defined) if name in self._exported_exchanges else ():
-            self._note(f"exchange {name}", reason)
+            self._note_partial_import(f"exchange {name}", reason)
         self.exchanges[name] = {**has, "bindings": [*has["bindings"]]}
 
     def find_missing_targets(self) -> Iterator[Omission]:
@@ -220,7 +222,7 @@ class RabbitTopology:
         if not source and destination == key and binding.destination_type == "queue":
             return  # Every queue has this binding.
         if binding.destination_type == "queue" and not self._has_queue(destination):
-            error = _SkippedError if destination.startswith("amq.gen-") else _MissingError
+            error = _SkippedError if destination.startswith("amq.gen-") else _MissingEndpointError
             raise error("the destination queue is not imported; bind the queue that replaces it")
         if source == ROUTING_KEYS_ALIAS and binding.destination_type == "queue" and self._has_routing_keys:
             self._add_routing_key(destination, key)
@@ -237,7 +239,7 @@ class RabbitTopology:
         if kinds[source] == "topic" and (exceeded := topics.exceeded_limit(key)):
             raise ValueError(f"a pattern may have at most {exceeded[1]} {exceeded[0]}; use a simpler one")
         self._check_supported("" if key == "*" else key)  # As a pattern, they take it.
-        if why := _explain_invalid(kinds[source], binding):
+        if why := _explain_invalid_binding(kinds[source], binding):
             raise ValueError(f"{why}; change it in the export")
         for name in (name for name in kinds if name not in self.exchanges):
             self._define_exchange(name, kinds[name], {})
@@ -245,7 +247,9 @@ class RabbitTopology:
         self._bindings += 1
         if binding.arguments and "arguments" not in defined:
             item = f"binding of {binding.destination_type} {destination} to {source}"
-            self._note(item, f"its arguments are left out, as a {kinds[source]} exchange routes by the key alone")
+            self._note_partial_import(
+                item, f"its arguments are left out, as a {kinds[source]} exchange routes by the key alone"
+            )
 
     def _has_queue(self, name: str) -> bool:
         return name in (self.queue_names if name in self._exported_queues else self._current.queues)
@@ -259,17 +263,17 @@ class RabbitTopology:
         self._bindings += 1
 
     def _find_kind(self, exchange: str) -> str:
-        """Return the kind of a predeclared, imported or existing exchange, or raise _MissingError."""
+        """Return the kind of a predeclared, imported or existing exchange, or raise _MissingEndpointError."""
         if exchange in PREDECLARED:
             return PREDECLARED[exchange]
         has = None if exchange in self._exported_exchanges else self._current.exchanges.get(exchange)
         found = self.exchanges.get(exchange, has)
         if found is None:
-            raise _MissingError(self._explain_missing(exchange))
+            raise _MissingEndpointError(self._explain_missing(exchange))
         return str(found["kind"])
 
 
-def _explain_invalid(kind: str, binding: RabbitBinding) -> str:
+def _explain_invalid_binding(kind: str, binding: RabbitBinding) -> str:
     if kind == "consistent_hash":
         return matching.explain_invalid_weight(binding.routing_key)
     return matching.explain_invalid_rule(write_arguments(binding.arguments)) if kind == "headers" else ""
