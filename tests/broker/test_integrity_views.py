@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from sybline.api.admin.member_views import show_membership
+from sybline.api.admin.member_views import membership_to_proto
 from sybline.cli.commands.member_tables import format_membership
 from sybline.console.members import _build_member_card
 from sybline.membership.configuration import MemberInfo, first_configuration
@@ -23,7 +23,7 @@ def listed(integrity: Integrity | None) -> admin.Membership:
     info = MemberInfo(1, "orders-0", "", voter=True)
     members = (MemberView(info, 9, 0, 0.0, True, integrity=integrity),)
     view = Membership(first_configuration([info], 1), True, 1, 1, 1, False, 0.0, members)
-    return show_membership(view, 1.0, is_confirmed=True)
+    return membership_to_proto(view, 1.0, is_confirmed=True)
 
 
 def test_member_list_shows_scrub_age_damage_and_repairs() -> None:

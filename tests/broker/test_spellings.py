@@ -17,7 +17,7 @@ from sybline.definitions.changes import diff_definitions
 from sybline.definitions.file import parse_text
 from sybline.queue_options import QueueOptions
 from sybline.rest.json_messages import read_message
-from sybline.service.amqp_model.misspellings import warn_of_arguments
+from sybline.service.amqp_model.misspellings import warn_of_misspelled_arguments
 from sybline.service.errors import CallError
 from sybline.state_machine.declared.stream_starts import parse_start
 from sybline.util.durations import parse_duration_ms
@@ -122,7 +122,7 @@ def test_none_values_and_a_slightly_negative_delay_give_default_options() -> Non
 
 def test_a_misspelt_amqp_argument_is_logged() -> None:
     with capture_logs() as logs:
-        warn_of_arguments("q", ["X-Message-TTL", "message-ttl", "x-message-ttl", "x-own"])
+        warn_of_misspelled_arguments("q", ["X-Message-TTL", "message-ttl", "x-message-ttl", "x-own"])
     assert [each["argument"] for each in logs] == ["X-Message-TTL", "message-ttl"]
 
 

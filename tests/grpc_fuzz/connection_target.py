@@ -125,7 +125,7 @@ async def _play(conversation: list[bytes]) -> list[bytes]:
     random.seed(0)  # For the jitter of ages.
     with (
         mock.patch.object(api.hasher, "_run_in_pool", _hash_inline),
-        mock.patch.object(server, "_listen_on_all", return_value=[None]),
+        mock.patch.object(server, "_listen_on_all_addresses", return_value=[None]),
         mock.patch.object(server, "Acceptor", return_value=mock.Mock(port=1)),
     ):
         await api.start()

@@ -12,7 +12,12 @@ from sybline.client.access import Access
 from sybline.client.connection import Connection
 from sybline.client.errors import BrokerError
 from sybline.delivery import activity_reports
-from sybline.delivery.activity_reports import ReportedActivity, query_note, read_values, report_notes
+from sybline.delivery.activity_reports import (
+    ReportedActivity,
+    decode_query_response,
+    encode_query_note,
+    encode_report_notes,
+)
 from sybline.delivery.polls import RecentPolls
 from sybline.service import activity
 from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, messaging_pb2, vhosts_pb2
@@ -167,11 +172,11 @@ def test_leader_drops_stale_and_excess_activity_reports(monkeypatch: pytest.Monk
     monkeypatch.setattr(activity_reports, "_REPORTED_BYTES_MAX", 3_000)
     clock, keys = ManualClock(), [b"a", b"b", b"c"]
     leader = ReportedActivity(clock)
-    for note in report_notes((key, 1, key * 1_000) for key in keys):
+    for note in encode_report_notes((key, 1, key * 1_000) for key in keys):
         leader.on_note(note)
-    assert read_values(leader.on_note(query_note(keys))) == [[], [b"b" * 1_000], [b"c" * 1_000]]
+    assert decode_query_response(leader.on_note(encode_query_note(keys))) == [[], [b"b" * 1_000], [b"c" * 1_000]]
     clock.now_s += 15
-    assert read_values(leader.on_note(query_note(keys))) == [[], [], []]
+    assert decode_query_response(leader.on_note(encode_query_note(keys))) == [[], [], []]
 
 
 @pytest.mark.parametrize("note", [b"R", b"Q\x01", b"B\x92\x01\xa1\xff", b"R\x91\x90"])

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from sybline.amqp import dead_members, locks
-from sybline.delivery.consumer_reports import ConsumerInfo, count_note, report_notes
+from sybline.delivery.consumer_reports import ConsumerInfo, encode_count_note, encode_report_notes
 from sybline.errors import Unreachable
 from sybline.state_machine.commands import (
     AddBinding,
@@ -54,7 +54,7 @@ async def send_conflicting_method(member: Amqp, lock: str, *, at: int = 2) -> Ch
     if lock == "queue":
         log.apply(OWN_QUEUE)
     elif lock == "shared":
-        for note in report_notes([ConsumerInfo("q", CONSUMER, ADMIN, "", at, True, 1)]):
+        for note in encode_report_notes([ConsumerInfo("q", CONSUMER, ADMIN, "", at, True, 1)]):
             member.context.api_context.polls.on_note(note)
         log.leaders_answer = member.context.api_context.polls.on_note
     else:
@@ -178,11 +178,11 @@ async def test_exchange_redeclaration_proposes_no_keep_exchange_command_while_al
 @pytest.mark.slow
 async def test_reported_consumer_count_excludes_exclusive_consumers_and_stopping_members(member: Amqp) -> None:
     def count(queue: str) -> int:
-        return int.from_bytes(member.context.api_context.polls.on_note(count_note(queue, 2)))
+        return int.from_bytes(member.context.api_context.polls.on_note(encode_count_note(queue, 2)))
 
     await (await with_queue(member, queue="sole")).call("basic.consume", queue="sole", exclusive=True)
     await (await with_queue(member)).call("basic.consume", queue="q")
     await until(lambda: count("q"))
     assert not count("sole")
-    await member.context.directory.withdraw()
+    await member.context.directory.report_all_closed()
     assert not count("q")

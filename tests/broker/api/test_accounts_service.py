@@ -159,8 +159,8 @@ async def test_access_check_returns_its_reason(api: Api, client: Client, call: C
     [
         ("DeleteRole", {"name": ""}, "role name cannot be empty"),
         ("DeleteRole", {"name": "r" * 10_000}, "role name of 10000 bytes exceeds the limit of 255 bytes"),
-        ("EndSessions", {"id": "xyz"}, "id must be one that ListSessions showed"),
-        ("EndSessions", {"username": "ann", "id": "00" * 10_000}, "id must be one that ListSessions showed"),
+        ("EndSessions", {"id": "xyz"}, "id must be a session id from ListSessions"),
+        ("EndSessions", {"username": "ann", "id": "00" * 10_000}, "id must be a session id from ListSessions"),
     ],
 )
 async def test_invalid_role_name_or_session_id_is_rejected_without_a_raft_proposal(

@@ -10,7 +10,13 @@ import pytest
 from sybline.api.server import ApiServer
 from sybline.delivery import consumer_reports
 from sybline.delivery.consumer import LEASE_MS
-from sybline.delivery.consumer_reports import ConsumerInfo, ReportedConsumers, query_note, read_response, report_notes
+from sybline.delivery.consumer_reports import (
+    ConsumerInfo,
+    ReportedConsumers,
+    decode_query_response,
+    encode_query_note,
+    encode_report_notes,
+)
 from sybline.delivery.polls import RecentPolls
 from sybline.replication.raft.messages import NOTE_BYTES_MAX
 from sybline.service.consumers import POLLER_IDLE_S
@@ -151,14 +157,14 @@ async def test_consumer_reports_are_split_by_size_and_expire_unless_refreshed() 
     clock = ManualClock()
     leader, name = ReportedConsumers(clock), "q" * 255
     reported = [ConsumerInfo(name, n.to_bytes(16), "u" * 128, "[::1]:1", 2, True, n) for n in range(100)]
-    notes = list(report_notes([ConsumerInfo("other", b"c", "u", "", 2, False, 1), *reversed(reported)]))
+    notes = list(encode_report_notes([ConsumerInfo("other", b"c", "u", "", 2, False, 1), *reversed(reported)]))
     for note in (*notes, b"C\xc1", b"L", b""):
         assert leader.on_note(note) == b""
     found: list[ConsumerInfo] = []
-    while response := leader.on_note(query_note(name, found[-1].consumer if found else b"")):
+    while response := leader.on_note(encode_query_note(name, found[-1].consumer if found else b"")):
         notes.append(response)
-        found += read_response(response)
+        found += decode_query_response(response)
     assert found == reported
     assert max(map(len, notes)) <= NOTE_BYTES_MAX
     clock.now_s += 3 * consumer_reports.REPORT_INTERVAL_S
-    assert leader.on_note(query_note(name, b"")) == b""
+    assert leader.on_note(encode_query_note(name, b"")) == b""

@@ -14,8 +14,8 @@ from sybline.api.convert import (
     MessageIds,
     RequestedIds,
     content_digest,
-    encode_message_heads,
-    id_text,
+    encode_message_framing,
+    format_message_id,
     merge_positions,
     read_batch,
     read_single_message,
@@ -51,7 +51,7 @@ def test_foreign_or_invalid_message_id_maps_to_the_placeholder_position() -> Non
 
 
 def test_message_id_is_formatted_as_a_uuid() -> None:
-    assert uuid.UUID(id_text(IDS.encode(PER_ENTRY))).bytes == IDS.encode(PER_ENTRY)
+    assert uuid.UUID(format_message_id(IDS.encode(PER_ENTRY))).bytes == IDS.encode(PER_ENTRY)
 
 
 @given(st.lists(entry_positions, max_size=30), st.lists(st.binary(min_size=16, max_size=16)))
@@ -191,7 +191,7 @@ def test_digests_are_equal_for_equal_content_only(one: list[tuple[str, bytes]], 
 @given(positions, st.integers(0, 300) | st.sampled_from([16_383, 16_384, limits.BODY_BYTES_DEFAULT]))
 def test_message_encoding_matches_protobuf_and_the_predicted_size(position: int, size: int) -> None:
     body = bytes(size)
-    head, middle = encode_message_heads(IDS.tag, size)
+    head, middle = encode_message_framing(IDS.tag, size)
     encoded = head + position.to_bytes(8, "big") + middle + body
     answer = mq_pb2.MessageCollection()
     answer.messages.add(id=IDS.encode(position), data=body)

@@ -7,7 +7,7 @@ import pytest
 from sybline import limits
 from sybline.api import fetching
 from sybline.api.convert import MessageIds
-from sybline.delivery.polls import has_other_poller, poll_note, poll_query_note
+from sybline.delivery.polls import encode_poll_note, encode_poll_query_note, has_other_poller
 from sybline.errors import NoLeader
 from sybline.state_machine import versions
 from sybline.state_machine.commands import (
@@ -200,7 +200,7 @@ async def test_leader_records_its_own_polling_consumers_without_sending_a_report
 async def test_a_follower_reports_a_poller_to_the_leader_periodically(api: Api, client: Client, queue: str) -> None:
     api.log.is_leader = False
     consumer = api.log.proposed[-1].caller.consumer
-    note = poll_note(queue, consumer)
+    note = encode_poll_note(queue, consumer)
     await client.publish(queue, b"a")
     for _ in range(3):
         await client.fetch(queue)
@@ -252,10 +252,10 @@ async def test_follower_queries_the_leader_for_other_pollers(api: Api, client: C
     consumer = api.log.proposed[-1].caller.consumer
     api.log.is_leader = False
     api.log.leaders_answer = api.polls.on_note
-    api.polls.note(queue, b"another session.")
-    assert has_other_poller(api.polls.on_note(poll_query_note(queue, consumer)))
+    api.polls.record_poll(queue, b"another session.")
+    assert has_other_poller(api.polls.on_note(encode_poll_query_note(queue, consumer)))
     await client.nack(queue, message_id)
-    assert poll_query_note(queue, consumer) in api.log.notes
+    assert encode_poll_query_note(queue, consumer) in api.log.notes
     assert await client.fetch(queue) == []
 
 

@@ -8,7 +8,7 @@ import grpc
 import pytest
 
 from sybline import limits
-from sybline.delivery.in_flight import ByteSemaphore, Holder
+from sybline.delivery.in_flight import ByteSemaphore, MemoryHolder
 from sybline.errors import Overloaded
 from sybline.state_machine.commands import Enqueue
 from sybline.util.memory_budget import MemoryBudget
@@ -43,14 +43,14 @@ async def test_byte_semaphore_serves_sessions_round_robin() -> None:
     semaphore, order = ByteSemaphore("test", 10, per_session=10), []
 
     async def take(session: bytes) -> None:
-        reservation = await semaphore.reserve(Holder(session), 10, within_s=HANG_S)
+        reservation = await semaphore.reserve(MemoryHolder(session), 10, within_s=HANG_S)
         order.append(session)
         reservation.release()
 
-    held = await semaphore.reserve(Holder(b""), 1, within_s=0)
+    held = await semaphore.reserve(MemoryHolder(b""), 1, within_s=0)
     takers = asyncio.gather(*map(take, (b"a", b"a", b"a", b"b")))
     await wait_for(lambda: waiting(semaphore) == 4, what="all wait")
-    assert semaphore.try_reserve(Holder(b"c"), 1) is None, "it would overtake them"
+    assert semaphore.try_reserve(MemoryHolder(b"c"), 1) is None, "it would overtake them"
     held.release()
     await takers
     assert order == [b"a", b"b", b"a", b"a"]
@@ -59,25 +59,25 @@ async def test_byte_semaphore_serves_sessions_round_robin() -> None:
 @pytest.mark.parametrize("is_granted", [False, True])
 async def test_cancelled_waiter_holds_no_reservation(is_granted: bool) -> None:
     semaphore = ByteSemaphore("test", 10, per_session=10)
-    held = await semaphore.reserve(Holder(b"a"), 99, within_s=0)
-    waiter = asyncio.create_task(semaphore.reserve(Holder(b"b"), 5, within_s=HANG_S))
+    held = await semaphore.reserve(MemoryHolder(b"a"), 99, within_s=0)
+    waiter = asyncio.create_task(semaphore.reserve(MemoryHolder(b"b"), 5, within_s=HANG_S))
     await wait_for(lambda: waiting(semaphore), what="it waits")
     if is_granted:
         held.release()
     waiter.cancel()
     await asyncio.wait([waiter])
     held.release()
-    assert semaphore.try_reserve(Holder(b"c"), 10)
+    assert semaphore.try_reserve(MemoryHolder(b"c"), 10)
 
 
 async def test_byte_semaphore_limits_wait_time_and_queued_bytes() -> None:
     semaphore = ByteSemaphore("test", 10, per_session=10, waiting_max=8)
-    await semaphore.reserve(Holder(b"a"), 5, within_s=0)
+    await semaphore.reserve(MemoryHolder(b"a"), 5, within_s=0)
     with pytest.raises(Overloaded):
-        await semaphore.reserve(Holder(b"b"), 9, within_s=HANG_S)
+        await semaphore.reserve(MemoryHolder(b"b"), 9, within_s=HANG_S)
     late, behind = await asyncio.gather(
-        semaphore.reserve(Holder(b"b"), 6, within_s=0.01),
-        semaphore.reserve(Holder(b"c"), 2, within_s=HANG_S),
+        semaphore.reserve(MemoryHolder(b"b"), 6, within_s=0.01),
+        semaphore.reserve(MemoryHolder(b"c"), 2, within_s=HANG_S),
         return_exceptions=True,
     )
     assert isinstance(late, Overloaded)

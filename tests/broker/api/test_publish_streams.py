@@ -90,7 +90,7 @@ async def test_resent_frame_is_stored_once(client: Client) -> None:
     [
         (frame(2, b"x", counts=[1, 1]), "frame columns differ in length or are empty: 1, 1 and 2 rows"),
         (frame(1, b"x", key_numbers=[1]), "there is no routing key of number 1"),
-        (frame(1, b"x", counts=[2]), "bodies have 1 bytes, and the sizes add up to 2"),
+        (frame(1, b"x", counts=[2]), "bodies have 1 bytes, but the sizes add up to 2"),
         (frame(1, b"x", counts=[0]), "each row's message count must be at least 1"),
         (frame(1), "frame columns differ in length or are empty: 0, 0 and 0 rows"),
         (frame(1, b"x", header_numbers=[1]), "there are no headers at index 1"),

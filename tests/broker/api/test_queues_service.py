@@ -162,7 +162,7 @@ async def test_peek_shows_message_states_without_leasing(client: Client, call: C
     assert [each.session for each in first.messages] == [holder, "", ""]
     held = (await call("PeekMessages", name="q", session=holder)).messages
     assert [each.body for each in held] == [b"body 0"]
-    with refused("INVALID_ARGUMENT", "session must be one that ListSessions showed"):
+    with refused("INVALID_ARGUMENT", "session must be a session id from ListSessions"):
         await call("PeekMessages", name="q", session="x")
     rest = await call("PeekMessages", name="q", after=first.next)
     assert ([each.body for each in rest.messages], rest.next) == ([b"body 3", b"body 4"], 0)

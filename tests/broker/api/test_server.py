@@ -85,7 +85,7 @@ def _is_in_use(host: str, port: int) -> bool:
 async def test_all_server_options_are_valid_grpc_options(api: Api) -> None:
     """gRPC silently ignores unknown options."""
     library = Path(cygrpc.__file__).read_bytes()
-    options = grpcio.list_options(api.server.build_listener())
+    options = grpcio.build_server_options(api.server.build_listener())
     unknown = [name for name in options if name.encode() + b"\0" not in library]
     assert unknown == []
 

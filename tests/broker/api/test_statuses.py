@@ -18,7 +18,7 @@ from sybline.errors import (
     Overloaded,
     SyblineError,
 )
-from sybline.service.error_mapping import describe
+from sybline.service.error_mapping import to_call_error
 from sybline.service.errors import CallError, call_error
 from sybline.service.validation import invalid
 from tests.support.error_details import unpack_details
@@ -81,24 +81,24 @@ def test_details_are_never_above_four_kibibytes(name: str, metadata: dict[str, s
 def test_replication_errors_state_whether_the_command_was_applied(
     raised: SyblineError, left_s: float, code: str, reason: str
 ) -> None:
-    error = describe(raised, left_s)
+    error = to_call_error(raised, left_s)
     assert (error.code, error.reason) == (code, reason)
     assert (error.retry_after_s is not None) == (code in ("UNAVAILABLE", "RESOURCE_EXHAUSTED"))
 
 
 def test_no_leader_text_is_used_only_when_there_is_no_leader() -> None:
     text = "cannot communicate with non-leader nodes"
-    assert describe(NoLeader("none"), 1.0).text == text
+    assert to_call_error(NoLeader("none"), 1.0).text == text
     others = (Behind, Overloaded, NotProposed, OutcomeUnknown, DeadlinePassed)
     for raised in (kind(text) for kind in others):
-        assert text not in describe(raised, 1.0).text
+        assert text not in to_call_error(raised, 1.0).text
 
 
 def test_the_error_for_a_full_disk_names_the_member() -> None:
-    error = describe(DiskFull(3), 1.0)
+    error = to_call_error(DiskFull(3), 1.0)
     assert (error.text, error.metadata) == ("disk is full on member 3, nothing was done", {"member": "3"})
 
 
 def test_an_overload_names_the_limit() -> None:
-    error = describe(Overloaded("pending proposals of this member", retry_after_s=2.0), 1.0)
+    error = to_call_error(Overloaded("pending proposals of this member", retry_after_s=2.0), 1.0)
     assert error.text == "limit reached: pending proposals of this member, retry in 2 s"

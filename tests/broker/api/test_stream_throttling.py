@@ -33,7 +33,7 @@ async def test_throttled_reader_advances_at_least_as_fast_as_its_stream_grows(
         async with broker.consume("s", start="first", prefetch=BACKLOG):
             before = await offset_at_rest()
             await asyncio.gather(*(broker.publish("s", b"new") for _ in range(GROWTH)))
-            turns._end_pause()
+            turns._run_next_throttled_reader()
             assert before + GROWTH <= await offset_at_rest() < BACKLOG
 
 

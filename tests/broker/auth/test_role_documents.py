@@ -14,7 +14,7 @@ from sybline.auth.role_documents import (
     show_permission,
     write_role_document,
 )
-from sybline.service.errors import build_text
+from sybline.service.errors import format_error_text
 from sybline.state_machine.commands import Permission
 from sybline.state_machine.permissions.actions import ADMIN_ACTIONS, Action
 
@@ -26,7 +26,7 @@ def document(actions: object, *, role: object = "narrow") -> str:
 def refusal(raw: str) -> str:
     with pytest.raises(BadRoleDocument) as refused:
         parse_role_document(raw)
-    return build_text(refused.value.template, *refused.value.values)
+    return format_error_text(refused.value.template, *refused.value.values)
 
 
 def test_queue_scoped_action_takes_a_list_of_allow_and_deny_entries() -> None:
@@ -220,7 +220,7 @@ def test_arbitrary_input_is_parsed_or_rejected_cleanly(raw: str) -> None:
     try:
         parsed = parse_role_document(raw)
     except BadRoleDocument as error:
-        build_text(error.template, *error.values)
+        format_error_text(error.template, *error.values)
         return
     assert len(parsed.name) > 1
     assert parsed.permissions

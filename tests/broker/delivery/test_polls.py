@@ -3,7 +3,7 @@
 import pytest
 
 from sybline import limits
-from sybline.delivery.polls import PollReports, RecentPolls, has_other_poller, poll_note, poll_query_note
+from sybline.delivery.polls import PollReports, RecentPolls, encode_poll_note, encode_poll_query_note, has_other_poller
 from tests.support.manual_clock import ManualClock
 
 ONE, TWO, THREE = (name.ljust(16, b".") for name in (b"one", b"two", b"three"))
@@ -22,25 +22,25 @@ def polls(clock: ManualClock) -> RecentPolls:
 
 def test_sole_poller_sees_no_other_pollers(polls: RecentPolls) -> None:
     for _ in range(3):
-        polls.note("q", ONE)
+        polls.record_poll("q", ONE)
     assert not polls.has_other_recent_poller("q", ONE)
     assert not polls.has_other_recent_poller("another", ONE)
 
 
 def test_two_pollers_see_each_other_in_either_order(polls: RecentPolls) -> None:
-    polls.note("q", ONE)
-    polls.note("q", TWO)
+    polls.record_poll("q", ONE)
+    polls.record_poll("q", TWO)
     assert polls.has_other_recent_poller("q", ONE)
     assert polls.has_other_recent_poller("q", TWO)
     assert polls.has_other_recent_poller("q", THREE)
-    polls.note("q", ONE)
+    polls.record_poll("q", ONE)
     assert polls.has_other_recent_poller("q", ONE)
 
 
 def test_poll_record_expires_exactly_at_its_timeout(polls: RecentPolls, clock: ManualClock) -> None:
-    polls.note("q", TWO)
+    polls.record_poll("q", TWO)
     clock.now_s += REMEMBERED_S
-    polls.note("q", ONE)
+    polls.record_poll("q", ONE)
     assert polls.has_other_recent_poller("q", ONE)
     clock.now_s += 0.01
     assert not polls.has_other_recent_poller("q", ONE)
@@ -48,10 +48,10 @@ def test_poll_record_expires_exactly_at_its_timeout(polls: RecentPolls, clock: M
 
 
 def test_members_report_and_query_pollers_through_the_leader(polls: RecentPolls) -> None:
-    assert polls.on_note(poll_note("größe", TWO)) == b""
-    assert has_other_poller(polls.on_note(poll_query_note("größe", ONE)))
-    assert not has_other_poller(polls.on_note(poll_query_note("größe", TWO)))
-    assert not has_other_poller(polls.on_note(poll_query_note("other", ONE)))
+    assert polls.on_note(encode_poll_note("größe", TWO)) == b""
+    assert has_other_poller(polls.on_note(encode_poll_query_note("größe", ONE)))
+    assert not has_other_poller(polls.on_note(encode_poll_query_note("größe", TWO)))
+    assert not has_other_poller(polls.on_note(encode_poll_query_note("other", ONE)))
 
 
 @pytest.mark.parametrize("note", [b"", b"P", b"X" + ONE + b"q", b"P" + ONE + b"\xff", b"A"])
@@ -61,7 +61,7 @@ def test_malformed_poll_report_is_ignored(polls: RecentPolls, note: bytes) -> No
 
 def test_poll_records_are_bounded(polls: RecentPolls) -> None:
     for number in range(limits.QUEUES_MAX + 5):
-        polls.note(f"q{number}", ONE)
+        polls.record_poll(f"q{number}", ONE)
     assert len(polls) == limits.QUEUES_MAX
     assert not polls.has_other_recent_poller("q0", TWO)
     assert polls.has_other_recent_poller("q5", TWO)

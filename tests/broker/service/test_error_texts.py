@@ -12,9 +12,9 @@ from sybline.service.errors import (
     RESERVED_TEXTS,
     WITHHELD,
     TrustedText,
-    build_text,
     call_error,
     escape,
+    format_error_text,
     no_leader,
     no_session,
     quote,
@@ -47,7 +47,7 @@ def assert_is_a_text(text: str) -> None:
 def test_error_text_is_one_short_line_without_phrases_that_legacy_clients_parse(
     chosen: list[str | int], piece: str
 ) -> None:
-    assert_is_a_text(build_text("queue " + piece * len(chosen), *chosen))
+    assert_is_a_text(format_error_text("queue " + piece * len(chosen), *chosen))
 
 
 @pytest.mark.slow
@@ -71,12 +71,12 @@ def test_error_metadata_is_sanitized_like_the_text(name: str) -> None:
 def test_name_containing_a_phrase_that_legacy_clients_parse_is_redacted(reserved: str) -> None:
     assert quote(reserved) == f"'{WITHHELD}'"
     assert quote(f"a {reserved.upper()} b") == f"'{WITHHELD}'"
-    assert build_text("queue does not exist: {}", reserved) == f"queue does not exist: '{WITHHELD}'"
+    assert format_error_text("queue does not exist: {}", reserved) == f"queue does not exist: '{WITHHELD}'"
 
 
 def test_error_text_is_replaced_if_its_parts_form_a_phrase_that_legacy_clients_parse() -> None:
     parts = (TrustedText("no valid auth"), TrustedText("token provided"))
-    assert build_text("{} {}", *parts) == "the request was refused"
+    assert format_error_text("{} {}", *parts) == "the request was refused"
 
 
 def test_ordinary_name_is_quoted_escaped_and_truncated_but_not_redacted() -> None:
@@ -88,7 +88,7 @@ def test_ordinary_name_is_quoted_escaped_and_truncated_but_not_redacted() -> Non
 
 
 def test_long_text_is_truncated_at_a_character_boundary() -> None:
-    text = build_text(", ".join(["{}"] * 40), *["ü" * 40] * 40)
+    text = format_error_text(", ".join(["{}"] * 40), *["ü" * 40] * 40)
     assert len(text.encode()) <= 1024
     assert text.endswith("…")
 

@@ -16,8 +16,8 @@ ID = b"i" * 16
 LONG = "x" * 256
 ROLE_MAX = limits.ROLE_NAME_BYTES_MAX
 assignments = {
-    "AssignRole": lambda request: validation.check_assignment(request, method="AssignRole"),
-    "UnassignRole": lambda request: validation.check_assignment(request, method="UnassignRole"),
+    "AssignRole": lambda request: validation.check_role_assignment(request, method="AssignRole"),
+    "UnassignRole": lambda request: validation.check_role_assignment(request, method="UnassignRole"),
 }
 
 

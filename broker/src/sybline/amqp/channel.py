@@ -100,18 +100,20 @@ class AmqpChannel:
         content, ids = self._content, _PUBLISH_IDS
         try:
             if content.expected:
-                if (body := content.add(kind, payload)) is not None:
+                if (body := content.add_frame(kind, payload)) is not None:
                     self._publish(body)
             elif kind != METHOD_FRAME:
                 ids = NO_METHOD
                 raise AmqpError(ReplyCode.UNEXPECTED_FRAME, f"expected a method, got a frame of type {kind}")
             elif (ids := payload[:ID_BYTES]) == _PUBLISH_IDS:
-                if content.begin(payload) and not exchanges.is_public(self._client, content.target.method.exchange):
-                    self._start(self._serve(content.target.method))
+                if content.begin_message(payload) and not exchanges.accepts_publishes(
+                    self._client, content.target.method.exchange
+                ):
+                    self._start_method_task(self._serve_method(content.target.method))
             elif ids == _ACK_IDS and len(payload) == _ACK.size:
                 _, tag, bits = _ACK.unpack(payload)
                 if bits or self._transaction is not None or not self.consumers.ack(tag):
-                    self._settle("ack", tag, multiple=bits & 1)
+                    self._ack_or_nack("ack", tag, multiple=bits & 1)
             else:
                 self._on_method(decode_method(payload))
         except FAILURES as failure:
@@ -120,14 +122,14 @@ class AmqpChannel:
     def _on_method(self, method: methods.AmqpMethod) -> None:
         if isinstance(method, methods.BasicNack | methods.BasicReject):
             multiple = isinstance(method, methods.BasicNack) and method.multiple
-            self._settle("requeue" if method.requeue else "reject", method.delivery_tag, multiple=multiple)
+            self._ack_or_nack("requeue" if method.requeue else "reject", method.delivery_tag, multiple=multiple)
         elif isinstance(method, methods.ChannelClose):
             self.consumers.stop()
-            self._start(self._on_client_close())
+            self._start_method_task(self._on_client_close())
         elif isinstance(method, methods.ChannelOpen):
             raise AmqpError(ReplyCode.CHANNEL_ERROR, "second 'channel.open' seen")
         elif type(method) in self._handlers:
-            self._start(self._serve(strip_line_breaks(method)))
+            self._start_method_task(self._serve_method(strip_line_breaks(method)))
         elif not isinstance(method, methods.BasicCancelOk | methods.ChannelCloseOk):  # These may reply to ours.
             raise AmqpError(ReplyCode.COMMAND_INVALID, f"{type(method).__name__} is not allowed on a channel")
 
@@ -161,10 +163,10 @@ class AmqpChannel:
         }
 
     # --- methods that wait ---
-    def _start(self, work: Coroutine[Any, Any, None]) -> None:
+    def _start_method_task(self, work: Coroutine[Any, Any, None]) -> None:
         self.task = self._client.spawn(work)
 
-    async def _serve(self, method: methods.AmqpMethod) -> None:
+    async def _serve_method(self, method: methods.AmqpMethod) -> None:
         try:
             if isinstance(method, methods.BasicQos):
                 # Celery sends one for each task with a countdown, and waiting for its acks would cost a commit each.
@@ -179,14 +181,14 @@ class AmqpChannel:
             self.fail(failure, IDS[type(method)])
         if self._failure is not None:
             await self._send_failure(self._failure)
-        self._resume()
+        self._process_backlog()
 
     async def _wait_for_pending_commits(self) -> None:
         self.consumers.flush()
         await self._publisher.wait_until_stored()
         await self.consumers.wait_until_settled()
 
-    def _resume(self) -> None:
+    def _process_backlog(self) -> None:
         """Process the backlog of frames, up to the next method that has to wait."""
         self.task = None
         backlog, connection = self._backlog, self._connection
@@ -200,7 +202,7 @@ class AmqpChannel:
     # --- publishing ---
     def _publish(self, body: bytes) -> None:
         self._published += self._has_confirms
-        message = self._content.take(self, self._published, body)
+        message = self._content.take_message(self, self._published, body)
         if self._transaction is None:
             self._publisher.add(message)
         else:
@@ -215,7 +217,7 @@ class AmqpChannel:
             )
             self._confirmed = tag
 
-    def deny(self, tag: int) -> None:
+    def nack(self, tag: int) -> None:
         """Nack a published message that a full queue has rejected. In a transaction, fail the commit instead."""
         if self._transaction is not None:
             self.fail(precondition_failed("partial tx completion: a queue is full"), IDS[methods.TxCommit])
@@ -223,7 +225,7 @@ class AmqpChannel:
             self._client.send(self.number, methods.BasicNack(tag, multiple=False, requeue=False))
             self._confirmed = tag
 
-    def reject(self, rejected: Rejected) -> None:
+    def close_with_error(self, rejected: Rejected) -> None:
         """Close the channel because a publish was rejected, so that no later cumulative confirm acks it."""
         self.fail(rejected, _PUBLISH_IDS)
         self.is_open = False
@@ -235,17 +237,17 @@ class AmqpChannel:
         return methods.ConfirmSelectOk()
 
     # --- acks ---
-    def _settle(self, verdict: Verdict, tag: int, *, multiple: bool) -> None:
+    def _ack_or_nack(self, verdict: Verdict, tag: int, *, multiple: bool) -> None:
         taken = self.consumers.tags.take(tag, multiple=multiple)
         if self._transaction is None:
-            self.consumers.note(verdict, taken)
+            self.consumers.buffer_settlement(verdict, taken)
         else:
             self._transaction.add_ack_or_nack(verdict, taken)
 
     async def _recover(self, method: methods.BasicRecover | methods.BasicRecoverAsync) -> methods.AmqpMethod | None:
         if not method.requeue:
             raise AmqpError(ReplyCode.NOT_IMPLEMENTED, "requeue=false is not supported; recover with requeue")
-        self.consumers.note("requeue", self.consumers.tags.take(0, multiple=True))
+        self.consumers.buffer_settlement("requeue", self.consumers.tags.take(0, multiple=True))
         await self.consumers.wait_until_settled()
         return methods.BasicRecoverOk() if isinstance(method, methods.BasicRecover) else None
 
@@ -285,14 +287,14 @@ class AmqpChannel:
         self._failure = methods.ChannelClose(error.code, error.text, *class_and_method_ids(method_ids))
         self.consumers.stop()
         if self.task is None:
-            self._start(self._close_with_failure(self._failure))
+            self._start_method_task(self._close_with_failure(self._failure))
 
     async def _close_with_failure(self, failure: methods.ChannelClose) -> None:
         await self._send_failure(failure)
-        self._resume()
+        self._process_backlog()
 
     async def _send_failure(self, failure: methods.ChannelClose) -> None:
-        await self._finish()
+        await self._flush_and_release()
         self._client.send(self.number, failure)
 
     def _on_frame_after_failure(self, kind: int, payload: bytes) -> None:
@@ -304,14 +306,14 @@ class AmqpChannel:
             self._free_channel_number()
 
     async def _on_client_close(self) -> None:
-        await self._finish()
+        await self._flush_and_release()
         if self._failure is not None:  # One of the last publishes has failed.
             self._client.send(self.number, self._failure)
         self._client.send(self.number, methods.ChannelCloseOk())
         self.task = None
         self._free_channel_number()
 
-    async def _finish(self) -> None:
+    async def _flush_and_release(self) -> None:
         """Confirm the earlier publishes, commit the acks, and requeue the other messages."""
         try:
             await self._wait_for_pending_commits()

@@ -21,12 +21,19 @@ from sybline.amqp_codec import methods
 from sybline.amqp_codec.frames import CHANNEL_FRAMES, HEARTBEAT, HEARTBEAT_FRAME, METHOD_FRAME
 from sybline.amqp_codec.method_codec import ID_BYTES, IDS, decode_method
 from sybline.delivery.batcher import Outcome
-from sybline.delivery.multiplexer import resolve
+from sybline.delivery.multiplexer import set_outcome
 from sybline.errors import DeadlinePassed
 from sybline.service.activity import ClientDetails
-from sybline.service.amqp_model.errors import FAILURES, AmqpError, Failure, ReplyCode, no_leader_error, token_expired
+from sybline.service.amqp_model.errors import (
+    FAILURES,
+    AmqpError,
+    Failure,
+    ReplyCode,
+    no_leader_error,
+    token_expired_error,
+)
 from sybline.service.error_mapping import rejection_error
-from sybline.service.identity_logins import Proof
+from sybline.service.identity_logins import VerifiedIdentity
 from sybline.state_machine.reads.accounts import Credential
 from sybline.util.tasks import ignore, retrieve_exception
 from sybline.util.turn_budget import UNDER_WAY
@@ -43,7 +50,7 @@ _CLOSE_OK_IDS: Final = IDS[methods.ConnectionCloseOk]
 class AmqpConnection:
     """The state of one client, from its first byte until its session has ended."""
 
-    _credential: Credential | Proof  # It exists after the login.
+    _credential: Credential | VerifiedIdentity  # It exists after the login.
     details: ClientDetails  # So does this.
 
     def __init__(self, context: AmqpContext, admit: Callable[["AmqpConnection"], None]) -> None:
@@ -86,7 +93,7 @@ class AmqpConnection:
             self._peer_closed.set()
 
     def route_frame(self, kind: int, number: int, payload: bytes) -> None:
-        """Handle any frame. A channel that has closed passes the rest of its backlog here."""
+        """Dispatch a frame to its channel or to the connection. A closed channel's backlog also comes here."""
         if kind == HEARTBEAT_FRAME:
             return
         if kind not in CHANNEL_FRAMES:
@@ -115,7 +122,7 @@ class AmqpConnection:
         self.publisher.flush()
         self.intake.update()
 
-    def wait_for_turn(self, read: Callable[[], None]) -> bool:
+    def defer_read_for_vhost_fairness(self, read: Callable[[], None]) -> bool:
         turns, vhost = self._context.gate.publisher.turns, self.client.login.vhost
         if must_wait := turns.has_other_active_vhost(vhost):
             turns.schedule_read(vhost, read)
@@ -143,7 +150,7 @@ class AmqpConnection:
     def _on_method(self, method: methods.AmqpMethod) -> None:
         if isinstance(method, methods.ConnectionClose):
             self._peer_closed.set()
-            self._end(self._close_on_client_request())
+            self._start_closing(self._close_on_client_request())
             return
         if self._is_open and isinstance(method, methods.ConnectionUpdateSecret):
             self._on_update_secret(method)
@@ -184,7 +191,7 @@ class AmqpConnection:
         self._schedule_tick()
 
     def _on_update_secret(self, method: methods.ConnectionUpdateSecret) -> None:
-        if not isinstance(self._credential, Proof):  # A connection with a password does not expire.
+        if not isinstance(self._credential, VerifiedIdentity):  # A connection with a password does not expire.
             self.client.send(0, methods.ConnectionUpdateSecretOk())
         elif self._is_renewing:
             raise AmqpError(ReplyCode.COMMAND_INVALID, "the previous update-secret has no reply yet")
@@ -202,11 +209,11 @@ class AmqpConnection:
         self.client.send(0, methods.ConnectionUpdateSecretOk())
 
     @property
-    def _has_expired(self) -> bool:
+    def _has_credential_expired(self) -> bool:
         is_settled = self._has_session and not self._is_renewing
         return (
             is_settled
-            and isinstance(self._credential, Proof)
+            and isinstance(self._credential, VerifiedIdentity)
             and self._context.gate.identities.has_expired(self._credential)
         )
 
@@ -232,8 +239,8 @@ class AmqpConnection:
             user = self.client.login.account
             log.info("amqp_heartbeats_missed", address=wire.address, user=user, timeout_s=timeout_s)
             wire.abort()
-        elif self._has_expired:
-            self.fail(token_expired(), NO_METHOD)
+        elif self._has_credential_expired:
+            self.fail(token_expired_error(), NO_METHOD)
         elif self._context.is_cut_off:
             self.fail(no_leader_error(), NO_METHOD)
         elif (rejected := self._context.machine().authenticate(self.client.login)) is not None:
@@ -252,16 +259,16 @@ class AmqpConnection:
             return
         if self._failure is not None or self.ended.done():
             return
-        error = token_expired() if self._has_expired else self.client.error(failure)
+        error = token_expired_error() if self._has_credential_expired else self.client.error(failure)
         self._failure = methods.ConnectionClose(error.code, error.text, *class_and_method_ids(method_ids))
         self._context.errors[error.code] += 1
         # Anyone can cause an error before the login, and must not be able to fill the log with it.
-        is_notable = self._has_expired or (self._has_session and error.code != ReplyCode.CONNECTION_FORCED)
+        is_notable = self._has_credential_expired or (self._has_session and error.code != ReplyCode.CONNECTION_FORCED)
         write = log.info if is_notable else log.debug
         write("amqp_connection_closed", address=self.wire.address, user=self.client.login.account, reason=error.text)
         for channel in self.channels.values():
             channel.abandon()
-        self._end(self._close_with_failure(self._failure, is_broken=not self.wire.is_open))
+        self._start_closing(self._close_with_failure(self._failure, is_broken=not self.wire.is_open))
 
     def on_lost(self) -> None:
         """Store what the client has sent, and requeue its messages as after a crash (T-5)."""
@@ -270,9 +277,9 @@ class AmqpConnection:
 
     def _end_after_loss(self) -> None:
         if self._ending is None:
-            self._end(self._close_after_loss())
+            self._start_closing(self._close_after_loss())
 
-    def _end(self, ending: Coroutine[Any, Any, None]) -> None:
+    def _start_closing(self, ending: Coroutine[Any, Any, None]) -> None:
         """Start a closing procedure. Closing with an error overrides a close that is already in progress."""
         self._is_open = False
         for channel in self.channels.values():
@@ -283,8 +290,8 @@ class AmqpConnection:
         self._ending.add_done_callback(self._on_ended)
 
     async def _close_on_client_request(self) -> None:
-        if await self._finish_work(limits.CALL_DEADLINE_S_MAX):
-            await self._release(limits.CALL_DEADLINE_S_DEFAULT, is_broken=False)
+        if await self._drain_received_frames(limits.CALL_DEADLINE_S_MAX):
+            await self._release_resources(limits.CALL_DEADLINE_S_DEFAULT, is_broken=False)
             self.client.send(0, methods.ConnectionCloseOk())
             # A client may still be writing frames, and would get a reset instead of the close-ok if the socket closed.
             self._is_lingering = True
@@ -292,13 +299,13 @@ class AmqpConnection:
         await self._close_socket()
 
     async def _close_after_loss(self) -> None:
-        if self._context.gate.publisher.find_blocker() is not None:
+        if self._context.gate.publisher.find_block_reason() is not None:
             # Its publishes may wait for a minute, and other consumers must not wait for its messages that long.
             for channel in self.channels.values():
                 if channel.task is None:
                     channel.release(is_broken=True)
-        await self._finish_work(limits.CALL_DEADLINE_S_MAX)
-        await self._release(CLOSE_S, is_broken=True)
+        await self._drain_received_frames(limits.CALL_DEADLINE_S_MAX)
+        await self._release_resources(CLOSE_S, is_broken=True)
 
     async def _close_with_failure(self, failure: methods.ConnectionClose, *, is_broken: bool) -> None:
         with suppress(TimeoutError):
@@ -306,7 +313,7 @@ class AmqpConnection:
                 if not self.publisher.has_failed:
                     await self.publisher.wait_until_stored()
                 await self._wait_for_ack_commits()
-        await self._release(CLOSE_S, is_broken=is_broken)
+        await self._release_resources(CLOSE_S, is_broken=is_broken)
         # AMQP itself answers a failed login by closing the socket. The close is an extension.
         if failure.reply_code != ReplyCode.ACCESS_REFUSED or self.client.supports("authentication_failure_close"):
             self.client.send(0, failure)
@@ -315,7 +322,7 @@ class AmqpConnection:
                 self.client.send(0, methods.ConnectionCloseOk())
         await self._close_socket()
 
-    async def _finish_work(self, within_s: float) -> bool:
+    async def _drain_received_frames(self, within_s: float) -> bool:
         """Handle the frames that were already read, and return whether they were finished within `within_s`."""
         try:
             async with asyncio.timeout(within_s):
@@ -336,7 +343,7 @@ class AmqpConnection:
         for channel in list(self.channels.values()):
             await channel.consumers.wait_until_settled()
 
-    async def _release(self, within_s: float, *, is_broken: bool) -> None:
+    async def _release_resources(self, within_s: float, *, is_broken: bool) -> None:
         """Requeue unacked messages and delete exclusive queues, before the client sees the connection close."""
         if outcomes := self._begin_release(is_broken=is_broken):
             await asyncio.wait(outcomes, timeout=within_s)
@@ -355,7 +362,7 @@ class AmqpConnection:
         if self._has_session:
             self._has_session = False
             outcomes.append(asyncio.get_running_loop().create_future())
-            self._context.gate.consumers.disconnect(self.client.login, partial(resolve, outcomes[-1]))
+            self._context.gate.consumers.disconnect(self.client.login, partial(set_outcome, outcomes[-1]))
         return outcomes
 
     async def _close_socket(self) -> None:

@@ -8,7 +8,7 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.amqp.intake import ITEM_OVERHEAD_BYTES
-from sybline.amqp_codec.fields import encode_name
+from sybline.amqp_codec.fields import encode_short_string
 from sybline.delivery.consumer import Consumer, merge_ranges
 from sybline.delivery.in_flight import LARGE_BYTES
 from sybline.state_machine.commands import Discard, Nack, PositionRange
@@ -31,7 +31,7 @@ class AmqpConsumer:
         self, tag: str, queue_number: int, *, no_ack: bool, prefetch: int, counts_deliveries: bool, ack_timeout_s: float
     ) -> None:
         self.tag = tag
-        self.encoded_tag = encode_name(tag)
+        self.encoded_tag = encode_short_string(tag)
         self.queue_number = queue_number
         self.no_ack = no_ack
         self.set_prefetch(prefetch)
@@ -53,16 +53,16 @@ class AmqpConsumer:
         return bool(self._unsent) or self.consumer.has_lease
 
     def set_prefetch(self, messages: int) -> None:
-        """Set the prefetch count for the next `refill`. With 0, or in no-ack mode, the maximum applies."""
+        """Set the prefetch count for the next `refill_credit`. With 0, or in no-ack mode, the maximum applies."""
         self.prefetch = messages if messages and not self.no_ack else limits.AMQP_PREFETCH_MAX
 
-    def refill(self) -> None:
+    def refill_credit(self) -> None:
         """Grant credit up to the prefetch count."""
         consumer = self.consumer
         if added := self.prefetch - consumer.unacked - consumer.credit:
             consumer.add_credit(added)
 
-    def take_slice(self) -> list[Delivery]:
+    def take_unsent_batch(self) -> list[Delivery]:
         """Remove and return the next bounded batch of unsent messages, which is empty only if none are unsent."""
         unsent, room = self._unsent, _SLICE_BYTES
         if not unsent:
@@ -83,7 +83,7 @@ class AmqpConsumer:
         return taken
 
     def put_back(self, taken: Sequence[Delivery], *, after: int | None) -> Sequence[Delivery]:
-        """Undo `take_slice` for the messages after the id `after` (None: all), and return the remaining ones."""
+        """Undo `take_unsent_batch` for the messages after the id `after` (None: all), and return the others."""
         kept, rest = [], list(taken)
         while after is not None:
             first = rest.pop(0)
@@ -95,7 +95,7 @@ class AmqpConsumer:
         self._unsent.extendleft(reversed(rest))
         return kept
 
-    def note(self, verdict: Verdict, position: int, messages: int = 1) -> None:
+    def buffer_settlement(self, verdict: Verdict, position: int, messages: int = 1) -> None:
         """Buffer an ack, nack or reject until `settle` is called."""
         ranges = self._verdicts.get(verdict)
         if ranges is None:
@@ -106,11 +106,11 @@ class AmqpConsumer:
             ranges.append([position, position + messages])
 
     def requeue_unsent(self, taken: Iterable[Delivery] = ()) -> None:
-        """Requeue a cancelled consumer's unsent leases, including the slice that was already `taken`."""
+        """Requeue a cancelled consumer's unsent leases, including the batch that was already `taken`."""
         while self.consumer.has_lease:
             self._unsent += self.consumer.take_lease()
         for each in (*taken, *self._unsent):
-            self.note("unsent", each.position, each.count)
+            self.buffer_settlement("unsent", each.position, each.count)
         self._unsent.clear()
         self.settle()
 

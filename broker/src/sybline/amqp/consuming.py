@@ -18,7 +18,7 @@ from sybline.delivery.batcher import Outcome
 from sybline.delivery.bodies import DISK_S, REPAIR_POLL_S, REPAIR_S, MemoryRequest
 from sybline.delivery.consumer_reports import ConsumeOptions
 from sybline.delivery.in_flight import LARGE_BYTES, body_bytes_of
-from sybline.delivery.multiplexer import resolve
+from sybline.delivery.multiplexer import set_outcome
 from sybline.delivery.rows import Rows
 from sybline.delivery.shared_credit import SharedCredit
 from sybline.delivery.streams.reader import StreamReader
@@ -36,7 +36,7 @@ class ChannelConsumers:
     """A channel's consumers and their unacked messages."""
 
     def __init__(self, client: Client, sender: Sender, channel: int, fail: Callable[[Failure], None]) -> None:
-        """`fail` closes the channel."""
+        """Start without consumers. The callback `fail` closes the channel with an error."""
         self._client = client
         self._context = client.context
         self._sender = sender
@@ -58,7 +58,7 @@ class ChannelConsumers:
 
     # --- start ---
     def add(self, owner: AmqpConsumer, options: ConsumeOptions | None = None) -> None:
-        """Register a newly opened consumer. It gets no message before `refill`."""
+        """Register a newly opened consumer. It gets no message before `refill_credit`."""
         consumer, owner.settling = owner.consumer, self._settling
         self._shortest_timeout_s = min(self._shortest_timeout_s, owner.ack_timeout_s)
         self._open[owner] = watcher = partial(self._check_consumer, owner)
@@ -89,31 +89,31 @@ class ChannelConsumers:
         if owner.is_cancelled or consumer.is_draining or consumer.failure or consumer.too_late:
             asyncio.get_running_loop().call_soon(self._check_consumer, owner)
         elif consumer.has_lease:
-            self._sender.offer(owner, self._send_slice)
-        self._notify()
+            self._sender.schedule_send(owner, self._send_next_batch)
+        self._wake_waiters()
 
-    async def _send_slice(self, owner: AmqpConsumer) -> None:
+    async def _send_next_batch(self, owner: AmqpConsumer) -> None:
         if owner.is_cancelled or owner.is_waiting_for_repair or self.is_stopped:
             return
-        if not (deliveries := owner.take_slice()):
+        if not (deliveries := owner.take_unsent_batch()):
             return
         await self.send(owner, deliveries)
         if owner.has_unsent:
-            self._sender.offer(owner, self._send_slice)
+            self._sender.schedule_send(owner, self._send_next_batch)
 
     async def send(self, owner: AmqpConsumer, deliveries: Sequence[Delivery]) -> int:
-        """Read and write messages, and return how many still existed."""
+        """Read the bodies of leased messages, send them to the client, and return how many still existed."""
         bodies = owner.consumer if isinstance(owner.consumer, StreamReader) else self._context.bodies
         queue, writable = owner.consumer.key, self._client.wire.writable
         while not writable.is_set():  # The gets of other channels may have filled the socket.
             await writable.wait()
         if (rows := bodies.read_now(queue, deliveries)) is not None:
-            return self._write(owner, deliveries, (rows,))
+            return self._write_deliveries(owner, deliveries, (rows,))
         with ExitStack() as held:
             # A busy worker reads nothing for a while. By user, all of an application's workers hold at most half of
             # the memory. A lease is renewed while it waits, up to the ack timeout.
             memory = MemoryRequest(
-                self._context.api_context.holder(self._client.login, by_user=True), math.inf, held.callback
+                self._context.api_context.memory_holder(self._client.login, by_user=True), math.inf, held.callback
             )
             read: list[Rows] = []
             repair_s = REPAIR_S if owner.consumer.is_poller else 0.0
@@ -124,14 +124,14 @@ class ChannelConsumers:
             except DataDamaged:
                 if repair_s or owner.repair_waits * REPAIR_POLL_S >= owner.ack_timeout_s:
                     raise
-                deliveries = self._postpone_rest(owner, deliveries, read)
-            sent = self._write(owner, deliveries, read)
+                deliveries = self._postpone_until_repaired(owner, deliveries, read)
+            sent = self._write_deliveries(owner, deliveries, read)
             del read, rows
             if body_bytes_of(deliveries) > LARGE_BYTES:
                 await writable.wait()
         return sent
 
-    def _postpone_rest(
+    def _postpone_until_repaired(
         self, owner: AmqpConsumer, deliveries: Sequence[Delivery], read: list[Rows]
     ) -> Sequence[Delivery]:
         """Return the deliveries that were read.
@@ -142,14 +142,14 @@ class ChannelConsumers:
         def resume() -> None:
             owner.is_waiting_for_repair = False
             if owner in self._open:
-                self._sender.offer(owner, self._send_slice)
+                self._sender.schedule_send(owner, self._send_next_batch)
 
         owner.is_waiting_for_repair, owner.repair_waits = True, owner.repair_waits + 1
         asyncio.get_running_loop().call_later(REPAIR_POLL_S, resume)
         ids = [row.position + row.count - 1 for rows in read for row in rows.rows]
         return owner.put_back(deliveries, after=ids[-1] if ids else None)
 
-    def _write(self, owner: AmqpConsumer, deliveries: Sequence[Delivery], read: Sequence[Rows]) -> int:
+    def _write_deliveries(self, owner: AmqpConsumer, deliveries: Sequence[Delivery], read: Sequence[Rows]) -> int:
         client = self._client
         if owner.is_cancelled or self.is_stopped or not client.wire.is_open:
             owner.requeue_unsent(deliveries)
@@ -162,14 +162,14 @@ class ChannelConsumers:
         owner.consumer.sent(0, sum([each.count for each in deliveries]) - sent)
         if owner.no_ack:
             owner.settle()
-            owner.refill()
+            owner.refill_credit()
         return sent
 
     # --- acks ---
-    def note(self, verdict: Verdict, taken: Sequence[tuple[int, Unsettled]]) -> None:
+    def buffer_settlement(self, verdict: Verdict, taken: Sequence[tuple[int, Unsettled]]) -> None:
         """Buffer an ack, nack or reject of messages taken from `tags`, until `flush` is called."""
         for _, (owner, position) in taken:
-            owner.note(verdict, position)
+            owner.buffer_settlement(verdict, position)
             self._unsettled[owner] = None
 
     def ack(self, tag: int) -> bool:
@@ -178,7 +178,7 @@ class ChannelConsumers:
         if found is None:
             return False
         owner, position = found
-        owner.note("ack", position)
+        owner.buffer_settlement("ack", position)
         self._unsettled[owner] = None
         return True
 
@@ -188,7 +188,7 @@ class ChannelConsumers:
             return
         for owner in self._unsettled:
             owner.settle()
-            owner.refill()
+            owner.refill_credit()
         self._unsettled.clear()
 
     async def wait_until_settled(self) -> None:
@@ -207,7 +207,7 @@ class ChannelConsumers:
             self._changed = asyncio.get_running_loop().create_future()
         await wait_for_cluster(self._changed)
 
-    def _notify(self) -> None:
+    def _wake_waiters(self) -> None:
         if self._changed is not None:
             self._changed.set_result(None)
             self._changed = None
@@ -236,7 +236,7 @@ class ChannelConsumers:
         elif failure is not None and not has_lost_queue:
             owner.has_failed = True
             self._fail(failure)
-            self._notify()
+            self._wake_waiters()
         elif consumer.too_late:
             self._fail(precondition_failed("a message was acked after its lease had expired, and is delivered again"))
         elif (rejected := machine.authenticate(self._client.login)) is not None:
@@ -275,7 +275,7 @@ class ChannelConsumers:
             await self._wait_for_change()
         await self.wait_until_settled()
         ended: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
-        self._context.gate.consumers.unsubscribe(owner.consumer, partial(resolve, ended))
+        self._context.gate.consumers.unsubscribe(owner.consumer, partial(set_outcome, ended))
         await wait_for_cluster(ended)
         self._check_consumer(owner)
 
@@ -293,8 +293,8 @@ class ChannelConsumers:
         owner.is_closed = True
         self._settling.pop(owner, None)
         closed: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
-        self._context.gate.consumers.close(owner.consumer, partial(resolve, closed), is_broken=is_broken)
-        self._notify()
+        self._context.gate.consumers.close(owner.consumer, partial(set_outcome, closed), is_broken=is_broken)
+        self._wake_waiters()
         return closed
 
     def drain(self) -> None:

@@ -13,8 +13,13 @@ from sybline.amqp_codec.method_codec import decode_method
 from sybline.amqp_codec.methods import BasicPublish
 from sybline.amqp_codec.properties import GROUP_HEADER, ORIGIN_HEADER, join_properties, split_properties
 from sybline.service.amqp_model.errors import AmqpError, ReplyCode, precondition_failed
-from sybline.service.amqp_model.messages import check_cc_headers, check_user_id, read_delivery_options, split_origin
-from sybline.service.amqp_model.names import check_text, stored_exchange
+from sybline.service.amqp_model.messages import (
+    check_cc_headers,
+    check_user_id,
+    read_delivery_options,
+    split_migration_header,
+)
+from sybline.service.amqp_model.names import check_utf8, stored_exchange
 from sybline.service.header_sets import amqp_header_set
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, DeliveryOptions
 from sybline.state_machine.permissions.privileges import MOVE_MESSAGES
@@ -25,7 +30,7 @@ _DIRECT_REPLY_TO: Final = limits.DIRECT_REPLY_TO.encode()
 _CACHED_BYTES_MAX: Final = 1024  # Of properties, which an idle channel keeps.
 
 
-class Origin(Protocol):
+class PublishingChannel(Protocol):
     """The channel that receives the confirm of a published message."""
 
     number: int
@@ -34,11 +39,11 @@ class Origin(Protocol):
     def confirm(self, tag: int) -> None:
         """Ack the messages up to this tag that have no confirm yet."""
 
-    def deny(self, tag: int) -> None:
+    def nack(self, tag: int) -> None:
         """Nack one message."""
 
-    def reject(self, rejected: Rejected) -> None:
-        """Close the channel."""
+    def close_with_error(self, rejected: Rejected) -> None:
+        """Close the channel because a publish was rejected."""
 
 
 class Target(Struct, frozen=True, gc=False):
@@ -49,10 +54,10 @@ class Target(Struct, frozen=True, gc=False):
     moved_from: tuple[str, str] | None = None  # The same at the broker that it comes from (P-10).
 
 
-class Published(Struct, gc=False):
+class PendingPublish(Struct, gc=False):
     """A message that waits to be stored."""
 
-    origin: Origin
+    origin: PublishingChannel
     tag: int  # Its confirm tag, or 0 if the channel has no confirms.
     target: Target
     headers: bytes  # See `service.header_sets`.
@@ -64,7 +69,7 @@ class Published(Struct, gc=False):
 class ContentReader:
     """Assembles a channel's incoming message from frames, reusing a repeated method and properties."""
 
-    target: Target  # It exists after the first `begin`.
+    target: Target  # It exists after the first `begin_message`.
 
     def __init__(self, client: Client, intake: AmqpIntake) -> None:
         self._client = client
@@ -78,7 +83,7 @@ class ContentReader:
         self._size = self._held_bytes = 0
         self._body = bytearray()
 
-    def begin(self, payload: bytes) -> bool:
+    def begin_message(self, payload: bytes) -> bool:
         """Read a basic.publish, and return whether it differs from the last one."""
         is_new = payload != self._last_method
         if is_new:
@@ -86,13 +91,13 @@ class ContentReader:
             assert isinstance(method, BasicPublish)
             if method.immediate:  # Clients compare this text with RabbitMQ's.
                 raise AmqpError(ReplyCode.NOT_IMPLEMENTED, "immediate=true")
-            check_text(method.exchange, method.routing_key)
+            check_utf8(method.exchange, method.routing_key)
             self.target = Target(method, (method.routing_key, stored_exchange(method.exchange)))
             self._last_method = payload
         self.expected = HEADER_FRAME
         return is_new
 
-    def add(self, kind: int, payload: bytes) -> bytes | None:
+    def add_frame(self, kind: int, payload: bytes) -> bytes | None:
         """Read the next frame of the message, and return the body if it is complete."""
         if kind != self.expected:
             wanted = "content header" if self.expected == HEADER_FRAME else "content body"
@@ -113,17 +118,17 @@ class ContentReader:
         self.expected = 0
         return bytes(self._body)
 
-    def take(self, origin: Origin, tag: int, body: bytes) -> Published:
-        """Return the message whose body `add` has returned."""
+    def take_message(self, origin: PublishingChannel, tag: int, body: bytes) -> PendingPublish:
+        """Return the message whose body `add_frame` has returned."""
         held_bytes = len(body) + len(self._headers) + ITEM_OVERHEAD_BYTES
-        message = Published(origin, tag, self.target, self._headers, self._delivery_options, body, held_bytes)
+        message = PendingPublish(origin, tag, self.target, self._headers, self._delivery_options, body, held_bytes)
         if self._held_bytes:
             self.reset()
         return message
 
     def _count_incomplete_bytes(self, size: int) -> None:
         self._held_bytes += size
-        self._intake.add_incomplete(size)
+        self._intake.add_incomplete_bytes(size)
 
     def reset(self) -> None:
         """Discard the partly received message."""
@@ -155,10 +160,11 @@ class ContentReader:
         """
         machine = self._client.machine()
         if machine.decide(self._client.login, MOVE_MESSAGES):
-            raise AmqpError(ReplyCode.ACCESS_REFUSED, "moving messages needs the tag impersonator or the role ROOT")
+            text = f"the migration header {ORIGIN_HEADER} needs the tag impersonator or the role ROOT"
+            raise AmqpError(ReplyCode.ACCESS_REFUSED, text)
         if self.target.method.exchange:
             raise precondition_failed(f"the header {ORIGIN_HEADER} needs the default exchange")
-        moved_from, properties = split_origin(values, headers[ORIGIN_HEADER])
+        moved_from, properties = split_migration_header(values, headers[ORIGIN_HEADER])
         has_copies = ("CC" in headers or "BCC" in headers) and check_cc_headers(machine.version, headers)
         self.target, self._last_method = Target(self.target.method, self.target.destination, moved_from), b""
         self._headers, self._delivery_options = (

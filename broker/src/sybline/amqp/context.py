@@ -133,7 +133,7 @@ async def wait_for_cluster(outcome: "asyncio.Future[Any]") -> None:
     """Wait for a result that depends on a commit.
 
     Raises:
-        DeadlinePassed: it did not happen within the deadline of a call.
+        DeadlinePassed: the result did not arrive within the maximum call deadline.
     """
     if not outcome.done():
         await asyncio.wait((outcome,), timeout=limits.CALL_DEADLINE_S_MAX)

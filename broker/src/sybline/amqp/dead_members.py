@@ -43,7 +43,7 @@ def release_if_exited(context: AmqpContext, process: bytes) -> None:
 
 
 async def _has_exited(api_context: ApiContext, member: int | None) -> bool:
-    """Return whether the leader has lost a member, and its host reports that nothing listens on its peer port."""
+    """Return whether a member is disconnected from the leader, and its peer port refuses connections."""
     try:
         view = await api_context.log.ask_leader_membership(deadline_s=_PROBE_S)
         if lost := [each.info for each in view.members if each.info.id == member and not each.connected]:

@@ -8,7 +8,7 @@ from sybline.amqp.context import Client
 from sybline.amqp.streams import split_around_offset_header
 from sybline.amqp.tags import DeliveryTags
 from sybline.amqp_codec import methods
-from sybline.amqp_codec.fields import encode_name
+from sybline.amqp_codec.fields import encode_short_string
 from sybline.amqp_codec.frames import append_deliveries, append_message
 from sybline.amqp_codec.method_codec import IDS
 from sybline.delivery.rows import Rows
@@ -56,7 +56,7 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
                 with_offset, body = before + (first + at).to_bytes(8) + after, row.bodies[at * size : (at + 1) * size]
                 append_message(chunks, channel, head + tag.to_bytes(8) + rest, with_offset, body, frame_bytes_max)
         if owner.no_ack:
-            owner.note("ack", first, count)
+            owner.buffer_settlement("ack", first, count)
         else:
             for position, tag in enumerate(numbers, first):
                 tags.unacked[tag] = owner, position
@@ -65,4 +65,4 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
 
 @lru_cache(maxsize=1024)
 def _encode_route(route: Route) -> bytes:
-    return encode_name(amqp_exchange_name(route[0])) + encode_name(route[1])
+    return encode_short_string(amqp_exchange_name(route[0])) + encode_short_string(route[1])

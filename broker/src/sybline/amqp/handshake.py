@@ -12,7 +12,7 @@ from sybline.amqp_codec.properties import ORIGIN_HEADER
 from sybline.service.activity import ClientDetails
 from sybline.service.amqp_model.errors import AmqpError, ReplyCode
 from sybline.service.errors import CallError, escape, quote
-from sybline.service.identity_logins import Proof
+from sybline.service.identity_logins import VerifiedIdentity
 from sybline.state_machine.accounts.login import VHOST_CONNECTIONS
 from sybline.state_machine.commands import Caller, ConnectionInfo, OpenIdentitySession, OpenSession
 from sybline.state_machine.reads.accounts import Credential
@@ -55,7 +55,7 @@ def _login_error(why: str) -> AmqpError:
     return AmqpError(ReplyCode.ACCESS_REFUSED, f"Login was refused: {why}")
 
 
-async def log_in(client: Client, method: methods.ConnectionStartOk) -> Credential | Proof:
+async def log_in(client: Client, method: methods.ConnectionStartOk) -> Credential | VerifiedIdentity:
     """Verify the client's password, token or certificate."""
     if client.context.needs_certificate and not client.wire.has_certificate:
         raise _login_error("this member requires a client certificate")
@@ -78,7 +78,7 @@ async def log_in(client: Client, method: methods.ConnectionStartOk) -> Credentia
         raise _login_error(error.text) from error
 
 
-async def update_secret(client: Client, method: methods.ConnectionUpdateSecret) -> Proof:
+async def update_secret(client: Client, method: methods.ConnectionUpdateSecret) -> VerifiedIdentity:
     """Renew the connection with a newer token (J-4)."""
     try:
         token = method.new_secret.decode(errors="replace")
@@ -101,7 +101,7 @@ def _read_password(method: methods.ConnectionStartOk) -> tuple[str, str]:
     match values:
         case [str(username), str(password)]:
             return username, password
-    raise _login_error(f"the response of {method.mechanism} must have a user name and a password")
+    raise _login_error(f"the SASL response for {method.mechanism} must have a user name and a password")
 
 
 def describe_client(client: Client) -> ClientDetails:
@@ -115,7 +115,7 @@ def describe_client(client: Client) -> ClientDetails:
 
 
 def read_tuning(method: methods.ConnectionTuneOk) -> methods.ConnectionTune:
-    """Return the limits that the client has chosen. For channels and frames, 0 means those that were offered."""
+    """Return the limits that the client has chosen. For channels and frames, 0 selects the server's limit."""
     channels, frame_bytes = method.channel_max or TUNE.channel_max, method.frame_max or TUNE.frame_max
     if channels > TUNE.channel_max:
         raise AmqpError(ReplyCode.NOT_ALLOWED, f"channel_max must be at most {TUNE.channel_max}, not {channels}")
@@ -125,19 +125,21 @@ def read_tuning(method: methods.ConnectionTuneOk) -> methods.ConnectionTune:
     return methods.ConnectionTune(channels, frame_bytes, method.heartbeat)
 
 
-def _build_connect(
-    client: Client, credential: Credential | Proof, info: ConnectionInfo, vhost: int, consumer: bytes
+def _build_open_session_command(
+    client: Client, credential: Credential | VerifiedIdentity, info: ConnectionInfo, vhost: int, consumer: bytes
 ) -> OpenSession | OpenIdentitySession:
     """Build the command that opens the session.
 
     The session id acts as the token, which no client receives. It cannot collide with a token hash, which is longer.
     """
-    if isinstance(credential, Proof):
-        return client.context.gate.identities.build_connect(credential, info, vhost, consumer)
+    if isinstance(credential, VerifiedIdentity):
+        return client.context.gate.identities.build_open_session_command(credential, info, vhost, consumer)
     return OpenSession(credential.username, credential.epoch, consumer, consumer, limits.TTL_MS_MAX, b"", info, vhost)
 
 
-async def open_session(client: Client, credential: Credential | Proof, method: methods.ConnectionOpen) -> Caller:
+async def open_session(
+    client: Client, credential: Credential | VerifiedIdentity, method: methods.ConnectionOpen
+) -> Caller:
     """Open the connection's session (S-13).
 
     Some clients send an empty virtual host name if their URL ends with a slash.
@@ -148,7 +150,7 @@ async def open_session(client: Client, credential: Credential | Proof, method: m
         context.api_context.find_vhost(method.virtual_host) != DEFAULT_VHOST
     ):  # It may have just been created or replaced.
         await client.catch_up()
-    if isinstance(credential, Proof):
+    if isinstance(credential, VerifiedIdentity):
         lack = f"subject {quote(credential.login.identity.subject)} has no scope or role"
     else:
         lack = f"user {quote(credential.username)} has no role"
@@ -159,12 +161,12 @@ async def open_session(client: Client, credential: Credential | Proof, method: m
     name = client.properties.get("connection_name") or client.properties.get("product")
     name = escape(name) if isinstance(name, str) else ""
     info = ConnectionInfo("amqp", client.wire.address, name, context.api_context.log.status().member)
-    login = await context.gate.consumers.connect(partial(_build_connect, client, credential, info, vhost))
+    login = await context.gate.consumers.connect(partial(_build_open_session_command, client, credential, info, vhost))
     if not isinstance(login, Rejected):
         return login
     why = "the password has changed"
-    if isinstance(credential, Proof):
-        why = context.gate.identities.report(client.new_call(), credential, login).text
+    if isinstance(credential, VerifiedIdentity):
+        why = context.gate.identities.report_rejected_login(client.new_call(), credential, login).text
     if login.reason is Reason.VHOST_NOT_FOUND:
         raise AmqpError(ReplyCode.NOT_ALLOWED, text)
     if login.reason is Reason.LIMIT and login.subject == VHOST_CONNECTIONS:

@@ -13,17 +13,17 @@ from sybline import limits
 from sybline.amqp.context import Client
 from sybline.amqp_codec import methods
 from sybline.delivery.consumer import RETRY_S
-from sybline.delivery.in_flight import LARGE_BYTES, Holder, Reservation
+from sybline.delivery.in_flight import LARGE_BYTES, MemoryHolder, Reservation
 from sybline.errors import Overloaded
 from sybline.service.amqp_model.errors import AmqpError, ReplyCode
-from sybline.service.error_mapping import describe
+from sybline.service.error_mapping import to_call_error
 
 ITEM_OVERHEAD_BYTES: Final = 200  # The memory of a frame or a message that waits, without its bytes.
 _READ_BYTES: Final = 256 * limits.KIB + limits.AMQP_FRAME_BYTES_MAX  # The most that one read of a socket adds.
 
 
 class AmqpIntake:
-    """The byte counts of one connection. Call `update` after changing them."""
+    """Counts a connection's buffered input bytes for backpressure. Call `update` after changing the counts."""
 
     def __init__(self, client: Client) -> None:
         api_context = client.context.api_context
@@ -42,11 +42,11 @@ class AmqpIntake:
         self._reserving: asyncio.Task[None] | None = None
         self._is_paused = False
 
-    def add_incomplete(self, size: int) -> None:
+    def add_incomplete_bytes(self, size: int) -> None:
         """Count the bytes of a partly received body or of an uncommitted transaction.
 
         Raises:
-            AmqpError: there are too many. Pausing would not help, because only further input frees them.
+            AmqpError: these bytes exceed the limit. Pausing would not help, because only further input frees them.
         """
         self.incomplete_bytes += size
         if self.incomplete_bytes > 2 * self._share_bytes:
@@ -61,7 +61,7 @@ class AmqpIntake:
         if has_committed or self.waiting_bytes < self._last_waiting_bytes:
             self._has_progressed, self._progress_s = True, self._now_s()
         self._last_waiting_bytes = self.waiting_bytes
-        if is_small or self._is_blocked or self._should_release_share:
+        if is_small or self._is_blocked or self._should_release_reservation:
             self.release()
         if not (is_small or self._is_blocked or self._share or self._reserving):
             self._hold_reservation(self._receiving.try_reserve(self._memory_owner, self._share_bytes))
@@ -71,7 +71,7 @@ class AmqpIntake:
         self._client.wire.set_paused(self, is_paused=self._is_paused)
 
     @property
-    def _should_release_share(self) -> bool:
+    def _should_release_reservation(self) -> bool:
         """Return whether to release the memory reservation to the next connection.
 
         It is kept while a message is partly read; otherwise every waiting connection would buffer one. This has a time
@@ -84,14 +84,14 @@ class AmqpIntake:
         )
 
     @property
-    def _memory_owner(self) -> Holder:
+    def _memory_owner(self) -> MemoryHolder:
         """Return the user to charge for memory. One user gets at most half of it, across all connections."""
-        return self._client.context.api_context.holder(self._client.login, by_user=True)
+        return self._client.context.api_context.memory_holder(self._client.login, by_user=True)
 
     def _hold_reservation(self, share: Reservation | None) -> None:
         self._share, self._has_progressed = share, False
         self._share_since_s = self._progress_s = self._now_s()
-        if self.incomplete_bytes and self._publisher.find_blocker() is not None:
+        if self.incomplete_bytes and self._publisher.find_block_reason() is not None:
             self.release()
 
     async def _reserve(self) -> None:
@@ -109,9 +109,9 @@ class AmqpIntake:
     async def wait_while_blocked(self) -> bool:
         """Wait until the cluster accepts publishes (Z-5) or the connection closes. Return whether it had to wait."""
         has_waited = False
-        while (blocker := self._publisher.find_blocker()) is not None:
+        while (blocker := self._publisher.find_block_reason()) is not None:
             has_waited = True
-            self._set_blocked(methods.ConnectionBlocked(describe(blocker, 0.0).text))
+            self._set_blocked(methods.ConnectionBlocked(to_call_error(blocker, 0.0).text))
             await asyncio.sleep(RETRY_S)  # Alarms have no notification.
         self._set_blocked(methods.ConnectionUnblocked())
         return has_waited

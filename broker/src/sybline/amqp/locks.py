@@ -22,7 +22,7 @@ _PROBES: Final = 3  # A member that has not answered a heartbeat by then is judg
 _HOLD_S_MAX: Final = 2 * limits.SUBSCRIPTION_MS / 1000  # An election delays the lapse.
 
 
-class _Holder(NamedTuple):
+class _LockHolder(NamedTuple):
     """The member process that serves the owner of a lock."""
 
     process: bytes
@@ -32,11 +32,11 @@ class _Holder(NamedTuple):
 async def wait_for_dead_owner(client: Client, queue: QueueKey) -> None:
     """Wait while a queue is exclusive to a connection that may be dead, or that has ended and is being cleaned up."""
 
-    async def find() -> Collection[_Holder]:
+    async def find_holders() -> Collection[_LockHolder]:
         owner = client.machine().owning_connection(queue)
         return _holders_of(client, (owner,) if owner else ())
 
-    await _wait_for_release(client, queue, find)
+    await _wait_for_release(client, queue, find_holders)
     with suppress(TimeoutError):
         async with asyncio.timeout(_HOLD_S_MAX):
             while client.machine().has_lost_owner(queue):  # noqa: ASYNC110 - the state has no notification
@@ -46,27 +46,27 @@ async def wait_for_dead_owner(client: Client, queue: QueueKey) -> None:
 async def wait_for_dead_consumers(client: Client, queue: QueueKey, *, is_exclusive: bool) -> None:
     """Wait while possibly dead consumers block a new one, because either they or the new one are exclusive."""
 
-    async def find() -> Collection[_Holder]:
+    async def find_holders() -> Collection[_LockHolder]:
         machine = client.machine()
         if not (is_exclusive or machine.has_exclusive_consumer(queue)):
             return ()
         if subscribed := machine.subscribed_consumers(queue):
             return _holders_of(client, subscribed)
-        streams = await client.context.directory.find_streams(client.new_call(), queue)
-        return {_Holder(each.consumer[-PROCESS_BYTES:], each.member) for each in streams}
+        streams = await client.context.directory.sample_remote_push_consumers(client.new_call(), queue)
+        return {_LockHolder(each.consumer[-PROCESS_BYTES:], each.member) for each in streams}
 
-    await _wait_for_release(client, queue, find)
+    await _wait_for_release(client, queue, find_holders)
 
 
-def _holders_of(client: Client, sessions: Collection[bytes]) -> Collection[_Holder]:
+def _holders_of(client: Client, sessions: Collection[bytes]) -> Collection[_LockHolder]:
     processes = {each[-PROCESS_BYTES:] for each in sessions}
-    return [_Holder(each, client.machine().member_of_process(each)) for each in processes]
+    return [_LockHolder(each, client.machine().member_of_process(each)) for each in processes]
 
 
 async def _wait_for_release(
-    client: Client, queue: QueueKey, find: Callable[[], Awaitable[Collection[_Holder]]]
+    client: Client, queue: QueueKey, find_holders: Callable[[], Awaitable[Collection[_LockHolder]]]
 ) -> None:
-    holders = await find()
+    holders = await find_holders()
     if not holders or any(each.process == client.context.gate.multiplexer.scheduler.process for each in holders):
         return
     renewals = {each.process: client.machine().last_renewal_ms(each.process) for each in holders}
@@ -74,7 +74,7 @@ async def _wait_for_release(
         return
     with suppress(TimeoutError):
         async with asyncio.timeout(_HOLD_S_MAX):
-            while (holders := await find()) and all(each.process in renewals for each in holders):
+            while (holders := await find_holders()) and all(each.process in renewals for each in holders):
                 if any(client.machine().last_renewal_ms(each) not in (None, last) for each, last in renewals.items()):
                     return
                 if holder := client.machine().lock_holder(queue):
@@ -82,7 +82,7 @@ async def _wait_for_release(
                 await asyncio.sleep(_POLL_S)
 
 
-async def _leader_reaches_any_holder(client: Client, holders: Collection[_Holder]) -> bool:
+async def _leader_reaches_any_holder(client: Client, holders: Collection[_LockHolder]) -> bool:
     """Return whether the leader gets a fresh heartbeat from the member of any lock holder.
 
     This member and holders with overdue renewals are ignored, because their process may have restarted.

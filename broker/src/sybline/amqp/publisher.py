@@ -1,7 +1,7 @@
 """Stores the messages of one connection, and confirms them once they are committed.
 
 One batch is in flight at a time, and all that arrives meanwhile forms the next one. That keeps the order without a
-producer row in the state. A message whose outcome is unknown is never nacked: the connection is closed instead.
+replicated producer sequence number. A message with an unknown outcome is never nacked: the connection closes instead.
 """
 
 import asyncio
@@ -14,7 +14,7 @@ from typing import Final
 from msgspec import structs
 
 from sybline import limits
-from sybline.amqp.content import Published
+from sybline.amqp.content import PendingPublish
 from sybline.amqp.context import Client
 from sybline.amqp.intake import AmqpIntake
 from sybline.amqp_codec import methods
@@ -22,7 +22,7 @@ from sybline.amqp_codec.frames import append_message
 from sybline.amqp_codec.method_codec import encode_method
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.consumer import RETRY_S
-from sybline.delivery.in_flight import LARGE_BYTES, Holder, Reservation
+from sybline.delivery.in_flight import LARGE_BYTES, MemoryHolder, Reservation
 from sybline.delivery.publish_batch import EntryBudget, build_batch
 from sybline.delivery.vhost_turns import WINDOW_BYTES, WINDOW_MESSAGES
 from sybline.errors import NotApplied, PublishBlocked, SyblineError
@@ -45,19 +45,19 @@ class _Batch:
 
     __slots__ = ("bytes", "command", "key_numbers", "memory", "messages")
 
-    def __init__(self, client: Client, waiting: deque[Published]) -> None:
+    def __init__(self, client: Client, waiting: deque[PendingPublish]) -> None:
         """Take as many messages as one batch can hold."""
-        self.messages: list[Published]
+        self.messages: list[PendingPublish]
         self.key_numbers: list[int]  # Of each message.
         self.memory: Reservation | None = None  # A large batch holds it during its first attempt.
         if waiting[0].target.moved_from:
             self._batch_migrated(client, waiting)
         elif len(waiting) == 1:
-            self._take_single(client, waiting.pop())
+            self._batch_single_message(client, waiting.pop())
         else:
-            self._take_many(client, waiting)
+            self._batch_messages(client, waiting)
 
-    def _take_single(self, client: Client, message: Published) -> None:
+    def _batch_single_message(self, client: Client, message: PendingPublish) -> None:
         """Build a batch of a single message, as a fast path that skips the cost estimate."""
         key, exchange = message.target.destination
         self.messages, self.key_numbers, self.bytes = [message], [0], message.held_bytes
@@ -70,7 +70,7 @@ class _Batch:
             client.login, (key,), rows, body, exchanges=(exchange,), headers=headers, delivery_options=delivery_options
         )
 
-    def _take_many(self, client: Client, waiting: deque[Published]) -> None:
+    def _batch_messages(self, client: Client, waiting: deque[PendingPublish]) -> None:
         self.messages, self.key_numbers, self.bytes = [], [], 0
         starts: list[int] = []
         takes_turns = client.context.gate.publisher.turns.has_other_active_vhost(client.login.vhost)
@@ -102,9 +102,9 @@ class _Batch:
             if self.bytes >= bytes_max:
                 break
         exchanges, keys, _ = zip(*numbers, strict=True)
-        self._build(client, keys, exchanges, starts, has_options=has_options)
+        self._build_command(client, keys, exchanges, starts, has_options=has_options)
 
-    def _batch_migrated(self, client: Client, waiting: deque[Published]) -> None:
+    def _batch_migrated(self, client: Client, waiting: deque[PendingPublish]) -> None:
         """Batch migrated messages for one queue. To keep their order, only adjacent ones share a routing key entry."""
         self.messages, self.key_numbers, self.bytes = [], [], 0
         destination = waiting[0].target.destination
@@ -120,10 +120,10 @@ class _Batch:
             self.bytes += waiting[0].held_bytes
             self.messages.append(waiting.popleft())
         keys, exchanges, _ = zip(*origins, strict=True)
-        self._build(client, keys, exchanges, range(len(self.messages)), has_options=True)
+        self._build_command(client, keys, exchanges, range(len(self.messages)), has_options=True)
         self.command = EnqueueMoved(**structs.asdict(self.command), queue=destination[0])
 
-    def _build(
+    def _build_command(
         self,
         client: Client,
         keys: tuple[str, ...],
@@ -154,13 +154,13 @@ class AmqpPublisher:
         self._intake = intake
         self._context = client.context
         self._publisher = client.context.gate.publisher
-        self._waiting: deque[Published] = deque()
+        self._waiting: deque[PendingPublish] = deque()
         self._is_busy = False  # A batch is in flight, or one has failed.
         self._is_closed = self.has_failed = False
         self._added = self._finished = 0
         self._waiters: deque[tuple[int, asyncio.Future[None]]] = deque()  # With the count that each waits for.
 
-    def add(self, message: Published) -> None:
+    def add(self, message: PendingPublish) -> None:
         """Queue a message. Call `flush` after the last one."""
         self._waiting.append(message)
         self._added += 1
@@ -192,8 +192,8 @@ class AmqpPublisher:
         self._client.spawn(self._store_with_retries(batch))
 
     @property
-    def _memory_owner(self) -> Holder:
-        return self._context.api_context.holder(self._client.login)
+    def _memory_owner(self) -> MemoryHolder:
+        return self._context.api_context.memory_holder(self._client.login)
 
     def close(self) -> None:
         """Drop the messages that are not proposed yet. None of them was confirmed."""
@@ -208,7 +208,7 @@ class AmqpPublisher:
         if isinstance(outcome, NotApplied):
             self._client.spawn(self._store_with_retries(batch))
         else:
-            self._finish(batch, outcome)
+            self._complete_batch(batch, outcome)
 
     async def _store_with_retries(self, batch: _Batch) -> None:
         now_s = self._context.api_context.clock.monotonic_s
@@ -220,7 +220,7 @@ class AmqpPublisher:
             if isinstance(outcome, PublishBlocked):  # The alarm began while it waited for memory.
                 continue
             if not isinstance(outcome, NotApplied) or now_s() >= until_s:
-                self._finish(batch, outcome)
+                self._complete_batch(batch, outcome)
                 return
             await asyncio.sleep(RETRY_S)
 
@@ -233,7 +233,7 @@ class AmqpPublisher:
             return error
 
     # --- outcomes ---
-    def _finish(self, batch: _Batch, outcome: Outcome) -> None:
+    def _complete_batch(self, batch: _Batch, outcome: Outcome) -> None:
         if type(outcome) is Enqueued and len(batch.messages) == 1:
             batch.messages[0].origin.confirm(batch.messages[0].tag)
         elif type(outcome) is Enqueued:
@@ -268,7 +268,7 @@ class AmqpPublisher:
             else:
                 self._report_rejection(message, rejected)
 
-    def _report_rejection(self, message: Published, rejected: Rejected) -> None:
+    def _report_rejection(self, message: PendingPublish, rejected: Rejected) -> None:
         origin = message.origin
         if rejected.reason in _UNROUTABLE:
             self._context.unroutable += 1
@@ -276,11 +276,11 @@ class AmqpPublisher:
                 self._send_basic_return(message)
             origin.confirm(message.tag)
         elif rejected.reason is Reason.SKIPPED or (message.tag and rejected.reason in _NACKED):
-            origin.deny(message.tag)
+            origin.nack(message.tag)
         else:
-            origin.reject(rejected)
+            origin.close_with_error(rejected)
 
-    def _send_basic_return(self, message: Published) -> None:
+    def _send_basic_return(self, message: PendingPublish) -> None:
         wire, published = self._client.wire, message.target.method
         method = encode_method(methods.BasicReturn(_NO_ROUTE, "NO_ROUTE", published.exchange, published.routing_key))
         chunks: list[bytes | memoryview] = []

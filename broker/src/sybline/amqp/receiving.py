@@ -53,13 +53,13 @@ class ReceivingMethods:
         if self._client.properties.get("product") == "py-amqp":
             for owner in self._consumers.active.values():
                 owner.set_prefetch(method.prefetch_count)
-                owner.refill()
+                owner.refill_credit()
         return methods.BasicQosOk()
 
     # --- consume ---
     async def consume(self, method: methods.BasicConsume) -> None:
         """Start a consumer, and send consume-ok from here, because it must precede the first delivery."""
-        consumers, queue = self._consumers, self._queues.resolve(method.queue)
+        consumers, queue = self._consumers, self._queues.resolve_queue_name(method.queue)
         tag = method.consumer_tag or random_name("amq.ctag-")
         if tag in consumers.active:
             raise AmqpError(ReplyCode.NOT_ALLOWED, f"attempt to reuse consumer tag {quote(tag)}")
@@ -75,16 +75,16 @@ class ReceivingMethods:
             raise
         if is_reply_consumer:
             queue = await self._declare_reply_queue(method)
-        owner = await self._open(queue, tag, method, timeout_ms)
+        owner = await self._open_consumer(queue, tag, method, timeout_ms)
         owner.consumer.priority = priority
-        consumers.add(owner, self._describe(owner, method))
+        consumers.add(owner, self._describe_consume_options(owner, method))
         if is_reply_consumer:
             self._content.reply_queue = queue
         if not method.no_wait:
             self._client.send(self._channel, methods.BasicConsumeOk(tag))
-        owner.refill()
+        owner.refill_credit()
 
-    def _describe(self, owner: AmqpConsumer, method: methods.BasicConsume) -> ConsumeOptions:
+    def _describe_consume_options(self, owner: AmqpConsumer, method: methods.BasicConsume) -> ConsumeOptions:
         timeout_ms = round(owner.ack_timeout_s * 1000) if math.isfinite(owner.ack_timeout_s) else 0
         listed = {
             name: int(value) for name in _LISTED_ARGUMENTS if isinstance(value := method.arguments.get(name), int)
@@ -92,7 +92,9 @@ class ReceivingMethods:
         tag = owner.tag.encode(errors="replace").decode()
         return ConsumeOptions(tag, self._channel, method.no_ack, method.exclusive, timeout_ms, listed)
 
-    async def _open(self, queue: str, tag: str, method: methods.BasicConsume, timeout_ms: int | None) -> AmqpConsumer:
+    async def _open_consumer(
+        self, queue: str, tag: str, method: methods.BasicConsume, timeout_ms: int | None
+    ) -> AmqpConsumer:
         client, key = self._client, self._client.login.queue_key(queue)
         if not self._context.gate.consumers.counts.has_room(client.login.vhost, limits.AMQP_CONSUMERS_MAX):
             text = f"this member has reached its limit of {limits.AMQP_CONSUMERS_MAX} consumers; connect to another one"
@@ -111,7 +113,7 @@ class ReceivingMethods:
         with translate_argument_errors(subject):
             arguments.check_queue_consumer(method.arguments)
         await wait_for_dead_consumers(client, key, is_exclusive=method.exclusive)
-        is_in_use = method.exclusive and await self._context.directory.count_streams(client.new_call(), key)
+        is_in_use = method.exclusive and await self._context.directory.count_push_consumers(client.new_call(), key)
         self._check_access(queue)  # An auto-delete queue may have gone with its consumers.
         if is_in_use:
             raise self._exclusive_use_error(queue)
@@ -143,8 +145,8 @@ class ReceivingMethods:
     def _check_access(self, queue: str) -> None:
         """Check in the local state that the client may consume from an existing queue."""
         client, machine = self._client, self._client.machine()
-        client.check(Consume(queue))
-        client.check(PerformAction(Action.BATCH_ACK, (queue,)))
+        client.check_permission(Consume(queue))
+        client.check_permission(PerformAction(Action.BATCH_ACK, (queue,)))
         if not machine.queue_number(client.login.queue_key(queue)):
             raise client.error(Rejected(Reason.QUEUE_NOT_FOUND, queue))
         client.check_exclusive_owner(queue)
@@ -170,7 +172,7 @@ class ReceivingMethods:
     # --- get ---
     async def get(self, method: methods.BasicGet) -> methods.BasicGetEmpty | None:
         """Handle basic.get: send one message, or return get-empty. An empty get writes nothing to the log (Q-8)."""
-        client, queue = self._client, self._queues.resolve(method.queue)
+        client, queue = self._client, self._queues.resolve_queue_name(method.queue)
         await client.wire.writable.wait()
         await client.catch_up()
         self._check_access(queue)
@@ -181,7 +183,7 @@ class ReceivingMethods:
         while client.machine().has_leasable_messages(
             client.login.queue_key(queue), b"", self._context.api_context.log.now_ms()
         ):
-            owner = self._find_poller(queue)
+            owner = self._get_or_open_poller(queue)
             deliveries = await owner.consumer.fetch()
             if isinstance(deliveries, Rejected):
                 raise client.error(deliveries)
@@ -194,7 +196,7 @@ class ReceivingMethods:
                 break
         return methods.BasicGetEmpty("")
 
-    def _find_poller(self, queue: str) -> AmqpConsumer:
+    def _get_or_open_poller(self, queue: str) -> AmqpConsumer:
         consumers = self._consumers
         if (owner := consumers.pollers.get(queue)) is None:
             if len(consumers.pollers) >= _POLLERS_KEPT:
@@ -203,5 +205,5 @@ class ReceivingMethods:
             on_change = partial(consumers.on_change, owner)
             owner.consumer = self._context.gate.consumers.open_poller(self._client.login, queue, on_change)
             consumers.add(owner)
-        self._context.directory.polled(self._client.new_call(), owner.consumer.key, 1)
+        self._context.directory.record_poll(self._client.new_call(), owner.consumer.key, 1)
         return owner

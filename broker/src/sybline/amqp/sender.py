@@ -12,14 +12,14 @@ SendSlice = Callable[[AmqpConsumer], Awaitable[None]]
 
 
 class Sender:
-    """One task for all consumers of a connection. It starts with the first delivery."""
+    """Sends for all consumers of a connection from one task, which starts with the first delivery."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
         self._ready: OrderedDict[AmqpConsumer, SendSlice] = OrderedDict()
         self._wakeup: Wakeup | None = None
 
-    def offer(self, owner: AmqpConsumer, send_slice: SendSlice) -> None:
+    def schedule_send(self, owner: AmqpConsumer, send_slice: SendSlice) -> None:
         """Call `send_slice` once, when it is this consumer's turn and the socket has room."""
         self._ready[owner] = send_slice
         if self._wakeup is None:

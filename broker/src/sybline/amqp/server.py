@@ -65,7 +65,11 @@ class AmqpServer:
         """Accept connections."""
         assert self._listener is not None
         self._acceptor = Acceptor(
-            self._listener, accepted=self._accept, failed=_log_failure, has_room=self._has_room, lane=self._context.lane
+            self._listener,
+            accepted=self._accept,
+            failed=_log_failure,
+            has_room=self._can_accept_connection,
+            lane=self._context.lane,
         )
         self._context.api_context.log.on_applied(self._on_applied)
         self._context.activity.list_connections = self._list_connections
@@ -111,7 +115,7 @@ class AmqpServer:
         return busy
 
     async def drain(self, within_s: float) -> None:
-        """Confirm what is stored, and ask every client to connect to another member (C-6)."""
+        """Confirm the stored publishes, and ask every client to connect to another member (C-6)."""
         self.stop_listening()
         if self._timer is not None:
             self._timer.cancel()
@@ -134,10 +138,10 @@ class AmqpServer:
         return {each.client.login.consumer: each for each in self._connections if each.client.login.consumer}
 
     # --- new connections ---
-    def _has_room(self) -> bool:
-        return len(self._logging_in) < self._logins_max or self._oldest_login_s() >= _LOGIN_S_MIN
+    def _can_accept_connection(self) -> bool:
+        return len(self._logging_in) < self._logins_max or self._oldest_login_age_s() >= _LOGIN_S_MIN
 
-    def _oldest_login_s(self) -> float:
+    def _oldest_login_age_s(self) -> float:
         return (
             self._now_s() - next(iter(self._logging_in.values()))[0] - int(self._context.lane.delay_s)
         )  # Whole seconds.
@@ -146,12 +150,12 @@ class AmqpServer:
         if len(self._logging_in) >= self._logins_max:
             self._drop_oldest_login()
         connection = AmqpConnection(self._context, self._admit)
-        connection.ended.add_done_callback(lambda _: self._forget(connection))
-        attaching = asyncio.create_task(self._attach(connection, accepted))
+        connection.ended.add_done_callback(lambda _: self._remove_connection(connection))
+        attaching = asyncio.create_task(self._attach_socket(connection, accepted))
         attaching.add_done_callback(partial(_close_if_cancelled, accepted))
         self._logging_in[connection] = self._now_s(), attaching
 
-    async def _attach(self, connection: AmqpConnection, accepted: socket.socket) -> None:
+    async def _attach_socket(self, connection: AmqpConnection, accepted: socket.socket) -> None:
         """Attach a socket to its connection. With TLS, this includes the handshake."""
         try:
             enable_keepalive(accepted)
@@ -176,14 +180,14 @@ class AmqpServer:
         self._connections.add(connection)
         connection.wire.is_admitted = True
 
-    def _forget(self, connection: AmqpConnection) -> None:
+    def _remove_connection(self, connection: AmqpConnection) -> None:
         self._logging_in.pop(connection, None)
         self._connections.discard(connection)
 
     # --- the cluster ---
     def _tick(self) -> None:
         self._timer = asyncio.get_running_loop().call_later(_TICK_S, self._tick)
-        while self._logging_in and self._oldest_login_s() > limits.AMQP_LOGIN_S_MAX:
+        while self._logging_in and self._oldest_login_age_s() > limits.AMQP_LOGIN_S_MAX:
             self._drop_oldest_login()
         has_leader = self._context.api_context.log.status().leader is not None
         self._leaderless_s = 0.0 if has_leader else self._leaderless_s + _TICK_S

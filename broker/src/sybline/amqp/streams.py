@@ -4,12 +4,12 @@ import struct
 from typing import Final
 
 from sybline.amqp_codec import methods
-from sybline.amqp_codec.fields import encode_name, split_table
+from sybline.amqp_codec.fields import encode_short_string, split_table
 from sybline.amqp_codec.properties import join_properties, split_properties
 from sybline.service.amqp_model.errors import AmqpError, ReplyCode, precondition_failed, translate_argument_errors
 from sybline.state_machine.declared.stream_starts import OFFSET, ReadOptions, read_consumer_arguments
 
-_OFFSET_ENTRY: Final = encode_name(OFFSET) + b"l"  # Always 64 bits, because .NET programs cast it to that.
+_OFFSET_ENTRY: Final = encode_short_string(OFFSET) + b"l"  # Always 64 bits, because .NET programs cast it to that.
 _LENGTH: Final = struct.Struct(">I")
 _ENTRY_BYTES: Final = len(_OFFSET_ENTRY) + 8
 _CONTENT_TYPE, _CONTENT_ENCODING, _HEADERS = 0x80, 0x40, 0x20  # In the first byte of the property flags.

@@ -33,14 +33,14 @@ class DeliveryTags:
         return [(each, unacked.pop(each)) for each in tags if each <= last and each in unacked]
 
     def restore(self, taken: list[tuple[int, Unsettled]]) -> None:
-        """Undo `take`."""
+        """Mark deliveries that `take` removed as unacked again."""
         self.unacked = dict(sorted([*self.unacked.items(), *taken]))
         self._floor = 0
 
     def older_than(self, least_s: float, now_s: float) -> Iterator[tuple[AmqpConsumer, float]]:
         """Yield the consumer and age of each message unacked for longer than `least_s`. Call this periodically.
 
-        Ages are exact to the interval of the calls.
+        The precision of an age is the interval between two calls.
         """
         ticks = self._ticks
         if self.unacked and (not ticks or ticks[-1][0] < self.last):

@@ -6,7 +6,7 @@ loses none. As in RabbitMQ, it is not atomic.
 
 from sybline.amqp.consumer import Verdict
 from sybline.amqp.consuming import ChannelConsumers
-from sybline.amqp.content import Published
+from sybline.amqp.content import PendingPublish
 from sybline.amqp.intake import AmqpIntake
 from sybline.amqp.publisher import AmqpPublisher
 from sybline.amqp.tags import Unsettled
@@ -19,18 +19,18 @@ class Transaction:
         self._intake = intake
         self._publisher = publisher
         self._consumers = consumers
-        self._messages: list[Published] = []
+        self._messages: list[PendingPublish] = []
         self._verdicts: list[tuple[Verdict, list[tuple[int, Unsettled]]]] = []
 
-    def add_message(self, message: Published) -> None:
+    def add_message(self, message: PendingPublish) -> None:
         self._messages.append(message)
-        self._intake.add_incomplete(message.held_bytes)
+        self._intake.add_incomplete_bytes(message.held_bytes)
 
     def add_ack_or_nack(self, verdict: Verdict, taken: list[tuple[int, Unsettled]]) -> None:
         if taken:
             self._verdicts.append((verdict, taken))
 
-    def _take_messages(self) -> list[Published]:
+    def _take_messages(self) -> list[PendingPublish]:
         messages, self._messages = self._messages, []
         self._intake.incomplete_bytes -= sum(each.held_bytes for each in messages)
         return messages
@@ -43,7 +43,7 @@ class Transaction:
     async def commit_acks_and_nacks(self) -> None:
         verdicts, self._verdicts = self._verdicts, []
         for verdict, taken in verdicts:
-            self._consumers.note(verdict, taken)
+            self._consumers.buffer_settlement(verdict, taken)
         await self._consumers.wait_until_settled()
 
     def roll_back(self) -> None:

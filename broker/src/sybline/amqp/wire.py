@@ -31,7 +31,7 @@ class WireListener(Protocol):
     def on_read_end(self) -> None:
         """Handle the end of a socket read, after all its frames."""
 
-    def wait_for_turn(self, read: Callable[[], None]) -> bool:
+    def defer_read_for_vhost_fairness(self, read: Callable[[], None]) -> bool:
         """If other virtual hosts need the event loop, defer `read` and return True."""
 
     def on_framing_error(self, error: AmqpError) -> None:
@@ -109,16 +109,16 @@ class AmqpWire(asyncio.Protocol):
             return
         if not self.is_admitted:
             self._read_login(data)
-        elif len(data) > _TURN_BYTES_MIN and self._listener.wait_for_turn(self._read_when_scheduled):
+        elif len(data) > _TURN_BYTES_MIN and self._listener.defer_read_for_vhost_fairness(self._read_when_scheduled):
             self._unread = data
             self.set_paused("turn", is_paused=True)
         else:
-            self._read(data)
+            self._process_received_bytes(data)
 
     def _read_when_scheduled(self) -> None:
         methods = self._unread.count(_NEXT_METHOD, 0, _TURN_BYTES_MIN)  # The work depends on them, not on the bytes.
         self._read_buffered(max(_TURN_BYTES_MIN, _TURN_BYTES_MIN * _METHODS_PER_TURN // (methods or 1)))
-        if not (self._unread and self._listener.wait_for_turn(self._read_when_scheduled)):
+        if not (self._unread and self._listener.defer_read_for_vhost_fairness(self._read_when_scheduled)):
             self._read_buffered(len(self._unread))
             self.set_paused("turn", is_paused=False)
 
@@ -127,17 +127,17 @@ class AmqpWire(asyncio.Protocol):
         if data and not self._is_out_of_step:
             with ExitStack() as on_error:
                 on_error.callback(self.abort)  # The transport does the same after a bug in `data_received`.
-                self._read(data)
+                self._process_received_bytes(data)
                 on_error.pop_all()
 
     def _read_login(self, data: bytes) -> None:
         room = limits.AMQP_LOGIN_BYTES_MAX - self._login_bytes
         self._login_bytes += len(data)
-        self._read(data[:room])
+        self._process_received_bytes(data[:room])
         if len(data) > room and not self._is_out_of_step:
             self._fail_framing(f"the handshake exceeds the limit of {limits.AMQP_LOGIN_BYTES_MAX} bytes")
 
-    def _read(self, data: bytes) -> None:
+    def _process_received_bytes(self, data: bytes) -> None:
         if self._partial or len(data) < self._needed:
             self._partial += data
             if len(self._partial) < self._needed:
@@ -238,7 +238,7 @@ class AmqpWire(asyncio.Protocol):
 
 
 def enable_keepalive(accepted: socket.socket) -> None:
-    """Have the kernel find a vanished client within two minutes, even if it has turned heartbeats off."""
+    """Have the kernel detect a dead client within two minutes, even if it has turned heartbeats off."""
     accepted.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in (("TCP_KEEPIDLE", 60), ("TCP_KEEPINTVL", 10), ("TCP_KEEPCNT", 6)):
         if hasattr(socket, name):  # macOS lacks the first.

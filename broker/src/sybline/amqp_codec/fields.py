@@ -32,15 +32,15 @@ class Timestamp(int):
 
 
 # --- decoding ---
-def take(data: bytes, at: int, size: int) -> bytes:
-    """Return exactly `size` bytes from an offset on."""
+def read_exactly(data: bytes, at: int, size: int) -> bytes:
+    """Return exactly `size` bytes starting at offset `at`, or raise MalformedData."""
     taken = data[at : at + size]
     if len(taken) < size:
         raise _overrun_error(size)
     return taken
 
 
-def take_length_prefixed(data: bytes, at: int, length_bytes: int) -> tuple[bytes, int]:
+def read_length_prefixed(data: bytes, at: int, length_bytes: int) -> tuple[bytes, int]:
     """Return the bytes that follow a length of 1 or 4 bytes, and the offset after them."""
     start = at + length_bytes
     end = start + int.from_bytes(data[at:start])
@@ -53,8 +53,8 @@ def _overrun_error(size: int) -> MalformedData:
     return MalformedData(f"a field of {size} bytes extends beyond the end of its frame or table")
 
 
-def decode_name(data: bytes) -> str:
-    """Decode a short string. Bytes that are not UTF-8 become surrogates, so that `encode_name` restores them."""
+def decode_short_string(data: bytes) -> str:
+    """Decode a short string. Bytes that are not UTF-8 become surrogates, so they survive a round trip."""
     return data.decode("utf-8", "surrogateescape")
 
 
@@ -63,8 +63,8 @@ def decode_table(data: bytes, depth: int = 1) -> FieldTable:
     table: FieldTable = {}
     at = 0
     while at < len(data):
-        name, at = take_length_prefixed(data, at, 1)
-        table[decode_name(name)], at = _decode_value(data, at, depth)
+        name, at = read_length_prefixed(data, at, 1)
+        table[decode_short_string(name)], at = _decode_value(data, at, depth)
     return table
 
 
@@ -73,9 +73,9 @@ def split_table(data: bytes) -> dict[str, bytes]:
     entries: dict[str, bytes] = {}
     start = 0
     while start < len(data):
-        name, at = take_length_prefixed(data, start, 1)
+        name, at = read_length_prefixed(data, start, 1)
         _, end = _decode_value(data, at, 1)
-        entries[decode_name(name)], start = data[start:end], end
+        entries[decode_short_string(name)], start = data[start:end], end
     return entries
 
 
@@ -84,30 +84,30 @@ def _decode_value(data: bytes, at: int, depth: int) -> tuple[Any, int]:
         raise _overrun_error(1)
     code, at = data[at], at + 1
     if code == _STRING:
-        raw, at = take_length_prefixed(data, at, 4)
+        raw, at = read_length_prefixed(data, at, 4)
         try:
             return raw.decode(), at
         except UnicodeDecodeError:
             return raw, at
     if (number := _NUMBERS.get(code)) is not None:
-        return number.unpack(take(data, at, number.size))[0], at + number.size
+        return number.unpack(read_exactly(data, at, number.size))[0], at + number.size
     if code == _VOID:
         return None, at
     if code in (_TABLE, _ARRAY):
         if depth >= limits.AMQP_TABLE_DEPTH_MAX:
             raise MalformedData(f"tables and arrays are nested deeper than the limit of {limits.AMQP_TABLE_DEPTH_MAX}")
-        raw, at = take_length_prefixed(data, at, 4)
+        raw, at = read_length_prefixed(data, at, 4)
         return (decode_table if code == _TABLE else _decode_array)(raw, depth + 1), at
     return _decode_rare_value(code, data, at)
 
 
 def _decode_rare_value(code: int, data: bytes, at: int) -> tuple[Any, int]:
     if code == _BYTES:
-        return take_length_prefixed(data, at, 4)
+        return read_length_prefixed(data, at, 4)
     if code == _TIME:
-        return Timestamp.from_bytes(take(data, at, 8)), at + 8
+        return Timestamp.from_bytes(read_exactly(data, at, 8)), at + 8
     if code == _SCALED:
-        scale, digits = _DECIMAL.unpack(take(data, at, _DECIMAL.size))
+        scale, digits = _DECIMAL.unpack(read_exactly(data, at, _DECIMAL.size))
         return Decimal(digits).scaleb(-scale), at + _DECIMAL.size
     raise MalformedData(f"unknown field type 0x{code:02x}")
 
@@ -140,14 +140,14 @@ def with_length_prefix(data: bytes, length_bytes: int) -> bytes:
     return len(data).to_bytes(length_bytes) + data
 
 
-def encode_name(name: str) -> bytes:
+def encode_short_string(name: str) -> bytes:
     """Encode a short string, with its length."""
     return with_length_prefix(name.encode(errors="surrogateescape"), 1)
 
 
 def encode_table(table: Mapping[str, Any]) -> bytes:
     """Encode the entries of a table, without its length. Integers get 64 bits."""
-    return b"".join([encode_name(name) + _encode_value(value) for name, value in table.items()])
+    return b"".join([encode_short_string(name) + _encode_value(value) for name, value in table.items()])
 
 
 def _encode_value(value: Any) -> bytes:

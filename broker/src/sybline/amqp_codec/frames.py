@@ -18,7 +18,7 @@ _HEADER_FRAME_HEAD: Final = struct.Struct(">BHIHHQ")
 
 
 def encode_frame(kind: int, channel: int, payload: bytes) -> bytes:
-    """Return one frame."""
+    """Encode one frame: type, channel, size, payload and end marker."""
     return FRAME_HEAD.pack(kind, channel, len(payload)) + payload + _END
 
 

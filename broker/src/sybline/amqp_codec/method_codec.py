@@ -7,12 +7,12 @@ from msgspec import structs
 from sybline.amqp_codec.fields import (
     FieldTable,
     MalformedData,
-    decode_name,
+    decode_short_string,
     decode_table,
-    encode_name,
+    encode_short_string,
     encode_table,
-    take,
-    take_length_prefixed,
+    read_exactly,
+    read_length_prefixed,
     with_length_prefix,
 )
 from sybline.amqp_codec.frames import METHOD_FRAME, encode_frame
@@ -49,7 +49,7 @@ def decode_method(payload: bytes) -> AmqpMethod:
     Raises:
         MalformedData: it is too short or too long, or its method is unknown.
     """
-    ids = take(payload, 0, ID_BYTES)
+    ids = read_exactly(payload, 0, ID_BYTES)
     method = _BY_IDS.get(ids)
     if method is None:
         raise UnknownMethod(f"unknown method {int.from_bytes(ids[2:])} of class {int.from_bytes(ids[:2])}")
@@ -58,17 +58,17 @@ def decode_method(payload: bytes) -> AmqpMethod:
     for kind in _KINDS[method]:
         if kind is bool:
             if bit == _BITS:
-                octet, at, bit = take(payload, at, 1)[0], at + 1, 0
+                octet, at, bit = read_exactly(payload, at, 1)[0], at + 1, 0
             values.append(bool(octet >> bit & 1))
             bit += 1
             continue
         bit = _BITS
         if type(kind) is int:
-            values.append(int.from_bytes(take(payload, at, kind)))
+            values.append(int.from_bytes(read_exactly(payload, at, kind)))
             at += kind
         else:
-            raw, at = take_length_prefixed(payload, at, 1 if kind is str else 4)
-            values.append(decode_name(raw) if kind is str else raw if kind is bytes else decode_table(raw))
+            raw, at = read_length_prefixed(payload, at, 1 if kind is str else 4)
+            values.append(decode_short_string(raw) if kind is str else raw if kind is bytes else decode_table(raw))
     if at != len(payload):
         raise MalformedData(f"{len(payload) - at} bytes follow the last field of {method.__name__}")
     return method(*values)
@@ -89,7 +89,7 @@ def encode_method(method: AmqpMethod) -> bytes:
         if type(kind) is int:
             payload += value.to_bytes(kind)
         elif kind is str:
-            payload += encode_name(value)
+            payload += encode_short_string(value)
         else:
             payload += with_length_prefix(encode_table(value) if kind == FieldTable else value, 4)
     return bytes(payload)

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Final
 
-from sybline.amqp_codec.fields import MalformedData, take, with_length_prefix
+from sybline.amqp_codec.fields import MalformedData, read_exactly, with_length_prefix
 
 NO_PROPERTIES: Final = b"\0\0"
 DELIVERY_COUNT_HEADER: Final = "x-delivery-count"
@@ -47,7 +47,7 @@ def split_properties(data: bytes) -> dict[str, bytes]:
     """
     values: dict[str, bytes] = {}
     at = 2
-    for name, size in _list_present_properties(take(data, 0, 2)):
+    for name, size in _list_present_properties(read_exactly(data, 0, 2)):
         start = at - size if size < 0 else at
         at = start + (int.from_bytes(data[at:start]) if size < 0 else size)
         values[name] = data[start:at]
@@ -57,7 +57,7 @@ def split_properties(data: bytes) -> dict[str, bytes]:
 
 
 def join_properties(values: Mapping[str, bytes]) -> bytes:
-    """Reverse `split_properties`."""
+    """Join encoded property values, with their flags and lengths. This is the inverse of `split_properties`."""
     flags = sum([_FLAGS[name] for name in values]).to_bytes(2)
     fields = [
         with_length_prefix(values[name], -size) if size < 0 else values[name]

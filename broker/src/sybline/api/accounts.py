@@ -19,16 +19,16 @@ from sybline.service.error_mapping import (
     other_users_password_error,
     pepper_mismatch_error,
     rejection_error,
-    unknown_role_user_error,
-    user_exists,
+    unknown_user_error,
+    user_exists_error,
 )
 from sybline.service.errors import CallError, no_session
 from sybline.service.gate import Gate
 from sybline.service.validation import (
-    check_assignment,
     check_new_password,
     check_new_user,
     check_password,
+    check_role_assignment,
     check_role_document,
     check_user_name,
     invalid,
@@ -62,7 +62,7 @@ class AccountMethods:
     async def create_user(self, call: Call, request: mq_pb2.UserCreds) -> bytes:
         """Create a user. A retry by the same caller with the same password succeeds (G-4)."""
         check_new_user(request)
-        await self._gate.admit(call, Action.CREATE_USER)
+        await self._gate.authorize(call, Action.CREATE_USER)
         await self._gate.catch_up(call)
         for _ in range(limits.CREDENTIAL_LOOKS_MAX):
             password, epoch = await self._hash_new_user_password(call, request)
@@ -73,19 +73,19 @@ class AccountMethods:
                     raise
             else:
                 return OK_STATUS
-        raise user_exists()
+        raise user_exists_error()
 
     async def _hash_new_user_password(self, call: Call, request: mq_pb2.UserCreds) -> tuple[PasswordHash, int]:
         """Return the password hash, and the user's credential epoch if it exists with this password (else 0)."""
         username, password = request.username, request.password
-        credential = self._credentials.of(username)
+        credential = self._credentials.credential_of(username)
         if credential is None:
             return await self._credentials.hash(call, password), 0
         if not self._credentials.has_created(call.caller, username):
-            raise user_exists()  # Comparing passwords would let an administrator guess that of a ROOT user.
+            raise user_exists_error()  # Comparing passwords would let an administrator guess that of a ROOT user.
         if not await self._credentials.verify(call, username, password, credential):
             self._credentials.record_failure(call, username, credential, password)
-            raise user_exists()
+            raise user_exists_error()
         return credential.password, credential.epoch
 
     async def create_user_from_hash(self, call: Call, username: str, text: str) -> bytes:
@@ -95,11 +95,11 @@ class AccountMethods:
             password = read_password_hash(text)
         except BadPasswordHash as error:
             raise invalid("password_hash", str(error)) from error
-        await self._gate.admit(call, Action.CREATE_USER)
+        await self._gate.authorize(call, Action.CREATE_USER)
         if not self._credentials.has_pepper_for(password):
             raise pepper_mismatch_error()
         await self._gate.catch_up(call)
-        existing = self._credentials.of(username)
+        existing = self._credentials.credential_of(username)
         epoch = existing.epoch if existing is not None and existing.password == password else 0
         await self._changes.create_user(call, username, password, same_as_epoch=epoch)
         return OK_STATUS
@@ -110,7 +110,7 @@ class AccountMethods:
 
     def _is_user_unchanged(self, username: str, epoch: int) -> bool:
         """Return whether the user is unchanged since the password was verified."""
-        credential = self._credentials.of(username)
+        credential = self._credentials.credential_of(username)
         return credential is not None and credential.epoch == epoch
 
     async def delete_user(self, call: Call, request: mq_pb2.UserInformation) -> bytes:
@@ -122,12 +122,12 @@ class AccountMethods:
     async def change_password(self, call: Call, request: mq_pb2.ChangeCredentials) -> bytes:
         """Change the caller's own password, and revoke the user's other sessions."""
         check_new_password(request)
-        await self._gate.admit(call, Action.CHANGE_PASSWORD)
+        await self._gate.authorize(call, Action.CHANGE_PASSWORD)
         if request.username != call.caller.user:
             raise other_users_password_error()
         await self._gate.catch_up(call)
         for _ in range(limits.CREDENTIAL_LOOKS_MAX):
-            credential = self._credentials.of(request.username)
+            credential = self._credentials.credential_of(request.username)
             if credential is None:
                 raise no_session()  # The user was deleted, and its session with it.
             command = await self._build_password_change(call, request, credential)
@@ -136,17 +136,17 @@ class AccountMethods:
                 return OK_STATUS
             if reply.reason is not Reason.INVALID_LOGIN:
                 raise rejection_error(reply)
-            if self._credentials.of(request.username) == credential:
+            if self._credentials.credential_of(request.username) == credential:
                 raise self._record_failed_password_change(call, request, credential)
         raise invalid_login()
 
     async def _build_password_change(
         self, call: Call, request: mq_pb2.ChangeCredentials, credential: Credential
     ) -> ChangePassword:
-        """Build the command. If only the new password matches, this may be a retry; apply decides (G-4)."""
+        """Build the command. If only the new password matches, the state machine checks for a retry (G-4)."""
         username, passwords = request.username, self._credentials
         if await passwords.match_password(call, username, request.oldPassword, credential) is not None:
-            passwords.succeeded(call, username)
+            passwords.record_success(call, username)
             hashed = await passwords.hash(call, request.newPassword)
             return ChangePassword(call.caller, hashed, credential.epoch)
         if await passwords.verify(call, username, request.newPassword, credential):
@@ -165,12 +165,12 @@ class AccountMethods:
         check_user_name(request.username)
         check_password(request.password, what="password", field="password")
         for action in SET_PASSWORD_NEEDS:
-            await self._gate.admit(call, action)
+            await self._gate.authorize(call, action)
         if request.username == call.caller.user:  # A stolen session must not suffice to take over the account.
             raise invalid("username", "to change your own password, call ChangePassword with the old password")
         await self._gate.catch_up(call)
-        if self._credentials.of(request.username) is None:
-            raise unknown_role_user_error(request.username)  # Fail before paying for a hash.
+        if self._credentials.credential_of(request.username) is None:
+            raise unknown_user_error(request.username)  # Fail before paying for a hash.
         hashed = await self._credentials.hash(call, request.password)
         await self._changes.set_password(call, request.username, hashed)
         return admin_pb2.SetPasswordResponse().SerializeToString()
@@ -179,8 +179,8 @@ class AccountMethods:
     async def create_role(self, call: Call, request: mq_pb2.CreateRoleRequest) -> bytes:
         """Create a role from its JSON document. Duplicate actions are merged, and the merged permission is logged."""
         check_role_document(request.role)
-        document = _parse(request.role)
-        await self._gate.admit(call, Action.CREATE_ROLE)
+        document = _parse_role(request.role)
+        await self._gate.authorize(call, Action.CREATE_ROLE)
         command = CreateRole(
             call.caller,
             document.name,
@@ -197,18 +197,18 @@ class AccountMethods:
 
     async def assign_role(self, call: Call, request: mq_pb2.AssignRoleRequest) -> bytes:
         """Assign a role to a user."""
-        check_assignment(request, method="AssignRole")
+        check_role_assignment(request, method="AssignRole")
         await self._changes.assign_role(call, request.username, request.role)
         return OK_STATUS
 
     async def unassign_role(self, call: Call, request: mq_pb2.UnassignRoleRequest) -> bytes:
         """Remove a role from a user."""
-        check_assignment(request, method="UnassignRole")
+        check_role_assignment(request, method="UnassignRole")
         await self._changes.unassign_role(call, request.username, request.role)
         return OK_STATUS
 
 
-def _parse(raw: str) -> RoleDocument:
+def _parse_role(raw: str) -> RoleDocument:
     try:
         return parse_role_document(raw)
     except BadRoleDocument as error:

@@ -39,7 +39,7 @@ class MessageIds:
         self.tag = hashlib.sha256(cluster_id.encode()).digest()[:_TAG_BYTES]
 
     def encode(self, position: int) -> bytes:
-        """Return the id of a position."""
+        """Return the message id for a log position."""
         return self.tag + _POSITION.pack(position)
 
 
@@ -64,13 +64,13 @@ class RequestedIds:
             self._foreign.append(message_id)
         self.count = len(positions) + len(self._foreign)  # Duplicates count once (B-1).
         positions.sort()
-        self.ranges = self._foreign_ranges() + tuple(merge_positions(positions))
+        self.ranges = self._invalid_id_ranges() + tuple(merge_positions(positions))
 
-    def _foreign_ranges(self) -> tuple[PositionRange, ...]:
+    def _invalid_id_ranges(self) -> tuple[PositionRange, ...]:
         return (PositionRange(0, len(self._foreign)),) if self._foreign else ()
 
     def id_at(self, position: int) -> bytes:
-        """Return the id that was given for a position of the ranges."""
+        """Map a position in `ranges` back to the message id in the request."""
         if position < _FIRST_POSITION:
             return self._foreign[position]
         return self._codec.encode(position)
@@ -89,7 +89,7 @@ def merge_positions(positions: Sequence[int]) -> Iterable[PositionRange]:
         yield PositionRange(start, end - start)
 
 
-def id_text(message_id: bytes) -> str:
+def format_message_id(message_id: bytes) -> str:
     """Format an id for an error message."""
     return str(uuid.UUID(bytes=message_id))
 
@@ -190,7 +190,7 @@ def encode_collection(rows: Rows, ids: MessageIds) -> bytes:
     for row in rows.rows:
         if row.size != size:
             size = row.size
-            head, middle = encode_message_heads(ids.tag, size)
+            head, middle = encode_message_framing(ids.tag, size)
         bodies, offset = row.bodies, 0
         for id_ in range(row.position, row.position + row.count):
             chunks += (head, id_.to_bytes(8, "big"), middle, bodies[offset : offset + size])
@@ -198,7 +198,7 @@ def encode_collection(rows: Rows, ids: MessageIds) -> bytes:
     return b"".join(chunks)
 
 
-def encode_message_heads(tag: bytes, size_bytes: int) -> tuple[bytes, bytes]:
+def encode_message_framing(tag: bytes, size_bytes: int) -> tuple[bytes, bytes]:
     """Return the bytes before and after the position, for messages of one size in a MessageCollection."""
     middle = b"\x12" + encode_varint(size_bytes) if size_bytes else b""
     inner = 2 + limits.MESSAGE_ID_BYTES + len(middle) + size_bytes
@@ -216,4 +216,4 @@ def read_session_id(text: str, *, field: str) -> bytes:
         consumer = bytes.fromhex(text)
         if 0 < len(consumer) <= CONSUMER_BYTES:
             return consumer
-    raise invalid(field, "{} must be one that ListSessions showed: {}", TrustedText(field), text)
+    raise invalid(field, "{} must be a session id from ListSessions: {}", TrustedText(field), text)

@@ -1,4 +1,4 @@
-"""Encodes deliveries as ConsumeResponse columns."""
+"""Encodes deliveries in the columns (parallel repeated fields) of a ConsumeResponse."""
 
 from collections.abc import Sequence
 
@@ -40,7 +40,7 @@ def fill_response(read: Rows, response: pb.ConsumeResponse, to_wall: ToWall) -> 
         if len(read.headers) > 1:
             response.header_numbers.extend([read.headers[row.headers] for row in rows])
     if read.has_labels:
-        _add_labels(read, response)
+        _add_destinations_priorities_and_groups(read, response)
     if read.dead_letter_info:
         _add_dead_letters(read, response, to_wall)
 
@@ -54,7 +54,7 @@ def _add_attempts(rows: Sequence[Row], response: pb.ConsumeResponse) -> None:
         response.deliveries.extend(deliveries)
 
 
-def _add_labels(read: Rows, response: pb.ConsumeResponse) -> None:
+def _add_destinations_priorities_and_groups(read: Rows, response: pb.ConsumeResponse) -> None:
     labels = [row.label for row in read.rows]
     distinct = dict.fromkeys(labels)
     places: dict[tuple[str, str], int] = {}
@@ -73,12 +73,12 @@ def _add_labels(read: Rows, response: pb.ConsumeResponse) -> None:
 def _add_dead_letters(read: Rows, response: pb.ConsumeResponse, to_wall: ToWall) -> None:
     places: dict[DeadLetterInfo | None, int] = {}
     numbers = [places.setdefault(read.dead_letter_info.get(row.delivery.position), len(places)) for row in read.rows]
-    response.dead_letters.extend(show_dead_letter(each, to_wall) for each in places)
+    response.dead_letters.extend(dead_letter_to_proto(each, to_wall) for each in places)
     if len(places) > 1:
         response.dead_letter_numbers.extend(numbers)
 
 
-def show_dead_letter(dead_letter_info: DeadLetterInfo | None, to_wall: ToWall) -> pb.DeadLetter:
+def dead_letter_to_proto(dead_letter_info: DeadLetterInfo | None, to_wall: ToWall) -> pb.DeadLetter:
     """Convert dead-letter metadata to protobuf. The result is empty for a message that is not a dead letter."""
     if dead_letter_info is None:
         return pb.DeadLetter()

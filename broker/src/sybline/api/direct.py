@@ -1,4 +1,4 @@
-"""Reads and writes the messages of a call without waking a task, where the engine can.
+"""Reads and writes the messages of a call without waking a task, if the gRPC engine supports that.
 
 An engine on the event loop has `try_read`, `try_write` and `read_each`. For any other, these fall back to awaiting.
 """
@@ -30,10 +30,10 @@ def find_try_write(context: Context) -> Callable[[bytes], bool] | None:
 
 def read_each(context: Context, take: Take) -> Awaitable[bool]:
     """Pass each request to `take`, and return True once `take` returns False, or False when the requests end."""
-    return getattr(context, "read_each", partial(_await_each, context))(take)
+    return getattr(context, "read_each", partial(_await_each_request, context))(take)
 
 
-async def _await_each(context: Context, take: Take) -> bool:
+async def _await_each_request(context: Context, take: Take) -> bool:
     while (request := await context.read()) is not grpc.aio.EOF:  # type: ignore[comparison-overlap]  # EOF has no type
         if not take(request):
             return True

@@ -23,7 +23,7 @@ from sybline.delivery.in_flight import LARGE_BYTES, Reservation
 from sybline.errors import SyblineError
 from sybline.service.call import Call, Context, HttpContext
 from sybline.service.context import ApiContext
-from sybline.service.error_mapping import describe
+from sybline.service.error_mapping import to_call_error
 from sybline.service.errors import CallError, call_error, strip_traceback
 from sybline.service.gate import Gate
 from sybline.service.validation import invalid
@@ -57,7 +57,7 @@ class Dispatcher:
         self._clock = api_context.clock
         self._metrics = api_context.metrics
         self._gate = gate
-        self._holder = api_context.holder
+        self._holder = api_context.memory_holder
         self._in_flight = api_context.in_flight
         self._request_bytes_max = api_context.request_bytes_max
         self.pending = PendingRequests(api_context.read_bytes_max)  # Shared by all services of this port.
@@ -89,7 +89,7 @@ class Dispatcher:
         """Execute a call and return its response or error. REST calls enter here too."""
         self._begun += 1
         method = self._methods[path]
-        response = await self._serve_guarded(path, context, partial(self._serve, path, method))
+        response = await self._serve_guarded(path, context, partial(self._serve_unary, path, method))
         if not self._may_respond.is_set():
             await self._may_respond.wait()
         return response
@@ -144,7 +144,7 @@ class Dispatcher:
             code = error.code
             return strip_traceback(error)
         except SyblineError as error:
-            described = describe(strip_traceback(error), call.remaining_s())
+            described = to_call_error(strip_traceback(error), call.remaining_s())
             code = described.code
             return described
         except asyncio.CancelledError:
@@ -158,26 +158,28 @@ class Dispatcher:
         finally:
             metrics.grpc_handled(path, code, self._clock.monotonic_s() - started_s)
 
-    async def _serve(self, path: str, method: Method[Any], call: Call) -> bytes:
+    async def _serve_unary(self, path: str, method: Method[Any], call: Call) -> bytes:
         check_metadata(call.metadata)
-        if not method.needs_session or (method.takes_password and call.is_by_password):
+        if not method.needs_session or (method.takes_password and call.uses_password_auth):
             unauthenticated = self._unauthenticated[path]
             request = await unauthenticated.read_request(call.context, deadline_s=call.remaining_s())
-            return await method.serve(call, _parse(method, request))
+            return await method.serve(call, _parse_request(method, request))
         call.caller = await self._gate.find_caller(call)
         self._gate.shares.admit(call)
         raw, memory = try_read(call.context), None
         if raw is None or len(raw) > LARGE_BYTES:  # Otherwise it needs neither a timer nor a reservation.
-            raw, memory = await self._read(call, raw, is_publish=method.is_publish)
+            raw, memory = await self._read_request_and_reserve_memory(call, raw, is_publish=method.is_publish)
         try:
-            request = _parse(method, raw)
+            request = _parse_request(method, raw)
             del raw
             return await method.serve(call, request)
         finally:
             if memory is not None:
                 memory.release()
 
-    async def _read(self, call: Call, raw: bytes | None, *, is_publish: bool) -> tuple[bytes, Reservation | None]:
+    async def _read_request_and_reserve_memory(
+        self, call: Call, raw: bytes | None, *, is_publish: bool
+    ) -> tuple[bytes, Reservation | None]:
         """Return the request and, for a large publish, its memory reservation.
 
         A request of unknown size is assumed to have the maximum size.
@@ -201,7 +203,7 @@ class Dispatcher:
                 receiving.release()
 
 
-def _parse(method: Method[RequestT], raw: bytes) -> RequestT:
+def _parse_request(method: Method[RequestT], raw: bytes) -> RequestT:
     try:
         return method.parse(raw)
     except DecodeError as error:

@@ -15,8 +15,8 @@ from msgspec import structs
 from sybline import limits
 from sybline.delivery.bodies import MemoryRequest
 from sybline.delivery.fetch import Fetch
-from sybline.delivery.in_flight import LARGE_BYTES, ByteSemaphore, Holder, body_bytes_of
-from sybline.delivery.polls import PollReports, poll_note
+from sybline.delivery.in_flight import LARGE_BYTES, ByteSemaphore, MemoryHolder, body_bytes_of
+from sybline.delivery.polls import PollReports, encode_poll_note
 from sybline.delivery.rows import Rows
 from sybline.errors import DeadlinePassed, NotApplied, Overloaded, SyblineError
 from sybline.service.call import REPEATED_KEY, WAIT_KEY, Call, HttpContext
@@ -41,7 +41,7 @@ class Fetcher:
         api_context, gate = services.api_context, services.gate
         self._log = api_context.log
         self._machine = api_context.machine
-        self._holder = api_context.holder
+        self._holder = api_context.memory_holder
         self._polls = api_context.polls
         self._lease_ms = api_context.settings.lease_ms
         self._gate = gate
@@ -60,13 +60,15 @@ class Fetcher:
         is_repeated = read_flag(call.headers, REPEATED_KEY)
         wait_ms = read_wait_ms(call.headers.get(WAIT_KEY, "0"))
         caller, key = call.caller, call.caller.queue_key(queue)
-        await self._gate.admit_operation(call, Consume(queue))
-        has_work = self._has_work(queue, caller, is_repeated=is_repeated)
-        note = b"" if has_work is None else self._note_poll(queue, caller)
+        await self._gate.authorize_operation(call, Consume(queue))
+        has_work = self._can_lease_or_renew(queue, caller, is_repeated=is_repeated)
+        note = b"" if has_work is None else self._record_poll(queue, caller)
         if has_work is not None:
-            self._directory.polled(call, key, amount)
+            self._directory.record_poll(call, key, amount)
         response = _NOTHING
-        if (has_work and not note) or await self._has_current_work(call, queue, note, is_repeated=is_repeated):
+        if (has_work and not note) or await self._catch_up_and_check_leasable(
+            call, queue, note, is_repeated=is_repeated
+        ):
             response = await self._lease(call, queue, amount, is_repeated=is_repeated)
         if response or not wait_ms:
             return response
@@ -80,9 +82,9 @@ class Fetcher:
         """
         now_s, wake = asyncio.get_running_loop().time, asyncio.Event()
         ends_s = now_s() + min(wait_s, call.remaining_s() * limits.SHARE_OF_DEADLINE)
-        with self._long_calls.opened(call.caller, wake.set):
+        with self._long_calls.track_call(call.caller, wake.set):
             while not self._long_calls.has_ended and (left_s := ends_s - now_s()) > 0:
-                has_work = self._has_work(queue, call.caller, is_repeated=False)
+                has_work = self._can_lease_or_renew(queue, call.caller, is_repeated=False)
                 if has_work is None:
                     raise queue_not_found(queue)
                 if has_work:
@@ -97,7 +99,7 @@ class Fetcher:
                     within_s = min(left_s, self._report_interval_s(call.caller.queue_key(queue)))
                     if response := await self._wait_for_message(call, queue, amount, wake, within_s):
                         return response
-                    if not wake.is_set() and (note := self._note_poll(queue, call.caller)):
+                    if not wake.is_set() and (note := self._record_poll(queue, call.caller)):
                         with suppress(SyblineError):  # Without a leader, the client's next call fails.
                             await self._gate.catch_up(call, note=note)
         return _NOTHING
@@ -169,15 +171,17 @@ class Fetcher:
         if body_bytes_of(deliveries) > LARGE_BYTES:
             try:
                 call.on_done(
-                    (await self._unread.reserve(Holder(call.caller.consumer), 1, within_s=call.remaining_s())).release
+                    (
+                        await self._unread.reserve(MemoryHolder(call.caller.consumer), 1, within_s=call.remaining_s())
+                    ).release
                 )
             except Overloaded as error:
                 raise DeadlinePassed("the session is not reading its earlier responses") from error
-        return await self._read(
+        return await self._read_and_encode(
             call, queue, deliveries, MemoryRequest(self._holder(call.caller), call.wait_s(), call.on_done)
         )
 
-    async def _read(
+    async def _read_and_encode(
         self, call: Call, queue: str, deliveries: Sequence[Delivery], memory: MemoryRequest | None
     ) -> bytes:
         read = self._bodies.read(call.caller.queue_key(queue), deliveries, memory, within_s=call.remaining_s())
@@ -198,32 +202,32 @@ class Fetcher:
         kept = len(singles)
         while len(response) > limits.MESSAGE_BYTES_MAX and kept > 1:
             kept //= 2
-            response = await self._read(call, queue, singles[:kept], None)
+            response = await self._read_and_encode(call, queue, singles[:kept], None)
         return response, singles[kept:]
 
-    def _note_poll(self, queue: str, caller: Caller) -> bytes:
+    def _record_poll(self, queue: str, caller: Caller) -> bytes:
         """Record the poll locally, and return the encoded poll report for the leader, or b"" if none is due."""
         key = caller.queue_key(queue)
-        self._polls.note(key, caller.consumer)
+        self._polls.record_poll(key, caller.consumer)
         status = self._log.status()
         if status.role == "leader":
             return b""
         if not self._reports.is_due(key, caller.consumer, status.term):
             return b""
-        return poll_note(key, caller.consumer)
+        return encode_poll_note(key, caller.consumer)
 
-    def _has_work(self, queue: str, caller: Caller, *, is_repeated: bool) -> bool | None:
+    def _can_lease_or_renew(self, queue: str, caller: Caller, *, is_repeated: bool) -> bool | None:
         """Return whether the local state has something to lease or renew, or None for an unknown queue."""
         return self._machine().has_leasable_messages(
             caller.queue_key(queue), caller.consumer, self._log.now_ms(), is_repeated=is_repeated
         )
 
-    async def _has_current_work(self, call: Call, queue: str, note: bytes, *, is_repeated: bool) -> bool:
+    async def _catch_up_and_check_leasable(self, call: Call, queue: str, note: bytes, *, is_repeated: bool) -> bool:
         """Return whether there is something to lease or renew, after the leader confirmed the state."""
         await self._gate.catch_up(call, note=note)
-        self._gate.check(call, Consume(queue))
+        self._gate.check_permission(call, Consume(queue))
         machine, caller = self._machine(), call.caller
-        has_work = self._has_work(queue, caller, is_repeated=is_repeated)
+        has_work = self._can_lease_or_renew(queue, caller, is_repeated=is_repeated)
         if has_work is None:
             raise queue_not_found(queue)
         if (rejected := machine.check_fetch(caller.queue_key(queue))) is not None:

@@ -41,7 +41,7 @@ class HealthService(health_pb2_grpc.HealthServicer):
         """Return the status of a service of this member."""
         if request.service not in self._names:
             await context.abort(grpc.StatusCode.NOT_FOUND, "unknown service")
-        return self._response(request.service)
+        return self._status_response(request.service)
 
     async def Watch(
         self, request: health_pb2.HealthCheckRequest, context: _Context
@@ -49,7 +49,7 @@ class HealthService(health_pb2_grpc.HealthServicer):
         """Yield the status of a service now and whenever it changes."""
         sent = None
         while True:
-            changed, is_last, response = self._changed, self._is_ended, self._response(request.service)
+            changed, is_last, response = self._changed, self._is_ended, self._status_response(request.service)
             if response is not sent:
                 yield response
                 sent = response
@@ -57,7 +57,7 @@ class HealthService(health_pb2_grpc.HealthServicer):
                 return
             await changed.wait()
 
-    def _response(self, service: str) -> health_pb2.HealthCheckResponse:
+    def _status_response(self, service: str) -> health_pb2.HealthCheckResponse:
         if service not in self._names:
             return _UNKNOWN
         return _SERVING if self._is_serving else _NOT_SERVING

@@ -182,7 +182,7 @@ class UnauthenticatedServices(grpc.GenericRpcHandler):
         self._services: list[grpc.GenericRpcHandler] = []
 
     def add_generic_rpc_handlers(self, services: Iterable[grpc.GenericRpcHandler]) -> None:
-        """Add services."""
+        """Register services, whose calls then get the limits for unauthenticated clients."""
         self._services += services
 
     def add_registered_method_handlers(self, *_: object) -> None:

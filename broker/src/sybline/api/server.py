@@ -86,7 +86,7 @@ class ApiServer:
 
     @property
     def request_bytes_max(self) -> int:
-        """Return the size of the largest request."""
+        """Return the size of the largest request that is accepted."""
         return self.api_context.request_bytes_max
 
     async def start(self) -> None:
@@ -162,7 +162,7 @@ class ApiServer:
                 build_messaging_service(services, dispatcher),
                 BackupsService(api_context, services.gate, dispatcher, services.long_calls),
             ),
-            open_services=self._open_services(),
+            open_services=self._build_unauthenticated_services(),
             request_bytes_max=api_context.read_bytes_max,
             unread_bytes=api_context.in_flight.budget.unread_bytes,
             connections_max=min(limits.CLIENT_CONNECTIONS_MAX, files_left),
@@ -172,7 +172,7 @@ class ApiServer:
             connection_grace_s=max_stream_lifetime_s(age_s) + limits.CONNECTION_GRACE_S,
         )
 
-    def _open_services(self) -> UnauthenticatedServices:
+    def _build_unauthenticated_services(self) -> UnauthenticatedServices:
         services: Any = UnauthenticatedServices(self._dispatcher.pending)
         health_pb2_grpc.add_HealthServicer_to_server(self._health, services)
         if self._reflection:

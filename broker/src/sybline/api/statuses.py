@@ -21,15 +21,15 @@ def code_of(error: CallError) -> grpc.StatusCode:
 def encode_details(error: CallError) -> bytes:
     """Return the value of DETAILS_KEY: a google.rpc.Status with reason, retry delay and field."""
     status = status_pb2.Status(code=code_of(error).value[0], message=error.text)
-    _add(status, error_details_pb2.ErrorInfo(reason=error.reason, domain=_DOMAIN, metadata=error.metadata))
+    _add_detail(status, error_details_pb2.ErrorInfo(reason=error.reason, domain=_DOMAIN, metadata=error.metadata))
     if error.retry_after_s is not None:
         retry = error_details_pb2.RetryInfo()
         retry.retry_delay.FromMilliseconds(int(error.retry_after_s * 1000))
-        _add(status, retry)
+        _add_detail(status, retry)
     if error.field:
         bad = error_details_pb2.BadRequest()
         bad.field_violations.add(field=error.field, description=error.text)
-        _add(status, bad)
+        _add_detail(status, bad)
     encoded: bytes = status.SerializeToString(deterministic=True)
     return encoded
 
@@ -47,5 +47,5 @@ async def abort_call(context: Context, error: CallError) -> None:
         strip_traceback(aborted)
 
 
-def _add(status: status_pb2.Status, detail: Message) -> None:
+def _add_detail(status: status_pb2.Status, detail: Message) -> None:
     status.details.add().Pack(detail)

@@ -28,7 +28,7 @@ _CURSOR: Final = re.compile("([1-9][0-9]{0,17})-([0-9]{1,18})-([0-9a-f]{32})?")
 
 
 def read_start(text: str, field: str) -> Start:
-    """Validate a position in a stream."""
+    """Parse a stream position, such as `first` or an offset. An invalid one raises CallError."""
     try:
         return parse_start(text)
     except ValueError as error:
@@ -48,7 +48,7 @@ def read_options(given: streams_pb2.StreamOptions) -> ReadOptions:
 
 
 class _Cursor(NamedTuple):
-    """The state of a reader that polls. Its client keeps it, so any member can serve the next call."""
+    """The state of a reader that polls. The client stores the cursor, so any member can serve the next call."""
 
     number: int  # Of the stream.
     offset: int
@@ -67,7 +67,7 @@ class _Poll:
         self.number = number
         self.woken = asyncio.Event()
 
-    def take_turn(self, *, is_short: bool) -> int:
+    def deliver_next_batch(self, *, is_short: bool) -> int:
         self.woken.set()
         return 0
 
@@ -89,23 +89,23 @@ class StreamFetch:
         call, now_s = self._call, asyncio.get_running_loop().time
         wait_s = read_wait_ms(call.headers.get(WAIT_KEY, "0")) / 1000
         await self._services.gate.catch_up(call)
-        cursor, missed = await self._begin(), 0
+        cursor, missed = await self._resolve_start_cursor(), 0
         ends_s = now_s() + call.remaining_s() * limits.SHARE_OF_DEADLINE
         waits_until_s = min(now_s() + wait_s, ends_s)
         while True:
-            read, end = await self._read(cursor)
+            read, end = await self._read_messages(cursor)
             missed += end - cursor.offset - read.messages
             is_at_end, cursor = end == cursor.offset, cursor._replace(offset=end)
             rows = apply_filter(read, self._options)
             if rows.rows or now_s() >= (waits_until_s if is_at_end else ends_s) or self._services.long_calls.has_ended:
                 break
-            await (self._wait(cursor, waits_until_s) if is_at_end else asyncio.sleep(0))
+            await (self._wait_for_new_messages(cursor, waits_until_s) if is_at_end else asyncio.sleep(0))
         self._streams.turns.delivered[cursor.number] += rows.messages
         self._streams.turns.missed[cursor.number] += missed
         progress = pb.FetchMessagesResponse(cursor=cursor.write(cursor.offset), missed=missed)
         return encode(rows, cursor.write) + progress.SerializeToString()
 
-    async def _begin(self) -> _Cursor:
+    async def _resolve_start_cursor(self) -> _Cursor:
         call, request, name = self._call, self._request, self._options.name
         if not request.cursor:
             start, token = await self._streams.start(call.caller, request.queue, self._options)
@@ -113,36 +113,38 @@ class StreamFetch:
         if (found := _CURSOR.fullmatch(request.cursor)) is None or bool(found[3]) != bool(name):
             raise invalid("cursor", "cursor must come from the previous response to the same reader")
         cursor = _Cursor(int(found[1]), int(found[2]), bytes.fromhex(found[3] or ""))
-        if cursor.offset > (stream := self._find(cursor)).next_offset:
+        if cursor.offset > (stream := self._find_stream(cursor)).next_offset:
             raise invalid("cursor", "cursor is beyond the end of the stream; start again without it")
         if (known := stream.reader(name)) is not None and known.offset < cursor.offset:
             command = StoreOffset(call.caller, request.queue, cursor.number, name, cursor.token, cursor.offset)
             await self._services.gate.execute(call, command)
         return cursor
 
-    def _find(self, cursor: _Cursor) -> StreamView:
+    def _find_stream(self, cursor: _Cursor) -> StreamView:
         queue, name = self._request.queue, self._options.name
         stream = self._streams.find(self._call.caller, queue, Action.GET_MESSAGES, cursor.number)
         if name and ((known := stream.reader(name)) is None or known.holder != cursor.token):
             raise rejection_error(Rejected(Reason.READER_FENCED, queue, (name,)))
         return stream
 
-    async def _read(self, cursor: _Cursor) -> tuple[Rows, int]:
+    async def _read_messages(self, cursor: _Cursor) -> tuple[Rows, int]:
         """Return the messages for one response, and the offset after them."""
-        call, stream = self._call, self._find(cursor)
+        call, stream = self._call, self._find_stream(cursor)
         deliveries = stream.read(cursor.offset, self._request.max_messages or 1, LEASE_BYTES)
         end = max(cursor.offset, stream.first_offset) + sum([each.count for each in deliveries])
         self._held.close()  # The filter has left nothing of the messages that were read before.
-        memory = MemoryRequest(self._services.api_context.holder(call.caller), call.wait_s(), self._held.callback)
+        memory = MemoryRequest(
+            self._services.api_context.memory_holder(call.caller), call.wait_s(), self._held.callback
+        )
         key = call.caller.queue_key(self._request.queue)
         async with aclosing(self._streams.bodies.read(key, deliveries, memory, within_s=call.remaining_s())) as parts:
             read = await anext(parts)
         return read, read.rows[-1].position + read.rows[-1].count if read.rows else end
 
-    async def _wait(self, cursor: _Cursor, until_s: float) -> None:
+    async def _wait_for_new_messages(self, cursor: _Cursor, until_s: float) -> None:
         poll, turns = _Poll(cursor.number), self._streams.turns
-        with self._services.long_calls.opened(self._call.caller, poll.woken.set), suppress(TimeoutError):
-            turns.wait(poll, cursor.offset)
+        with self._services.long_calls.track_call(self._call.caller, poll.woken.set), suppress(TimeoutError):
+            turns.schedule_at_offset(poll, cursor.offset)
             try:
                 async with asyncio.timeout_at(until_s):
                     await poll.woken.wait()

@@ -224,7 +224,7 @@ class MemberProcess:
         await forwarding
         failing = asyncio.create_task(self._member.fail_calls_without_leader()) if self._is_started else None
         self._http.close_api_ports()
-        await self._api.services.directory.withdraw()
+        await self._api.services.directory.report_all_closed()
         left_s = max(0.0, ends_s - self._clock.monotonic_s())
         amqp = () if self._amqp is None else (self._drain_amqp(),)
         await asyncio.gather(self._http.rest.requests.drain(left_s), self._api.drain(left_s), *amqp)

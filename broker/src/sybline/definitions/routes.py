@@ -18,7 +18,7 @@ from sybline.documents.json_reader import read_json
 from sybline.rest.calls import Dispatch, call_method, read_body
 from sybline.rest.openapi import DEFAULT_RESPONSE
 from sybline.rest.operations import Operation, build_routes
-from sybline.service.errors import CallError, TrustedText, build_text, call_error
+from sybline.service.errors import CallError, TrustedText, call_error, format_error_text
 from sybline.service.validation import invalid
 from sybline.v1 import accounts_pb2
 
@@ -91,7 +91,7 @@ async def _apply_changes(call: VhostApiCall, plan: ChangePlan) -> None:
 
 def _with_text(error: CallError, text: str) -> CallError:
     """Return the same error with another text."""
-    reworded = CallError(error.code, build_text("{}", TrustedText(text)), error.reason)
+    reworded = CallError(error.code, format_error_text("{}", TrustedText(text)), error.reason)
     reworded.retry_after_s = error.retry_after_s
     return reworded
 

@@ -16,7 +16,7 @@ from sybline.definitions.model import (
     policy_definition_json,
     read_queue_request,
 )
-from sybline.service.errors import CallError, build_text
+from sybline.service.errors import CallError, format_error_text
 from sybline.service.validation import (
     check_binding_key,
     check_dead_letter_target,
@@ -30,7 +30,7 @@ from sybline.service.validation import (
     check_routing_key,
     check_user_name,
     check_vhost_name,
-    translate_expression_errors,
+    translate_permission_regex_errors,
 )
 from sybline.state_machine.accounts.expressions import check_permission_regexes, check_topic_regexes
 from sybline.state_machine.commands import Expressions, Permission, TopicExpressions
@@ -52,7 +52,7 @@ def check_rules(where: str, wanted: Definitions) -> None:
     except CallError as error:
         raise InvalidDefinitions(f"{where}: {error.text}") from error
     except BadRoleDocument as error:
-        raise InvalidDefinitions(f"{where}: {build_text(error.template, *error.values)}") from error
+        raise InvalidDefinitions(f"{where}: {format_error_text(error.template, *error.values)}") from error
     except (BadPasswordHash, InvalidDefinitions) as error:
         raise InvalidDefinitions(f"{where}: {error}") from error
     for name, vhost in wanted.vhosts.items():
@@ -90,7 +90,7 @@ def _check_exchange(name: str, exchange: Definition) -> None:
 
 
 def _check_permissions(name: str, user: Definition) -> None:
-    with translate_expression_errors(name):
+    with translate_permission_regex_errors(name):
         if "permissions" in user:
             check_permission_regexes(Expressions(**user["permissions"]))
         for exchange, topic in user.get("topic_permissions", {}).items():

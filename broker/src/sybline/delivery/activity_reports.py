@@ -37,22 +37,22 @@ _values: Final = msgpack.Decoder(list[list[bytes]])
 _backups: Final = msgpack.Decoder(Backup)
 
 
-def report_notes(reports: Iterable[Report]) -> Iterator[bytes]:
+def encode_report_notes(reports: Iterable[Report]) -> Iterator[bytes]:
     """Yield the notes that carry these reports to the leader."""
     return (_REPORT + batch for batch in encode_batches(reports))
 
 
-def query_note(keys: Iterable[bytes]) -> bytes:
+def encode_query_note(keys: Iterable[bytes]) -> bytes:
     """Encode a query to the leader for these keys, truncated to fit into one note."""
     return _QUERY + next(encode_batches(keys))
 
 
-def read_values(note: bytes) -> list[list[bytes]]:
+def decode_query_response(note: bytes) -> list[list[bytes]]:
     """Decode the leader's response to a query, which may cover only its first keys. An old leader sends none."""
     return _values.decode(note) if note else []
 
 
-def backup_note(backup: Backup) -> bytes:
+def encode_backup_note(backup: Backup) -> bytes:
     """Return the note that reports a backup. The response is the newest one that the leader knows."""
     return _BACKUP + msgpack.encode(backup)
 
@@ -68,7 +68,7 @@ class ReportedActivity:
         self.backup = Backup()
 
     def on_note(self, note: bytes) -> bytes:
-        """Handle one of the ACTIVITY_NOTES, and return the response. It is empty for a malformed one."""
+        """Handle one of the ACTIVITY_NOTES, and return the response. A malformed note gets an empty one."""
         kind, body = note[:1], note[1:]
         try:
             if kind == _QUERY:
@@ -107,7 +107,7 @@ class ReportedActivity:
                 del self._values[key]
 
     def expire(self) -> None:
-        """Drop the reports that are too old or too many."""
+        """Drop expired reports, and then the oldest ones while the memory limit is exceeded."""
         expiries, now_s = self._expiries, self._clock.monotonic_s()
         while expiries and (self._bytes > _REPORTED_BYTES_MAX or next(iter(expiries.values())) <= now_s):
             self._remove(*next(iter(expiries)))

@@ -38,7 +38,7 @@ class _Batch:
         self.weight = self.bytes = 0
 
     def sort_by_destination(self) -> None:
-        """Group publishes by destination, so that they share a run. Each caller's publishes keep their order."""
+        """Group publishes by destination, so they are stored as one range. Each caller's publishes keep their order."""
         destinations: dict[object, int] = {}
         ranks = [
             destinations.setdefault(
@@ -118,8 +118,8 @@ def _deadline_bucket(deadline_s: float) -> int:
     return math.floor(math.log(max(deadline_s, 1e-9), _DEADLINE_FACTOR))
 
 
-def forward(reply: "asyncio.Future[AnyReply]", on_outcome: OnOutcome) -> None:
-    """Pass on the outcome of a command that was proposed directly."""
+def forward_outcome(reply: "asyncio.Future[AnyReply]", on_outcome: OnOutcome) -> None:
+    """Call `on_outcome` with the reply or error of a command that was proposed without batching."""
     reply.add_done_callback(partial(_distribute_outcome, (on_outcome,)))
 
 

@@ -1,7 +1,8 @@
 """Reads leased messages from the log, for every adapter, once there is memory to send them (Z-7).
 
 Decoded entries are kept in an LRU cache with a byte limit, so a batch is decoded once even if many fetches read it.
-Scattered delays need a few messages of every entry at a time. If those entries do not fit, the cache keeps excerpts.
+Messages with varying delays are read a few at a time from many entries. If those entries do not fit, the cache keeps
+excerpts: partial entries with only the messages that are due next.
 """
 
 import asyncio
@@ -13,7 +14,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from sybline import limits
 from sybline.delivery.consumer import LEASE_MS
-from sybline.delivery.in_flight import LARGE_BYTES, Holder, InFlight, body_bytes_of
+from sybline.delivery.in_flight import LARGE_BYTES, InFlight, MemoryHolder, body_bytes_of
 from sybline.delivery.rows import Row, Rows
 from sybline.errors import DataDamaged, DeadlinePassed
 from sybline.replication.calls.codec import decode_command, decode_header, thin
@@ -52,7 +53,7 @@ _Part: TypeAlias = tuple[Delivery, int, int, int]
 class MemoryRequest(NamedTuple):
     """The parameters for reserving memory for a large lease."""
 
-    holder: Holder
+    holder: MemoryHolder
     within_s: float
     on_sent: Callable[[Callable[[], None]], object]  # Registers what to call once the client has the messages.
 
@@ -185,7 +186,7 @@ class BodyReader:
             memory.on_sent((await self._memory.reserve(memory.holder, size, within_s=memory.within_s)).release)
         deliveries, dead_letter_info = self._with_dead_letter_info(queue, deliveries)
         rows = Rows(name_of(queue), dead_letter_info)
-        async for part, entry in self._with_entries(self._locate(queue, deliveries), within_s, queue):
+        async for part, entry in self._pair_with_log_entries(self._locate_bodies(queue, deliveries), within_s, queue):
             if (found := self._find_rows(part, entry)) is None:
                 if rows.rows:
                     yield rows
@@ -211,7 +212,7 @@ class BodyReader:
     async def _wait_for_repair(self, queue: QueueKey, part: _Part, timeout_s: float) -> list[Row]:
         now_s = asyncio.get_running_loop().time
         deadline_s = now_s() + timeout_s
-        while (found := self._find_rows(part, self._load(queue, part))) is None:
+        while (found := self._find_rows(part, self._load_entry(queue, part))) is None:
             self._report_missing(part[3] // _PER_ENTRY)
             if now_s() >= deadline_s:
                 raise DataDamaged(f"this member's copy of message {part[1]} in '{name_of(queue)}' is damaged")
@@ -219,16 +220,16 @@ class BodyReader:
         return found
 
     def read_now(self, queue: QueueKey, deliveries: Sequence[Delivery]) -> Rows | None:
-        """Like `read`, for a callback. Return None if that needs a reservation, the disk or several responses."""
+        """Like `read`, but synchronous. Return None if it needs reserved memory, the disk or several responses."""
         if body_bytes_of(deliveries) > LARGE_BYTES:
             return None
         deliveries, dead_letter_info = self._with_dead_letter_info(queue, deliveries)
         rows = Rows(name_of(queue), dead_letter_info)
         expected = 0
-        for part in self._locate(queue, deliveries):
-            entry = self._cached(queue, part)
+        for part in self._locate_bodies(queue, deliveries):
+            entry = self._get_cached_entry(queue, part)
             if entry is None and self._decoded_runs <= _RUNS_PER_TURN and self._is_in_memory(part[3] // _PER_ENTRY):
-                entry = self._load(queue, part)
+                entry = self._load_entry(queue, part)
             if entry is None or not all(map(rows.add, entry.rows(part))):
                 return None
             expected += part[2]
@@ -239,7 +240,7 @@ class BodyReader:
     ) -> tuple[Sequence[Delivery], Mapping[int, DeadLetterInfo]]:
         return self._machine().with_dead_letter_info(queue, deliveries)
 
-    def _locate(self, queue: QueueKey, deliveries: Sequence[Delivery]) -> list[_Part]:
+    def _locate_bodies(self, queue: QueueKey, deliveries: Sequence[Delivery]) -> list[_Part]:
         """Map message ids to the log positions of their bodies. They differ only for duplicate dead letters (D-10)."""
         parts: list[_Part] = []
         for each in deliveries:
@@ -251,7 +252,7 @@ class BodyReader:
                     parts.append((each, copy, 1, position))
         return parts
 
-    async def _with_entries(
+    async def _pair_with_log_entries(
         self, parts: Sequence[_Part], within_s: float, queue: QueueKey = _NO_QUEUE
     ) -> AsyncIterator[tuple[_Part, EntryBodies | None]]:
         """Yield each part with its log entry, or with None if that cannot be read.
@@ -265,7 +266,7 @@ class BodyReader:
             index, number_in_entry = divmod(part[3], _PER_ENTRY)
             numbers = None if entry is None else entry.numbers
             if index != last or (numbers and not _contains_range(numbers, number_in_entry, part[2])):
-                entry = self._cached(queue, part)
+                entry = self._get_cached_entry(queue, part)
                 if entry is None:
                     if self._decoded_runs > _RUNS_PER_TURN:
                         self._decoded_runs = 0
@@ -273,22 +274,26 @@ class BodyReader:
                     if index not in ready:
                         now_s = asyncio.get_running_loop().time
                         began_s = now_s()
-                        ready = await self._read_missing(parts[number : number + _DELIVERIES_AHEAD], within_s, queue)
+                        ready = await self._read_ahead_uncached(
+                            parts[number : number + _DELIVERIES_AHEAD], within_s, queue
+                        )
                         within_s -= now_s() - began_s
-                    entry = self._cached(queue, part) or self._load(queue, part)
+                    entry = self._get_cached_entry(queue, part) or self._load_entry(queue, part)
                 last = index
             yield part, entry
 
-    async def _read_missing(self, parts: Sequence[_Part], within_s: float, queue: QueueKey) -> set[int]:
+    async def _read_ahead_uncached(self, parts: Sequence[_Part], within_s: float, queue: QueueKey) -> set[int]:
         """Read ahead the uncached entries of these parts, at least the first, and return their indexes."""
-        missing = list(dict.fromkeys(part[3] // _PER_ENTRY for part in parts if self._find(queue, part) is None))
+        missing = list(
+            dict.fromkeys(part[3] // _PER_ENTRY for part in parts if self._find_cache_key(queue, part) is None)
+        )
         try:
             async with asyncio.timeout(within_s):
                 return set(missing[: await self._read_ahead(missing)])
         except TimeoutError as error:
             raise DeadlinePassed("the message bodies were not read from disk in time") from error
 
-    def _find(self, queue: QueueKey, part: _Part) -> _CacheKey | None:
+    def _find_cache_key(self, queue: QueueKey, part: _Part) -> _CacheKey | None:
         """Return the cache key that holds the messages of a delivery part, or None on a miss."""
         index, number = divmod(part[3], _PER_ENTRY)
         if index in self._cache:
@@ -298,16 +303,16 @@ class BodyReader:
             (queue, index) if excerpt is not None and _contains_range(excerpt.numbers or (), number, part[2]) else None
         )
 
-    def _cached(self, queue: QueueKey, part: _Part) -> EntryBodies | None:
+    def _get_cached_entry(self, queue: QueueKey, part: _Part) -> EntryBodies | None:
         key: _CacheKey | None = part[3] // _PER_ENTRY
         if key not in self._cache:
-            key = self._find(queue, part)
+            key = self._find_cache_key(queue, part)
         if key is None:
             return None
         self._cache.move_to_end(key)
         return self._cache[key]
 
-    def _load(self, queue: QueueKey, part: _Part) -> EntryBodies | None:
+    def _load_entry(self, queue: QueueKey, part: _Part) -> EntryBodies | None:
         """Read and cache the entry of a part, or an excerpt of it. Return None if it is deleted or damaged."""
         index, number = divmod(part[3], _PER_ENTRY)
         try:

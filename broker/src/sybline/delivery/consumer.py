@@ -187,7 +187,7 @@ class Consumer:
             self._has_session |= bool(deliveries)
         return deliveries
 
-    def adopt(self, leases: Sequence[Delivery]) -> None:
+    def adopt_leases(self, leases: Sequence[Delivery]) -> None:
         """Take over an earlier consume RPC's leases on messages that the client has already received."""
         self.kept = [PositionRange(each.position, each.count) for each in leases]
         self.unacked = sum([each.count for each in leases])
@@ -196,7 +196,7 @@ class Consumer:
     def take_lease(self) -> Sequence[Delivery]:
         """Return the next messages to deliver, or () if there are none. Call `sent` after delivering them.
 
-        A consumer with a lease that is not taken gets no other, so a client that stops reading stalls only itself.
+        No new lease is granted until this one is taken, so a client that stops reading stalls only itself.
         """
         if not self._leases:
             return ()
@@ -216,7 +216,7 @@ class Consumer:
     def offer(self) -> None:
         """Register with the scheduler, if this consumer can accept messages."""
         if self.wants_more() and not self._enter_standby_if_inactive():
-            self._multiplexer.scheduler.offer(self.key, self)
+            self._multiplexer.scheduler.register_waiting_consumer(self.key, self)
 
     def _enter_standby_if_inactive(self) -> bool:
         """Register as a standby and return True if another consumer is the queue's single active one (F-9)."""
@@ -264,7 +264,7 @@ class Consumer:
                 self.offer()
         elif isinstance(outcome, NoLeader | Overloaded):
             self._is_paused = True
-            asyncio.get_running_loop().call_later(RETRY_S, self._resume)
+            asyncio.get_running_loop().call_later(RETRY_S, self._resume_leasing)
         elif type(outcome) is Rejected and outcome.reason is Reason.FETCH_NOT_ALLOWED:
             self.drain()  # It has lost its subscription. The client's next consumer subscribes again.
         else:
@@ -273,7 +273,7 @@ class Consumer:
         if type(outcome) is not Leased or outcome.deliveries or self.is_draining:
             self._on_change()
 
-    def _resume(self) -> None:
+    def _resume_leasing(self) -> None:
         self._is_paused = False
         self.offer()
 
@@ -286,7 +286,7 @@ class Consumer:
 
     # --- acks and nacks ---
     def settle(self, tag: int, acked: Sequence[PositionRange], others: Sequence[Nack | Discard] = ()) -> None:
-        """Ack, nack or reject messages. `settled_tag` reaches `tag`, which must increase, once that is committed."""
+        """Ack, nack or reject messages. `tag` must increase with each call; `settled_tag` reaches it on commit."""
         ranges = [*acked, *(each for command in others for each in command.ranges)] if others else acked
         messages = sum([each.count for each in ranges])
         self.unacked = max(0, self.unacked - messages)

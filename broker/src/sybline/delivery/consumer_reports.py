@@ -66,33 +66,33 @@ _all_counts: Final = msgpack.Decoder(list[tuple[str, int]])
 _queries: Final = msgpack.Decoder(tuple[str, bytes])
 
 
-def report_notes(consumers: Iterable[ConsumerInfo]) -> Iterator[bytes]:
+def encode_report_notes(consumers: Iterable[ConsumerInfo]) -> Iterator[bytes]:
     """Yield the notes that report these consumers to the leader."""
     for batch in encode_batches(consumers):
         yield _REPORT + batch
 
 
-def query_note(queue: str, after: bytes) -> bytes:
+def encode_query_note(queue: str, after: bytes) -> bytes:
     """Return the note that asks for the next consumers of a queue, in the order of their ids, after the id `after`."""
     return _QUERY + msgpack.encode((queue, after))
 
 
-def count_note(queue: str, member: int) -> bytes:
+def encode_count_note(queue: str, member: int) -> bytes:
     """Return the note that asks the leader how many consumers the other members have on a queue."""
     return _COUNT + msgpack.encode((queue, member))
 
 
-def count_all_note(after: str, member: int) -> bytes:
-    """Like `count_note`, for the next page of queues with consumers, in name order after `after`."""
+def encode_count_all_note(after: str, member: int) -> bytes:
+    """Like `encode_count_note`, for the next page of queues with consumers, in name order after `after`."""
     return _COUNT_ALL + msgpack.encode((after, member))
 
 
-def read_counts(note: bytes) -> list[tuple[str, int]]:
-    """Return the queues and counts in the response to `count_all_note`. The list is empty if there are no more."""
+def decode_count_response(note: bytes) -> list[tuple[str, int]]:
+    """Return the queues and counts in the response to `encode_count_all_note`. An empty list means no more."""
     return _all_counts.decode(note) if note else []
 
 
-def read_response(note: bytes) -> list[ConsumerInfo]:
+def decode_query_response(note: bytes) -> list[ConsumerInfo]:
     """Return the consumers in the response to a query. The list is empty if there are no more."""
     return _consumers.decode(note) if note else []
 
@@ -130,7 +130,7 @@ class ReportedConsumers:
             elif kind == _QUERY:
                 return self._query(*_queries.decode(body))
             elif kind == _COUNT:
-                return self._count(*_counts.decode(body)).to_bytes(4)
+                return self._count_on_other_members(*_counts.decode(body)).to_bytes(4)
             elif kind == _COUNT_ALL:
                 return self._count_all(*_counts.decode(body))
         except (DecodeError, UnicodeDecodeError):
@@ -151,12 +151,14 @@ class ReportedConsumers:
         known = self._by_queue.get(queue, {})
         return next(encode_batches(known[consumer] for consumer in sorted(known) if consumer > after), b"")
 
-    def _count(self, queue: str, member: int) -> int:
+    def _count_on_other_members(self, queue: str, member: int) -> int:
         self._expire()
         return sum([each.is_counted and each.member != member for each in self._by_queue.get(queue, {}).values()])
 
     def _count_all(self, after: str, member: int) -> bytes:
-        counts = ((queue, self._count(queue, member)) for queue in sorted(self._by_queue) if queue > after)
+        counts = (
+            (queue, self._count_on_other_members(queue, member)) for queue in sorted(self._by_queue) if queue > after
+        )
         return next(encode_batches(each for each in counts if each[1]), b"")
 
     def _remove(self, queue: str, consumer: bytes) -> None:

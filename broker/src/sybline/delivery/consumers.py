@@ -16,7 +16,7 @@ from sybline.clock import Clock
 from sybline.delivery.batcher import BATCH_WEIGHT_MAX, OnOutcome, Outcome
 from sybline.delivery.consumer import LEASE_MS, Consumer, ConsumerIdentity
 from sybline.delivery.cutting import split_by_consumers, split_by_keys
-from sybline.delivery.multiplexer import Multiplexer, resolve, unwrap
+from sybline.delivery.multiplexer import Multiplexer, reply_or_raise, set_outcome
 from sybline.delivery.resumption import Resumption
 from sybline.delivery.vhost_counts import VhostCounts
 from sybline.replication.interface import ReplicatedLog
@@ -70,10 +70,10 @@ class Consumers:
         is_sole: bool = False,
         id_prefix: bytes = b"",
     ) -> Consumer | Rejected:
-        """Return a new consumer without credit, or why there is none. The adapter must `close` it.
+        """Return a new consumer without credit, or a rejection. The adapter must `close` the consumer.
 
         If the queue tracks its consumers, this one takes over the subscription of the same name, if there is one.
-        With `is_sole`, it keeps all other consumers away (F-13).
+        With `is_sole`, it is an exclusive consumer (F-13).
 
         Raises:
             SyblineError: there is no leader, or some members are too old for consumers.
@@ -92,7 +92,7 @@ class Consumers:
         subscribes = is_sole or self._machine().tracks_consumers(login.queue_key(queue))
         if not subscribes and (rejected := self._machine().check_fetch(login.queue_key(queue))) is not None:
             return rejected
-        consumer = self._add(ConsumerIdentity(queue, login, holder, has_session, subscription), on_change)
+        consumer = self._register_consumer(ConsumerIdentity(queue, login, holder, has_session, subscription), on_change)
         self._multiplexer.scheduler.count_consumer(login.queue_key(queue), 1)
         self.counts.add(login.vhost, 1)
         if subscribes:
@@ -107,7 +107,7 @@ class Consumers:
         """
         former, held, login = resumption.former, resumption.held, consumer.login.consumer
         if not held and self._machine().session_caller(former) is None:  # An idle consumer costs the log nothing.
-            consumer.adopt(())
+            consumer.adopt_leases(())
             return None
         command = ResumeConsumer(consumer.holder, consumer.queue, login, former, held, LEASE_MS)
         with ExitStack() as undo:
@@ -116,12 +116,12 @@ class Consumers:
             if isinstance(reply, Rejected):
                 return reply
             assert isinstance(reply, Leased), reply
-            consumer.adopt(reply.deliveries)
+            consumer.adopt_leases(reply.deliveries)
             undo.pop_all()
         return None
 
     def suspend(self, consumer: Consumer, on_closed: OnOutcome) -> None:
-        """Close a consumer, but leave its leases to its client's next RPC. Without one, they expire."""
+        """Close a consumer, but leave its leases to its client's next RPC. If none comes, the leases expire."""
         self._suspended[consumer.holder.consumer] = self._clock.monotonic_s()
         consumer.may_resume = True
         consumer.keep_session()
@@ -129,7 +129,7 @@ class Consumers:
 
     def open_poller(self, login: Caller, queue: str, on_change: Callable[[], None]) -> Consumer:
         """Open a fetch-only consumer whose leases are renewed automatically. The caller must `close` it."""
-        return self._add(
+        return self._register_consumer(
             ConsumerIdentity(queue, login, self._new_caller(login.principal), False, is_poller=True), on_change
         )
 
@@ -146,10 +146,10 @@ class Consumers:
         return Caller(principal, self.new_id())
 
     def new_id(self, prefix: bytes = b"") -> bytes:
-        """Return an id of this process for a session or a named reader. The part after the prefix is random."""
+        """Return a new session or named reader id: `prefix`, random bytes, and this process's suffix."""
         return prefix + new_consumer_id()[len(prefix) + len(self._process) :] + self._process
 
-    def _add(self, identity: ConsumerIdentity, on_change: Callable[[], None]) -> Consumer:
+    def _register_consumer(self, identity: ConsumerIdentity, on_change: Callable[[], None]) -> Consumer:
         consumer = Consumer(self._multiplexer, self._machine, self._clock, identity, on_change)
         self._open[identity.holder.consumer] = consumer
         self._start_renewing()
@@ -165,8 +165,8 @@ class Consumers:
         outcome: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         self._subscribing.add(command.consumer)
         try:
-            self._multiplexer.submit(command, partial(resolve, outcome))
-            reply = unwrap(await outcome)
+            self._multiplexer.submit(command, partial(set_outcome, outcome))
+            reply = reply_or_raise(await outcome)
             consumer.is_subscribed = not isinstance(reply, Rejected)
         finally:
             self._subscribing.discard(command.consumer)
@@ -280,7 +280,7 @@ class Consumers:
             if login.consumer not in self._connected:
                 self._multiplexer.submit(CloseSession(login), _ignore_outcome)
         if subscribed or self._connected or any(each.is_named for each in self._open.values()):
-            self._multiplexer.begin(RenewSubscriptions(self._process), _ignore_outcome, RENEW_S)
+            self._multiplexer.submit_unbatched(RenewSubscriptions(self._process), _ignore_outcome, RENEW_S)
         for holder, consumer in self._open.items():
             if holder in subscribed or holder in self._subscribing or consumer.is_draining or consumer.is_poller:
                 continue
@@ -327,7 +327,7 @@ class Consumers:
     def _spread_renewals(self, renewals: list[RenewAll]) -> None:
         """Propose renewals over half their period, so that the commands of clients are applied between them."""
         for number, command in enumerate(renewals):
-            begin = partial(self._multiplexer.begin, command, _ignore_outcome, RENEW_S)
+            begin = partial(self._multiplexer.submit_unbatched, command, _ignore_outcome, RENEW_S)
             if number:
                 asyncio.get_running_loop().call_later(RENEW_S / 2 * number / len(renewals), begin)
             else:

@@ -32,7 +32,7 @@ _BUSY_S: Final = 0.02  # A tick has to move the last ones first.
 
 
 async def supply_routing_keys(replicated: ReplicatedLog, machine: Callable[[], StateMachine]) -> None:
-    """Run forever. While this member is the leader, propose the routing keys that parked messages wait for."""
+    """Run forever. While this member is the leader, propose the routing keys that pending dead letters need."""
     wait_s = _IDLE_S
     while True:
         await asyncio.sleep(wait_s)

@@ -18,7 +18,7 @@ ExchangeKey: TypeAlias = tuple[int, str]  # The number of a virtual host, and a 
 
 
 class ExchangeTraffic:
-    """Publish counts per exchange since the last `take`. Publishes to nonexistent exchanges are not counted."""
+    """Publish counts per exchange since the last `take_counts`. Publishes to nonexistent exchanges are not counted."""
 
     def __init__(self) -> None:
         # By principal and exchange: parsing the virtual host out of the principal would cost every publish.
@@ -48,8 +48,8 @@ class ExchangeTraffic:
             if rejected is not None and rejected.refused.reason is Reason.UNROUTABLE:
                 self._unroutable[key] += messages - stored
 
-    def take(self) -> dict[ExchangeKey, list[int]]:
-        """Return the routed and the unroutable messages of each exchange, and start counting again."""
+    def take_counts(self) -> dict[ExchangeKey, list[int]]:
+        """Return each exchange's routed and unroutable message counts, and reset them."""
         counts: defaultdict[ExchangeKey, list[int]] = defaultdict(lambda: [0, 0])
         for column, counted in enumerate((self._routed, self._unroutable)):
             for (principal, exchange), messages in counted.items():

@@ -9,7 +9,7 @@ from contextlib import suppress
 from functools import partial
 
 from sybline.delivery.batcher import Outcome
-from sybline.delivery.multiplexer import Multiplexer, unwrap
+from sybline.delivery.multiplexer import Multiplexer, reply_or_raise
 from sybline.state_machine.commands import LeaseMessages, Nack, PositionRange
 from sybline.state_machine.replies import Delivery, Leased, Rejected
 
@@ -35,7 +35,7 @@ class Fetch:
     async def wait(self, wake: asyncio.Event, within_s: float) -> None:
         """Wait until the scheduler leases messages or `wake` is set. `has_asked` says whether a lease was requested."""
         scheduler, self._wake = self._multiplexer.scheduler, wake
-        scheduler.offer(self._command.caller.queue_key(self._command.queue), self)
+        scheduler.register_waiting_consumer(self._command.caller.queue_key(self._command.queue), self)
         try:
             with suppress(TimeoutError):
                 async with asyncio.timeout(within_s):
@@ -44,7 +44,7 @@ class Fetch:
             scheduler.withdraw(self._command.caller.queue_key(self._command.queue), self)
 
     async def result(self) -> Sequence[Delivery] | Rejected:
-        """Return the messages. The log bounds the wait.
+        """Wait for the leased messages or a rejection. The command's deadline bounds the wait.
 
         Raises:
             SyblineError: there is no leader, or the outcome is unknown.
@@ -52,7 +52,7 @@ class Fetch:
         while self._outcome is None:
             self._wake.clear()
             await self._wake.wait()
-        reply = unwrap(self._outcome)
+        reply = reply_or_raise(self._outcome)
         assert isinstance(reply, Leased | Rejected), reply
         return reply if isinstance(reply, Rejected) else reply.deliveries
 

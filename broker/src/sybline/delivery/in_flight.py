@@ -22,7 +22,7 @@ LARGE_BYTES: Final = limits.LARGE_ANSWER_BYTES  # Smaller requests and responses
 _Key = TypeVar("_Key")
 
 
-class Holder(NamedTuple):
+class MemoryHolder(NamedTuple):
     """The owner of a reservation."""
 
     name: bytes  # A session, or a user.
@@ -38,7 +38,7 @@ class Reservation:
 
     __slots__ = ("_semaphore", "_session", "_size")
 
-    def __init__(self, semaphore: "ByteSemaphore", session: Holder, size: int) -> None:
+    def __init__(self, semaphore: "ByteSemaphore", session: MemoryHolder, size: int) -> None:
         self._semaphore = semaphore
         self._session = session
         self._size = size
@@ -75,19 +75,19 @@ class ByteSemaphore:
         self._per_session = per_session
         self._waiting_max = waiting_max
         self._waiting: dict[int, int] = {}  # The bytes by virtual host.
-        self._held: dict[Holder, int] = {}
+        self._held: dict[MemoryHolder, int] = {}
         self._held_by_vhost: dict[int, int] = {}
         # The virtual host and the session whose turn is next come first.
-        self._waiters: OrderedDict[int, OrderedDict[Holder, _Waiters]] = OrderedDict()
+        self._waiters: OrderedDict[int, OrderedDict[MemoryHolder, _Waiters]] = OrderedDict()
 
-    def try_reserve(self, session: Holder, size: int) -> Reservation | None:
+    def try_reserve(self, session: MemoryHolder, size: int) -> Reservation | None:
         """Reserve bytes if that needs no waiting."""
         size = min(size, self._per_session)
         if self._waiters or self._total + size > self._capacity or not self._is_within_share(session, size):
             return None
-        return self._take(session, size)
+        return self._create_reservation(session, size)
 
-    async def reserve(self, session: Holder, size: int, *, within_s: float) -> Reservation:
+    async def reserve(self, session: MemoryHolder, size: int, *, within_s: float) -> Reservation:
         """Wait until the bytes are free, and reserve them.
 
         Raises:
@@ -101,39 +101,39 @@ class ByteSemaphore:
         granted: asyncio.Future[Reservation] = asyncio.get_running_loop().create_future()
         sessions = self._waiters.setdefault(session.vhost, OrderedDict())
         sessions.setdefault(session, OrderedDict())[granted] = min(size, self._per_session)
-        _add(self._waiting, session.vhost, size)
+        _adjust_count(self._waiting, session.vhost, size)
         try:
-            self._grant()
+            self._grant_to_waiters()
             await asyncio.wait((granted,), timeout=within_s)
         except asyncio.CancelledError:
             if granted.done():
                 granted.result().release()
             raise
         finally:
-            _add(self._waiting, session.vhost, -size)
+            _adjust_count(self._waiting, session.vhost, -size)
             if not granted.done():
-                self._remove(session, granted)
-                self._grant()
+                self._remove_waiter(session, granted)
+                self._grant_to_waiters()
         if not granted.done():
             raise Overloaded(self._name)
         return granted.result()
 
-    def release_bytes(self, session: Holder, size: int) -> None:
+    def release_bytes(self, session: MemoryHolder, size: int) -> None:
         """Free bytes of a session. Only `Reservation` calls this."""
-        self._count(session, -size)
+        self._adjust_held_bytes(session, -size)
         if self._waiters:
-            self._grant()
+            self._grant_to_waiters()
 
-    def _take(self, session: Holder, size: int) -> Reservation:
-        self._count(session, size)
+    def _create_reservation(self, session: MemoryHolder, size: int) -> Reservation:
+        self._adjust_held_bytes(session, size)
         return Reservation(self, session, size)
 
-    def _count(self, session: Holder, change: int) -> None:
+    def _adjust_held_bytes(self, session: MemoryHolder, change: int) -> None:
         self._total += change
-        _add(self._held, session, change)
-        _add(self._held_by_vhost, session.vhost, change)
+        _adjust_count(self._held, session, change)
+        _adjust_count(self._held_by_vhost, session.vhost, change)
 
-    def _is_within_share(self, session: Holder, size: int) -> bool:
+    def _is_within_share(self, session: MemoryHolder, size: int) -> bool:
         if self._held.get(session, 0) + size > self._per_session:
             return False
         own = self._held_by_vhost.get(session.vhost)
@@ -145,18 +145,18 @@ class ByteSemaphore:
             return total <= self._capacity + self._per_session
         return shares.fits_reserve(self._capacity, own=own + size, total=total)
 
-    def _grant(self) -> None:
+    def _grant_to_waiters(self) -> None:
         while (waiter := self._next_waiter()) is not None:
             session, granted, size = waiter
             self._waiters.move_to_end(session.vhost)
             self._waiters[session.vhost].move_to_end(session)
-            self._remove(session, granted)
-            granted.set_result(self._take(session, size))
+            self._remove_waiter(session, granted)
+            granted.set_result(self._create_reservation(session, size))
 
-    def _next_waiter(self) -> "tuple[Holder, asyncio.Future[Reservation], int] | None":
+    def _next_waiter(self) -> "tuple[MemoryHolder, asyncio.Future[Reservation], int] | None":
         """Return the next waiter to serve.
 
-        Only those entitled to the reserve may skip ahead, so large requests do not starve.
+        Only a waiter that fits the reserve for small virtual hosts may skip ahead, so large requests do not starve.
         """
         is_first = True
         for vhost, sessions in self._waiters.items():
@@ -172,7 +172,7 @@ class ByteSemaphore:
                 break
         return None
 
-    def _remove(self, session: Holder, granted: "asyncio.Future[Reservation]") -> None:
+    def _remove_waiter(self, session: MemoryHolder, granted: "asyncio.Future[Reservation]") -> None:
         sessions = self._waiters[session.vhost]
         del sessions[session][granted]
         if not sessions[session]:
@@ -181,7 +181,7 @@ class ByteSemaphore:
             del self._waiters[session.vhost]
 
 
-def _add(counts: dict[_Key, int], key: _Key, change: int) -> None:
+def _adjust_count(counts: dict[_Key, int], key: _Key, change: int) -> None:
     if count := counts.pop(key, 0) + change:
         counts[key] = count
 

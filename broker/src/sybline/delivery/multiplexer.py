@@ -11,7 +11,7 @@ from typing import Final, TypeAlias
 
 from sybline import limits
 from sybline.clock import Clock
-from sybline.delivery.batcher import BATCH_BYTES_MAX, Batcher, OnOutcome, Outcome, forward
+from sybline.delivery.batcher import BATCH_BYTES_MAX, Batcher, OnOutcome, Outcome, forward_outcome
 from sybline.delivery.exchange_traffic import ExchangeTraffic
 from sybline.delivery.scheduler import LeaseScheduler, ready_runs
 from sybline.errors import SyblineError
@@ -83,7 +83,7 @@ class Multiplexer:
     def publish(self, command: Enqueue, on_outcome: OnOutcome, deadline_s: float = _DEADLINE_S) -> None:
         """Replicate a publish that `MemberPublisher` has admitted."""
         machine = self._machine()
-        if self._waits_for_version(machine.version, command, on_outcome, deadline_s):
+        if self._submit_if_version_unsupported(machine.version, command, on_outcome, deadline_s):
             return
         weight = 1 + len(command.runs)
         size = len(command.bodies) + _PUBLISH_OVERHEAD_BYTES * len(command.routing_keys)
@@ -105,7 +105,7 @@ class Multiplexer:
             if command.exchanges:
                 on_outcome = partial(self.traffic.count, command, on_outcome)
             if sets and machine.may_route_by_headers(vhost, sets):
-                runs = self._add_headers(command, runs)
+                runs = self._add_routing_headers(command, runs)
         for destination, messages in runs:
             route = self._routes.get((vhost, destination))
             if route is None:
@@ -120,11 +120,11 @@ class Multiplexer:
             queues, cost = route
             weight += cost
             if messages:
-                self.scheduler.expect(queues, messages)
+                self.scheduler.expect_messages(queues, messages)
         self._publishes.add(command, on_outcome, deadline_s, (weight + steps // _STEPS_PER_WEIGHT) // 2, size)
         self.request_flush()
 
-    def _add_headers(
+    def _add_routing_headers(
         self, command: EnqueueFrame, runs: Sequence[tuple[_Destination, int]]
     ) -> list[tuple[_Destination, int]]:
         headers = self._machine().vhost(command.caller.vhost).destinations(command).headers
@@ -137,7 +137,7 @@ class Multiplexer:
         self, command: ConsumerCommand, on_outcome: OnOutcome, deadline_s: float = _DEADLINE_S, *, weight: int = 0
     ) -> None:
         """Replicate a consumer's command. `weight` is the number of ranges that it affects without naming them."""
-        if self._waits_for_version(self._machine().version, command, on_outcome, deadline_s):
+        if self._submit_if_version_unsupported(self._machine().version, command, on_outcome, deadline_s):
             return
         if type(command) is LeaseMessages:
             weight += command.amount
@@ -152,23 +152,25 @@ class Multiplexer:
             self._submitted, self._counted_since_s = 0, now_s
         self.request_flush()
 
-    def begin(self, command: AnyCommand, on_outcome: OnOutcome, deadline_s: float = _DEADLINE_S) -> None:
+    def submit_unbatched(self, command: AnyCommand, on_outcome: OnOutcome, deadline_s: float = _DEADLINE_S) -> None:
         """Replicate a command that is never batched."""
-        forward(self._log.begin(command, deadline_s=deadline_s), on_outcome)
+        forward_outcome(self._log.begin(command, deadline_s=deadline_s), on_outcome)
 
     async def propose(self, command: AnyCommand, *, deadline_s: float) -> AnyReply:
         """Like `ReplicatedLog.propose`, for a call that waits. Acks and nacks are batched."""
         if not isinstance(command, Ack | Nack | Discard):
             return await self._log.propose(command, deadline_s=deadline_s)
         reply: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
-        self.submit(command, partial(resolve, reply), deadline_s)
-        return unwrap(await reply)
+        self.submit(command, partial(set_outcome, reply), deadline_s)
+        return reply_or_raise(await reply)
 
-    def _waits_for_version(self, version: int, command: AnyCommand, on_outcome: OnOutcome, deadline_s: float) -> bool:
+    def _submit_if_version_unsupported(
+        self, version: int, command: AnyCommand, on_outcome: OnOutcome, deadline_s: float
+    ) -> bool:
         """Pass a command that the cluster does not support yet to the log, which waits briefly or rejects it."""
         if version >= versions.KNOWN or versions.required_state_version(command) <= version:
             return False
-        self.begin(command, on_outcome, deadline_s)
+        self.submit_unbatched(command, on_outcome, deadline_s)
         return True
 
     def defer(self, submit: Callable[[], None]) -> None:
@@ -229,7 +231,7 @@ class Multiplexer:
         deferred, self._deferred = self._deferred, []
         for submit in deferred:
             submit()
-        self.scheduler.distribute()
+        self.scheduler.distribute_leases()
         self._is_flushing = False
         self._routes.clear()
         version = self._machine().version
@@ -237,13 +239,13 @@ class Multiplexer:
         self._commands.flush(add, version)
 
 
-def resolve(reply: "asyncio.Future[Outcome]", outcome: Outcome) -> None:
+def set_outcome(reply: "asyncio.Future[Outcome]", outcome: Outcome) -> None:
     """Pass an outcome to a caller that waits for it, unless the caller has gone. Its command may still apply (C-4)."""
     if not reply.done():
         reply.set_result(outcome)
 
 
-def unwrap(outcome: Outcome) -> AnyReply:
+def reply_or_raise(outcome: Outcome) -> AnyReply:
     """Return the reply, or raise the error."""
     if isinstance(outcome, SyblineError):
         raise outcome.with_traceback(None)  # All callers of a batch share it.

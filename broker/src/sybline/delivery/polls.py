@@ -1,8 +1,8 @@
 """Tracks, on the leader, which consumers have recently fetched from each queue (N-6).
 
 This is used only to withhold a nacked message for a while from the consumer that nacked it. Other members report polls
-and query the leader through barrier notes. A new leader rebuilds the table from the next polls. Other kinds of notes
-are passed on to `consumer_reports.py` and `activity_reports.py`.
+and query the leader through notes, which are payloads piggybacked on read-index requests. A new leader rebuilds the
+table from the next polls. Other kinds of notes are passed on to `consumer_reports.py` and `activity_reports.py`.
 """
 
 from collections import OrderedDict
@@ -27,12 +27,12 @@ def _pad_consumer(consumer: bytes) -> bytes:
     return consumer.ljust(CONSUMER_BYTES, b"\0")
 
 
-def poll_note(queue: QueueKey, consumer: bytes) -> bytes:
+def encode_poll_note(queue: QueueKey, consumer: bytes) -> bytes:
     """Return the note that reports a poll to the leader."""
     return _POLLED + _pad_consumer(consumer) + queue.encode()
 
 
-def poll_query_note(queue: QueueKey, consumer: bytes) -> bytes:
+def encode_poll_query_note(queue: QueueKey, consumer: bytes) -> bytes:
     """Return the note that asks the leader whether another consumer polls. `has_other_poller` parses the reply."""
     return _ASKED + _pad_consumer(consumer) + queue.encode()
 
@@ -51,7 +51,7 @@ class _RecentPollers:
         self.last = self.earlier = b""
         self.last_s = self.earlier_s = _NEVER_S
 
-    def note(self, consumer: bytes, now_s: float) -> None:
+    def record_poll(self, consumer: bytes, now_s: float) -> None:
         if consumer != self.last:
             self.earlier, self.earlier_s = self.last, self.last_s
             self.last = consumer
@@ -73,7 +73,7 @@ class RecentPolls:
     def __len__(self) -> int:
         return len(self._queues)
 
-    def note(self, queue: QueueKey, consumer: bytes) -> None:
+    def record_poll(self, queue: QueueKey, consumer: bytes) -> None:
         """Record a poll."""
         recent = self._queues.get(queue)
         if recent is None:
@@ -82,7 +82,7 @@ class RecentPolls:
                 self._queues.popitem(last=False)
         else:
             self._queues.move_to_end(queue)
-        recent.note(_pad_consumer(consumer), self._clock.monotonic_s())
+        recent.record_poll(_pad_consumer(consumer), self._clock.monotonic_s())
 
     def has_other_recent_poller(self, queue: QueueKey, consumer: bytes) -> bool:
         """Return whether another consumer polled within POLL_MEMORY_MS. Reports may be POLL_REPORT_MS late."""
@@ -102,7 +102,7 @@ class RecentPolls:
         except UnicodeDecodeError:
             return b""
         if kind == _POLLED:
-            self.note(queue, consumer)
+            self.record_poll(queue, consumer)
             return b""
         return _YES if self.has_other_recent_poller(queue, consumer) else _NO
 

@@ -58,10 +58,10 @@ def build_batch(
     delivery_options: Sequence[DeliveryOptions] = (),
     numbering: tuple[bytes, int, int] = (b"", 0, 0),
 ) -> EnqueueFrame:
-    """Return the command for valid rows.
+    """Build the EnqueueFrame command for rows that are already validated.
 
-    `headers` and `delivery_options` have those of each row, or are empty.
-    `numbering` is `producer`, `after` and `sequence`.
+    `headers` and `delivery_options` have one item per row, or are empty.
+    `numbering` is (producer id, sequence number before the first message, sequence number of the last).
     """
     producer, after, sequence = numbering
     runs, own_sizes = rows, b""
@@ -73,7 +73,7 @@ def build_batch(
     else:
         columns = join_headers(zip(map(_count, rows), headers, strict=True)) if any(headers) else NO_HEADERS
         if delivery_options or not all(map(_size_bytes, rows)):
-            runs, own_sizes, run_options = _join_marked_rows(
+            runs, own_sizes, run_options = _join_rows_with_options(
                 rows, delivery_options or [NO_DELIVERY_OPTIONS] * len(rows)
             )
         else:
@@ -93,7 +93,7 @@ def build_batch(
     )
 
 
-def _join_marked_rows(
+def _join_rows_with_options(
     rows: Sequence[EnqueueRun], delivery_options: Sequence[DeliveryOptions]
 ) -> tuple[list[EnqueueRun], bytes, tuple[DeliveryOptions, ...]]:
     """Like `join_rows`, but also return each run's delivery options, or () if there are no options or empty bodies.

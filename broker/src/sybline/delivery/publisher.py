@@ -8,7 +8,7 @@ from sybline import limits
 from sybline.clock import Clock
 from sybline.delivery.batcher import OnOutcome, Outcome
 from sybline.delivery.in_flight import InFlight
-from sybline.delivery.multiplexer import Multiplexer, resolve, unwrap
+from sybline.delivery.multiplexer import Multiplexer, reply_or_raise, set_outcome
 from sybline.delivery.vhost_turns import VhostScheduler
 from sybline.errors import PublishBlocked
 from sybline.replication.interface import ReplicatedLog
@@ -33,9 +33,9 @@ class MemberPublisher:
         # A publish above LARGE_BYTES holds this from before it is parsed, which copies it, until its outcome.
         self.memory = in_flight.replicating
         self.turns = VhostScheduler(multiplexer.publish, machine, clock, in_flight.budget.pending_proposal_bytes)
-        log.on_applied(self.turns.survey)
+        log.on_applied(self.turns.detect_active_vhosts)
 
-    def find_blocker(self) -> PublishBlocked | None:
+    def find_block_reason(self) -> PublishBlocked | None:
         """Return why the cluster accepts no publishes now, or None."""
         if voters := self._log.voters_awaited():
             return PublishBlocked(voters=voters)
@@ -47,12 +47,12 @@ class MemberPublisher:
     ) -> None:
         """Replicate a publish. `on_outcome` is never called inline.
 
-        It may overtake one that is still in flight, unless both are frames of one producer (O-5).
+        A publish may overtake an earlier one in flight, unless both are frames of one producer (O-5).
 
         Raises:
-            PublishBlocked: it was not admitted. It is raised inline, so that no later publish can overtake it.
+            PublishBlocked: the cluster accepts no publishes. This is raised inline, so no later publish overtakes.
         """
-        if (blocker := self.find_blocker()) is not None:
+        if (blocker := self.find_block_reason()) is not None:
             raise blocker
         self.turns.publish(command, on_outcome, deadline_s)
 
@@ -64,11 +64,11 @@ class MemberPublisher:
         """
         outcome: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         try:
-            self.publish(command, partial(resolve, outcome), deadline_s)
+            self.publish(command, partial(set_outcome, outcome), deadline_s)
         except PublishBlocked:
             if command.idempotency_key:
                 await self._log.barrier(deadline_s=deadline_s)
                 if (reply := self._machine().reply_to_duplicate(command)) is not None:
                     return reply
             raise
-        return unwrap(await outcome)
+        return reply_or_raise(await outcome)

@@ -5,7 +5,7 @@ from typing import NamedTuple
 from sybline.state_machine.commands import PositionRange
 
 
-class FailedEvent(NamedTuple):
+class NackedStreamMessage(NamedTuple):
     """A message of a stream that a named reader has nacked, and has not acked since."""
 
     offset: int
@@ -14,13 +14,13 @@ class FailedEvent(NamedTuple):
 
 
 class Resumption(NamedTuple):
-    """A consumer whose client can resume it. On its first RPC, it has only `id_prefix`."""
+    """The state with which a client resumes its consumer. On the first RPC, only `id_prefix` is set."""
 
     id_prefix: bytes  # The id of its new session begins with this; see `lineage`.
     former: bytes = b""  # The last session that the client knows of.
     held: tuple[PositionRange, ...] = ()
     next_offset: int = 0  # A named reader has acked the messages before this, except the held and the failed ones.
-    failed: tuple[FailedEvent, ...] = ()
+    failed: tuple[NackedStreamMessage, ...] = ()
 
     def pending_offsets(self) -> set[int]:
         """Return the messages that a named reader has received and not acked."""

@@ -1,4 +1,4 @@
-"""Leased messages with their bodies, as every adapter gets them to encode."""
+"""Leased messages with their bodies, in the protocol-independent form that adapters encode."""
 
 from collections.abc import Mapping
 from typing import Final

@@ -155,7 +155,7 @@ class LeaseScheduler:
         self.consumers += change
         self._drop_if_idle(demand)
 
-    def offer(self, queue: QueueKey, taker: LeaseRequester) -> None:
+    def register_waiting_consumer(self, queue: QueueKey, taker: LeaseRequester) -> None:
         """Register a consumer for available messages, until it wants no more or is withdrawn."""
         demand = self._demand_for(queue)
         demand.takers[taker] = None
@@ -163,7 +163,7 @@ class LeaseScheduler:
             demand.has_priorities = True
         if queue in self._due:  # Queues are served in the order of the offers, so takers that share credit take turns.
             self._due[queue] = self._due.pop(queue)
-        self._check(demand, self._machine())
+        self._schedule_if_messages_ready(demand, self._machine())
 
     def register_standby(self, queue: QueueKey, consumer: bytes, taker: LeaseRequester | None) -> None:
         """Register a standby consumer, to be scheduled once it becomes the active one. None unregisters it."""
@@ -217,25 +217,27 @@ class LeaseScheduler:
         machine = self._machine()
         for demand in self._demands.values():
             if demand.standby:
-                self._activate(demand, machine.active_consumer(demand.queue))
+                self._activate_standby(demand, machine.active_consumer(demand.queue))
             if demand.takers:
-                self._check(demand, machine)
+                self._schedule_if_messages_ready(demand, machine)
 
-    def _activate(self, demand: _Demand, active: bytes | None) -> None:
+    def _activate_standby(self, demand: _Demand, active: bytes | None) -> None:
         for consumer in list(demand.standby) if active is None else (active,):
             if (taker := demand.standby.pop(consumer, None)) is not None:
                 demand.takers[taker] = None
 
-    def _check(self, demand: _Demand, machine: StateMachine) -> None:
+    def _schedule_if_messages_ready(self, demand: _Demand, machine: StateMachine) -> None:
         supply = machine.lease_scheduling_info(demand.queue)
-        if supply is None or (supply[0] > demand.requested and (not supply[3] or self._allowance(demand, machine) > 0)):
+        if supply is None or (
+            supply[0] > demand.requested and (not supply[3] or self._flow_control_allowance(demand, machine) > 0)
+        ):
             self._due.setdefault(demand.queue, 0)
             self._request_flush()
         if supply is None or demand.in_flight or machine.version < AnnounceConsumers.since:
             return  # With lease commands in flight, it is not yet known whose leases the queue has counted.
         self._announce_if_due(demand, supply[1], machine)
 
-    def _allowance(self, demand: _Demand, machine: StateMachine) -> int:
+    def _flow_control_allowance(self, demand: _Demand, machine: StateMachine) -> int:
         """Return how many more messages flow control lets this member ask for.
 
         A rate limit refills without a log entry, so a timer checks again.
@@ -253,7 +255,7 @@ class LeaseScheduler:
     def _on_refill(self, demand: _Demand) -> None:
         demand.refill = None
         if demand.takers:
-            self._check(demand, self._machine())
+            self._schedule_if_messages_ready(demand, self._machine())
 
     def _announce_if_due(self, demand: _Demand, delivered: int, machine: StateMachine) -> None:
         priority = demand.top_priority() if machine.version >= AnnouncePriority.since else 0
@@ -263,10 +265,10 @@ class LeaseScheduler:
             self._submit(command, lambda _outcome: None)  # If it fails, another one follows within ANNOUNCE_MS.
 
     # --- messages that are about to enter the log ---
-    def expect(self, queues: Iterable[QueueKey], messages: int) -> None:
+    def expect_messages(self, queues: Iterable[QueueKey], messages: int) -> None:
         """Adjust the number of messages that these queues are expected to have by the next flush.
 
-        It may be negative.
+        `messages` may be negative.
         """
         for queue in queues:
             if queue in self._demands:
@@ -287,16 +289,16 @@ class LeaseScheduler:
                 for destination, messages in runs:
                     published[vhost, destination] = published.get((vhost, destination), 0) + messages
             elif type(each) is LeaseMessages:
-                self.expect((each.caller.queue_key(each.queue),), -each.amount)
+                self.expect_messages((each.caller.queue_key(each.queue),), -each.amount)
         machine, steps = self._machine(), 0
         for (vhost, destination), messages in published.items():
             if messages and steps <= limits.FRAME_ROUTE_STEPS_MAX:  # Apply routes no further keys either (R-7).
                 routes = machine.vhost(vhost)
                 steps += routes.routing_cost(*destination) if destination[1] else 0
-                self.expect(routes.queues_of(*destination) or (), messages)
+                self.expect_messages(routes.queues_of(*destination) or (), messages)
 
     # --- leasing ---
-    def distribute(self) -> None:
+    def distribute_leases(self) -> None:
         """Submit the lease commands of this flush."""
         due, self._due = self._due, {}
         machine = self._machine()
@@ -313,7 +315,7 @@ class LeaseScheduler:
                 ready = max(0, ready - demand.requested)
                 available = ready + coming
                 if is_throttled:
-                    available = min(available, self._allowance(demand, machine) + min(0, coming))
+                    available = min(available, self._flow_control_allowance(demand, machine) + min(0, coming))
                 consumers = max(demand.consumers, len(demand.takers))
                 own = consumers, demand.top_priority()
                 allowed = demand.fair_share.allowance(available, own, delivered, announced, machine.now_ms)
@@ -325,14 +327,14 @@ class LeaseScheduler:
             self._drop_if_idle(demand)
 
     def _reclaim_reserved_messages(self, demand: _Demand, taken: int) -> None:
-        """Lease the messages that were reserved for other members, unless those have `taken` them."""
+        """Lease the messages that were reserved for other members, unless they have leased them by now."""
         demand.is_yielding = False
         machine = self._machine()
         supply = machine.lease_scheduling_info(demand.queue)
         if supply is not None and supply[1] < taken:
             demand.fair_share.stop_yielding(machine.now_ms)
         if demand.takers:
-            self._check(demand, machine)
+            self._schedule_if_messages_ready(demand, machine)
 
     def _share_among_consumers(self, demand: _Demand, ready: int, messages: int) -> None:
         """Give the consumers of each priority equal shares, round-robin."""
@@ -360,7 +362,7 @@ class LeaseScheduler:
         if type(outcome) is Leased:
             demand.fair_share.leased += sum([each.count for each in outcome.deliveries])
         if demand.takers and (requested or not demand.in_flight):
-            self._check(demand, self._machine())
+            self._schedule_if_messages_ready(demand, self._machine())
         self._drop_if_idle(demand)
         taker.on_lease(amount, outcome)
 

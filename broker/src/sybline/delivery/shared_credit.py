@@ -24,7 +24,7 @@ class SharedCredit:
         self._is_exhausted = False  # A consumer has found no room, and so has stopped waiting.
 
     def set_limit(self, messages: int) -> None:
-        """Change the limit. Consumers keep what they hold."""
+        """Change the limit. Messages that are already leased are not affected."""
         self.limit = messages
         self.on_freed()
 
@@ -39,13 +39,13 @@ class SharedCredit:
         """Return how many messages a consumer may request. If any, it moves to the back of the round-robin order."""
         if not self.limit:
             return wanted
-        if self._is_exhausted or (room := self._free_credit()) <= 0:
+        if self._is_exhausted or (room := self._available_credit()) <= 0:
             self._is_exhausted = True
             return 0
         self._sharers.move_to_end(sharer)
         return min(wanted, room)
 
-    def _free_credit(self) -> int:
+    def _available_credit(self) -> int:
         return self.limit - sum([each.used_credit for each in self._sharers])
 
     def on_freed(self) -> None:
@@ -53,7 +53,7 @@ class SharedCredit:
 
         Call this whenever credit may have been freed.
         """
-        if self._is_exhausted and (not self.limit or self._free_credit() > 0):
+        if self._is_exhausted and (not self.limit or self._available_credit() > 0):
             self._is_exhausted = False
             for each in self._sharers:
                 each.offer()

@@ -29,7 +29,7 @@ _STALL_S: Final = 1.0  # A line that does not move for this long is passed to th
 Publish = Callable[[Enqueue, OnOutcome, float], None]
 
 
-class _Waiting(NamedTuple):
+class _WaitingPublish(NamedTuple):
     command: Enqueue
     on_outcome: OnOutcome
     deadline_s: float
@@ -43,7 +43,7 @@ class _AdmissionQueue:
     def __init__(self, publish: Publish, waiting_bytes_max: int) -> None:
         self._publish = publish
         self._room = waiting_bytes_max
-        self._waiting: deque[_Waiting] = deque()
+        self._waiting: deque[_WaitingPublish] = deque()
         self.in_flight = 0
         self.reads: deque[Callable[[], None]] = deque()
         self._next_read: asyncio.Handle | None = None
@@ -57,7 +57,7 @@ class _AdmissionQueue:
             return
         self._room -= size
         cost = size + _MESSAGE_BYTES * sum([run.count for run in command.runs])
-        self._waiting.append(_Waiting(command, on_outcome, deadline_s, size, cost))
+        self._waiting.append(_WaitingPublish(command, on_outcome, deadline_s, size, cost))
         self.advance()
 
     def advance(self, *, has_window: bool = True) -> None:
@@ -97,9 +97,9 @@ class _AdmissionQueue:
         if self._next_read is not None:
             self._next_read.cancel()
         delay_s = _READ_PAUSE_S if self._waiting else 0.0
-        self._next_read = asyncio.get_running_loop().call_later(delay_s, self._read)
+        self._next_read = asyncio.get_running_loop().call_later(delay_s, self._run_next_read)
 
-    def _read(self) -> None:
+    def _run_next_read(self) -> None:
         self._next_read = None
         try:
             self.reads.popleft()()
@@ -124,7 +124,7 @@ class VhostScheduler:
         self._survey_s = 0.0
         self.publish = publish  # With a single virtual host, no publish passes through this class.
 
-    def survey(self) -> None:
+    def detect_active_vhosts(self) -> None:
         """Detect the active virtual hosts from the replicated traffic counters, which cover all members.
 
         Call it often.

@@ -55,7 +55,7 @@ class RequestsInFlight:
             self._none_left.set()
 
 
-def announced_bytes(request: Request) -> int | None:
+def read_content_length(request: Request) -> int | None:
     """Return a request's Content-Length, if it has one and does not use chunked encoding."""
     length = request.headers.get("content-length", "")
     return int(length) if length.isdecimal() and "transfer-encoding" not in request.headers else None

@@ -94,7 +94,7 @@ async def _wait_until_ready(health: Health) -> None:
     """Wait until the member is ready, for at most HTTP_READY_S.
 
     This lets a startup probe succeed on its first try; a failed probe would leave a Warning event at every start. A
-    member without a quorum is alive and must not be restarted, so the wait also ends if it is not ready.
+    member without a quorum is alive and must not be restarted, so a timeout is not an error.
     """
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(limits.HTTP_READY_S):

@@ -49,7 +49,7 @@ def read_authorization(request: Request) -> Authorization:
     return Authorization(password=(username, secret))
 
 
-def challenge(request: Request, realm: str = "Sybline") -> dict[str, str]:
+def www_authenticate_header(request: Request, realm: str = "Sybline") -> dict[str, str]:
     """Return the challenge header for a 401. Browsers get no password prompt, so they cache no password."""
     is_browser = _is_from_browser(request) or "text/html" in request.headers.get("accept", "")
     return {"www-authenticate": f'{"Bearer" if is_browser else "Basic"} realm="{realm}"'}

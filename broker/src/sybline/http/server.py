@@ -5,7 +5,7 @@ reload certificates. So this module accepts the connections and calls the steps 
 public API, so `pyproject.toml` allows only tested versions.
 
 A listener has `capacity` client slots, and only a connection that has long been idle loses its slot to another one.
-Further connections are overflow, and can still get a probe response or a 503.
+Connections beyond that, the overflow, can still get a probe response or a 503.
 The overflow is bounded by closing its oldest connection, because a healthy member is killed if its probes get no
 response.
 """
@@ -63,7 +63,7 @@ class _Connection(H11Protocol):
 
     opening: "asyncio.Task[None] | None" = None  # Attaches the socket and performs the TLS handshake.
 
-    def __init__(self, config: uvicorn.Config, state: ServerState, slots: "_Slots") -> None:
+    def __init__(self, config: uvicorn.Config, state: ServerState, slots: "_ConnectionSlots") -> None:
         super().__init__(config, state, {_TAKE_SLOT: partial(_take_slot, slots, weakref.ref(self))})
         self._slots = slots
         self.port_slot = self.app_state[_PORT_SLOT] = PortSlot(slots.usage, self._close_after_response)
@@ -104,7 +104,7 @@ class _Connection(H11Protocol):
             self.transport.abort()
         timer, self._idle_timer = self._idle_timer, self.timeout_keep_alive_task
         if timer is not None and timer is self._idle_timer:
-            self._slots.offer(self)
+            self._slots.mark_evictable(self)
 
     @property
     def is_still_idle(self) -> bool:
@@ -124,7 +124,7 @@ class _Connection(H11Protocol):
         return cycle.more_body and not (self.flow.read_paused or cycle.waiting_for_100_continue)
 
 
-class _Slots:
+class _ConnectionSlots:
     """The connections of one listener: those with a client slot, and the overflow."""
 
     def __init__(self, capacity: int) -> None:
@@ -166,7 +166,7 @@ class _Slots:
                 log.warning("http_connection_limit_reached", limit=self._capacity)
         return connection in self._taken
 
-    def offer(self, connection: _Connection) -> None:
+    def mark_evictable(self, connection: _Connection) -> None:
         """Mark an idle connection as evictable, so that a client that leaks connections cannot hold all slots."""
         if connection in self._taken:
             self._idle[connection] = None
@@ -179,7 +179,7 @@ class _Slots:
         self._overflow.pop(connection, None)
 
 
-def _take_slot(slots: _Slots, reference: "weakref.ref[_Connection]") -> bool:
+def _take_slot(slots: _ConnectionSlots, reference: "weakref.ref[_Connection]") -> bool:
     """Take a slot through a weak reference, because a connection keeps the state of its last request."""
     connection = reference()
     return connection is not None and slots.take(connection)
@@ -246,7 +246,7 @@ class HttpServer:
         self._config.load()
         self._server.lifespan = self._config.lifespan_class(self._config)
         await self._server.startup([])  # uvicorn gets no listening socket.
-        slots = _Slots(self._capacity)
+        slots = _ConnectionSlots(self._capacity)
         self._acceptor = Acceptor(
             listener,
             accepted=partial(self._on_accepted, slots),
@@ -256,7 +256,7 @@ class HttpServer:
         )
         self._housekeeping = [
             supervise(self._server.main_loop(), name="http clock", die=self._die),
-            supervise(self._close_stuck(), name="http housekeeping", die=self._die),
+            supervise(self._close_stalled_connections(), name="http housekeeping", die=self._die),
         ]
 
     def stop_listening(self) -> None:
@@ -290,14 +290,14 @@ class HttpServer:
         await asyncio.gather(*slow, return_exceptions=True)
 
     # --- connections ---
-    def _on_accepted(self, slots: _Slots, accepted: socket.socket) -> None:
+    def _on_accepted(self, slots: _ConnectionSlots, accepted: socket.socket) -> None:
         connection = _Connection(self._config, self._server.server_state, slots)
-        connection.opening = opening = asyncio.create_task(self._open(connection, accepted))
+        connection.opening = opening = asyncio.create_task(self._attach_socket(connection, accepted))
         slots.add(connection)
         self._openings.add(opening)
         opening.add_done_callback(partial(self._on_opening_done, connection, accepted))
 
-    async def _open(self, connection: _Connection, accepted: socket.socket) -> None:
+    async def _attach_socket(self, connection: _Connection, accepted: socket.socket) -> None:
         """Attach an accepted socket to its connection. With TLS, this includes the handshake."""
         try:
             tls = None if self._tls is None else self._tls()
@@ -323,7 +323,7 @@ class HttpServer:
     def _accept_failed(self, error: OSError) -> None:
         log.warning("http_accept_failed", error=str(error))
 
-    async def _close_stuck(self) -> None:
+    async def _close_stalled_connections(self) -> None:
         """Close connections whose client has stalled while sending a request or reading a response.
 
         uvicorn would wait forever. A request that the member is still serving, such as a long poll, has its own

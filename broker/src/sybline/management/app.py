@@ -31,11 +31,11 @@ from sybline.management import (
     vhosts,
 )
 from sybline.management.context import ManagementContext, ManagementRequest
-from sybline.management.errors import ManagementError, error_response, no_permissions
+from sybline.management.errors import ManagementError, error_response, no_permissions_error
 from sybline.management.rates import MessageRates
 from sybline.service.amqp_model.errors import AmqpError
 from sybline.service.call import Call, Context, HttpContext
-from sybline.service.error_mapping import describe
+from sybline.service.error_mapping import to_call_error
 from sybline.service.errors import CallError, TrustedText
 from sybline.state_machine.permissions.privileges import SEE_CLUSTER
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST
@@ -247,21 +247,21 @@ class _Endpoint:
         if self._context.needs_certificate and not has_certificate(request):
             raise ManagementError(401, "a client certificate is required")
         if self._handler is None:
-            raise _unsupported(request, self._list_methods(request))
+            raise _unmatched_route_error(request, self._list_methods(request))
         call, services = self._new_call(request), self._context.services
         try:
             call.caller = (await services.gate.find_caller(call)).in_vhost(DEFAULT_VHOST)  # Only the path names one.
             asked = ManagementRequest(self._context, request, call)
-            await asked.admit_user()
+            await asked.authorize_api_access()
             if "vhost" in asked.path:
                 await asked.catch_up()  # Another member may just have deleted it.
-                asked = await asked.enter(asked.path["vhost"])
+                asked = await asked.enter_vhost(asked.path["vhost"])
                 if not (asked.may_see_vhost_contents() or (self._handler in _MONITORED and asked.may(SEE_CLUSTER))):
-                    raise no_permissions(asked.user, asked.vhost)
+                    raise no_permissions_error(asked.user, asked.vhost)
             services.gate.shares.admit(asked.call)
             return await self._handler(asked)
         except SyblineError as error:
-            raise describe(error, call.remaining_s()) from error
+            raise to_call_error(error, call.remaining_s()) from error
 
     def _new_call(self, request: Request) -> Call:
         try:
@@ -272,7 +272,7 @@ class _Endpoint:
         return Call(cast("Context", context), clock, clock.monotonic_s())
 
 
-def _unsupported(request: Request, methods: Sequence[str]) -> ManagementError:
+def _unmatched_route_error(request: Request, methods: Sequence[str]) -> ManagementError:
     path = request.scope["path"]
     if not path.startswith("/api/"):
         return ManagementError(404, "this is Sybline's management API, under /api; `sybline console` has a web UI")

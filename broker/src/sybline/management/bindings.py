@@ -12,9 +12,9 @@ from starlette.responses import Response
 from sybline.amqp_codec import methods
 from sybline.exchange_kinds import ROUTING_KEYS_ALIAS
 from sybline.management.bodies import Table, read_body, read_table
-from sybline.management.context import Json, ManagementRequest, RequestActor, collect
+from sybline.management.context import Json, ManagementRequest, RequestActor, collect_from_vhosts
 from sybline.management.errors import not_found
-from sybline.management.exchanges import DEFAULTS, list_all, read_name
+from sybline.management.exchanges import DEFAULTS, exchange_name_in_path, list_all_exchange_names
 from sybline.management.properties_keys import hash_arguments, properties_key
 from sybline.management.queues import is_listed
 from sybline.management.responses import respond, respond_to_change, respond_with_list
@@ -29,7 +29,7 @@ _DIGEST_CHARACTERS: Final = 12
 
 
 class BindingBody(msgspec.Struct, kw_only=True):
-    """The body of a POST."""
+    """The JSON body of a request that creates a binding."""
 
     routing_key: str = ""
     arguments: Table = None
@@ -55,29 +55,31 @@ class BindingWithArguments(NamedTuple):
 # --- reading ---
 async def list_bindings(request: ManagementRequest) -> Response:
     """List the bindings that the user may see, including those of the default exchange."""
-    found = await collect(await request.list_scopes(), lambda scope: find_bindings_from(scope, list_all(scope)))
-    return await respond_with_list(request, found, lambda each: show_binding(*each))
+    found = await collect_from_vhosts(
+        await request.list_vhost_scopes(), lambda scope: find_bindings_from(scope, list_all_exchange_names(scope))
+    )
+    return await respond_with_list(request, found, lambda each: binding_to_json(*each))
 
 
 async def list_bindings_from(request: ManagementRequest) -> Response:
     """List the bindings whose source is one exchange."""
-    found = await find_bindings_from(request, [read_name(request)])
-    return await respond_with_list(request, found, partial(show_binding, request))
+    found = await find_bindings_from(request, [exchange_name_in_path(request)])
+    return await respond_with_list(request, found, partial(binding_to_json, request))
 
 
 async def list_bindings_to(request: ManagementRequest) -> Response:
-    """List the bindings of a queue or an exchange, or only those that lead there from one source."""
-    return await respond_with_list(request, await _find_bindings_to(request), partial(show_binding, request))
+    """List the bindings whose destination is a queue or an exchange, optionally from one source only."""
+    return await respond_with_list(request, await _find_bindings_to(request), partial(binding_to_json, request))
 
 
 async def get_binding(request: ManagementRequest) -> Response:
     """Return the binding with this source, destination and properties key."""
-    return respond(request, show_binding(request, await _find_by_key(request)))
+    return respond(request, binding_to_json(request, await _find_by_key(request)))
 
 
 async def _find_by_key(request: ManagementRequest) -> BindingWithArguments:
     between = await _find_bindings_to(request)
-    if found := await request.select(between, lambda each: each.has_key(request.path["key"])):
+    if found := await request.filter_in_batches(between, lambda each: each.has_key(request.path["key"])):
         return found[0]
     raise not_found("binding with the properties key", request.path["key"])
 
@@ -86,10 +88,14 @@ async def find_bindings_from(request: ManagementRequest, sources: Iterable[str])
     """Return the bindings of some exchanges that the user may see."""
     found: list[BindingWithArguments] = []
     async for batch in request.context.batches(sources):
-        found += await _select(request, (each for source in batch for each in _find_by_source(request, source)))
+        found += await _filter_visible_bindings(
+            request, (each for source in batch for each in _find_by_source(request, source))
+        )
         if ROUTING_KEYS_ALIAS in batch:
             async for queues in request.context.batches(request.names.queue_names()):
-                found += await _select(request, (each for name in queues for each in _find_key_bindings(request, name)))
+                found += await _filter_visible_bindings(
+                    request, (each for name in queues for each in _find_key_bindings(request, name))
+                )
     return found
 
 
@@ -108,19 +114,21 @@ def _find_key_bindings(request: ManagementRequest, queue: str) -> list[Binding]:
 async def _find_bindings_to(request: ManagementRequest) -> list[BindingWithArguments]:
     names = request.names
     if (queue := request.path.get("queue")) is None:
-        bindings = names.bindings_to(read_name(request), to_exchange=True)
+        bindings = names.bindings_to(exchange_name_in_path(request), to_exchange=True)
     else:
-        request.gate.check(request.call, SeeInListing("queue", queue))
+        request.gate.check_permission(request.call, SeeInListing("queue", queue))
         exists = request.machine.queue_number(names.queue_key(queue))
         implicit = [Binding("", queue, queue, to_exchange=False)] if exists else []
         bindings = [*implicit, *names.bindings_to(queue, to_exchange=False), *_find_key_bindings(request, queue)]
     if "source" in request.path:
-        source = read_name(request, "source")
+        source = exchange_name_in_path(request, "source")
         bindings = [each for each in bindings if each.exchange == source]
-    return await _select(request, bindings)
+    return await _filter_visible_bindings(request, bindings)
 
 
-async def _select(request: ManagementRequest, bindings: Iterable[Binding]) -> list[BindingWithArguments]:
+async def _filter_visible_bindings(
+    request: ManagementRequest, bindings: Iterable[Binding]
+) -> list[BindingWithArguments]:
     """Return the bindings of the exchanges that the user manages, and of the queues that it sees."""
     is_managed = cache(lambda name: name not in DEFAULTS and request.may(SeeInListing("bindings", name)))
     is_seen = cache(partial(is_listed, request))
@@ -132,10 +140,10 @@ async def _select(request: ManagementRequest, bindings: Iterable[Binding]) -> li
     variants = (
         BindingWithArguments(each, one) for each in bindings for one in request.names.binding_arguments(each) or (b"",)
     )
-    return await request.select(variants, is_wanted)
+    return await request.filter_in_batches(variants, is_wanted)
 
 
-def show_binding(request: ManagementRequest, variant: BindingWithArguments) -> Json:
+def binding_to_json(request: ManagementRequest, variant: BindingWithArguments) -> Json:
     """Return the fields of a binding."""
     binding = variant.binding
     return {
@@ -164,8 +172,8 @@ async def bind(request: ManagementRequest, binding: Binding, arguments: Table) -
 async def post_binding(request: ManagementRequest) -> Response:
     """Add a binding. Clients read its properties key from the header `location`."""
     body, to_exchange = await read_body(request, BindingBody), "exchange" in request.path
-    destination = read_name(request) if to_exchange else request.path["queue"]
-    binding = Binding(read_name(request, "source"), body.routing_key, destination, to_exchange)
+    destination = exchange_name_in_path(request) if to_exchange else request.path["queue"]
+    binding = Binding(exchange_name_in_path(request, "source"), body.routing_key, destination, to_exchange)
     await bind(request, binding, body.arguments)
     key = properties_key(binding.routing_key, write_arguments(body.arguments or {}))
     return Response(status_code=201, headers={"location": f"{quote(destination, safe='')}/{quote(key, safe='')}"})

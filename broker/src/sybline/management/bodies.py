@@ -32,10 +32,10 @@ class DeclarationBody(msgspec.Struct, kw_only=True):
 
 
 async def read_body(request: ManagementRequest, kind: type[_B], bytes_max: int = BODY_BYTES_MAX) -> _B:
-    """Return the body. An empty one is an empty object.
+    """Read the JSON body and decode it as `kind`. An empty body counts as {}.
 
     Raises:
-        ManagementError: it is too large, too slow, or not of this kind.
+        ManagementError: the body is too large, arrives too slowly, or does not match `kind`.
     """
     body = bytearray()
     try:
@@ -68,7 +68,7 @@ def read_table(table: Table, what: str) -> FieldTable:
             raise ManagementError(400, "{} exceed the limit of {} bytes", TrustedText(what), limits.HEADERS_BYTES_MAX)
         return decode_table(encoded)
     except (ValueError, OverflowError, RecursionError) as error:
-        text = "{} have a name above 255 bytes, a number above 64 bits, or too many levels"
+        text = "{} have a name above 255 bytes, a number above 64 bits, or too many levels of nesting"
         raise ManagementError(400, text, TrustedText(what)) from error
 
 
@@ -79,5 +79,5 @@ def read_tags(tags: Tags) -> tuple[str, ...]:
 
 
 def read_flag(request: ManagementRequest, name: str) -> bool:
-    """Return a flag in the query."""
+    """Return whether the query parameter `name` is "true"."""
     return request.query.get(name) == "true"

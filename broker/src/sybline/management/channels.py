@@ -4,7 +4,7 @@ from typing import Final
 
 from starlette.responses import Response
 
-from sybline.management.clients import find_connections, show_connection
+from sybline.management.clients import connection_to_json, find_connections
 from sybline.management.context import Json, ManagementRequest
 from sybline.management.errors import not_found
 from sybline.management.nodes import list_node_names
@@ -16,26 +16,30 @@ _Found = tuple[Json, ChannelInfo]  # A channel, after its connection.
 
 
 async def list_channels(request: ManagementRequest) -> Response:
-    """List the channels of all connections, of those of a virtual host, or of one."""
-    return await respond_with_list(request, await _find(request, request.path.get("connection")), _show, _name)
+    """List all channels, or those of the virtual host or connection in the URL path."""
+    return await respond_with_list(
+        request, await _find_channels(request, request.path.get("connection")), _channel_to_json, _channel_name
+    )
 
 
 async def get_channel(request: ManagementRequest) -> Response:
-    """Return the channel with a name."""
+    """Return the channel named in the URL path."""
     name = request.path["channel"]
     connection, _, _ = name.rpartition(" (")
-    if (found := next((each for each in await _find(request, connection) if _name(each) == name), None)) is None:
+    if (
+        found := next((each for each in await _find_channels(request, connection) if _channel_name(each) == name), None)
+    ) is None:
         raise not_found("channel", name)
-    return respond(request, _show(found))
+    return respond(request, _channel_to_json(found))
 
 
-async def _find(request: ManagementRequest, connection: str | None) -> list[_Found]:
-    """Return the channels of the connection with a name, or of all."""
+async def _find_channels(request: ManagementRequest, connection: str | None) -> list[_Found]:
+    """Return the channels of the named connection, or of all connections if it is None."""
     sessions, nodes = await find_connections(request), list_node_names(request)
     found: list[_Found] = []
     is_known = connection is None
     async for batch in request.context.batches(sessions, _CONNECTIONS_PER_BATCH):
-        shown = {each: show_connection(request, nodes, each) for each in batch}
+        shown = {each: connection_to_json(request, nodes, each) for each in batch}
         wanted = {session: each for session, each in shown.items() if each and connection in (None, each["name"])}
         is_known |= bool(wanted)
         reported = await request.context.services.activity.find_channels(request.new_call(), list(wanted))
@@ -45,14 +49,14 @@ async def _find(request: ManagementRequest, connection: str | None) -> list[_Fou
     return found
 
 
-def _name(found: _Found) -> str:
+def _channel_name(found: _Found) -> str:
     return f"{found[0]['name']} ({found[1].number})"
 
 
-def _show(found: _Found) -> Json:
+def _channel_to_json(found: _Found) -> Json:
     connection, channel = found
     return {
-        "name": _name(found),
+        "name": _channel_name(found),
         "number": channel.number,
         **{field: connection[field] for field in ("node", "user", "vhost")},
         "connection_details": {field: connection[field] for field in ("name", "peer_host", "peer_port")},

@@ -7,7 +7,7 @@ from starlette.responses import Response
 
 from sybline.addresses import host_and_port
 from sybline.delivery.consumer_reports import ConsumeOptions, ConsumerInfo
-from sybline.management.context import Json, ManagementRequest, collect
+from sybline.management.context import Json, ManagementRequest, collect_from_vhosts
 from sybline.management.errors import not_found
 from sybline.management.nodes import list_node_names, node_of
 from sybline.management.queues import list_queue_names
@@ -24,13 +24,13 @@ _UNREPORTED: Final = ConnectionChannels(0, [])
 # --- connections ---
 async def find_connections(request: ManagementRequest) -> list[bytes]:
     """After a read barrier, return the connection sessions that match the URL path and that the user may see."""
-    numbers = {each.call.caller.vhost for each in await request.list_scopes(are_monitored=True)}
+    numbers = {each.call.caller.vhost for each in await request.list_vhost_scopes(are_monitored=True)}
 
     def is_wanted(session: bytes) -> bool:
         found = request.machine.connection_of(session)
         return found is not None and found.vhost in numbers and found.user == request.path.get("user", found.user)
 
-    return await request.select(
+    return await request.filter_in_batches(
         request.machine.connections("" if request.may(SEE_CLIENTS) else request.user), is_wanted
     )
 
@@ -41,35 +41,35 @@ async def list_connections(request: ManagementRequest) -> Response:
     reported = await request.context.services.activity.find_channels(request.new_call(), sessions)
 
     def show(session: bytes) -> Json | None:
-        shown = show_connection(request, nodes, session)
-        return shown and shown | _show_report(reported.get(session, _UNREPORTED))
+        shown = connection_to_json(request, nodes, session)
+        return shown and shown | _connection_report_to_json(reported.get(session, _UNREPORTED))
 
-    return await respond_with_list(request, sessions, show, partial(_name_connection, request, nodes))
+    return await respond_with_list(request, sessions, show, partial(_connection_name, request, nodes))
 
 
-def _show_report(report: ConnectionChannels) -> Json:
+def _connection_report_to_json(report: ConnectionChannels) -> Json:
     client = report.client
     return {"channels": report.total, "connected_at": client.connected_ms, "client_properties": client.properties}
 
 
-async def _find_named(request: ManagementRequest) -> tuple[bytes, Json]:
+async def _find_connection_in_path(request: ManagementRequest) -> tuple[bytes, Json]:
     sessions, name, nodes = await find_connections(request), request.path["connection"], list_node_names(request)
-    found = await request.select(sessions, lambda each: _name_connection(request, nodes, each) == name)
-    if not found or (shown := show_connection(request, nodes, found[0])) is None:
+    found = await request.filter_in_batches(sessions, lambda each: _connection_name(request, nodes, each) == name)
+    if not found or (shown := connection_to_json(request, nodes, found[0])) is None:
         raise not_found("connection", name)
     return found[0], shown
 
 
 async def get_connection(request: ManagementRequest) -> Response:
-    """Return the connection with a name."""
-    session, shown = await _find_named(request)
+    """Return the connection named in the URL path."""
+    session, shown = await _find_connection_in_path(request)
     reported = await request.context.services.activity.find_channels(request.new_call(), [session])
-    return respond(request, shown | _show_report(reported.get(session, _UNREPORTED)))
+    return respond(request, shown | _connection_report_to_json(reported.get(session, _UNREPORTED)))
 
 
 async def close_connection(request: ManagementRequest) -> Response:
     """End the session of a connection, which makes its member close it."""
-    session, shown = await _find_named(request)
+    session, shown = await _find_connection_in_path(request)
     await request.accounts.end_sessions(request.call, shown["user"], session)
     return respond_to_change()
 
@@ -78,14 +78,14 @@ async def close_connections_of_user(request: ManagementRequest) -> Response:
     """Close the connections of a user. Its other sessions stay."""
     user = request.path["user"]
     if user != request.call.caller.account:
-        await request.admit(Action.DELETE_USER)
+        await request.authorize(Action.DELETE_USER)
     await request.catch_up()
     for session in request.machine.connections(user):
         await request.accounts.end_sessions(request.new_call(), user, session)
     return respond_to_change()
 
 
-def _name_connection(request: ManagementRequest, nodes: dict[int, str], session: bytes) -> str:
+def _connection_name(request: ManagementRequest, nodes: dict[int, str], session: bytes) -> str:
     connection = request.machine.connection_of(session)
     return "" if connection is None else _format_endpoints(nodes, connection.info.address, connection.info.member)
 
@@ -94,14 +94,14 @@ def _format_endpoints(nodes: dict[int, str], address: str, member: int) -> str:
     return f"{address} -> {node_of(nodes, member)}"
 
 
-def show_connection(request: ManagementRequest, nodes: dict[int, str], session: bytes) -> Json | None:
+def connection_to_json(request: ManagementRequest, nodes: dict[int, str], session: bytes) -> Json | None:
     """Return a connection, or None if it has closed."""
     if (connection := request.machine.connection_of(session)) is None:
         return None
     info = connection.info
     host, port = host_and_port(info.address)
     return {
-        "name": _name_connection(request, nodes, session),
+        "name": _connection_name(request, nodes, session),
         "vhost": request.api_context.vhost_name(connection.vhost),
         "user": connection.user,
         "node": node_of(nodes, info.member),
@@ -117,18 +117,20 @@ def show_connection(request: ManagementRequest, nodes: dict[int, str], session: 
 # --- consumers ---
 async def list_consumers(request: ManagementRequest) -> Response:
     """List the push consumers. Those on other members reflect their member's last report."""
-    queues = await collect(await request.list_scopes(are_monitored=True), list_queue_names)
+    queues = await collect_from_vhosts(await request.list_vhost_scopes(are_monitored=True), list_queue_names)
     directory, nodes, sees_others = (
         request.context.services.directory,
         list_node_names(request),
         request.may(SEE_CLIENTS),
     )
-    count, local = await directory.count_all_streams(request.call), directory.group_streams()
+    count, local = await directory.count_all_push_consumers(request.call), directory.local_push_consumers_by_queue()
     found: list[tuple[ManagementRequest, str, ConsumerInfo]] = []
     async for batch in request.context.batches(queues):
         for scope, name in batch:
             own = local.get(key := scope.call.caller.queue_key(name), [])
-            others = await directory.list_other_streams(request.new_call(), key) if count(key) > len(own) else []
+            others = (
+                await directory.list_remote_push_consumers(request.new_call(), key) if count(key) > len(own) else []
+            )
             found += [(scope, name, each) for each in (*own, *others)]
 
     def show(scope: ManagementRequest, queue: str, info: ConsumerInfo) -> Json:
@@ -143,13 +145,13 @@ async def list_consumers(request: ManagementRequest) -> Response:
             "consumer_timeout": options.ack_timeout_ms,
             "prefetch_count": info.prefetch,
             "active": request.machine.active_consumer(info.queue) in (None, info.consumer),
-            "channel_details": _show_channel_of(nodes, info, is_visible=is_visible),
+            "channel_details": _consumer_channel_to_json(nodes, info, is_visible=is_visible),
         }
 
     return await respond_with_list(request, found, lambda each: show(*each))
 
 
-def _show_channel_of(nodes: dict[int, str], info: ConsumerInfo, *, is_visible: bool) -> Json:
+def _consumer_channel_to_json(nodes: dict[int, str], info: ConsumerInfo, *, is_visible: bool) -> Json:
     """Return the channel of a consumer. Typed clients need every field, so a hidden or unknown one is empty."""
     host, port = host_and_port(info.address) if is_visible else ("", 0)
     connection = _format_endpoints(nodes, info.address, info.member) if is_visible and info.protocol else ""

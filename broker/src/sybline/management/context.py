@@ -10,7 +10,7 @@ from urllib.parse import unquote
 
 from starlette.requests import Request
 
-from sybline.management.errors import ManagementError, no_permissions, not_found
+from sybline.management.errors import ManagementError, no_permissions_error, not_found
 from sybline.replication.resource_watch import ResourceUse
 from sybline.service.amqp_model.actor import Actor
 from sybline.service.call import Call
@@ -75,7 +75,7 @@ def _decode_path(request: Request) -> Mapping[str, str]:
 
 
 class ManagementRequest:
-    """An authenticated request, scoped to the default virtual host. `enter` and `list_scopes` select others."""
+    """An authenticated request, scoped to the default virtual host. `enter_vhost` selects another."""
 
     def __init__(self, context: ManagementContext, request: Request, call: Call) -> None:
         """Percent-decode the path parameters. Routing uses the raw path, because a name may contain `/`."""
@@ -99,30 +99,32 @@ class ManagementRequest:
         call.caller = self.call.caller
         return call
 
-    def within(self, vhost: str, number: int) -> "ManagementRequest":
+    def scoped_to_vhost(self, vhost: str, number: int) -> "ManagementRequest":
         """Return a copy of this request for an accessible virtual host, with a new deadline."""
         moved = copy.copy(self)
         moved.vhost, moved.call = vhost, self.new_call()
         moved.call.caller = self.call.caller.in_vhost(number)
         return moved
 
-    async def enter(self, vhost: str) -> "ManagementRequest":
+    async def enter_vhost(self, vhost: str) -> "ManagementRequest":
         """Return a copy of this request for the named virtual host.
 
         Raises:
             ManagementError: 404 if it does not exist. As in RabbitMQ, only users who see all of them learn that.
         """
         try:
-            return self.within(vhost, (await self.gate.enter_vhost(self.new_call(), self.call.caller, vhost)).vhost)
+            return self.scoped_to_vhost(
+                vhost, (await self.gate.enter_vhost(self.new_call(), self.call.caller, vhost)).vhost
+            )
         except CallError as error:
             if error.code != "NOT_FOUND":
                 raise
             self._check_session()
             if self.may(SEE_CLUSTER):
                 raise not_found("virtual host", vhost) from error
-            raise no_permissions(self.account, vhost) from error
+            raise no_permissions_error(self.account, vhost) from error
 
-    async def list_scopes(self, *, are_monitored: bool = False) -> list["ManagementRequest"]:
+    async def list_vhost_scopes(self, *, are_monitored: bool = False) -> list["ManagementRequest"]:
         """Return copies of this request for the virtual host in its path, or else for each visible one.
 
         This first catches up with the leader.
@@ -132,7 +134,7 @@ class ManagementRequest:
         await self.catch_up()
         if "vhost" in self.path:
             return [self]
-        scopes = (self.within(*each) for each in self.vhosts.list_visible(self.call).items())
+        scopes = (self.scoped_to_vhost(*each) for each in self.vhosts.list_visible(self.call).items())
         return [each for each in scopes if are_monitored or each.may_see_vhost_contents()]
 
     def may_see_vhost_contents(self) -> bool:
@@ -145,7 +147,7 @@ class ManagementRequest:
         if not self.may(routes):
             raise ManagementError(401, "user {} needs the tag {}", self.account, routes.name)
 
-    async def admit_user(self) -> None:
+    async def authorize_api_access(self) -> None:
         """Check that the user may use this API at all."""
         if not self.may(USE_MANAGEMENT):
             await self.catch_up()
@@ -171,12 +173,14 @@ class ManagementRequest:
         await self.context.services.gate.catch_up(self.call)
         self._check_session()
 
-    async def admit(self, action: Action) -> None:
+    async def authorize(self, action: Action) -> None:
         """Check a permission locally, and catch up with the leader only before denying it."""
-        await self.context.services.gate.admit(self.call, action)
+        await self.context.services.gate.authorize(self.call, action)
 
-    async def select(self, items: Iterable[T], is_wanted: Callable[[T], object], size: int = _BATCH_ITEMS) -> list[T]:
-        """Return the wanted items, without pausing the loop. `is_wanted` may check the user's permissions."""
+    async def filter_in_batches(
+        self, items: Iterable[T], is_wanted: Callable[[T], object], size: int = _BATCH_ITEMS
+    ) -> list[T]:
+        """Return the wanted items, without blocking the loop. `is_wanted` may check the user's permissions."""
         selected: list[T] = []
         async for batch in self.context.batches(items, size):
             self._check_session()
@@ -193,10 +197,10 @@ class ManagementRequest:
 Scoped: TypeAlias = tuple[ManagementRequest, T]  # An item of a list, with its virtual host.
 
 
-async def collect(
+async def collect_from_vhosts(
     scopes: Iterable[ManagementRequest], find: Callable[[ManagementRequest], Awaitable[Iterable[T]]]
 ) -> list[Scoped[T]]:
-    """Return the items of several virtual hosts."""
+    """Call `find` for each virtual host, and return its items as (scoped request, item) pairs."""
     found: list[Scoped[T]] = []
     for scope in scopes:
         async for batch in scope.context.batches(await find(scope), _PAIRED_ITEMS):

@@ -14,7 +14,7 @@ from starlette.responses import Response
 from sybline.exchange_kinds import PREDECLARED, ROUTING_KEYS_ALIAS
 from sybline.management import bindings, exchanges, permissions, policies, queues, users, vhosts
 from sybline.management.bodies import DeclarationBody
-from sybline.management.context import Json, ManagementRequest, Scoped, collect
+from sybline.management.context import Json, ManagementRequest, Scoped, collect_from_vhosts
 from sybline.management.overview import COMPATIBLE_VERSION
 from sybline.management.responses import respond_with_sections
 from sybline.queue_options import LIMITS
@@ -43,15 +43,15 @@ _OMISSIONS: Final = {
 async def authorize_definitions(request: ManagementRequest) -> None:
     """Check the permission to export or import."""
     if "vhost" in request.path:
-        await request.gate.admit_operation(request.call, ManageAllQueues())
+        await request.gate.authorize_operation(request.call, ManageAllQueues())
     else:
-        await request.admit(Action.MANAGE_CLUSTER)
+        await request.authorize(Action.MANAGE_CLUSTER)
 
 
 async def export_definitions(request: ManagementRequest) -> Response:
     """Return the definitions, without password hashes and exclusive queues."""
     await authorize_definitions(request)
-    scopes = await request.list_scopes()
+    scopes = await request.list_vhost_scopes()
     head: Json = dict.fromkeys(("rabbit_version", "rabbitmq_version"), COMPATIBLE_VERSION)
     head |= {"product_name": "Sybline", "product_version": request.context.version}
     omitted = {item for scope in scopes for item in _find_omitted(scope)}
@@ -60,14 +60,14 @@ async def export_definitions(request: ManagementRequest) -> Response:
     lists["sybline_omissions"] = ({"item": item, "reason": why} for item, why in _OMISSIONS.items() if item in omitted)
     if "vhost" in request.path:
         head |= {"rabbitmq_definition_format": "single_virtual_host", "original_vhost_name": request.vhost}
-        head |= {"metadata": vhosts.show_vhost(request)["metadata"], "limits": vhosts.show_limits(request)}
+        head |= {"metadata": vhosts.vhost_to_json(request)["metadata"], "limits": vhosts.limits_to_json(request)}
         return respond_with_sections(request, head, {name: map(_drop_vhost, items) for name, items in lists.items()})
-    await request.admit(Action.LIST_ACCOUNTS)
+    await request.authorize(Action.LIST_ACCOUNTS)
     names = request.machine.user_names()
     omitted |= {"passwords", "roles", "settings"}
     head |= {"rabbitmq_definition_format": "cluster"}
     head["global_parameters"] = [{"name": "cluster_name", "value": request.api_context.cluster_id}]
-    lists["vhosts"] = map(vhosts.show_vhost, scopes)
+    lists["vhosts"] = map(vhosts.vhost_to_json, scopes)
     lists["users"] = filter(None, map(partial(users.export_user, request), names))
     lists["permissions"] = permissions.iterate_permissions(request, scopes, names)
     lists["topic_permissions"] = permissions.iterate_topic_permissions(request, scopes, names)
@@ -86,20 +86,22 @@ def _drop_vhost(item: Json) -> Json:
 
 
 async def _export_contents(scopes: Sequence[ManagementRequest], omitted: set[str]) -> dict[str, Iterable[Json]]:
-    bound = await collect(scopes, _find_bindings)
+    bound = await collect_from_vhosts(scopes, _find_bindings)
     # RabbitMQ lacks the exchange with the routing keys of queues, so it is exported where it has bindings.
     aliased = {scope for scope, each in bound if each.binding.exchange == ROUTING_KEYS_ALIAS}
     declared = [
-        each for each in await collect(scopes, exchanges.list_exchange_names) if each[1] not in exchanges.BUILT_IN
+        each
+        for each in await collect_from_vhosts(scopes, exchanges.list_exchange_names)
+        if each[1] not in exchanges.BUILT_IN
     ]
     declared += [(scope, ROUTING_KEYS_ALIAS) for scope in scopes if scope in aliased]
-    ruling = await collect(scopes, partial(policies.find_policies, is_operator=False))
-    operators = await collect(scopes, partial(policies.find_policies, is_operator=True))
+    ruling = await collect_from_vhosts(scopes, partial(policies.find_policies, is_operator=False))
+    operators = await collect_from_vhosts(scopes, partial(policies.find_policies, is_operator=True))
     return {
-        "parameters": _export_parameters(scopes, (policies.show_policy(*each) for each in operators)),
-        "policies": (policies.show_policy(*each) for each in ruling),
-        "queues": _export_queues(await collect(scopes, queues.list_queue_names), omitted),
-        "exchanges": filter(None, (exchanges.show_exchange(*each) for each in declared)),
+        "parameters": _export_parameters(scopes, (policies.policy_to_json(*each) for each in operators)),
+        "policies": (policies.policy_to_json(*each) for each in ruling),
+        "queues": _export_queues(await collect_from_vhosts(scopes, queues.list_queue_names), omitted),
+        "exchanges": filter(None, (exchanges.exchange_to_json(*each) for each in declared)),
         "bindings": (_export_binding(*each) for each in bound),
     }
 
@@ -109,12 +111,12 @@ async def _find_bindings(request: ManagementRequest) -> list[bindings.BindingWit
         key = request.call.caller.queue_key(binding.destination)
         return binding.to_exchange or not request.machine.queue_options(key).exclusive
 
-    found = await bindings.find_bindings_from(request, filter(None, exchanges.list_all(request)))
-    return await request.select(found, lambda each: is_kept(each.binding))
+    found = await bindings.find_bindings_from(request, filter(None, exchanges.list_all_exchange_names(request)))
+    return await request.filter_in_batches(found, lambda each: is_kept(each.binding))
 
 
 def _export_binding(request: ManagementRequest, variant: bindings.BindingWithArguments) -> Json:
-    shown = bindings.show_binding(request, variant)
+    shown = bindings.binding_to_json(request, variant)
     del shown["properties_key"]
     return shown
 
@@ -128,7 +130,7 @@ def _export_queues(names: Iterable[Scoped[str]], omitted: set[str]) -> Iterator[
             continue
         if any(scope.machine.access_list(queue.key) or ()):
             omitted.add("access lists of queues")
-        shown = queues.show_declaration(queue)
+        shown = queues.declaration_to_json(queue)
         entry = {
             "name": name,
             "vhost": scope.vhost,
@@ -137,7 +139,7 @@ def _export_queues(names: Iterable[Scoped[str]], omitted: set[str]) -> Iterator[
         entry["arguments"] = shown["arguments"] | {"x-queue-type": shown["type"]}
         if queue.declared.is_stream:
             entry["arguments"] = _with_retention(entry["arguments"], dict(queue.declared.definition.options))
-        if own := _export_own_options(queue, entry["arguments"]):
+        if own := _export_sybline_options(queue, entry["arguments"]):
             entry["sybline"] = own
             omitted.add("options of queues, for RabbitMQ")
         yield entry
@@ -153,7 +155,7 @@ def _with_retention(arguments: Json, options: Json) -> Json:
     return {name: value for name, value in (arguments | changes).items() if value is not None}
 
 
-def _export_own_options(queue: QueueStats, arguments: Json) -> Json:
+def _export_sybline_options(queue: QueueStats, arguments: Json) -> Json:
     """Return the queue options that RabbitMQ's format cannot express, keyed as in Sybline's definitions files."""
     definition = queue.declared.definition
     own: Json = {name: value for name, value in definition.options if name != "auto_delete"}
@@ -173,7 +175,7 @@ def _export_own_options(queue: QueueStats, arguments: Json) -> Json:
 
 def _export_parameters(scopes: Iterable[ManagementRequest], operator_policies: Iterable[Json]) -> Iterator[Json]:
     for scope in scopes:
-        if value := vhosts.show_limits(scope):
+        if value := vhosts.limits_to_json(scope):
             yield {"vhost": scope.vhost, "component": _VHOST_LIMITS, "name": "limits", "value": value}
     for each in operator_policies:
         yield {"vhost": each.pop("vhost"), "component": _OPERATOR_POLICY, "name": each.pop("name"), "value": each}

@@ -5,9 +5,9 @@ from typing import Final
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from sybline.http.authorization import challenge
+from sybline.http.authorization import www_authenticate_header
 from sybline.service.amqp_model.errors import AmqpError, ReplyCode
-from sybline.service.errors import CallError, build_text
+from sybline.service.errors import CallError, format_error_text
 
 _REALM: Final = "RabbitMQ Management"  # Some clients send their password only to this realm.
 _ERRORS: Final = {
@@ -41,11 +41,11 @@ _AMQP_STATUSES: Final = {
 
 
 class ManagementError(Exception):
-    """An error for the client. Its reason is formatted by `build_text`."""
+    """An error for the client. Its reason is formatted by `format_error_text`."""
 
     def __init__(self, status: int, template: str, *values: str | int, name: str = "") -> None:
-        """`name` is the field `error`, where RabbitMQ has a special one."""
-        super().__init__(build_text(template, *values))
+        """`name` overrides the response's `error` field, which by default follows from the status."""
+        super().__init__(format_error_text(template, *values))
         self.status = status
         self.name = name or _ERRORS[status]
 
@@ -55,8 +55,8 @@ def not_found(kind: str, name: str) -> ManagementError:
     return ManagementError(404, f"no {kind} {{}}", name)
 
 
-def no_permissions(user: str, vhost: str) -> ManagementError:
-    """Return the error for a virtual host that is closed to a user. It does not reveal whether that exists."""
+def no_permissions_error(user: str, vhost: str) -> ManagementError:
+    """Return the error for a virtual host that a user may not access, without revealing whether it exists."""
     return ManagementError(401, "user {} has no permissions in a virtual host {}", user, vhost)
 
 
@@ -72,7 +72,7 @@ def error_response(request: Request, error: ManagementError | CallError | AmqpEr
     else:
         status, name, reason, headers = error.status, error.name, str(error), {}
     if status == 401:
-        headers |= challenge(request, _REALM)
+        headers |= www_authenticate_header(request, _REALM)
     if status == 503:
         headers["connection"] = "close"  # so that a retry can reach another member
     if status == 404 and request.method == "GET":  # Clients compare this reason to see that an object is gone.

@@ -9,9 +9,9 @@ from starlette.responses import Response
 from sybline.amqp_codec import methods
 from sybline.exchange_kinds import BY_QUEUE_NAME, PREDECLARED, ROUTING_KEYS_ALIAS
 from sybline.management.bodies import DeclarationBody, read_body, read_flag
-from sybline.management.context import Json, ManagementRequest, RequestActor, collect
+from sybline.management.context import Json, ManagementRequest, RequestActor, collect_from_vhosts
 from sybline.management.errors import not_found
-from sybline.management.queues import show_policies
+from sybline.management.queues import policy_names_to_json
 from sybline.management.responses import respond, respond_to_change, respond_with_list
 from sybline.service.amqp_model import exchanges
 from sybline.service.error_mapping import forbidden
@@ -28,13 +28,13 @@ _DEFAULT: Final = DeclaredExchange("direct", "", 0, ExchangeTraits())
 
 
 class ExchangeDeclaration(DeclarationBody, kw_only=True):
-    """The body of a PUT."""
+    """The JSON body of a request that declares an exchange."""
 
     type: str = "direct"
     internal: bool = False
 
 
-def read_name(request: ManagementRequest, parameter: str = "exchange") -> str:
+def exchange_name_in_path(request: ManagementRequest, parameter: str = "exchange") -> str:
     """Return the exchange name in the URL path. The default exchange may be named explicitly or omitted."""
     name = request.path.get(parameter, "")
     return "" if name == BY_QUEUE_NAME else name
@@ -44,7 +44,7 @@ def _may_see(request: ManagementRequest, name: str) -> bool:
     return name in BUILT_IN or request.may(SeeInListing("exchange", name))
 
 
-def list_all(request: ManagementRequest) -> list[str]:
+def list_all_exchange_names(request: ManagementRequest) -> list[str]:
     """Return the names of all exchanges, sorted."""
     names = request.names.exchange_names()
     return sorted([*names, *BUILT_IN.difference(names)])
@@ -52,31 +52,35 @@ def list_all(request: ManagementRequest) -> list[str]:
 
 async def list_exchange_names(request: ManagementRequest) -> list[str]:
     """Return the names of the exchanges that the user may see, sorted."""
-    return await request.select(list_all(request), partial(_may_see, request))
+    return await request.filter_in_batches(list_all_exchange_names(request), partial(_may_see, request))
 
 
 async def list_exchanges(request: ManagementRequest) -> Response:
     """List the exchanges that the user may see."""
-    found = await collect(await request.list_scopes(), list_exchange_names)
-    return await respond_with_list(request, found, lambda each: _show(*each), itemgetter(1))
+    found = await collect_from_vhosts(await request.list_vhost_scopes(), list_exchange_names)
+    return await respond_with_list(request, found, lambda each: _exchange_with_policy_to_json(*each), itemgetter(1))
 
 
 async def get_exchange(request: ManagementRequest) -> Response:
     """Return one exchange. A user who may not see it does not learn whether it exists (A-2)."""
-    name = read_name(request)
+    name = exchange_name_in_path(request)
     if not _may_see(request, name):
         raise forbidden(Action.CREATE_QUEUE, name)
-    if (shown := _show(request, name)) is None:
+    if (shown := _exchange_with_policy_to_json(request, name)) is None:
         raise not_found("exchange", name)
     return respond(request, shown)
 
 
-def _show(request: ManagementRequest, name: str) -> Json | None:
-    shown = show_exchange(request, name)
-    return shown if shown is None or name in DEFAULTS else shown | show_policies(request.names.exchange_policy(name))
+def _exchange_with_policy_to_json(request: ManagementRequest, name: str) -> Json | None:
+    shown = exchange_to_json(request, name)
+    return (
+        shown
+        if shown is None or name in DEFAULTS
+        else shown | policy_names_to_json(request.names.exchange_policy(name))
+    )
 
 
-def show_exchange(request: ManagementRequest, name: str) -> Json | None:
+def exchange_to_json(request: ManagementRequest, name: str) -> Json | None:
     """Return an exchange as it was declared, or None if it does not exist."""
     found = _DEFAULT if name in DEFAULTS else request.names.declared_exchange(name)
     if found is None:
@@ -103,17 +107,17 @@ async def declare_exchange(request: ManagementRequest, name: str, declared: Exch
 
 async def put_exchange(request: ManagementRequest) -> Response:
     """Declare an exchange."""
-    name, declared = read_name(request), await read_body(request, ExchangeDeclaration)
-    is_created = show_exchange(request, name) is None
+    name, declared = exchange_name_in_path(request), await read_body(request, ExchangeDeclaration)
+    is_created = exchange_to_json(request, name) is None
     await declare_exchange(request, name, declared)
     return respond_to_change(is_created=is_created)
 
 
 async def delete_exchange(request: ManagementRequest) -> Response:
     """Delete an exchange, subject to `if-unused`."""
-    name = read_name(request)
-    request.gate.check(request.call, PerformAction(Action.DELETE_QUEUE, (name,)), (name,))
-    if show_exchange(request, name) is None:
+    name = exchange_name_in_path(request)
+    request.gate.check_permission(request.call, PerformAction(Action.DELETE_QUEUE, (name,)), (name,))
+    if exchange_to_json(request, name) is None:
         raise not_found("exchange", name)
     method = methods.ExchangeDelete(0, name, read_flag(request, "if-unused"), False)
     await exchanges.delete_exchange(RequestActor(request), method)

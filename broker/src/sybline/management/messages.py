@@ -18,11 +18,11 @@ from sybline.delivery.fetch import Fetch
 from sybline.delivery.in_flight import LARGE_BYTES
 from sybline.delivery.publish_batch import build_batch
 from sybline.delivery.rows import Row, Rows
-from sybline.http.admission import announced_bytes
+from sybline.http.admission import read_content_length
 from sybline.management.bodies import BODY_BYTES_MAX, Table, read_body, read_table
 from sybline.management.context import Json, ManagementRequest, RequestActor
 from sybline.management.errors import ManagementError, not_found
-from sybline.management.exchanges import read_name
+from sybline.management.exchanges import exchange_name_in_path
 from sybline.management.responses import respond
 from sybline.service.amqp_model import messages
 from sybline.service.amqp_model.exchanges import check_destination
@@ -75,22 +75,26 @@ class _GetBody(msgspec.Struct):
 # --- publish ---
 async def publish(request: ManagementRequest) -> Response:
     """Publish a message, and respond once it is committed."""
-    request.gate.check(request.call, USE_MESSAGES)  # Before it may send a large body.
+    request.gate.check_permission(request.call, USE_MESSAGES)  # Before it may send a large body.
     api_context, call = request.api_context, request.call
     bytes_max = api_context.body_bytes_max * 4 // 3 + BODY_BYTES_MAX
-    if (size := min(announced_bytes(request.http) or bytes_max, bytes_max)) > LARGE_BYTES:
-        holder = api_context.holder(call.caller)
+    if (size := min(read_content_length(request.http) or bytes_max, bytes_max)) > LARGE_BYTES:
+        holder = api_context.memory_holder(call.caller)
         call.on_done(
             (
                 await api_context.in_flight.receiving.reserve(holder, _UPLOAD_COPIES * size, within_s=call.wait_s())
             ).release
         )
-    return await _store(request, await read_body(request, _PublishBody, bytes_max))
+    return await _publish_message(request, await read_body(request, _PublishBody, bytes_max))
 
 
-async def _store(request: ManagementRequest, asked: _PublishBody) -> Response:
+async def _publish_message(request: ManagementRequest, asked: _PublishBody) -> Response:
     actor, bytes_max = RequestActor(request), request.api_context.body_bytes_max
-    exchange, key, body = read_name(request), _encode_text("routing_key", asked.routing_key).decode(), _decode(asked)
+    exchange, key, body = (
+        exchange_name_in_path(request),
+        _encode_text("routing_key", asked.routing_key).decode(),
+        _decode_payload(asked),
+    )
     await check_destination(actor, BasicPublish(0, exchange, key, True, False))
     values = _encode_properties(asked.properties or {})
     messages.check_user_id(values, actor)
@@ -112,7 +116,7 @@ async def _store(request: ManagementRequest, asked: _PublishBody) -> Response:
     )
     call = request.call
     with await request.gate.publisher.memory.reserve(
-        request.api_context.holder(call.caller), len(body), within_s=call.wait_s()
+        request.api_context.memory_holder(call.caller), len(body), within_s=call.wait_s()
     ):
         reply = await request.gate.execute(call, command)
     for rejected in (each.refused for each in reply.keys) if isinstance(reply, PartlyEnqueued) else ():
@@ -124,7 +128,7 @@ async def _store(request: ManagementRequest, asked: _PublishBody) -> Response:
     return respond(request, {"routed": True})
 
 
-def _decode(asked: _PublishBody) -> bytes:
+def _decode_payload(asked: _PublishBody) -> bytes:
     if asked.payload_encoding == "string":
         return asked.payload.encode()
     try:
@@ -175,7 +179,7 @@ async def get_messages(request: ManagementRequest) -> Response:
         deliveries = await fetch.result()
         if isinstance(deliveries, Rejected):
             raise RequestActor(request).error(deliveries)
-        shown = await _read(request, queue, deliveries, asked)
+        shown = await _read_leased_messages(request, queue, deliveries, asked)
         on_failure.pop_all()
     leased = (each.position + number for each in deliveries for number in range(each.count))
     kept = () if asked.ackmode.endswith("true") else shown.keys()
@@ -198,8 +202,8 @@ def _list_ranges(positions: Iterable[int]) -> tuple[PositionRange, ...]:
 
 def _check_access(request: ManagementRequest, queue: str) -> None:
     machine, actor, key = request.machine, RequestActor(request), request.call.caller.queue_key(queue)
-    actor.check(Consume(queue))
-    actor.check(PerformAction(Action.BATCH_ACK, (queue,)))
+    actor.check_permission(Consume(queue))
+    actor.check_permission(PerformAction(Action.BATCH_ACK, (queue,)))
     if not machine.queue_number(key):
         raise not_found("queue", queue)
     actor.check_exclusive_owner(queue)
@@ -207,7 +211,7 @@ def _check_access(request: ManagementRequest, queue: str) -> None:
         raise actor.error(rejected)
 
 
-async def _read(
+async def _read_leased_messages(
     request: ManagementRequest, queue: str, deliveries: Sequence[Delivery], asked: _GetBody
 ) -> dict[int, Json]:
     """Return the first messages of a lease that fit into a response, by position."""
@@ -215,24 +219,24 @@ async def _read(
     left = (request.machine.ready_messages(key) or 0) + sum([each.count for each in deliveries])
     shown: dict[int, Json] = {}
     header_bytes = 0
-    memory = MemoryRequest(request.api_context.holder(call.caller), call.wait_s(), call.on_done)
+    memory = MemoryRequest(request.api_context.memory_holder(call.caller), call.wait_s(), call.on_done)
     read = [
         each async for each in request.context.services.bodies.read(key, deliveries, memory, within_s=call.wait_s())
     ]
     for rows in read:
         for row in rows.rows:
-            fields = _show_row(request, rows, row)
+            fields = _message_metadata_to_json(request, rows, row)
             for number in range(row.count):
                 body = bytes(row.bodies[number * row.size : (number + 1) * row.size])
                 left -= 1
-                shown[row.position + number] = fields | {"message_count": left} | _show_body(body, asked)
+                shown[row.position + number] = fields | {"message_count": left} | _payload_to_json(body, asked)
                 header_bytes += len(row.headers)
                 if header_bytes > _GET_HEADER_BYTES_MAX:
                     return shown
     return shown
 
 
-def _show_row(request: ManagementRequest, rows: Rows, row: Row) -> Json:
+def _message_metadata_to_json(request: ManagementRequest, rows: Rows, row: Row) -> Json:
     label, dead_letter_info = row.label, rows.dead_letter_info.get(row.delivery.position)
     route = label.exchange, label.routing_key
     stored = messages.delivered_properties(row.headers)
@@ -248,18 +252,18 @@ def _show_row(request: ManagementRequest, rows: Rows, row: Row) -> Json:
         "exchange": messages.amqp_exchange_name(exchange),
         "routing_key": routing_key,
         "properties": {
-            name.replace("-", "_"): _show_property(name, raw) for name, raw in split_properties(properties).items()
+            name.replace("-", "_"): _property_to_json(name, raw) for name, raw in split_properties(properties).items()
         },
     }
 
 
-def _show_property(name: str, raw: bytes) -> object:
+def _property_to_json(name: str, raw: bytes) -> object:
     if name == "headers":  # A name in a table need not be UTF-8.
         return json.loads(json.dumps(to_json(decode_table(raw)), ensure_ascii=False).encode(errors="replace"))
     return int.from_bytes(raw) if name in _NUMBER_BYTES else to_json(raw)
 
 
-def _show_body(body: bytes, asked: _GetBody) -> Json:
+def _payload_to_json(body: bytes, asked: _GetBody) -> Json:
     body = body[: asked.truncate]
     if asked.encoding == "auto":
         with suppress(UnicodeDecodeError):

@@ -11,7 +11,7 @@ from starlette.responses import Response
 
 from sybline import limits
 from sybline.management.context import Json, ManagementRequest
-from sybline.management.errors import no_permissions, not_found
+from sybline.management.errors import no_permissions_error, not_found
 from sybline.management.responses import respond, respond_with_list
 from sybline.replication.calls.stop_verdict import StopReason, may_stop
 from sybline.replication.interface import MemberView
@@ -48,7 +48,7 @@ def show_cluster_state(request: ManagementRequest) -> dict[str, str]:
 
 
 async def _find_nodes(request: ManagementRequest) -> dict[str, MemberView]:
-    await request.gate.admit_operation(request.call, SEE_CLUSTER)
+    await request.gate.authorize_operation(request.call, SEE_CLUSTER)
     names = list_node_names(request)
     return {names[each.info.id]: each for each in request.log.membership().members}
 
@@ -56,28 +56,28 @@ async def _find_nodes(request: ManagementRequest) -> dict[str, MemberView]:
 async def list_nodes(request: ManagementRequest) -> Response:
     """List the members."""
     nodes = await _find_nodes(request)
-    return await respond_with_list(request, sorted(nodes), lambda name: _show(request, name, nodes[name]))
+    return await respond_with_list(request, sorted(nodes), lambda name: _node_to_json(request, name, nodes[name]))
 
 
 async def get_node(request: ManagementRequest) -> Response:
     """Return one member."""
-    return respond(request, await _show_named(request))
+    return respond(request, await _describe_node_in_path(request))
 
 
 async def get_memory(request: ManagementRequest) -> Response:
     """Return the memory of a member, if it is this one. Telegraf cannot parse RabbitMQ's "not_available"."""
-    used = (await _show_named(request)).get("mem_used")
+    used = (await _describe_node_in_path(request)).get("mem_used")
     return respond(request, {} if used is None else {"memory": {"total": {"rss": used}}})
 
 
-async def _show_named(request: ManagementRequest) -> Json:
+async def _describe_node_in_path(request: ManagementRequest) -> Json:
     name, nodes = request.path["node"], await _find_nodes(request)
     if name not in nodes:
         raise not_found("node", name)
-    return _show(request, name, nodes[name])
+    return _node_to_json(request, name, nodes[name])
 
 
-def _show(request: ManagementRequest, name: str, member: MemberView) -> Json:
+def _node_to_json(request: ManagementRequest, name: str, member: MemberView) -> Json:
     """Return a node's fields.
 
     Another member counts as running while this one is connected to it. Raft has no split brain to report.
@@ -107,7 +107,7 @@ def _show(request: ManagementRequest, name: str, member: MemberView) -> Json:
 async def check_aliveness(request: ManagementRequest) -> Response:
     """Like `check_service`. As in RabbitMQ, the tag `administrator` does not replace permissions here."""
     if not request.may(CHECK_ALIVENESS):
-        raise no_permissions(request.account, request.vhost)
+        raise no_permissions_error(request.account, request.vhost)
     return await check_service(request)
 
 
@@ -119,12 +119,12 @@ async def check_service(request: ManagementRequest) -> Response:
 
 async def check_node(request: ManagementRequest) -> Response:
     """Report whether a member is running. This older check of RabbitMQ has the status 200 either way."""
-    is_running = (await _show_named(request))["running"]
+    is_running = (await _describe_node_in_path(request))["running"]
     return respond(request, _OK if is_running else {"status": "failed", "reason": "nodedown"})
 
 
 async def check_quorum(request: ManagementRequest) -> Response:
-    """Fail unless this member can stop safely. All queues share one quorum, so none is singled out.
+    """Fail unless this member can stop safely. All queues share one quorum, so the response lists no queues.
 
     As in RabbitMQ, a cluster of one passes, because waiting would not help it. So does a leader with a
     successor, because it transfers its leadership when it stops.

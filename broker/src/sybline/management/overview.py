@@ -7,13 +7,13 @@ from starlette.responses import Response
 
 from sybline.exchange_kinds import AMQP_TYPES
 from sybline.management.clients import find_connections
-from sybline.management.context import Json, ManagementRequest, collect
+from sybline.management.context import Json, ManagementRequest, collect_from_vhosts
 from sybline.management.errors import ManagementError
 from sybline.management.exchanges import list_exchange_names
 from sybline.management.nodes import own_node, show_cluster_state
 from sybline.management.queues import QueueRoutes, list_queue_names
 from sybline.management.responses import respond, respond_to_change, respond_with_items, respond_with_list
-from sybline.management.vhosts import show_vhost
+from sybline.management.vhosts import vhost_to_json
 from sybline.state_machine.permissions.privileges import USE_ADMIN_ROUTES
 
 COMPATIBLE_VERSION: Final = "4.2.0"  # Tools choose their requests by RabbitMQ's version.
@@ -32,10 +32,13 @@ class OverviewRoutes:
         self._queues = queues
 
     async def get_overview(self, request: ManagementRequest) -> Response:
-        context, node, scopes = request.context, own_node(request), await request.list_scopes(are_monitored=True)
-        connections, exchanges = len(await find_connections(request)), len(await collect(scopes, list_exchange_names))
-        queues = await collect(scopes, list_queue_names)
-        consumers = await context.services.directory.count_all_streams(request.call)
+        context, node, scopes = request.context, own_node(request), await request.list_vhost_scopes(are_monitored=True)
+        connections, exchanges = (
+            len(await find_connections(request)),
+            len(await collect_from_vhosts(scopes, list_exchange_names)),
+        )
+        queues = await collect_from_vhosts(scopes, list_queue_names)
+        consumers = await context.services.directory.count_all_push_consumers(request.call)
         counts, stats = await self._queues.sum_queues(request, queues)
         consumer_sums = [
             sum([consumers(scope.call.caller.queue_key(name)) for scope, name in batch])
@@ -65,8 +68,8 @@ class OverviewRoutes:
 
     async def list_vhosts(self, request: ManagementRequest) -> Response:
         shown = {
-            each.vhost: await self._show_vhost(each)
-            async for batch in request.context.batches(await request.list_scopes(are_monitored=True), 20)
+            each.vhost: await self._vhost_with_totals_to_json(each)
+            async for batch in request.context.batches(await request.list_vhost_scopes(are_monitored=True), 20)
             for each in batch
         }
         return await respond_with_list(request, [*shown], shown.get, str)
@@ -74,12 +77,12 @@ class OverviewRoutes:
     async def get_vhost(self, request: ManagementRequest) -> Response:
         await request.catch_up()
         request.check_tag(USE_ADMIN_ROUTES)
-        return respond(request, await self._show_vhost(request))
+        return respond(request, await self._vhost_with_totals_to_json(request))
 
-    async def _show_vhost(self, request: ManagementRequest) -> Json:
-        counts, stats = await self._queues.sum_queues(request, await collect([request], list_queue_names))
+    async def _vhost_with_totals_to_json(self, request: ManagementRequest) -> Json:
+        counts, stats = await self._queues.sum_queues(request, await collect_from_vhosts([request], list_queue_names))
         state = show_cluster_state(request)
-        return {**show_vhost(request), "tracing": False, "cluster_state": state, **counts, "message_stats": stats}
+        return {**vhost_to_json(request), "tracing": False, "cluster_state": state, **counts, "message_stats": stats}
 
 
 async def get_cluster_name(request: ManagementRequest) -> Response:

@@ -24,7 +24,7 @@ _Iterate: TypeAlias = Callable[[ManagementRequest, Sequence[ManagementRequest], 
 
 
 class PermissionsBody(msgspec.Struct, kw_only=True):
-    """The body of a PUT."""
+    """The JSON body of a request that sets a user's permission regexes."""
 
     configure: str
     write: str
@@ -68,34 +68,34 @@ def iterate_topic_permissions(
             yield {"user": user.name, "vhost": vhost, "exchange": exchange, "write": each.write, "read": each.read}
 
 
-async def _find(request: ManagementRequest, iterate: _Iterate) -> list[Json]:
-    await request.admit(Action.LIST_ACCOUNTS)
-    scopes, user = await request.list_scopes(), request.path.get("user")
+async def _find_permissions(request: ManagementRequest, iterate: _Iterate) -> list[Json]:
+    await request.authorize(Action.LIST_ACCOUNTS)
+    scopes, user = await request.list_vhost_scopes(), request.path.get("user")
     if user is not None and request.names.user(user) is None:
         raise not_found("user", user)
     users = request.machine.user_names() if user is None else [user]
-    return await request.select(iterate(request, scopes, users), bool)
+    return await request.filter_in_batches(iterate(request, scopes, users), bool)
 
 
 async def list_permissions(request: ManagementRequest) -> Response:
     """List all permissions, or those of the user or the virtual host in the path."""
-    return await respond_with_list(request, await _find(request, iterate_permissions), dict)
+    return await respond_with_list(request, await _find_permissions(request, iterate_permissions), dict)
 
 
 async def list_topic_permissions(request: ManagementRequest) -> Response:
     """Like `list_permissions`, for topic permissions."""
-    return await respond_with_list(request, await _find(request, iterate_topic_permissions), dict)
+    return await respond_with_list(request, await _find_permissions(request, iterate_topic_permissions), dict)
 
 
 async def get_permissions(request: ManagementRequest) -> Response:
     """Return the permissions of a user in a virtual host."""
-    if not (found := await _find(request, iterate_permissions)):
+    if not (found := await _find_permissions(request, iterate_permissions)):
         raise not_found("permissions in this virtual host for user", request.path["user"])
     return respond(request, found[0])
 
 
 async def _find_topics_of_user(request: ManagementRequest) -> list[Json]:
-    if not (found := await _find(request, iterate_topic_permissions)):
+    if not (found := await _find_permissions(request, iterate_topic_permissions)):
         raise not_found("topic permissions in this virtual host for user", request.path["user"])
     return found
 
@@ -108,20 +108,20 @@ async def get_topic_permissions(request: ManagementRequest) -> Response:
 # --- changes ---
 async def _enter_vhost_for_put(request: ManagementRequest) -> ManagementRequest:
     """Return the request scoped to its virtual host. As in RabbitMQ, an unknown virtual host or user is a 400."""
-    await request.admit(Action.ASSIGN_ROLE)
+    await request.authorize(Action.ASSIGN_ROLE)
     await request.catch_up()
     if request.api_context.find_vhost(vhost := request.path["name"]) is None:
         raise ManagementError(400, "no virtual host {}", vhost)
     if request.names.user(request.path["user"]) is None:
         raise ManagementError(400, "no user {}", request.path["user"])
-    return await request.enter(vhost)
+    return await request.enter_vhost(vhost)
 
 
 async def set_permissions(request: ManagementRequest, user: str, body: PermissionsBody) -> bool:
     """Replace the permissions of a user in the request's virtual host, and return whether it had none."""
     expressions = Expressions(body.configure, body.write, body.read)
     is_evaluated = request.machine.version >= versions.EVALUATED_PERMISSIONS
-    change = request.permissions.set_permissions if is_evaluated else request.permissions.translate_permissions
+    change = request.permissions.set_permissions if is_evaluated else request.permissions.emulate_permissions_with_role
     try:
         return not await change(request.call, user, expressions)
     except CallError as error:

@@ -1,6 +1,6 @@
 """The properties key of a binding, exactly as RabbitMQ computes it.
 
-Terraform stores the key as the binding's id, so another one would make it take a migrated binding for deleted. The key
+Terraform stores the key as the binding's id, so with a different key a migrated binding would look deleted. The key
 is the routing key and Erlang's portable hash, `phash2`, of the arguments. That is built on Bob Jenkins's lookup2.
 """
 
@@ -60,22 +60,22 @@ def _as_field(value: Any) -> tuple[str, Any]:
 def _hash_term(state: int, term: Any) -> int:
     match term:
         case list():
-            return _add(reduce(_hash_term, term, state), _END_OF_LIST, _END_OF_LIST)
+            return _mix_into_hash(reduce(_hash_term, term, state), _END_OF_LIST, _END_OF_LIST)
         case tuple():
-            return reduce(_hash_term, term, _add(state, _TUPLE, len(term)))
+            return reduce(_hash_term, term, _mix_into_hash(state, _TUPLE, len(term)))
         case str():
-            return _add(state, _ATOM, _hash_atom(term))
+            return _mix_into_hash(state, _ATOM, _hash_atom(term))
         case bytes():
             return _hash_binary((state + _BINARY * _GOLDEN_RATIO) & _MASK, term)
         case float():
-            return _add(state, _FLOAT, *struct.unpack(">II", struct.pack(">d", term)))
+            return _mix_into_hash(state, _FLOAT, *struct.unpack(">II", struct.pack(">d", term)))
     return _hash_integer(state, term)
 
 
 def _hash_integer(state: int, number: int) -> int:
     if -_SMALL_MAX <= number < _SMALL_MAX:
-        return _add(_add(state, _SMALL, -number) if number < 0 else state, _SMALL, number)
-    return _add(state, _NEGATIVE if number < 0 else _POSITIVE, abs(number), abs(number) >> 32)
+        return _mix_into_hash(_mix_into_hash(state, _SMALL, -number) if number < 0 else state, _SMALL, number)
+    return _mix_into_hash(state, _NEGATIVE if number < 0 else _POSITIVE, abs(number), abs(number) >> 32)
 
 
 def _hash_atom(name: str) -> int:
@@ -98,7 +98,7 @@ def _hash_binary(state: int, data: bytes) -> int:
     return c
 
 
-def _add(state: int, kind: int, first: int, second: int = 0) -> int:
+def _mix_into_hash(state: int, kind: int, first: int, second: int = 0) -> int:
     return _mix(kind * _GOLDEN_RATIO + first, kind * _GOLDEN_RATIO + second, state)[2]
 
 

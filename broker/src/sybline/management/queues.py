@@ -11,10 +11,10 @@ from starlette.responses import Response
 from sybline import limits
 from sybline.amqp_codec import methods
 from sybline.management.bodies import DeclarationBody, read_body, read_flag
-from sybline.management.context import Json, ManagementRequest, RequestActor, Scoped, collect
+from sybline.management.context import Json, ManagementRequest, RequestActor, Scoped, collect_from_vhosts
 from sybline.management.errors import not_found
 from sybline.management.nodes import own_node
-from sybline.management.rates import NO_MESSAGES, MessageRates, Rates, show_message_stats
+from sybline.management.rates import NO_MESSAGES, MessageRates, Rates, message_stats_to_json
 from sybline.management.responses import respond, respond_to_change, respond_with_list
 from sybline.queue_options import QueueOptions
 from sybline.service.amqp_model.names import check_not_reserved
@@ -40,7 +40,7 @@ def is_listed(request: ManagementRequest, queue: str) -> bool:
 
 async def list_queue_names(request: ManagementRequest) -> list[str]:
     """Return the names of the queues that the user may see, sorted."""
-    return await request.select(request.names.queue_names(), lambda name: is_listed(request, name))
+    return await request.filter_in_batches(request.names.queue_names(), lambda name: is_listed(request, name))
 
 
 class QueueRoutes:
@@ -50,22 +50,24 @@ class QueueRoutes:
         self._rates = rates
 
     async def list_queues(self, request: ManagementRequest) -> Response:
-        queues, node = await collect(await request.list_scopes(), list_queue_names), own_node(request)
-        consumers = await request.context.services.directory.count_all_streams(request.call)
-        return await respond_with_list(request, queues, lambda each: self._show(*each, node, consumers), itemgetter(1))
+        queues, node = await collect_from_vhosts(await request.list_vhost_scopes(), list_queue_names), own_node(request)
+        consumers = await request.context.services.directory.count_all_push_consumers(request.call)
+        return await respond_with_list(
+            request, queues, lambda each: self._queue_to_json(*each, node, consumers), itemgetter(1)
+        )
 
     async def get_queue(self, request: ManagementRequest) -> Response:
         name = request.path["queue"]
         await request.catch_up()
-        request.gate.check(request.call, SeeInListing("queue", name))
+        request.gate.check_permission(request.call, SeeInListing("queue", name))
         if not request.machine.queue_number(request.names.queue_key(name)):
             raise not_found("queue", name)
-        consumers = await request.context.services.directory.count_streams(request.call, request.names.queue_key(name))
-        if (shown := self._show(request, name, own_node(request), lambda _: consumers)) is None:
+        consumers = await request.context.services.directory.count_push_consumers(request.call, request.names.queue_key(name))
+        if (shown := self._queue_to_json(request, name, own_node(request), lambda _: consumers)) is None:
             raise not_found("queue", name)
         return respond(request, shown)
 
-    def _show(
+    def _queue_to_json(
         self, request: ManagementRequest, name: str, node: str, consumers: Callable[[QueueKey], int]
     ) -> Json | None:
         machine = request.machine
@@ -76,38 +78,38 @@ class QueueRoutes:
             "vhost": request.vhost,
             "node": node,  # Every member has every queue.
             "state": "running",
-            **show_declaration(queue),
+            **declaration_to_json(queue),
             "delivery_limit": _show_delivery_limit(queue.effective_options),
-            **show_policies(queue.policies),
+            **policy_names_to_json(queue.policies),
             "effective_policy_definition": queue.policies.definition(),
             "consumers": consumers(queue.key),
             **_count_messages(queue),
             "messages_delayed": queue.delayed + queue.scheduled,
             "messages_dlx": queue.parked,
             "message_bytes": queue.bytes,
-            "message_stats": show_message_stats(totals_of(queue.counters), self._rates.of(queue.number)),
+            "message_stats": message_stats_to_json(totals_of(queue.counters), self._rates.rates_of(queue.number)),
         }
 
     async def sum_queues(self, request: ManagementRequest, queues: list[Scoped[str]]) -> tuple[Json, Json]:
         """Return the message counts and the `message_stats` of some queues together."""
         counts = Counter(messages=0, messages_ready=0, messages_unacknowledged=0)
         totals = NO_MESSAGES
-        rates: Rates | None = self._rates.of(0)  # No queue has this number.
+        rates: Rates | None = self._rates.rates_of(0)  # No queue has this number.
         async for batch in request.context.batches(queues):
             for queue in filter(
                 None, (scope.machine.queue(scope.call.caller.queue_key(name)) for scope, name in batch)
             ):
                 counts.update(_count_messages(queue))
                 totals = tuple(map(add, totals, totals_of(queue.counters)))
-                own = self._rates.of(queue.number)
+                own = self._rates.rates_of(queue.number)
                 rates = None if rates is None or own is None else tuple(map(add, rates, own))
-        return dict(counts), show_message_stats(totals, rates)
+        return dict(counts), message_stats_to_json(totals, rates)
 
 
 def _count_messages(queue: QueueStats) -> dict[str, int]:
     """Count messages, including parked and retained ones as RabbitMQ does.
 
-    Delayed ones are excluded, for autoscalers.
+    Delayed ones are excluded, so that autoscalers do not scale up for them.
     """
     return {
         "messages": queue.ready + queue.leased + queue.parked + queue.retained,
@@ -116,14 +118,14 @@ def _count_messages(queue: QueueStats) -> dict[str, int]:
     }
 
 
-def show_policies(matched: PolicyMatch) -> Json:
+def policy_names_to_json(matched: PolicyMatch) -> Json:
     """Return the names of the policies of a queue or an exchange."""
     return {field: policy.name for field, policy in zip(matched._fields, matched, strict=True) if policy}
 
 
-def show_declaration(queue: QueueStats) -> Json:
+def declaration_to_json(queue: QueueStats) -> Json:
     """Return what a queue was declared with. Terraform replaces a queue whose arguments read back differently."""
-    return _show_definition(queue.declared.definition, queue.effective_options)
+    return _definition_to_json(queue.declared.definition, queue.effective_options)
 
 
 @lru_cache(maxsize=1_000)
@@ -133,7 +135,7 @@ def _show_delivery_limit(effective: StoredOptions) -> int | str:
 
 
 @lru_cache(maxsize=1_000)  # Most queues are alike.
-def _show_definition(definition: QueueDefinition, effective: StoredOptions) -> Json:
+def _definition_to_json(definition: QueueDefinition, effective: StoredOptions) -> Json:
     kind, table = TYPES[definition.type].kind, definition.decoded_arguments
     if not definition.type:  # Its options stand in for arguments, except for defaults that a policy has replaced.
         own, applied, explicit = (
@@ -154,7 +156,7 @@ def _show_definition(definition: QueueDefinition, effective: StoredOptions) -> J
 
 
 # --- changes ---
-def _exists(request: ManagementRequest, queue: str) -> bool:
+def _queue_exists(request: ManagementRequest, queue: str) -> bool:
     return bool(request.machine.queue_number(request.call.caller.queue_key(queue)))
 
 
@@ -170,7 +172,7 @@ async def put_queue(request: ManagementRequest) -> Response:
     """Declare a queue."""
     name, declared = request.path["queue"], await read_body(request, DeclarationBody)
     await request.catch_up()
-    is_created = not _exists(request, name)
+    is_created = not _queue_exists(request, name)
     await declare_queue(request, name, declared)
     return respond_to_change(is_created=is_created)
 
@@ -178,8 +180,8 @@ async def put_queue(request: ManagementRequest) -> Response:
 async def _find_queue(request: ManagementRequest, action: Action) -> str:
     name = request.path["queue"]
     await request.catch_up()
-    request.gate.check(request.call, PerformAction(action, (name,)), (name,))
-    if not _exists(request, name):
+    request.gate.check_permission(request.call, PerformAction(action, (name,)), (name,))
+    if not _queue_exists(request, name):
         raise not_found("queue", name)
     return name
 

@@ -24,7 +24,7 @@ class MessageRates:
         self._sampled_s: float | None = None
         self._rates: dict[int, Rates] | None = None  # Of the queues that were not idle.
 
-    def of(self, queue_number: int) -> Rates | None:
+    def rates_of(self, queue_number: int) -> Rates | None:
         """Return the rates of a queue, or None while they are unknown."""
         return None if self._rates is None else self._rates.get(queue_number, _IDLE)
 
@@ -52,7 +52,7 @@ class MessageRates:
         self._totals, self._sampled_s = totals, now_s
 
 
-def show_message_stats(totals: MessageTotals, rates: Rates | None) -> Json:
+def message_stats_to_json(totals: MessageTotals, rates: Rates | None) -> Json:
     """Return the `message_stats` of a queue, or of a sum of queues."""
     shown: Json = dict(zip(_NAMES, totals, strict=True))
     if rates is not None:

@@ -29,7 +29,7 @@ _NUMBER: Final = re.compile(r"-?[0-9]{1,9}")
 
 
 def respond(request: ManagementRequest, shown: Json, status: int = 200) -> Response:
-    """Return the response with one object."""
+    """Return a JSON response with one object, limited to the fields that `columns` requests."""
     return Response(json.encode(_select_columns(shown, _read_columns(request))), status, _HEADERS, _JSON)
 
 
@@ -49,7 +49,7 @@ def respond_with_sections(request: ManagementRequest, head: Json, lists: Mapping
     async def encode() -> AsyncIterator[bytes]:
         yield json.encode(head)[:-1]
         for name, items in lists.items():
-            async for chunk in _encode(request, items, dict, b',"%b":[' % name.encode(), b"]"):
+            async for chunk in _encode_list_in_chunks(request, items, dict, b',"%b":[' % name.encode(), b"]"):
                 yield chunk
         yield b"}"
 
@@ -70,7 +70,7 @@ async def respond_with_list(
     paging = None if name_of is None else _read_paging(request)
     if name_of is not None and paging is not None and request.query.get("name"):
         matches = _build_filter(request.query["name"], is_regex=request.query.get("use_regex") == "true")
-        keys = await request.select(keys, lambda key: matches(name_of(key)), _FILTER_BATCH_ITEMS)
+        keys = await request.filter_in_batches(keys, lambda key: matches(name_of(key)), _FILTER_BATCH_ITEMS)
     keys = await _sort(request, keys, show)
     opening, closing = b"[", b"]"
     if paging is not None:
@@ -81,10 +81,10 @@ async def respond_with_list(
         keys = keys[(page - 1) * size : page * size]
         counts |= {"item_count": len(keys), "page": page, "page_size": size}
         opening, closing = json.encode(counts)[:-1] + b',"items":[', b"]}"
-    return StreamingResponse(_encode(request, keys, show, opening, closing), 200, _HEADERS, _JSON)
+    return StreamingResponse(_encode_list_in_chunks(request, keys, show, opening, closing), 200, _HEADERS, _JSON)
 
 
-async def _encode(
+async def _encode_list_in_chunks(
     request: ManagementRequest, keys: Iterable[K], show: Callable[[K], Json | None], opening: bytes, closing: bytes
 ) -> AsyncIterator[bytes]:
     columns, separator = _read_columns(request), b""
@@ -139,7 +139,7 @@ def _read_paging(request: ManagementRequest) -> tuple[int, int] | None:
 
 
 def _build_filter(text: str, *, is_regex: bool) -> Callable[[str], bool]:
-    """Return a search for a text or a regular expression, which ignores case."""
+    """Return a case-insensitive predicate that matches names by substring or regular expression."""
     if len(text) > _FILTER_CHARACTERS_MAX:
         raise ManagementError(400, "name exceeds the limit of {} characters", _FILTER_CHARACTERS_MAX)
     if is_regex:

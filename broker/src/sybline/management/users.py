@@ -1,4 +1,4 @@
-"""Users. One with the role ROOT is shown with the tag `administrator`, and no password hash is ever shown."""
+"""The user routes. A user with the role ROOT is shown with the tag `administrator`. Hashes are never shown."""
 
 from functools import partial
 from typing import Final
@@ -51,12 +51,12 @@ class UserBody(msgspec.Struct, kw_only=True):
             raise ManagementError(400, "user {}: {}", name, TrustedText(escape(str(error)))) from error
 
 
-class _BulkBody(msgspec.Struct):
+class _BulkDeleteBody(msgspec.Struct):
     users: list[str]
 
 
 # --- reading ---
-def show_user(request: ManagementRequest, name: str) -> Json | None:
+def user_to_json(request: ManagementRequest, name: str) -> Json | None:
     """Return a user, or None if it does not exist."""
     if (user := request.names.user(name)) is None:
         return None
@@ -66,31 +66,31 @@ def show_user(request: ManagementRequest, name: str) -> Json | None:
 
 
 def export_user(request: ManagementRequest, name: str) -> Json | None:
-    """Like `show_user`, without inactive tags, because an import would activate them."""
-    shown, user = show_user(request, name), request.names.user(name)
+    """Like `user_to_json`, without inactive tags, because an import would activate them."""
+    shown, user = user_to_json(request, name), request.names.user(name)
     if shown is None or user is None or request.machine.version < versions.EVALUATED_PERMISSIONS:
         return shown
     return shown | {"tags": [each for each in shown["tags"] if each == ADMINISTRATOR or each not in user.inactive_tags]}
 
 
-def _show_with_hash(request: ManagementRequest, name: str) -> Json | None:
-    shown, credential = show_user(request, name), request.machine.credential(name)
+def _user_with_placeholder_hash(request: ManagementRequest, name: str) -> Json | None:
+    shown, credential = user_to_json(request, name), request.machine.credential(name)
     if shown is None or credential is None:
         return None
     return shown | {"password_hash": "" if credential.password == NO_PASSWORD else _HIDDEN_HASH}
 
 
 async def who_am_i(request: ManagementRequest) -> Response:
-    """Return the caller."""
+    """Return the name and tags of the authenticated user."""
     await request.catch_up()
-    return respond(request, (show_user(request, request.user) or {}) | {"name": request.call.caller.account})
+    return respond(request, (user_to_json(request, request.user) or {}) | {"name": request.call.caller.account})
 
 
 async def get_user(request: ManagementRequest) -> Response:
     """Return one user."""
     await request.catch_up()
-    await request.admit(Action.LIST_ACCOUNTS)
-    if (shown := _show_with_hash(request, name := request.path["user"])) is None:
+    await request.authorize(Action.LIST_ACCOUNTS)
+    if (shown := _user_with_placeholder_hash(request, name := request.path["user"])) is None:
         raise not_found("user", name)
     return respond(request, shown)
 
@@ -98,18 +98,20 @@ async def get_user(request: ManagementRequest) -> Response:
 async def list_users(request: ManagementRequest) -> Response:
     """List the users."""
     await request.catch_up()
-    await request.admit(Action.LIST_ACCOUNTS)
-    return await respond_with_list(request, request.machine.user_names(), partial(_show_with_hash, request), str)
+    await request.authorize(Action.LIST_ACCOUNTS)
+    return await respond_with_list(
+        request, request.machine.user_names(), partial(_user_with_placeholder_hash, request), str
+    )
 
 
 async def list_users_without_permissions(request: ManagementRequest) -> Response:
     """List the users that have no permissions in any virtual host."""
     await request.catch_up()
-    await request.admit(Action.LIST_ACCOUNTS)
-    names = await request.select(
+    await request.authorize(Action.LIST_ACCOUNTS)
+    names = await request.filter_in_batches(
         request.machine.user_names(), lambda name: (user := request.names.user(name)) and not user.vhosts
     )
-    return await respond_with_list(request, names, partial(_show_with_hash, request), str)
+    return await respond_with_list(request, names, partial(_user_with_placeholder_hash, request), str)
 
 
 # --- changes ---
@@ -117,7 +119,7 @@ async def set_user(request: ManagementRequest, name: str, body: UserBody) -> boo
     """Create or change a user, and return whether it is new. The request is in the default virtual host."""
     imported, tags, call = body.check(name), read_tags(body.tags), request.call
     for action in SET_PASSWORD_NEEDS:
-        await request.admit(action)
+        await request.authorize(action)
     await request.catch_up()
     if request.machine.version < commands.SetUserTags.since:
         raise ManagementError(400, "creating or updating users needs all members to be upgraded")
@@ -160,7 +162,7 @@ async def _find_new_password(
 ) -> commands.PasswordHash | None:
     """Return the hash to store, or None if the password is unchanged, so that a repeated PUT closes no connections."""
     credentials, call = Credentials(request.api_context), request.call
-    current = credentials.of(name)
+    current = credentials.credential_of(name)
     if current is not None and body.password is None and body.password_hash is None:
         return None
     if name == request.user and call.token() is not None:  # A stolen session must not take over the account.
@@ -168,7 +170,7 @@ async def _find_new_password(
     if not body.password:
         wanted = imported or NO_PASSWORD
         return None if current is not None and current.password == wanted else wanted
-    if current is not None and await credentials.is_current(call, body.password, current):
+    if current is not None and await credentials.is_current_password(call, body.password, current):
         return None
     return await credentials.hash(call, body.password)
 
@@ -181,21 +183,21 @@ async def put_user(request: ManagementRequest) -> Response:
 
 async def delete_user(request: ManagementRequest) -> Response:
     """Delete a user, and close its connections."""
-    if not await _delete(request, [request.path["user"]]):
+    if not await _delete_existing_users(request, [request.path["user"]]):
         raise not_found("user", request.path["user"])
     return respond_to_change()
 
 
 async def delete_users(request: ManagementRequest) -> Response:
     """Delete several users, skipping those that do not exist."""
-    await _delete(request, (await read_body(request, _BulkBody)).users)
+    await _delete_existing_users(request, (await read_body(request, _BulkDeleteBody)).users)
     return respond_to_change()
 
 
-async def _delete(request: ManagementRequest, names: list[str]) -> int:
-    await request.admit(Action.DELETE_USER)
+async def _delete_existing_users(request: ManagementRequest, names: list[str]) -> int:
+    await request.authorize(Action.DELETE_USER)
     await request.catch_up()
-    found = await request.select(dict.fromkeys(names), lambda name: request.names.user(name))
+    found = await request.filter_in_batches(dict.fromkeys(names), lambda name: request.names.user(name))
     for name in found:
         await request.accounts.delete_user(request.new_call(), name)
     await request.permissions.delete_unused_roles(request.call)

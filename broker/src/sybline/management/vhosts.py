@@ -33,7 +33,7 @@ class _LimitBody(msgspec.Struct):
     value: int
 
 
-def show_vhost(request: ManagementRequest) -> Json:
+def vhost_to_json(request: ManagementRequest) -> Json:
     """Return the settings of the request's virtual host."""
     settings = request.names.settings
     metadata = {
@@ -48,7 +48,7 @@ async def set_vhost(request: ManagementRequest, name: str, body: VhostBody) -> b
     """Create a virtual host or change its settings, and return whether it is new."""
     if body.tracing:
         raise ManagementError(400, "Sybline does not trace messages; set tracing to false")
-    await request.admit(Action.MANAGE_CLUSTER)
+    await request.authorize(Action.MANAGE_CLUSTER)
     async with request.context.changing_vhosts:
         await request.catch_up()
         number = request.api_context.find_vhost(name) if name else None
@@ -69,7 +69,7 @@ async def put_vhost(request: ManagementRequest) -> Response:
     is_created = await set_vhost(request, name, await read_body(request, VhostBody))
     is_stored = request.machine.credential(user) is not None  # Otherwise only the scopes of its token count.
     if is_created and is_stored and request.machine.has_tag(user, ADMINISTRATOR) and not request.may(ACT_AS_ROOT):
-        inside = await request.enter(name)
+        inside = await request.enter_vhost(name)
         await request.permissions.set_permissions(inside.call, user, Expressions(EVERYTHING, EVERYTHING, EVERYTHING))
     return respond_to_change(is_created=is_created)
 
@@ -82,7 +82,7 @@ async def delete_vhost(request: ManagementRequest) -> Response:
 
 
 # --- limits ---
-def show_limits(request: ManagementRequest) -> dict[str, int]:
+def limits_to_json(request: ManagementRequest) -> dict[str, int]:
     """Return the limits of the request's virtual host that are set."""
     settings = request.names.settings
     return {name: value for name, field in _LIMITS.items() if (value := getattr(settings, field)) is not None}
@@ -91,7 +91,8 @@ def show_limits(request: ManagementRequest) -> dict[str, int]:
 async def list_limits(request: ManagementRequest) -> Response:
     """List the virtual hosts that have limits."""
     shown = [
-        {"vhost": each.vhost, "value": show_limits(each)} for each in await request.list_scopes(are_monitored=True)
+        {"vhost": each.vhost, "value": limits_to_json(each)}
+        for each in await request.list_vhost_scopes(are_monitored=True)
     ]
     return await respond_with_items(request, [each for each in shown if each["value"]])
 
@@ -100,14 +101,16 @@ async def set_limits(request: ManagementRequest, values: Mapping[str, int]) -> N
     """Change some limits. A negative value removes one."""
     for name, value in values.items():
         if name not in _LIMITS:
-            raise ManagementError(400, "there is no limit {}; there are {}", name, TrustedText(" and ".join(_LIMITS)))
+            raise ManagementError(
+                400, "there is no limit {}; the supported limits are {}", name, TrustedText(" and ".join(_LIMITS))
+            )
         if value > limits.QUEUE_NUMBER_MAX:
             raise ManagementError(400, "{} must be at most {}", TrustedText(name), limits.QUEUE_NUMBER_MAX)
-    await request.admit(Action.MANAGE_CLUSTER)
+    await request.authorize(Action.MANAGE_CLUSTER)
     changes = {_LIMITS[name]: None if value < 0 else value for name, value in values.items()}
     async with request.context.changing_vhosts:
         await request.catch_up()
-        request = await request.enter(request.vhost)  # Otherwise this would create one that was just deleted.
+        request = await request.enter_vhost(request.vhost)  # Otherwise this would create one that was just deleted.
         settings = msgspec.structs.replace(request.names.settings, **changes)
         await request.vhosts.put_vhost(request.call, request.vhost, settings, request.names.max_share)
 

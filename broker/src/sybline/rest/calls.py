@@ -13,7 +13,7 @@ from google.protobuf.message_factory import GetMessageClass
 from starlette.requests import ClientDisconnect, Request
 
 from sybline import limits
-from sybline.http.admission import announced_bytes
+from sybline.http.admission import read_content_length
 from sybline.http.authorization import Authorization, read_authorization
 from sybline.http.server import find_port_slot
 from sybline.rest.operations import API_HEADERS
@@ -87,7 +87,7 @@ class HttpCall(HttpContext):
             AuthorizationError: The method needs a session, and the `Authorization` header is missing or malformed.
         """
         shown = read_authorization(request) if needs_session else Authorization()
-        super().__init__(shown.password, announced_bytes(request))
+        super().__init__(shown.password, read_content_length(request))
         self.sent: Mapping[str, str] = {}  # The initial metadata, which carries the token of a login.
         self.request = request
         self.port_slot = find_port_slot(request)

@@ -5,7 +5,7 @@ from typing import Final
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from sybline.http.authorization import AuthorizationError, challenge
+from sybline.http.authorization import AuthorizationError, www_authenticate_header
 from sybline.rest.calls import status_of
 from sybline.service.errors import CallError
 from sybline.service.password_callers import WRONG_PASSWORD
@@ -17,7 +17,7 @@ def error_response(request: Request, error: CallError) -> Response:
     """Return the response for an error of the API."""
     if error.reason in ("UNAUTHENTICATED", WRONG_PASSWORD):
         detail = {"detail": error.text} if error.reason == WRONG_PASSWORD else {}
-        return JSONResponse({**_NO_SESSION, **detail}, status_code=401, headers=challenge(request))
+        return JSONResponse({**_NO_SESSION, **detail}, status_code=401, headers=www_authenticate_header(request))
     headers = {} if error.retry_after_s is None else {"retry-after": str(max(1, round(error.retry_after_s)))}
     return JSONResponse(
         {"message": error.text, "reason": error.reason, **({"field": error.field} if error.field else {})},
@@ -32,7 +32,7 @@ async def _on_call_error(request: Request, error: Exception) -> Response:
 
 
 async def _on_unauthorised(request: Request, error: Exception) -> Response:
-    return JSONResponse({"message": str(error)}, status_code=401, headers=challenge(request))
+    return JSONResponse({"message": str(error)}, status_code=401, headers=www_authenticate_header(request))
 
 
 ERROR_HANDLERS: Final = {CallError: _on_call_error, AuthorizationError: _on_unauthorised}

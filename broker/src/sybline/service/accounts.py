@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from sybline.service.call import Call
-from sybline.service.error_mapping import rejection_error, unknown_role_user_error
+from sybline.service.error_mapping import rejection_error, unknown_user_error
 from sybline.service.gate import Gate
 from sybline.service.validation import (
     check_account_name,
@@ -27,15 +27,13 @@ class AccountOperations:
         self._gate = gate
 
     async def change_user(self, call: Call, command: commands.AnyCommand, *needs: Action) -> AnyReply:
-        """Propose a command about an existing user."""
+        """Check the permissions in `needs`, then propose a command that changes an existing user."""
         for action in needs:
-            await self._gate.admit(call, action)
+            await self._gate.authorize(call, action)
         reply = await self._gate.propose(call, command)
         if isinstance(reply, Rejected):
             raise (
-                unknown_role_user_error(reply.subject)
-                if reply.reason is Reason.USER_NOT_FOUND
-                else rejection_error(reply)
+                unknown_user_error(reply.subject) if reply.reason is Reason.USER_NOT_FOUND else rejection_error(reply)
             )
         return reply
 
@@ -43,13 +41,13 @@ class AccountOperations:
     async def create_user(self, call: Call, name: str, password: PasswordHash, *, same_as_epoch: int = 0) -> None:
         """Create a user. `same_as_epoch` lets a retry succeed; see `commands.CreateUser`."""
         check_user_name(name)
-        await self._gate.admit(call, Action.CREATE_USER)
+        await self._gate.authorize(call, Action.CREATE_USER)
         await self._gate.execute(call, commands.CreateUser(call.caller, name, password, same_as_epoch))
 
     async def delete_user(self, call: Call, name: str) -> None:
         """Delete a user with its sessions and permissions (U-3)."""
         check_user_name(name)
-        await self._gate.admit(call, Action.DELETE_USER)
+        await self._gate.authorize(call, Action.DELETE_USER)
         await self._gate.execute(call, commands.DeleteUser(call.caller, name))
 
     async def set_password(
@@ -70,7 +68,7 @@ class AccountOperations:
         """End one session of a user, or all but the caller's own, and return how many have ended (S-11)."""
         check_account_name(name)
         if name != call.caller.account:
-            await self._gate.admit(call, Action.DELETE_USER)
+            await self._gate.authorize(call, Action.DELETE_USER)
         reply = await self._gate.execute(call, commands.EndSessions(call.caller, name, session))
         assert isinstance(reply, Moved)
         return reply.count
@@ -81,7 +79,7 @@ class AccountOperations:
     ) -> None:
         """Create or replace a role, whose document is `raw` (A-6)."""
         check_role_document(raw)
-        await self._gate.admit(call, Action.CREATE_ROLE)
+        await self._gate.authorize(call, Action.CREATE_ROLE)
         command = commands.ReplaceRole(
             call.caller, name, raw, permissions, has_named_topology_permissions(permissions), expressions
         )
@@ -90,7 +88,7 @@ class AccountOperations:
     async def delete_role(self, call: Call, name: str) -> None:
         """Delete a role that no user has."""
         check_role_name(name, field="name")
-        await self._gate.admit(call, Action.DELETE_ROLE)
+        await self._gate.authorize(call, Action.DELETE_ROLE)
         await self._gate.execute(call, commands.DeleteRole(call.caller, name))
 
     async def assign_role(self, call: Call, user: str, role: str) -> None:

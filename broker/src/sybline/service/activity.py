@@ -13,7 +13,14 @@ from typing import Final, Literal, NamedTuple, Protocol
 
 from msgspec import Struct, msgpack
 
-from sybline.delivery.activity_reports import Backup, Report, backup_note, query_note, read_values, report_notes
+from sybline.delivery.activity_reports import (
+    Backup,
+    Report,
+    decode_query_response,
+    encode_backup_note,
+    encode_query_note,
+    encode_report_notes,
+)
 from sybline.delivery.consumer_reports import REPORT_INTERVAL_S
 from sybline.delivery.exchange_traffic import ExchangeKey, ExchangeTraffic
 from sybline.errors import SyblineError
@@ -56,20 +63,20 @@ class ConnectionChannels(Struct, array_like=True):
 
 
 class ExchangeRates(NamedTuple):
-    """Messages per second."""
+    """An exchange's routed and unroutable messages per second."""
 
     routed: float
     unroutable: float
 
 
 class DescribedChannel(Protocol):
-    """A channel of this member."""
+    """A local AMQP channel that can describe itself for connection listings."""
 
     def describe(self) -> ChannelInfo: ...
 
 
 class DescribedConnection(Protocol):
-    """A connection of this member."""
+    """A local AMQP connection, with the details that connection listings need."""
 
     details: ClientDetails
 
@@ -114,7 +121,7 @@ class ActivityDirectory:
         now_s = self._clock.monotonic_s()
         seconds, self._sampled_s = now_s - self._sampled_s, now_s
         self._rates = {key: b"" for key, value in self._rates.items() if value}
-        for key, (routed, unroutable) in self._traffic.take().items():
+        for key, (routed, unroutable) in self._traffic.take_counts().items():
             self._rates[key] = msgpack.encode(ExchangeRates(routed / seconds, unroutable / seconds))
         self._reported.expire()  # A former leader gets no more notes.
 
@@ -127,7 +134,7 @@ class ActivityDirectory:
         if self._machine().version < versions.ACTIVITY_REPORTS:
             return
         await self._sync_last_backup(REPORT_INTERVAL_S)
-        for note in report_notes(self._list_reports()):
+        for note in encode_report_notes(self._list_reports()):
             await self._ask_leader(note, REPORT_INTERVAL_S)
 
     def _list_reports(self) -> Iterator[Report]:
@@ -135,7 +142,7 @@ class ActivityDirectory:
         for exchange, rates in self._rates.items():
             yield msgpack.encode(exchange), member, rates
         for session, connection in self.list_connections().items():
-            yield msgpack.encode(session), member, msgpack.encode(_describe(connection))
+            yield msgpack.encode(session), member, msgpack.encode(_describe_connection(connection))
 
     async def _ask_leader(self, note: bytes, deadline_s: float) -> bytes:
         if self._log.status().role != "leader":
@@ -152,10 +159,10 @@ class ActivityDirectory:
         """
         local = self.list_connections()
         remote = [each for each in sessions if each not in local]
-        reported = await self._query(call, list(map(msgpack.encode, remote)))
+        reported = await self._query_reported_values(call, list(map(msgpack.encode, remote)))
         found = {each: _channels.decode(values[0]) for each, values in zip(remote, reported, strict=False) if values}
         for number, session in enumerate((each for each in sessions if each in local), 1):
-            found[session] = _describe(local[session])
+            found[session] = _describe_connection(local[session])
             if number % _DESCRIBED_PER_TURN == 0:
                 await asyncio.sleep(0)
         return found
@@ -166,19 +173,21 @@ class ActivityDirectory:
         Raises:
             NoLeader: No leader responded in time.
         """
-        reported = await self._query(call, [msgpack.encode((call.caller.vhost, name)) for name in exchanges])
+        reported = await self._query_reported_values(
+            call, [msgpack.encode((call.caller.vhost, name)) for name in exchanges]
+        )
         found = {}
         for name, values in zip(exchanges, reported, strict=False):
             rates = list(map(_rates.decode, values))
             found[name] = ExchangeRates(sum(each.routed for each in rates), sum(each.unroutable for each in rates))
         return found
 
-    async def _query(self, call: Call, keys: list[bytes]) -> list[list[bytes]]:
+    async def _query_reported_values(self, call: Call, keys: list[bytes]) -> list[list[bytes]]:
         """Return the values that members have reported for these keys. Some are missing if members are too old."""
         found: list[list[bytes]] = []
         while len(found) < len(keys) and self._machine().version >= versions.ACTIVITY_REPORTS:
-            note = query_note(islice(keys, len(found), len(found) + _KEYS_PER_QUERY))
-            if not (values := read_values(await self._ask_leader(note, call.remaining_s()))):
+            note = encode_query_note(islice(keys, len(found), len(found) + _KEYS_PER_QUERY))
+            if not (values := decode_query_response(await self._ask_leader(note, call.remaining_s()))):
                 break
             found += values
         return found
@@ -199,10 +208,10 @@ class ActivityDirectory:
         await self._sync_last_backup(call.remaining_s())
 
     async def _sync_last_backup(self, deadline_s: float) -> None:
-        self._reported.learn_backup(await self._ask_leader(backup_note(self._reported.backup), deadline_s))
+        self._reported.learn_backup(await self._ask_leader(encode_backup_note(self._reported.backup), deadline_s))
 
 
-def _describe(connection: DescribedConnection) -> ConnectionChannels:
+def _describe_connection(connection: DescribedConnection) -> ConnectionChannels:
     channels = connection.channels
     numbers = heapq.nsmallest(CHANNELS_LISTED_MAX, channels)
     return ConnectionChannels(len(channels), [channels[number].describe() for number in numbers], connection.details)

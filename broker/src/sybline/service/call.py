@@ -129,7 +129,7 @@ class Call:
         return (username, password) if colon else None
 
     @property
-    def is_by_password(self) -> bool:
+    def uses_password_auth(self) -> bool:
         """Return whether there is a password and no token. A token wins, because a proxy may add a password."""
         return self.token() is None and self.password() is not None
 

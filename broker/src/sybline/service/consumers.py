@@ -20,12 +20,12 @@ from sybline.delivery.consumer_reports import (
     REPORT_INTERVAL_S,
     ConsumeOptions,
     ConsumerInfo,
-    count_all_note,
-    count_note,
-    query_note,
-    read_counts,
-    read_response,
-    report_notes,
+    decode_count_response,
+    decode_query_response,
+    encode_count_all_note,
+    encode_count_note,
+    encode_query_note,
+    encode_report_notes,
 )
 from sybline.delivery.streams.reader import StreamReader
 from sybline.errors import SyblineError
@@ -49,7 +49,7 @@ _ADDRESS_CHARACTERS_MAX: Final = 100
 _Key = tuple[QueueKey, bytes]  # queue, consumer id
 
 
-class _ReadMeter:
+class _ReadRateMeter:
     """Measures how many messages per second the reader of a stream receives."""
 
     def __init__(self, reader: StreamReader, now_s: float) -> None:
@@ -68,7 +68,7 @@ class _ReadMeter:
 class _Stream(NamedTuple):
     info: ConsumerInfo
     prefetch: Callable[[], int]
-    meter: _ReadMeter | None
+    meter: _ReadRateMeter | None
 
 
 class _Poller(NamedTuple):
@@ -77,7 +77,7 @@ class _Poller(NamedTuple):
 
 
 class ConsumerDirectory:
-    """The consumers of this member."""
+    """Tracks this member's consumers, reports them to the leader, and lists those of the cluster."""
 
     def __init__(self, api_context: ApiContext) -> None:
         self._log = api_context.log
@@ -99,20 +99,20 @@ class ConsumerDirectory:
         prefetch: Callable[[], int],
         options: ConsumeOptions | None = None,
     ) -> None:
-        """Track a stream until `stream_closed`. `prefetch` returns its current prefetch."""
+        """Track a push consumer until `stream_closed`. `prefetch` returns its current prefetch."""
         key = queue, holder = consumer.key, consumer.holder.consumer
-        info = self._describe(call, key, is_stream=True, prefetch=0)
+        info = self._describe_consumer(call, key, is_stream=True, prefetch=0)
         info.options = options
         info.is_subscribed = holder in self._machine().subscribed_consumers(queue)
         meter = None
         if isinstance(consumer, StreamReader):
-            info.reader, meter = consumer.name, _ReadMeter(consumer, self._clock.monotonic_s())
+            info.reader, meter = consumer.name, _ReadRateMeter(consumer, self._clock.monotonic_s())
         self._streams[key] = _Stream(info, prefetch, meter)
         self._stream_counts[queue] += 1
         self._unreported.add(key)
 
     def stream_closed(self, queue: QueueKey, consumer: bytes) -> None:
-        """Stop tracking a stream. It may have failed before `stream_opened`."""
+        """Stop tracking a push consumer. It may have failed before `stream_opened`."""
         key = (queue, consumer)
         stream = self._streams.pop(key, None)
         if stream is None:
@@ -126,7 +126,7 @@ class ConsumerDirectory:
             stream.info.is_closed = True
             self._closed.append(stream.info)
 
-    def polled(self, call: Call, queue: QueueKey, amount: int) -> None:
+    def record_poll(self, call: Call, queue: QueueKey, amount: int) -> None:
         """Track the caller of a fetch that asks for `amount` messages."""
         key, now_s = (queue, call.caller.consumer), self._clock.monotonic_s()
         known = self._pollers.get(key)
@@ -134,12 +134,12 @@ class ConsumerDirectory:
             self._unreported.add(key)
         elif now_s - known.polled_s < _POLLER_UPDATE_S:
             return
-        self._pollers[key] = _Poller(self._describe(call, key, is_stream=False, prefetch=amount), now_s)
+        self._pollers[key] = _Poller(self._describe_consumer(call, key, is_stream=False, prefetch=amount), now_s)
         self._pollers.move_to_end(key)
         if len(self._pollers) > _POLLERS_MAX:
             self._unreported.discard(self._pollers.popitem(last=False)[0])
 
-    def _describe(self, call: Call, key: _Key, *, is_stream: bool, prefetch: int) -> ConsumerInfo:
+    def _describe_consumer(self, call: Call, key: _Key, *, is_stream: bool, prefetch: int) -> ConsumerInfo:
         address = unquote(call.context.peer().partition(":")[2])  # gRPC writes "ipv6:%5B::1%5D:50412".
         member = self._log.status().member
         info = ConsumerInfo(*key, call.caller.user, address[:_ADDRESS_CHARACTERS_MAX], member, is_stream, prefetch)
@@ -181,17 +181,17 @@ class ConsumerDirectory:
             if is_due:
                 term, due_s = status.term, now_s + REPORT_INTERVAL_S
             with suppress(SyblineError):  # The next periodic report repeats what the leader did not get.
-                for note in report_notes(consumers):
+                for note in encode_report_notes(consumers):
                     if not self._is_stopping:
                         await self._ask_leader(note, REPORT_INTERVAL_S)
 
-    async def withdraw(self) -> None:
+    async def report_all_closed(self) -> None:
         """Report all consumers as closed, before their clients move to other members. If that fails, reports expire."""
         self._is_stopping = True
         closed = [structs.replace(each, is_closed=True) for each in (*self._local_consumers().values(), *self._closed)]
         with suppress(SyblineError, TimeoutError):
             async with asyncio.timeout(_WITHDRAWAL_S):
-                for note in report_notes(closed):
+                for note in encode_report_notes(closed):
                     await self._ask_leader(note, _WITHDRAWAL_S)
 
     async def _ask_leader(self, note: bytes, deadline_s: float) -> bytes:
@@ -205,7 +205,7 @@ class ConsumerDirectory:
         """Return the number of this member's consumers of a queue that do not poll."""
         return self._stream_counts[queue]
 
-    async def count_streams(self, call: Call, queue: QueueKey) -> int:
+    async def count_push_consumers(self, call: Call, queue: QueueKey) -> int:
         """Catch up with the leader, and return the number of consumers of a queue that do not poll.
 
         Unless the queue tracks its consumers, those of other members count as of their last report.
@@ -213,12 +213,12 @@ class ConsumerDirectory:
         Raises:
             NoLeader: No leader responded in time.
         """
-        note = count_note(queue, self._log.status().member)
+        note = encode_count_note(queue, self._log.status().member)
         elsewhere = int.from_bytes(await self._log.barrier(deadline_s=call.remaining_s(), note=note))
-        return self._count(queue, elsewhere)
+        return self._total_consumer_count(queue, elsewhere)
 
-    async def count_all_streams(self, call: Call) -> Callable[[QueueKey], int]:
-        """Return a function that counts any queue's consumers like `count_streams`.
+    async def count_all_push_consumers(self, call: Call) -> Callable[[QueueKey], int]:
+        """Return a function that counts any queue's consumers like `count_push_consumers`.
 
         This costs about one read barrier per hundred queues.
 
@@ -227,35 +227,37 @@ class ConsumerDirectory:
         """
         elsewhere: dict[str, int] = {}
         after, member = "", self._log.status().member
-        while batch := read_counts(await self._ask_leader(count_all_note(after, member), call.remaining_s())):
+        while batch := decode_count_response(
+            await self._ask_leader(encode_count_all_note(after, member), call.remaining_s())
+        ):
             elsewhere.update(batch)
             after = batch[-1][0]
-        return lambda queue: self._count(queue, elsewhere.get(queue, 0))
+        return lambda queue: self._total_consumer_count(queue, elsewhere.get(queue, 0))
 
-    def _count(self, queue: QueueKey, elsewhere: int) -> int:
+    def _total_consumer_count(self, queue: QueueKey, elsewhere: int) -> int:
         machine = self._machine()
         subscribed = machine.subscription_count(queue)
         if subscribed or machine.tracks_consumers(queue):
             return subscribed
         return elsewhere + self._stream_counts[queue]
 
-    async def find_streams(self, call: Call, queue: QueueKey) -> list[ConsumerInfo]:
+    async def sample_remote_push_consumers(self, call: Call, queue: QueueKey) -> list[ConsumerInfo]:
         """Return some of a queue's streaming consumers that are known only from other members' reports.
 
         Raises:
             NoLeader: No leader responded in time.
         """
-        reported = read_response(await self._ask_leader(query_note(queue, b""), call.remaining_s()))
+        reported = decode_query_response(await self._ask_leader(encode_query_note(queue, b""), call.remaining_s()))
         return [each for each in reported if each.is_counted and each.member != self._log.status().member]
 
-    def group_streams(self) -> dict[QueueKey, list[ConsumerInfo]]:
+    def local_push_consumers_by_queue(self) -> dict[QueueKey, list[ConsumerInfo]]:
         """Return the consumers of this member that do not poll, by queue."""
         grouped: dict[QueueKey, list[ConsumerInfo]] = {}
         for key in self._streams:
             grouped.setdefault(key[0], []).append(self._current_info(key))
         return grouped
 
-    async def list_other_streams(self, call: Call, queue: QueueKey) -> list[ConsumerInfo]:
+    async def list_remote_push_consumers(self, call: Call, queue: QueueKey) -> list[ConsumerInfo]:
         """Return the consumers of a queue that other members have reported, and that do not poll."""
         reported, own = await self._list_reported(call, queue), self._log.status().member
         return [each for each in reported.values() if each.is_stream and not each.is_closed and each.member != own]
@@ -264,7 +266,7 @@ class ConsumerDirectory:
         known: dict[bytes, ConsumerInfo] = {}
         after = b""
         while len(known) < LISTED_MAX and (
-            batch := read_response(await self._ask_leader(query_note(queue, after), call.remaining_s()))
+            batch := decode_query_response(await self._ask_leader(encode_query_note(queue, after), call.remaining_s()))
         ):
             known.update((each.consumer, each) for each in batch)
             after = batch[-1].consumer
@@ -287,13 +289,13 @@ class ConsumerDirectory:
         members = member_names(self._log)
         # A poller disappears when it logs out. A stream has no session before its first message.
         listed = {
-            consumer: _show(each, members.get(each.member) or str(each.member))
+            consumer: _consumer_to_proto(each, members.get(each.member) or str(each.member))
             for consumer, each in known.items()
             if (not each.is_closed if each.is_stream else machine.has_session(Caller(each.user, consumer)))
         }
         for held in machine.unacked(queue):
             if held.consumer not in listed:
-                listed[held.consumer] = self._show_holder(Caller(held.user, held.consumer), listed, members)
+                listed[held.consumer] = self._describe_lease_holder(Caller(held.user, held.consumer), listed, members)
             shown = listed[held.consumer]
             shown.unacked, shown.oldest_unacked_ms = held.messages, max(1, now_ms - held.since_ms)
         if not machine.vhost(call.caller.vhost).may(call.caller.user, PerformAction(Action.LIST_ACCOUNTS)):
@@ -302,7 +304,9 @@ class ConsumerDirectory:
                     shown.username = shown.address = ""
         return sorted(listed.values(), key=lambda each: (-each.oldest_unacked_ms, each.session))[:LISTED_MAX]
 
-    def _show_holder(self, holder: Caller, listed: dict[bytes, pb.Consumer], members: Mapping[int, str]) -> pb.Consumer:
+    def _describe_lease_holder(
+        self, holder: Caller, listed: dict[bytes, pb.Consumer], members: Mapping[int, str]
+    ) -> pb.Consumer:
         """Describe a consumer that is known only from its leases.
 
         A connection uses separate sessions for polling and for leases, so its polling entry is removed from `listed`
@@ -323,7 +327,7 @@ def member_names(log: ReplicatedLog) -> dict[int, str]:
     return {each.id: each.name for each in log.membership().configuration.members}
 
 
-def _show(info: ConsumerInfo, member: str) -> pb.Consumer:
+def _consumer_to_proto(info: ConsumerInfo, member: str) -> pb.Consumer:
     return pb.Consumer(
         session=info.consumer.hex(),
         username=account_of(info.user),

@@ -10,7 +10,7 @@ from sybline import limits
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.throttle import LoginThrottle
 from sybline.clock import Clock
-from sybline.delivery.in_flight import Holder, InFlight
+from sybline.delivery.in_flight import InFlight, MemoryHolder
 from sybline.delivery.polls import RecentPolls
 from sybline.queue_options import QueueOptions
 from sybline.replication.interface import PinnedSnapshot, ReplicatedLog
@@ -148,10 +148,10 @@ class ApiContext:
         found = self.machine().vhost_number(name)
         return DEFAULT_VHOST if found is None and name == self.default_vhost else found
 
-    def holder(self, caller: Caller, *, by_user: bool = False) -> Holder:
+    def memory_holder(self, caller: Caller, *, by_user: bool = False) -> MemoryHolder:
         """Return the owner of a caller's memory reservations: its session or its user."""
         name = caller.account.encode() if by_user else caller.consumer
-        return Holder(name, caller.vhost, self.machine().vhost(caller.vhost).max_share)
+        return MemoryHolder(name, caller.vhost, self.machine().vhost(caller.vhost).max_share)
 
     def vhost_names(self) -> dict[int, str]:
         """Return the name of each virtual host, by number."""
@@ -163,7 +163,7 @@ class ApiContext:
 
     @property
     def request_bytes_max(self) -> int:
-        """Return the size of the largest request."""
+        """Return the size of the largest request that is accepted."""
         return largest_request_bytes(self.body_bytes_max)
 
     @property

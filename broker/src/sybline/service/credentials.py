@@ -13,7 +13,7 @@ from sybline.auth.password_hash_text import format_pepper_id
 from sybline.errors import SyblineError
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
-from sybline.service.error_mapping import invalid_login, no_users_yet
+from sybline.service.error_mapping import invalid_login, no_users_yet_error
 from sybline.service.errors import CallError, call_error
 from sybline.state_machine.commands import Caller, PasswordHash, RenewPasswordHash
 from sybline.state_machine.machine import StateMachine
@@ -39,7 +39,7 @@ class Credentials:
         self._renewal: asyncio.Task[None] | None = None
         self._to_renew: dict[str, tuple[Credential, str]] = {}  # By user, with the verified password.
 
-    def of(self, username: str) -> Credential | None:
+    def credential_of(self, username: str) -> Credential | None:
         """Return a user's credential, or None for an unknown user."""
         found = self._machine().credential(username)
         return None if found is None else found.without_expired_previous(self._log.now_ms())
@@ -63,7 +63,7 @@ class Credentials:
             CallError: UNAVAILABLE if it does not, because no password can be verified yet.
         """
         if not self._machine().is_bootstrapped:
-            raise no_users_yet()
+            raise no_users_yet_error()
 
     def check_throttle(self, call: Call, username: str) -> None:
         """Check that the login throttle allows another attempt for this user and address.
@@ -102,7 +102,7 @@ class Credentials:
         self.check_throttle(call, username)
         return is_right
 
-    async def is_current(self, call: Call, password: str, stored: Credential) -> bool:
+    async def is_current_password(self, call: Call, password: str, stored: Credential) -> bool:
         """Return whether `password` matches the current hash.
 
         It is not throttled, as the caller may reset it anyway.
@@ -112,18 +112,20 @@ class Credentials:
     async def match_password(self, call: Call, username: str, password: str, stored: Credential | None) -> str | None:
         """Like `verify`, but tolerate surrounding whitespace, which is easy to miss in a Secret.
 
-        Returns the spelling that matched, or None if the password is wrong.
+        Returns the password variant that matched, or None if the password is wrong.
         """
         if (earlier := self._matching.get((username, password))) is not None:
             await earlier.wait()  # The replicas of a program need one hash, and not a place each in the hasher's queue.
-            return await self._match(call, username, password, stored)
+            return await self._match_password_variants(call, username, password, stored)
         self._matching[username, password] = asyncio.Event()
         try:
-            return await self._match(call, username, password, stored)
+            return await self._match_password_variants(call, username, password, stored)
         finally:
             self._matching.pop((username, password)).set()
 
-    async def _match(self, call: Call, username: str, password: str, stored: Credential | None) -> str | None:
+    async def _match_password_variants(
+        self, call: Call, username: str, password: str, stored: Credential | None
+    ) -> str | None:
         await UNDER_WAY.wait_for_turn()
         if stored is not None and stored.previous is None and rabbitmq_hashes.is_rabbitmq_hash(stored.password):
             return await self._match_imported(call, password, stored)
@@ -155,7 +157,7 @@ class Credentials:
         return None
 
     def record_failed_login(self, call: Call, username: str, stored: Credential | None, password: str) -> CallError:
-        """Like `record_failure`, for all spellings that `match_password` tried."""
+        """Like `record_failure`, for all password variants that `match_password` tried."""
         return self.record_failure(call, username, stored, *self.list_password_variants(password))
 
     def record_wrong_password(self, call: Call, username: str, stored: Credential, password: str) -> None:
@@ -188,7 +190,7 @@ class Credentials:
 
     async def hash(self, call: Call, password: str) -> PasswordHash:
         """Return the hash of a new password, with the same pepper as the hash of the caller's own password."""
-        own = self.of(call.caller.user)
+        own = self.credential_of(call.caller.user)
         return await self._hasher.hash(
             password, deadline_s=call.remaining_s(), beside=None if own is None else own.password
         )
@@ -213,7 +215,7 @@ class Credentials:
         while self._to_renew:
             username, (credential, password) = next(iter(self._to_renew.items()))
             try:
-                if self.of(username) == credential:  # Otherwise another member was faster.
+                if self.credential_of(username) == credential:  # Otherwise another member was faster.
                     await self._rehash(credential, password)
             finally:
                 del self._to_renew[username]
@@ -234,7 +236,7 @@ class Credentials:
         self._metrics.login_failed()
         return invalid_login()
 
-    def succeeded(self, call: Call, username: str) -> None:
+    def record_success(self, call: Call, username: str) -> None:
         """Reset the throttle after a correct password."""
         self._throttle.succeeded(username, call.source())
 

@@ -1,7 +1,7 @@
 """Declares and changes queues, for all adapters (Q-1, Q-3, Q-9).
 
-A command has the queue's own options, which members of every release apply, and from state version 5 on its definition.
-Earlier members compare encodings, and the log has two for "no attempt limit" and two for "one attempt". So a matching
+A command carries the queue's options, which every release applies. Since state version 5 it also has the definition.
+Older members compare encoded values, and "no attempt limit" and "one attempt" each have two encodings. So a matching
 declaration is proposed in the encoding of the existing queue.
 """
 
@@ -56,7 +56,7 @@ class Difference(NamedTuple):
 
 
 class QueueDeclarations:
-    """The declarations of one caller. They read the local state, so catch up with the leader first."""
+    """Declares and changes queues for one caller. It reads the local state, so catch up with the leader first."""
 
     def __init__(self, api_context: ApiContext, caller: Caller, propose: Propose) -> None:
         self._machine = api_context.machine
@@ -64,11 +64,11 @@ class QueueDeclarations:
         self._caller = caller
         self._propose = propose
 
-    def _find(self, name: str) -> QueueStats | None:
+    def _find_queue(self, name: str) -> QueueStats | None:
         return self._machine().queue(self._caller.queue_key(name))
 
     @property
-    def _has_definitions(self) -> bool:
+    def _supports_definitions(self) -> bool:
         return self._machine().version >= versions.QUEUE_DEFINITIONS
 
     async def declare(self, name: str, key: str, request: QueueRequest, *, retry_limit: int | None = None) -> AnyReply:
@@ -84,15 +84,15 @@ class QueueDeclarations:
             InvalidOption: the request is invalid.
             CallError: its dead-letter target is not a valid name.
         """
-        if (queue := self._find(name)) is not None:
+        if (queue := self._find_queue(name)) is not None:
             return await self._redeclare(queue, key, request)
-        definition = self._define(request)
+        definition = self._build_definition(request)
         config, features = derive_options_without_policy(definition)
         if retry_limit is not None:
             config = structs.replace(config, retry_limit=retry_limit)
-        return await self._propose(self._build(name, key, StoredOptions(config, features), definition))
+        return await self._propose(self._build_declare_command(name, key, StoredOptions(config, features), definition))
 
-    def _define(self, request: QueueRequest) -> QueueDefinition:
+    def _build_definition(self, request: QueueRequest) -> QueueDefinition:
         definition, version = request.to_definition(self._settings.queue_defaults()), self._machine().version
         features = derive_options_without_policy(definition).features
         check_dead_letter_target(features.dead_letter_exchange, features.dead_letter_routing_key)
@@ -105,10 +105,12 @@ class QueueDeclarations:
             raise InvalidOption("arguments", text)
         return definition
 
-    def _build(self, name: str, key: str, own: StoredOptions, definition: QueueDefinition | None) -> DeclareQueue:
+    def _build_declare_command(
+        self, name: str, key: str, own: StoredOptions, definition: QueueDefinition | None
+    ) -> DeclareQueue:
         features = None if own.features == DEFAULT_FEATURES else own.features  # Release 0.2.0 accepts only None.
         command = DeclareQueue(self._caller, name, key, features=features, **structs.asdict(own.config))
-        if definition is None or self._has_definitions or definition.type == arguments.STREAM:
+        if definition is None or self._supports_definitions or definition.type == arguments.STREAM:
             return structs.replace(command, definition=definition)
         return structs.replace(command, declaration=write_legacy_declaration(definition))
 
@@ -118,13 +120,15 @@ class QueueDeclarations:
         if request.queue_type and (difference := compare_arguments(queue, request)):
             return _queue_exists_reply(queue, difference)
         candidates = ((declared.own, declared.definition), (declared.original_options, declared.original))
-        matching = [each for each in candidates if not any(_compare(wanted, each[0].by_name()))]
+        matching = [each for each in candidates if not any(_find_differences(wanted, each[0].by_name()))]
         if not matching:
-            return _queue_exists_reply(queue, next(_compare(wanted, declared.own.by_name())))
+            return _queue_exists_reply(queue, next(_find_differences(wanted, declared.own.by_name())))
         stored, definition = matching[0]
         config = structs.replace(_resolve_limits(queue, request.options.limits()), dead_letter=request.dead_letters)
         own = StoredOptions(config, stored.features if wanted or request.queue_type else DEFAULT_FEATURES)
-        reply = await self._propose(self._build(queue.name, key, own, definition if own == stored else None))
+        reply = await self._propose(
+            self._build_declare_command(queue.name, key, own, definition if own == stored else None)
+        )
         if reply == Done(changed=False) and self._needs_explicit_overflow_reject(queue, request):
             await self.update(queue.name, QueueOptions(overflow="reject"))
         return reply
@@ -136,16 +140,20 @@ class QueueDeclarations:
         """
         is_default = "overflow" not in dict(queue.declared.definition.options)
         is_reject = request.options.overflow == queue.declared.own.features.overflow == "reject"
-        return is_reject and is_default and self._has_definitions and self._machine().queue_owner(queue.key) is None
+        return (
+            is_reject and is_default and self._supports_definitions and self._machine().queue_owner(queue.key) is None
+        )
 
-    async def note_use(self, queue: QueueStats) -> None:
+    async def reset_idle_expiry(self, queue: QueueStats) -> None:
         """Restart the idle time of a queue that expires (F-10), if the user may declare it.
 
         If the queue is deleted meanwhile, this creates it again, without an administrator's changes.
         """
         if queue.options.expires_ms and queue.keys:
             key = queue.name if queue.name in queue.keys else queue.keys[0]
-            await self._propose(self._build(queue.name, key, queue.declared.original_options, queue.declared.original))
+            await self._propose(
+                self._build_declare_command(queue.name, key, queue.declared.original_options, queue.declared.original)
+            )
 
     async def update(self, name: str, options: QueueOptions) -> None:
         """Change the specified options of a queue, and keep the others.
@@ -155,15 +163,15 @@ class QueueDeclarations:
             CallError: the change was rejected.
         """
         for _ in range(_CHANGE_ATTEMPTS_MAX):  # With the reply, this member has applied the conflicting change too.
-            if (queue := self._find(name)) is None:
+            if (queue := self._find_queue(name)) is None:
                 raise queue_not_found(name)
-            reply = await self._propose(self._merge(queue, options))
+            reply = await self._propose(self._build_merged_change(queue, options))
             if not (isinstance(reply, Rejected) and reply.reason is Reason.OPTIONS_CHANGED):
                 break
         if isinstance(reply, Rejected):
             raise rejection_error(reply)
 
-    def _merge(self, queue: QueueStats, options: QueueOptions) -> ConfigureQueue:
+    def _build_merged_change(self, queue: QueueStats, options: QueueOptions) -> ConfigureQueue:
         """Return a command that sets all of the queue's options. It is rejected if they change concurrently."""
         if _is_dead_letter_queue(queue):
             check_dead_letter_queue(options)
@@ -176,7 +184,7 @@ class QueueDeclarations:
             raise rejection_error(Rejected(Reason.OPTION_FIXED, queue.name, (name,)))
         check_combination(wanted, dead_letters=own.config.dead_letter)
         command = self._build_change(queue, _apply_option_changes(own, wanted.specified()))
-        if self._has_definitions:
+        if self._supports_definitions:
             # Members of release 0.5.0 do not know the names of flow control, and no default would replace those.
             explicit = tuple(name for name in options.specified() if name not in FLOW_OPTIONS)
             command = structs.replace(command, explicit=explicit)
@@ -193,7 +201,7 @@ class QueueDeclarations:
         """Replace the whole definition of a queue, and keep its messages. The errors are those of `declare`."""
         if _is_dead_letter_queue(queue):
             raise InvalidOption("type", "a dead-letter queue has no definition to replace; change its options instead")
-        definition = self._define(replace(request, dead_letters=bool(queue.dead_letters)))
+        definition = self._build_definition(replace(request, dead_letters=bool(queue.dead_letters)))
         own = derive_options_without_policy(definition)
         command = structs.replace(self._build_change(queue, own), features=own.features, definition=definition)
         return await self._propose(structs.replace(command, explicit=("paused",) * request.specifies_paused))
@@ -218,11 +226,11 @@ def _resolve_limits(queue: QueueStats, requested: Options) -> QueueConfig:
     Otherwise return the requested ones, so that the state machine reports the conflict.
     """
     own, first = queue.declared.own, queue.declared.original_options
-    matching = (each for each in (own, first) if not any(_compare(requested, each.by_name())))
+    matching = (each for each in (own, first) if not any(_find_differences(requested, each.by_name())))
     return (next(matching, None) or _apply_option_changes(own, requested)).config
 
 
-def _compare(received: Options, current: Options) -> Iterator[Difference]:
+def _find_differences(received: Options, current: Options) -> Iterator[Difference]:
     return (Difference(name, each, current.get(name)) for name, each in received.items() if each != current.get(name))
 
 
@@ -252,18 +260,18 @@ def _compare_arguments(has: QueueDefinition, request: QueueRequest, translated: 
         implied = {"limits_exclude_unacked", "drop_unroutable_dead_letters", "empty_dead_letter_routing_key"}
         implied |= set() if "x-overflow" in request.arguments else {"overflow"}
         named = {name: value for name, value in translated.specified().items() if name not in implied}
-        return _compare(named | received, own)
+        return _find_differences(named | received, own)
     if not request.options.exclusive:  # That one ends with its connection either way.
         received = {"durable": request.durable} | received
     compared = arguments.STREAM_ARGUMENTS if has.type == arguments.STREAM else arguments.COMPARED_ARGUMENTS
     received |= {name: request.arguments.get(name) for name in compared}
     # A program that does not know the limits of flow control can share the queue with one that declares them.
     flow = read_flow_keys(request.arguments, "x-")
-    if any(_compare(flow, own)):
+    if any(_find_differences(flow, own)):
         received |= {name: request.arguments[name] for name in FLOW_ARGUMENTS if name in request.arguments}
     current = has.decoded_arguments | {
         "durable": has.durable,
         "auto_delete": own["auto_delete"],
         arguments.QUEUE_TYPE: has.type,
     }
-    return _compare(received | {arguments.QUEUE_TYPE: request.queue_type}, current)
+    return _find_differences(received | {arguments.QUEUE_TYPE: request.queue_type}, current)

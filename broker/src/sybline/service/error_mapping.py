@@ -57,7 +57,7 @@ def invalid_login() -> CallError:
     return call_error("UNAUTHENTICATED", "invalid login details", reason="INVALID_LOGIN")
 
 
-def no_users_yet() -> CallError:
+def no_users_yet_error() -> CallError:
     """Return the retryable error for a login before the first administrator exists."""
     text = "the first administrator is not created yet, nothing was done"
     return call_error("UNAVAILABLE", text, reason="NOT_APPLIED", retry_after_s=_RETRY_AFTER_S)
@@ -106,7 +106,7 @@ def _routes_changed(rejected: Rejected) -> CallError:
     return call_error("ABORTED", text, rejected.subject, reason=rejected.reason.name, retry_after_s=0.0)
 
 
-def user_exists() -> CallError:
+def user_exists_error() -> CallError:
     """Return the error for CreateUser with a name that is taken."""
     return call_error("ALREADY_EXISTS", "username already taken", reason=Reason.USER_EXISTS.name)
 
@@ -146,7 +146,7 @@ def batch_ack_error(failures: Iterable[AckFailure], first_ids: Sequence[str], as
     )
 
 
-def unknown_role_user_error(name: str) -> CallError:
+def unknown_user_error(name: str) -> CallError:
     """Return the error for an unknown user in AssignRole and UnassignRole. DeleteUser has its own text."""
     return call_error("NOT_FOUND", "user with name {} does not exist", name, reason=Reason.USER_NOT_FOUND.name)
 
@@ -170,7 +170,7 @@ def _queue_exists(rejected: Rejected) -> CallError:
             map(TrustedText, ("a dead-letter queue", "none") if present == "true" else ("no dead-letter queue", "one"))
         )
     elif what in _LIMIT_NAMES:
-        name, (has, wanted) = _LIMIT_NAMES[what], (_show_limit(what, each) for each in (present, asked))
+        name, (has, wanted) = _LIMIT_NAMES[what], (_format_limit(what, each) for each in (present, asked))
         values = TrustedText(f"{name} {has}" if has else f"no {name}"), TrustedText(wanted or "no limit")
     else:
         text = "failed to create new queue: {} has {} {}; you asked for {}"
@@ -184,8 +184,8 @@ def _queue_exists(rejected: Rejected) -> CallError:
     )
 
 
-def _show_limit(what: str | int, stored: str | int) -> str:
-    """Return a limit as it is in the log, or "" for no limit."""
+def _format_limit(what: str | int, stored: str | int) -> str:
+    """Format a stored queue limit for an error message. Return "" for no limit."""
     if (what, stored) == ("retryLimit", 0):  # Only the original API stores this (N-4).
         return "0 (one attempt with a dead-letter queue, otherwise no limit)"
     is_unlimited = stored == 0 if what == "maxBytes" else stored in (-1, limits.QUEUE_NUMBER_MAX)
@@ -306,7 +306,7 @@ def _template_mapper(code: str, template: str) -> _Mapper:
     return lambda rejected: call_error(code, template, rejected.subject, *rejected.values, reason=rejected.reason.name)
 
 
-def _denied(rejected: Rejected) -> CallError:
+def _permission_denied_error(rejected: Rejected) -> CallError:
     action = str(rejected.values[0]) if rejected.values else ""
     match rejected.values[1:]:
         case (access, name):
@@ -327,7 +327,7 @@ def _denied(rejected: Rejected) -> CallError:
 
 _MAPPERS: Final[dict[Reason, _Mapper]] = {
     Reason.UNAUTHENTICATED: lambda _: no_session(),
-    Reason.FORBIDDEN: _denied,
+    Reason.FORBIDDEN: _permission_denied_error,
     Reason.INVALID_LOGIN: lambda _: invalid_login(),
     Reason.OTHER_USERS_PASSWORD: lambda _: other_users_password_error(),
     Reason.QUEUE_NOT_FOUND: lambda refused: queue_not_found(refused.subject),
@@ -373,7 +373,7 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     ),
     Reason.MESSAGE_NOT_FOUND: lambda refused: ack_error(refused.reason, refused.subject),
     Reason.LEASE_LOST: lambda refused: ack_error(refused.reason, refused.subject),
-    Reason.USER_EXISTS: lambda _: user_exists(),
+    Reason.USER_EXISTS: lambda _: user_exists_error(),
     Reason.USER_NOT_FOUND: _template_mapper("NOT_FOUND", "user does not exist"),
     Reason.LAST_USER: _template_mapper("FAILED_PRECONDITION", "cannot delete all accounts, at least one must remain"),
     Reason.LAST_ROOT: _template_mapper("FAILED_PRECONDITION", "at least one user must keep the role ROOT"),
@@ -434,7 +434,7 @@ _CHANGE_CODES: Final[dict[ChangeReason, str]] = {
 _TRANSIENT_CHANGE_REASONS: Final = (ChangeReason.PENDING, ChangeReason.NOT_CAUGHT_UP)
 
 
-def change_error(rejected: ChangeRejected, member: int = 0) -> CallError:
+def membership_change_error(rejected: ChangeRejected, member: int = 0) -> CallError:
     """Return the error for a rejected membership change. `member` is 0 if its id is unknown."""
     return call_error(
         _CHANGE_CODES[rejected.reason],
@@ -446,13 +446,13 @@ def change_error(rejected: ChangeRejected, member: int = 0) -> CallError:
     )
 
 
-def unknown_member(member: int) -> CallError:
+def unknown_member_error(member: int) -> CallError:
     """Return the error for a member that is not in the configuration."""
     text = "there is no member {} in the cluster"
     return call_error("NOT_FOUND", text, member, reason=ChangeReason.UNKNOWN_MEMBER.name)
 
 
-def not_a_voter(member: int) -> CallError:
+def not_a_voter_error(member: int) -> CallError:
     """Return the error for a leadership transfer to a learner."""
     text = "member {} is a learner and cannot lead: promote it first"
     return call_error("FAILED_PRECONDITION", text, member, reason="NOT_A_VOTER")
@@ -469,7 +469,7 @@ def transfer_failed_error(leader: int) -> CallError:
     )
 
 
-def unreachable(address: str, why: str) -> CallError:
+def member_unreachable_error(address: str, why: str) -> CallError:
     """Return the error for AddMember when no member at the address proves its identity."""
     return call_error(
         "FAILED_PRECONDITION", "no member responds at {}: {}", address, _one_line(why), reason="UNREACHABLE"
@@ -485,7 +485,7 @@ def foreign_member_error(address: str) -> CallError:
     return call_error("FAILED_PRECONDITION", text, address, reason="STRANGER")
 
 
-def too_old(address: str, state_version: int) -> CallError:
+def member_too_old_error(address: str, state_version: int) -> CallError:
     """Return the error for AddMember when the member does not support the cluster's state version."""
     text = "the member at {} runs a version of Sybline that is too old for this cluster, whose state version is {}"
     return call_error("FAILED_PRECONDITION", text, address, state_version, reason="MEMBERS_TOO_OLD")
@@ -509,7 +509,7 @@ def _publish_blocked(error: PublishBlocked) -> CallError:
     return call_error("RESOURCE_EXHAUSTED", str(error), reason=reason, retry_after_s=_ALARM_RETRY_S, metadata=metadata)
 
 
-def describe(error: SyblineError, remaining_s: float) -> CallError:
+def to_call_error(error: SyblineError, remaining_s: float) -> CallError:
     """Map an exception of replication or hashing to a CallError. `remaining_s` is the time left for the call."""
     if isinstance(error, NoLeader):
         return no_leader()

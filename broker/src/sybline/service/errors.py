@@ -54,8 +54,8 @@ def call_error(
     field: str = "",
     metadata: Mapping[str, str | int] | None = None,
 ) -> CallError:
-    """Build a CallError. `build_text` formats its text, and `metadata` becomes the metadata of ErrorInfo."""
-    error = CallError(code, build_text(template, *values), reason)
+    """Build a CallError. `format_error_text` formats its text, and `metadata` becomes the metadata of ErrorInfo."""
+    error = CallError(code, format_error_text(template, *values), reason)
     error.retry_after_s = retry_after_s
     error.field = field
     error.metadata = {key: escape(str(value)) for key, value in (metadata or {}).items()}
@@ -89,7 +89,7 @@ def no_leader() -> CallError:
     return error
 
 
-def build_text(template: str, *values: str | int) -> str:
+def format_error_text(template: str, *values: str | int) -> str:
     """Format an error text as one line of valid UTF-8, within ERROR_TEXT_BYTES_MAX and without reserved texts.
 
     Each `{}` is replaced in order. Numbers and `TrustedText`s are inserted as they are, and other strings are quoted.

@@ -50,7 +50,7 @@ class ExchangeRecord(NamedTuple):
 
     @property
     def is_plain(self) -> bool:
-        """Return whether it specifies only the kind and the alternate."""
+        """Return whether the declaration specifies only the exchange type and the alternate exchange."""
         return self.durable is None and not (self.hashed or self.others or self.is_delayed)
 
     @property
@@ -74,7 +74,7 @@ class ExchangeRecord(NamedTuple):
     def build_declaration(
         self, caller: Caller, name: str, state_version: int, *, auto_delete: bool, internal: bool
     ) -> DeclareExchange:
-        """Return the command that declares this exchange. The adapter checks the names, to report its own fields.
+        """Return the command that declares this exchange. The caller must have validated the names.
 
         A plain exchange stores no record, so that AMQP clients may redeclare it with any flags.
         """

@@ -114,7 +114,7 @@ class Gate:
 
     async def read_vhost(self, call: Call) -> VhostReads:
         """Catch up with the leader, check that the session is valid, and return the caller's virtual host."""
-        return await self.catch_up_and_admit(call, HAVE_SESSION)
+        return await self.catch_up_and_authorize(call, HAVE_SESSION)
 
     async def _look_up_caller(self, token_hash: bytes, user: str | None) -> Caller | None:
         caller = self._machine().caller_of(token_hash, user)
@@ -132,17 +132,17 @@ class Gate:
             until_ms = await self._stored.ends_ms(token[0])
         return until_ms
 
-    async def admit(self, call: Call, action: Action, names: Sequence[str] = ()) -> None:
-        """Like `admit_operation`, but take a role action instead of an operation."""
+    async def authorize(self, call: Call, action: Action, names: Sequence[str] = ()) -> None:
+        """Like `authorize_operation`, but take a role action instead of an operation."""
         if self._machine().decide(call.caller, operation := PerformAction(action, names)) is not None:
-            await self.catch_up_and_admit(call, operation, names)
+            await self.catch_up_and_authorize(call, operation, names)
 
-    async def admit_operation(self, call: Call, operation: GuardedOperation, names: Sequence[str] = ()) -> None:
+    async def authorize_operation(self, call: Call, operation: GuardedOperation, names: Sequence[str] = ()) -> None:
         """Check that the caller may perform an operation, catching up with the leader before a denial."""
         if self._machine().decide(call.caller, operation) is not None:
-            await self.catch_up_and_admit(call, operation, names)
+            await self.catch_up_and_authorize(call, operation, names)
 
-    async def catch_up_and_admit(
+    async def catch_up_and_authorize(
         self, call: Call, operation: GuardedOperation, names: Sequence[str] = ()
     ) -> VhostReads:
         """Catch up, check a permission, and return the caller's virtual host. Do not keep that across an await.
@@ -151,10 +151,10 @@ class Gate:
             CallError: It is denied, or the caller's session or virtual host has just ended.
         """
         await self.catch_up(call)
-        self.check(call, operation, names)
+        self.check_permission(call, operation, names)
         return self._machine().vhost(call.caller.vhost)
 
-    def check(self, call: Call, operation: GuardedOperation, names: Sequence[str] = ()) -> None:
+    def check_permission(self, call: Call, operation: GuardedOperation, names: Sequence[str] = ()) -> None:
         """Check a permission in the local state. If a denial names no resource, report the first of `names` (A-2)."""
         if (rejected := self._machine().decide(call.caller, operation)) is not None:
             is_unnamed = names and rejected.reason is Reason.FORBIDDEN and not rejected.subject

@@ -35,7 +35,7 @@ _LOGGED_CAUSES_MAX: Final = 100  # In each interval of `RateLimitedWarnings`.
 _FOREVER_MS: Final = limits.TTL_MS_MAX
 
 
-class Proof(NamedTuple):
+class VerifiedIdentity(NamedTuple):
     """A verified token or certificate."""
 
     login: VerifiedLogin
@@ -61,9 +61,9 @@ class IdentityLogins:
         return self._api_context.tokens is not None and is_jwt(secret)
 
     # --- verification ---
-    async def verify_token(self, call: Call, token: str) -> Proof:
-        """Verify a JWT."""
-        return await self._admit_token(call, await self._verify(call, token))
+    async def verify_token(self, call: Call, token: str) -> VerifiedIdentity:
+        """Verify a JWT, and check that its subject may log in."""
+        return await self._authorize_token(call, await self._verify(call, token))
 
     async def _verify(self, call: Call, token: str) -> "VerifiedToken":
         try:
@@ -77,7 +77,7 @@ class IdentityLogins:
             raise LoginRejectedError("this member trusts no issuer: set oidc.issuer or service_accounts.audience")
         return await self._api_context.tokens.verify(token.strip())
 
-    async def _admit_token(self, call: Call, token: "VerifiedToken") -> Proof:
+    async def _authorize_token(self, call: Call, token: "VerifiedToken") -> VerifiedIdentity:
         if token.claimed is not None and any(each.vhost for each in token.claimed.roles):
             await self._log.barrier(deadline_s=call.remaining_s())  # The virtual host may have just been created.
         if token.claimed is not None and token.claimed.roles:
@@ -85,9 +85,12 @@ class IdentityLogins:
                 token.claimed
             ):  # `config check` cannot know which roles will exist.
                 self._mapping_warnings.warn("role_mapping_ignored", address=call.source(), reason=f"oidc.roles: {each}")
-        return await self._admit(call, Proof(self.describe(token), token.issuer.outlives_token, self.compare(token)))
+        return await self._authorize_login(
+            call,
+            VerifiedIdentity(self.to_verified_login(token), token.issuer.outlives_token, self.compare_claims(token)),
+        )
 
-    def compare(self, token: "VerifiedToken") -> str:
+    def compare_claims(self, token: "VerifiedToken") -> str:
         """Describe a token's actual and expected claims, if they determine its permissions. This never raises."""
         if (claimed := token.claimed) is None or self._machine().is_bound(token.identity):
             return ""
@@ -102,7 +105,7 @@ class IdentityLogins:
             elif self._api_context.find_vhost(each.vhost) is None:
                 yield f"{each.value} (there is no virtual host {each.vhost})"
 
-    def describe(self, token: "VerifiedToken") -> VerifiedLogin:
+    def to_verified_login(self, token: "VerifiedToken") -> VerifiedLogin:
         """Return the fields of a token that are stored in the replicated log. This never raises."""
         context, permissions = self._api_context, None
         if (claimed := token.claimed) is not None:
@@ -111,8 +114,8 @@ class IdentityLogins:
             permissions = TokenPermissions(claimed.account, claimed.scopes, claimed.tags, roles, context.default_vhost)
         return VerifiedLogin(token.identity, token.expires_at_ms, permissions)
 
-    async def verify_certificate(self, call: Call, pem: bytes) -> Proof:
-        """Take the identity from the certificate of a TLS connection, which is b"" if it has none."""
+    async def verify_certificate(self, call: Call, pem: bytes) -> VerifiedIdentity:
+        """Return the identity in a TLS client certificate. `pem` is b"" if the client sent none."""
         try:
             if self._api_context.certificates is None:
                 raise LoginRejectedError("logins by certificate are off: set tls.client_login")
@@ -125,17 +128,19 @@ class IdentityLogins:
                 raise LoginRejectedError(f"the certificate of {login.identity.subject!a} has expired")
         except LoginRejectedError as error:
             raise self._reject(call, error) from None
-        return await self._admit(call, Proof(login))
+        return await self._authorize_login(call, VerifiedIdentity(login))
 
-    async def _admit(self, call: Call, proof: Proof, *, needs_permissions: bool = False) -> Proof:
+    async def _authorize_login(
+        self, call: Call, proof: VerifiedIdentity, *, needs_permissions: bool = False
+    ) -> VerifiedIdentity:
         """Reject a login without permissions.
 
-        Any pod or employee can get a valid token, which must not use up a session.
+        An issuer also gives valid tokens to unrelated clients, which must not use up sessions.
         """
         if self._machine().check_login(proof.login, needs_permissions=needs_permissions) is not None:
             await self._log.barrier(deadline_s=call.remaining_s())
             if (rejected := self._machine().check_login(proof.login, needs_permissions=needs_permissions)) is not None:
-                raise self.report(call, proof, rejected)
+                raise self.report_rejected_login(call, proof, rejected)
         return proof
 
     # --- sessions ---
@@ -146,58 +151,66 @@ class IdentityLogins:
         token_hash = b"jwt" + hash_token(token.strip())
         call.session_token = token_hash, None
         caller = self._machine().caller_of(token_hash, None)
-        return caller or await self.open_session(call, await self._admit_token(call, verified), token_hash, token_hash)
+        return caller or await self.open_session(
+            call, await self._authorize_token(call, verified), token_hash, token_hash
+        )
 
-    async def open_session(self, call: Call, proof: Proof, token_hash: bytes, resume_token_hash: bytes) -> Caller:
+    async def open_session(
+        self, call: Call, proof: VerifiedIdentity, token_hash: bytes, resume_token_hash: bytes
+    ) -> Caller:
         """Open a session for a verified identity, or renew the session of `resume_token_hash` (J-4)."""
         try:
-            await self._admit(call, proof, needs_permissions=True)  # For a connection, its virtual host decides that.
+            await self._authorize_login(
+                call, proof, needs_permissions=True
+            )  # For a connection, its virtual host decides that.
         except CallError:
             await self._end_session_without_permissions(call, proof, resume_token_hash)
             raise
-        token_ms, left_ms = self._api_context.settings.token_ms(), self._left_ms(proof)
+        token_ms, left_ms = self._api_context.settings.token_ms(), self._remaining_validity_ms(proof)
         command = OpenIdentitySession(proof.login, left_ms, token_hash, new_consumer_id(), token_ms, resume_token_hash)
         return await self._propose(call, proof, command)
 
-    async def _end_session_without_permissions(self, call: Call, proof: Proof, token_hash: bytes) -> None:
+    async def _end_session_without_permissions(self, call: Call, proof: VerifiedIdentity, token_hash: bytes) -> None:
         """End a session whose renewal token has no permissions, so that it does not keep its old ones."""
         caller = self._machine().caller_of(token_hash, None)
         login = None if caller is None else self._machine().login_of(caller.consumer)
         if caller is not None and login is not None and login.identity == proof.login.identity:
             await self._log.propose(CloseSession(caller), deadline_s=call.remaining_s())
 
-    def build_connect(self, proof: Proof, info: ConnectionInfo, vhost: int, consumer: bytes) -> OpenIdentitySession:
+    def build_open_session_command(
+        self, proof: VerifiedIdentity, info: ConnectionInfo, vhost: int, consumer: bytes
+    ) -> OpenIdentitySession:
         """Return the command that opens the session of a connection, whose id acts as its token."""
-        valid_ms = _FOREVER_MS if proof.outlives_token else self._left_ms(proof)
+        valid_ms = _FOREVER_MS if proof.outlives_token else self._remaining_validity_ms(proof)
         return OpenIdentitySession(proof.login, valid_ms, consumer, consumer, _FOREVER_MS, b"", info, vhost)
 
-    async def renew_connection(self, call: Call, token: str) -> Proof:
+    async def renew_connection(self, call: Call, token: str) -> VerifiedIdentity:
         """Give the caller's connection the expiry and the permissions of a newer JWT of its subject (J-4)."""
         proof, own = await self.verify_token(call, token), call.caller.consumer
-        valid_ms = _FOREVER_MS if proof.outlives_token else self._left_ms(proof)
+        valid_ms = _FOREVER_MS if proof.outlives_token else self._remaining_validity_ms(proof)
         await self._propose(call, proof, OpenIdentitySession(proof.login, valid_ms, own, b"", _FOREVER_MS, own))
         return proof
 
-    def has_expired(self, proof: Proof) -> bool:
+    def has_expired(self, proof: VerifiedIdentity) -> bool:
         """Return whether a connection's token or certificate has expired."""
-        return not (proof.outlives_token or self._left_ms(proof))
+        return not (proof.outlives_token or self._remaining_validity_ms(proof))
 
-    def _left_ms(self, proof: Proof) -> int:
+    def _remaining_validity_ms(self, proof: VerifiedIdentity) -> int:
         return max(0, min(_FOREVER_MS, proof.login.expires_at_ms - self._api_context.clock.wall_ms()))
 
-    async def _propose(self, call: Call, proof: Proof, command: OpenIdentitySession) -> Caller:
+    async def _propose(self, call: Call, proof: VerifiedIdentity, command: OpenIdentitySession) -> Caller:
         reply = await self._log.propose(command, deadline_s=call.remaining_s())
         if isinstance(reply, Rejected):
-            raise self.report(call, proof, reply)
+            raise self.report_rejected_login(call, proof, reply)
         assert isinstance(reply, SessionOpened)
         if (caller := self._machine().session_caller(reply.consumer)) is None:
-            raise self.report(
+            raise self.report_rejected_login(
                 call, proof, Rejected(Reason.INVALID_LOGIN, "the session ended immediately after the login")
             )
         return caller
 
     # --- rejections ---
-    def report(self, call: Call, proof: Proof, rejected: Rejected) -> CallError:
+    def report_rejected_login(self, call: Call, proof: VerifiedIdentity, rejected: Rejected) -> CallError:
         """Log why the state machine has rejected a login, and return the error for the client."""
         if rejected.reason not in (Reason.INVALID_LOGIN, Reason.VHOST_NOT_FOUND):
             return rejection_error(rejected)

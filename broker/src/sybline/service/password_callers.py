@@ -44,7 +44,7 @@ class PasswordCallers:
         self._verifying: WeakValueDictionary[tuple[str, bytes], asyncio.Lock] = WeakValueDictionary()
 
     async def find_caller(self, call: Call, username: str, password: str) -> Caller:
-        """Return the caller.
+        """Verify a password, and return the caller that all password requests of this user share.
 
         Raises:
             CallError: UNAUTHENTICATED for a wrong name or password, RESOURCE_EXHAUSTED from the login throttle, or
@@ -85,7 +85,7 @@ class PasswordCallers:
 
     def _check_cache(self, call: Call, username: str, password: str) -> Credential | None:
         """Return the user's credential if this password was verified against it."""
-        credential = self._credentials.of(username)
+        credential = self._credentials.credential_of(username)
         if credential is None or not (digests := self._find_digests(credential)):
             return None
         given = [self._digest(each) for each in self._credentials.list_password_variants(password)]
@@ -107,15 +107,15 @@ class PasswordCallers:
     async def _verify(self, call: Call, username: str, password: str) -> Credential:
         await self._log.barrier(deadline_s=call.remaining_s())  # The password may have just changed.
         self._credentials.check_bootstrapped()
-        credential = self._credentials.of(username)
+        credential = self._credentials.credential_of(username)
         right = await self._credentials.match_password(call, username, password, credential)
         if credential is None or right is None:
             self._credentials.record_failed_login(call, username, credential, password)
             raise _wrong_password()
-        current = self._credentials.of(username)
+        current = self._credentials.credential_of(username)
         if current is None or current.epoch != credential.epoch:  # The password changed during the hash.
             raise _wrong_password()
-        self._credentials.succeeded(call, username)
+        self._credentials.record_success(call, username)
         self._credentials.rehash_in_background(credential, right)
         self._verified[username] = (
             _credential_version(credential),

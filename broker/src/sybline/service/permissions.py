@@ -13,10 +13,10 @@ from sybline.auth.role_documents import write_role_document
 from sybline.service.accounts import AccountOperations
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
-from sybline.service.error_mapping import unknown_role_user_error
+from sybline.service.error_mapping import unknown_user_error
 from sybline.service.errors import CallError, call_error
 from sybline.service.gate import Gate
-from sybline.service.validation import check_binding_key, check_user_name, translate_expression_errors
+from sybline.service.validation import check_binding_key, check_user_name, translate_permission_regex_errors
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.expressions import check_permission_regexes, check_topic_regexes
 from sybline.state_machine.accounts.listing import ListedRole, ListedUser
@@ -35,7 +35,7 @@ _ASSIGN_ATTEMPTS: Final = 3
 
 @contextmanager
 def _ignore_concurrent_change(*reasons: Reason) -> Iterator[None]:
-    """Accept the rejections that a concurrent request to another member causes."""
+    """Suppress the rejections that a concurrent request to another member causes."""
     try:
         yield
     except CallError as error:
@@ -62,23 +62,23 @@ class PermissionOperations:
     async def set_permissions(
         self, call: Call, name: str, expressions: Expressions | None, *, keeps_roles: bool = False
     ) -> bool:
-        """Replace or remove a user's expressions, and unassign the roles translated from earlier ones."""
+        """Replace or remove a user's permission regexes, and unassign the roles that emulated earlier ones."""
         command = SetPermissions(call.caller, name, expressions)
         user = await self._find_user(call, command)
         roles = [] if keeps_roles else self._find_translated_roles(user)
         had_some = bool(roles) or user.permissions.expressions is not None
         if expressions is not None:
-            with translate_expression_errors(name):
+            with translate_permission_regex_errors(name):
                 check_permission_regexes(expressions)
             self._check_no_embedded_topic_permissions(call, user, roles)
         if roles:
-            await self._gate.admit(call, Action.UNASSIGN_ROLE)
+            await self._gate.authorize(call, Action.UNASSIGN_ROLE)
         is_supported = self._machine().version >= versions.EVALUATED_PERMISSIONS
         # This comes first, so that running clients are never denied.
         if expressions != user.permissions.expressions or (roles and is_supported):
             await self._accounts.change_user(call, command)
         if roles:
-            await self._unassign(call, name, roles)
+            await self._unassign_roles(call, name, roles)
             await self.delete_unused_roles(call)
         return had_some
 
@@ -92,7 +92,7 @@ class PermissionOperations:
         command = SetTopicPermissions(call.caller, name, exchange, wanted)
         current = (await self._find_user(call, command)).permissions.topics.get(exchange)
         if wanted is not None:
-            with translate_expression_errors(name):
+            with translate_permission_regex_errors(name):
                 check_topic_regexes(wanted, name)
         if wanted != current:
             await self._accounts.change_user(call, command)
@@ -102,9 +102,9 @@ class PermissionOperations:
         check_user_name(command.username)
         vhost = await self._gate.read_vhost(call)
         for action in list_needed_actions(command):
-            self._gate.check(call, PerformAction(action))
+            self._gate.check_permission(call, PerformAction(action))
         if (user := vhost.user(command.username)) is None:
-            raise unknown_role_user_error(command.username)
+            raise unknown_user_error(command.username)
         return user
 
     # --- translated roles ---
@@ -126,23 +126,23 @@ class PermissionOperations:
                 )
                 raise call_error("FAILED_PRECONDITION", text, role.name, reason=HIDDEN_TOPICS)
 
-    async def translate_permissions(self, call: Call, name: str, expressions: Expressions) -> bool:
-        """Like `set_permissions`, while some member cannot evaluate expressions: assign a role that resembles them."""
+    async def emulate_permissions_with_role(self, call: Call, name: str, expressions: Expressions) -> bool:
+        """Assign a role that approximates the permission regexes, for use while a member cannot evaluate them."""
         async with self._changing_roles:
             user = await self._find_user(call, SetPermissions(call.caller, name, expressions))
             earlier = self._find_translated_roles(user)
             self._check_no_embedded_topic_permissions(call, user, earlier)
-            with translate_expression_errors(name):
+            with translate_permission_regex_errors(name):
                 role = build_shared_role(expressions)
             if replaced := [each for each in earlier if each.name != role.name]:
-                await self._gate.admit(call, Action.UNASSIGN_ROLE)
+                await self._gate.authorize(call, Action.UNASSIGN_ROLE)
             raw = write_role_document(role.name, role.permissions)
             for left in reversed(range(_ASSIGN_ATTEMPTS)):  # Another member may delete the role as unused in between.
                 await self._accounts.put_role(call, role.name, raw, role.permissions, structs.astuple(expressions))
                 with _ignore_concurrent_change(*([Reason.ROLE_NOT_FOUND] if left else [])):
                     await self._accounts.assign_role(call, name, role.name)
                     break
-            await self._unassign(call, name, replaced)
+            await self._unassign_roles(call, name, replaced)
         if replaced:
             await self.delete_unused_roles(call)
         for note in role.notes:
@@ -150,7 +150,7 @@ class PermissionOperations:
             log.warning("permissions_narrowed", username=name, vhost=vhost, role=role.name, how=note)
         return bool(earlier)
 
-    async def _unassign(self, call: Call, user: str, roles: Iterable[ListedRole]) -> None:
+    async def _unassign_roles(self, call: Call, user: str, roles: Iterable[ListedRole]) -> None:
         for role in roles:
             with _ignore_concurrent_change(Reason.ROLE_NOT_ASSIGNED, Reason.ROLE_NOT_FOUND):
                 await self._accounts.unassign_role(call, user, role.name)

@@ -27,7 +27,7 @@ class PortShares:
         """Count a call and its connection toward the caller's virtual host.
 
         Raises:
-            CallError: either exceeds its share. A new connection is then closed, or a leak would keep it open.
+            CallError: the virtual host has too many calls or connections. An excess new connection is closed.
         """
         vhost = call.caller.vhost
         slot: PortSlot | None = getattr(call.context, "port_slot", None)  # grpcio does not expose its connections.

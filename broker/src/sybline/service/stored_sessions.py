@@ -71,7 +71,7 @@ class StoredSessions:
         """
         if not self.is_in_use:
             return None
-        session = await self._find(token_hash)
+        session = await self._find_session(token_hash)
         if session is None or session.ends_ms <= self._log.now_ms() or user not in (None, session.user):
             return None
         caller = self._caller(session)
@@ -83,10 +83,10 @@ class StoredSessions:
         Raises:
             CallError: as `caller_of`.
         """
-        session = await self._find(token_hash)
+        session = await self._find_session(token_hash)
         return 0 if session is None else session.ends_ms
 
-    async def _find(self, token_hash: bytes) -> StoredSession | None:
+    async def _find_session(self, token_hash: bytes) -> StoredSession | None:
         now_s = self._clock.monotonic_s()
         session, confirmed_s = self._cache.get(token_hash, (None, 0.0))
         if session is not None and now_s - confirmed_s < REVALIDATE_S:
@@ -96,7 +96,7 @@ class StoredSessions:
         except StoreUnreachable as error:
             if session is not None and now_s - confirmed_s < self._outage_s:
                 return session
-            raise unreachable() from error
+            raise store_unreachable_error() from error
         self._update_cache(token_hash, found)
         return found
 
@@ -133,13 +133,13 @@ class StoredSessions:
                 session = msgspec.structs.replace(
                     older, token_hash=token_hash, ends_ms=now_ms + token_ms, earlier=older_hash, later=b""
                 )
-            await self._put(session, now_ms)
+            await self._store_session(session, now_ms)
             if older is not None:  # The older token stays valid for a grace period (S-7).
                 ends_ms = max(older.ends_ms, now_ms + limits.OLD_TOKEN_GRACE_MS)
                 prolonged = msgspec.structs.replace(older, ends_ms=ends_ms, later=token_hash)
-                await self._put(prolonged, now_ms, only_existing=True)
+                await self._store_session(prolonged, now_ms, only_existing=True)
         except StoreUnreachable as error:
-            raise unreachable() from error
+            raise store_unreachable_error() from error
         return self._machine().has_session(self._caller(session))
 
     def _may_resume(self, older: StoredSession, user: str, now_ms: int) -> bool:
@@ -158,13 +158,13 @@ class StoredSessions:
             if session is None:
                 raise no_session()
             renewed = msgspec.structs.replace(session, ends_ms=max(session.ends_ms, now_ms + token_ms))
-            if not await self._put(renewed, now_ms, only_existing=True):
+            if not await self._store_session(renewed, now_ms, only_existing=True):
                 raise no_session()
         except StoreUnreachable as error:
-            raise unreachable() from error
+            raise store_unreachable_error() from error
         return renewed.ends_ms
 
-    async def _put(self, session: StoredSession, now_ms: int, *, only_existing: bool = False) -> bool:
+    async def _store_session(self, session: StoredSession, now_ms: int, *, only_existing: bool = False) -> bool:
         keep_ms = session.ends_ms - now_ms + limits.RESUME_WINDOW_MS
         is_stored = await self._store.put(session, keep_ms=keep_ms, only_existing=only_existing)
         self._update_cache(session.token_hash, session if is_stored else None)
@@ -198,7 +198,7 @@ class StoredSessions:
                 await self._store.delete(each)
 
 
-def unreachable() -> CallError:
+def store_unreachable_error() -> CallError:
     """Return the error for an unreachable store. It must not make clients log in again (S-3)."""
     return call_error(
         "UNAVAILABLE", "session store is unreachable", reason="SESSION_STORE_UNREACHABLE", retry_after_s=1.0

@@ -71,7 +71,7 @@ class StreamOperations:
         """Return a stream reader's start position and, for a named reader, the token that fences its predecessor.
 
         Raises:
-            CallError, SyblineError: it cannot start.
+            CallError, SyblineError: the stream is missing, access is denied, or the reader cannot be registered.
         """
         stream = self.find(caller, name, Action.GET_MESSAGES, options.number)
         number, offset = stream.number, stream.seek(options.start, self._log.now_ms())
@@ -115,7 +115,7 @@ class StreamOperations:
             caller, name, stream.number, options.name, token, offset, instance, options.is_reconnect, is_renewed
         )
         if resumption is not None:
-            command = self._reconnect(command, stream, resumption)
+            command = self._build_reconnect_command(command, stream, resumption)
         try:
             start = await self._claim_reader_name(command, options)
         except (SyblineError, asyncio.CancelledError):
@@ -129,7 +129,7 @@ class StreamOperations:
             reader.resume(resumption)
         return reader
 
-    def _reconnect(self, command: OpenReader, stream: StreamView, resumption: Resumption) -> OpenReader:
+    def _build_reconnect_command(self, command: OpenReader, stream: StreamView, resumption: Resumption) -> OpenReader:
         """Return the command that reconnects a resumable named reader, or raise CallError if it must stand by."""
         if (known := stream.reader(command.name)) is None or not command.is_reconnect:
             return command
@@ -147,7 +147,7 @@ class StreamOperations:
         return command
 
     async def limit_streams_on_low_disk(self) -> None:
-        """While this member leads, end grace periods, and stop streams from growing if a disk alarm is near.
+        """While this member leads, end retention grace periods, and stop stream growth if a disk alarm is near.
 
         Never returns.
         """

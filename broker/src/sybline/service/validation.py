@@ -62,7 +62,7 @@ def check_queue_name(name: str, *, field: str = "queueName", dead_letter: bool =
 
 
 def check_routing_key(key: str, *, field: str = "routingKey", what: str = "routingKey") -> None:
-    """Check a routing key. `what` is its name in the text."""
+    """Check a routing key. `what` names it in the error message."""
     if _PLAIN_NAME.fullmatch(key):
         return
     if not key:
@@ -71,7 +71,7 @@ def check_routing_key(key: str, *, field: str = "routingKey", what: str = "routi
 
 
 def check_exchange_name(name: str, *, field: str, what: str = "exchange name") -> None:
-    """Check the name of an exchange. Permissions put a `/` between it and a routing key (A-7)."""
+    """Validate an exchange name. `/` is forbidden, because permissions have the form EXCHANGE/KEY (A-7)."""
     if not name:
         raise invalid(field, "exchange name cannot be empty; for the default exchange, use a queue's routing keys")
     _check_name(name, what, field, limits.QUEUE_NAME_BYTES_MAX)
@@ -116,12 +116,12 @@ def check_policy_name(name: str) -> None:
 
 def check_metadata_size(texts: Iterable[str], *, what: str, field: str) -> None:
     """Check the size of texts that are only stored, such as tags."""
-    _check_bytes(",".join(texts), what, field, limits.NOTES_BYTES_MAX)
+    _check_byte_length(",".join(texts), what, field, limits.NOTES_BYTES_MAX)
 
 
 def read_json_object(text: str, *, field: str) -> dict[str, Any]:
-    """Parse the arguments of a binding or the headers of a trace. An empty text is an empty object."""
-    _check_bytes(text, field, field, limits.HEADERS_BYTES_MAX)
+    """Parse a JSON object that fits an AMQP field table, such as binding arguments. An empty string gives {}."""
+    _check_byte_length(text, field, field, limits.HEADERS_BYTES_MAX)
     try:
         parsed = json.loads(text or "{}")
         if isinstance(parsed, dict):
@@ -137,7 +137,7 @@ def check_user_name(name: str, *, field: str = "username") -> None:
     """Check the name of a user. It must be printable ASCII, because headers carry it."""
     if not name:
         raise invalid(field, "username cannot be empty")
-    _check_bytes(name, "username", field, limits.USER_NAME_BYTES_MAX)
+    _check_byte_length(name, "username", field, limits.USER_NAME_BYTES_MAX)
     if not _USER_NAME.fullmatch(name) or any(c in name for c in _USER_NAME_FORBIDDEN):
         raise invalid(field, "username must consist of printable ASCII without space, ':', '/', '%' and ',': {}", name)
 
@@ -145,7 +145,7 @@ def check_user_name(name: str, *, field: str = "username") -> None:
 def check_account_name(name: str) -> None:
     """Check a name that sessions are listed under: that of a user, or that of a token's subject."""
     if name.startswith(TOKEN_ACCOUNT_PREFIX):
-        _check_bytes(name, "username", "username", limits.JWT_BYTES_MAX)
+        _check_byte_length(name, "username", "username", limits.JWT_BYTES_MAX)
     else:
         check_user_name(name)
 
@@ -156,8 +156,8 @@ def check_identities(identities: Sequence[ClientIdentity | accounts_pb2.Identity
     if len(identities) > limits.IDENTITIES_PER_USER_MAX:
         raise invalid(field, "a user has at most {} identities", limits.IDENTITIES_PER_USER_MAX)
     for each in identities:
-        _check_bytes(each.issuer, "issuer", field, limits.SUBJECT_BYTES_MAX)
-        _check_bytes(each.subject, "subject", field, limits.SUBJECT_BYTES_MAX)
+        _check_byte_length(each.issuer, "issuer", field, limits.SUBJECT_BYTES_MAX)
+        _check_byte_length(each.subject, "subject", field, limits.SUBJECT_BYTES_MAX)
         if not each.issuer:
             raise invalid(field, "subject {} needs an issuer: name one, or set oidc.issuer", each.subject)
         if not each.subject or not (each.issuer + each.subject).isprintable():
@@ -168,17 +168,17 @@ def check_identities(identities: Sequence[ClientIdentity | accounts_pb2.Identity
 
 def check_subscription(name: str) -> None:
     """Check the name of a subscription, which may be empty."""
-    _check_bytes(name, "subscription", "subscription", limits.SUBSCRIPTION_BYTES_MAX)
+    _check_byte_length(name, "subscription", "subscription", limits.SUBSCRIPTION_BYTES_MAX)
 
 
 def check_password(password: str, *, what: str, field: str) -> None:
-    """Check that a password is neither empty nor too long. `what` is its name in the text."""
+    """Check that a password is neither empty nor too long. `what` names it in the error message."""
     if not password:
         raise invalid(field, "{} cannot be empty", TrustedText(what))
-    _check_bytes(password, what, field, limits.PASSWORD_BYTES_MAX)
+    _check_byte_length(password, what, field, limits.PASSWORD_BYTES_MAX)
 
 
-def _check_bytes(value: str, what: str, field: str, bytes_max: int) -> None:
+def _check_byte_length(value: str, what: str, field: str, bytes_max: int) -> None:
     size = len(value.encode())
     if size > bytes_max:
         raise invalid(field, "{} of {} bytes exceeds the limit of {} bytes", TrustedText(what), size, bytes_max)
@@ -250,7 +250,7 @@ def read_wait_ms(value: str) -> int:
 
 
 def check_ack(request: mq_pb2.AckUpdate) -> None:
-    """Check Ack and Nack."""
+    """Validate the queue name and message id of an Ack or Nack request."""
     check_queue_name(request.queueName)
     size = len(request.id)
     if not size:
@@ -290,28 +290,28 @@ def check_dead_letter_target(exchange: str | None, routing_key: str | None) -> N
 
 
 def check_binding(request: mq_pb2.AddRoute | mq_pb2.DeleteRoute) -> None:
-    """Check AddRoutingKey and DeleteRoutingKey: the key before the queue."""
+    """Validate AddRoutingKey and DeleteRoutingKey. An invalid key is reported before an invalid queue name."""
     check_routing_key(request.routeName, field="routeName")
     check_queue_name(request.queueName)
 
 
 # --- accounts ---
 def check_credentials(request: mq_pb2.Credentials) -> None:
-    """Check Login. A name that no user can have is treated as an unknown user (U-5)."""
+    """Validate a Login request. A name that no user can have is treated as an unknown user (U-5)."""
     if not request.username:
         raise invalid("username", "username cannot be empty")
-    _check_bytes(request.username, "username", "username", limits.USER_NAME_BYTES_MAX)
+    _check_byte_length(request.username, "username", "username", limits.USER_NAME_BYTES_MAX)
     check_password(request.password, what="password", field="password")
 
 
 def check_new_user(request: mq_pb2.UserCreds) -> None:
-    """Check CreateUser."""
+    """Validate the user name and password of a CreateUser request."""
     check_user_name(request.username)
     check_password(request.password, what="password", field="password")
 
 
 def check_new_password(request: mq_pb2.ChangeCredentials) -> None:
-    """Check ChangePassword."""
+    """Validate the user name and both passwords of a ChangePassword request."""
     check_user_name(request.username)
     check_password(request.oldPassword, what="old password", field="oldPassword")
     check_password(request.newPassword, what="new password", field="newPassword")
@@ -319,18 +319,18 @@ def check_new_password(request: mq_pb2.ChangeCredentials) -> None:
 
 def check_role_document(document: str) -> None:
     """Reject an oversized role document. The parser validates its content."""
-    _check_bytes(document, "role document", "role", limits.ROLE_DOCUMENT_BYTES_MAX)
+    _check_byte_length(document, "role document", "role", limits.ROLE_DOCUMENT_BYTES_MAX)
 
 
 def check_role_name(name: str, *, field: str) -> None:
     """Check a role name that is only looked up, so that only its size matters."""
     if not name:
         raise invalid(field, "role name cannot be empty")
-    _check_bytes(name, "role name", field, limits.ROLE_NAME_BYTES_MAX)
+    _check_byte_length(name, "role name", field, limits.ROLE_NAME_BYTES_MAX)
 
 
-def check_assignment(request: mq_pb2.AssignRoleRequest | mq_pb2.UnassignRoleRequest, *, method: str) -> None:
-    """Check AssignRole and UnassignRole."""
+def check_role_assignment(request: mq_pb2.AssignRoleRequest | mq_pb2.UnassignRoleRequest, *, method: str) -> None:
+    """Validate the user and role names of an AssignRole or UnassignRole request."""
     if not request.role or not request.username:
         raise invalid("username" if request.role else "role", "invalid request payload for {}", TrustedText(method))
     check_user_name(request.username)
@@ -338,8 +338,8 @@ def check_assignment(request: mq_pb2.AssignRoleRequest | mq_pb2.UnassignRoleRequ
 
 
 @contextmanager
-def translate_expression_errors(user: str) -> Iterator[None]:
-    """Convert the ValueError of an unusable expression."""
+def translate_permission_regex_errors(user: str) -> Iterator[None]:
+    """Turn the ValueError of an invalid permission regex into INVALID_ARGUMENT."""
     try:
         yield
     except ValueError as error:

@@ -60,13 +60,13 @@ class VhostOperations:
             raise invalid("default_queue_type", text, settings.default_queue_type)
         if max_share is not None and not 1 <= max_share <= 100:
             raise invalid("max_share", "max_share must be a percentage from 1 to 100, not {}", max_share)
-        await self._gate.admit(call, Action.MANAGE_CLUSTER)
+        await self._gate.authorize(call, Action.MANAGE_CLUSTER)
         await self._gate.execute(call, PutVhost(call.caller, self._stored_name(name), settings, max_share))
 
     async def delete_vhost(self, call: Call, name: str) -> AnyReply:
         """Delete a virtual host with everything in it, if it exists."""
         check_vhost_name(name, field="name")
-        await self._gate.admit(call, Action.MANAGE_CLUSTER)
+        await self._gate.authorize(call, Action.MANAGE_CLUSTER)
         return await self._gate.execute(call, DeleteVhost(call.caller.in_vhost(DEFAULT_VHOST), self._stored_name(name)))
 
     def _stored_name(self, name: str) -> str:
@@ -74,7 +74,7 @@ class VhostOperations:
 
     async def list_policies(self, call: Call) -> list[Policy]:
         """Return the policies of the caller's virtual host."""
-        return (await self._gate.catch_up_and_admit(call, SEE_POLICIES)).policies()
+        return (await self._gate.catch_up_and_authorize(call, SEE_POLICIES)).policies()
 
     async def put_policy(self, call: Call, policy: Policy) -> None:
         """Create or replace a policy in the caller's virtual host."""
@@ -82,7 +82,7 @@ class VhostOperations:
         for field, value in (("pattern", policy.pattern), ("definition", policy.definition)):
             if (size := len(value.encode())) > limits.POLICY_BYTES_MAX:
                 raise invalid(field, f"{field} of {{}} bytes exceeds the limit of {{}}", size, limits.POLICY_BYTES_MAX)
-        await self._gate.admit_operation(call, policy_change_check(is_operator=policy.is_operator))
+        await self._gate.authorize_operation(call, policy_change_check(is_operator=policy.is_operator))
         try:
             definition = compile_policy(policy, self._machine().version).definition
             read_max_age_ms(definition.get(MAX_AGE), MAX_AGE)
@@ -98,7 +98,7 @@ class VhostOperations:
     async def delete_policy(self, call: Call, name: str, *, is_operator: bool) -> AnyReply:
         """Delete a policy of the caller's virtual host, if it exists."""
         check_policy_name(name)
-        await self._gate.admit_operation(call, policy_change_check(is_operator=is_operator))
+        await self._gate.authorize_operation(call, policy_change_check(is_operator=is_operator))
         reply = await self._gate.execute(call, DeletePolicy(call.caller, name, is_operator))
         await self.wait_until_policies_applied(call)
         return reply

@@ -28,7 +28,7 @@ class LongCalls:
         self.has_ended = False  # Whether this member is shutting down.
 
     @contextmanager
-    def opened(self, caller: Caller, end: Callable[[], None]) -> Iterator[None]:
+    def track_call(self, caller: Caller, end: Callable[[], None]) -> Iterator[None]:
         """Track a call for the duration of the block. `end` is called when the call must end.
 
         Raises:

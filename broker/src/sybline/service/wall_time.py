@@ -11,7 +11,7 @@ ToWall: TypeAlias = Callable[[int], int]
 
 
 def wall_time(api_context: ApiContext) -> ToWall:
-    """Return the conversion to wall time. This member's clock is used until the cluster's clock is set."""
+    """Return a function from log time to Unix time. It uses this member's clock until the cluster's clock is set."""
     calendar = api_context.machine().calendar
     if calendar.offset_ms is not None:
         return calendar.wall_ms_at

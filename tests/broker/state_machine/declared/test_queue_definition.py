@@ -8,7 +8,7 @@ import subprocess
 import pytest
 
 from sybline.api.admin.option_requests import read_definition as read_request
-from sybline.api.admin.queues import show_queue
+from sybline.api.admin.queues import queue_to_proto
 from sybline.definitions.changes import diff_definitions
 from sybline.definitions.file import parse_text
 from sybline.definitions.model import Definitions, definitions_from_responses
@@ -76,7 +76,7 @@ def test_an_export_reads_back_as_the_same_definitions():
         state_version=versions.KNOWN, settings=[{"name": "queues.messages", "value": "7"}]
     )
     current = definitions_from_responses(
-        [show_queue(each, ((), ()), 0) for each in queues], (), accounts_pb2.ListUsersResponse(), settings
+        [queue_to_proto(each, ((), ()), 0) for each in queues], (), accounts_pb2.ListUsersResponse(), settings
     )
     file = parse_text("export", json.dumps(current.as_content()).encode(), None)
     assert [each.text for each in diff_definitions(current, file, delete=True, caller="").changes] == []

@@ -4,7 +4,7 @@ from typing import Final
 
 from sybline import limits
 from sybline.service.error_mapping import rejection_error
-from sybline.service.errors import TrustedText, build_text
+from sybline.service.errors import TrustedText, format_error_text
 from sybline.service.validation import invalid
 from sybline.state_machine.accounts.expressions import NO_PERMISSIONS
 from sybline.state_machine.accounts.listing import ListedUser
@@ -17,7 +17,7 @@ from sybline.v1 import accounts_pb2 as pb
 _NAME_BYTES_MAX: Final = 2 * limits.QUEUE_NAME_BYTES_MAX + 1  # EXCHANGE/KEY
 
 
-def read_access_check(request: pb.CheckAccessRequest) -> AccessQuery:
+def parse_access_check(request: pb.CheckAccessRequest) -> AccessQuery:
     """Validate a CheckAccess request. For an action without a named resource, the name does not affect the result."""
     if request.action not in GENERAL_QUESTIONS:
         raise invalid("action", "there is no action {}; `sybline roles --help` lists them", request.action)
@@ -32,19 +32,19 @@ def read_access_check(request: pb.CheckAccessRequest) -> AccessQuery:
 def explain_verdict(user: ListedUser, question: AccessQuery, denial: Verdict) -> pb.CheckAccessResponse:
     """Return a verdict with its reason as a sentence."""
     if denial is None:
-        text = build_text("user {} may do it", user.name)
+        text = format_error_text("user {} may do it", user.name)
     elif denial.reason is Reason.VHOST_NOT_FOUND:
-        text = build_text("user {} may not connect to this virtual host", user.name)
+        text = format_error_text("user {} may not connect to this virtual host", user.name)
     elif denial.reason is not Reason.FORBIDDEN:
         text = rejection_error(denial).text
     elif denial.values[1:] == (ACCESS_LIST,):
         template = "the access list of queue {} does not name user {}, nor one of its roles"
-        text = build_text(template, denial.subject, user.name)
+        text = format_error_text(template, denial.subject, user.name)
     else:
         what, name = "roles" if user.permissions == NO_PERMISSIONS else "permissions", denial.subject or question.name
-        text = build_text(
+        text = format_error_text(
             "the {} of user {} do not allow {}", TrustedText(what), user.name, TrustedText(denial.values[0])
         )
-        text += build_text(" on {}", name) if name else ""
+        text += format_error_text(" on {}", name) if name else ""
         text += f"; {rejection_error(denial).text}" if denial.values[1:] else ""
     return pb.CheckAccessResponse(allowed=denial is None, text=text, target=question.target, amqp=question.amqp)

@@ -5,10 +5,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from sybline.api.accounts import AccountMethods
-from sybline.api.admin.access_checks import explain_verdict, read_access_check
-from sybline.api.admin.identities import show_identity
+from sybline.api.admin.access_checks import explain_verdict, parse_access_check
+from sybline.api.admin.identities import identity_to_proto
 from sybline.api.admin.paging import paginate_names
-from sybline.api.admin.permissions import show_permissions
+from sybline.api.admin.permissions import permissions_to_proto_fields
 from sybline.api.convert import read_session_id
 from sybline.auth.password_hash_text import write_password_hash
 from sybline.auth.rabbitmq_hashes import NO_PASSWORD
@@ -19,7 +19,7 @@ from sybline.service.audit import audit_password_hashes
 from sybline.service.call import Call
 from sybline.service.consumers import member_names
 from sybline.service.context import ApiContext
-from sybline.service.error_mapping import rejection_error, unknown_role_user_error
+from sybline.service.error_mapping import rejection_error, unknown_user_error
 from sybline.service.errors import call_error
 from sybline.service.gate import Gate, require_token
 from sybline.service.validation import check_role_document, check_user_name, invalid
@@ -75,14 +75,14 @@ class AccountAdministration:
             username=caller.account,
             roles=user.roles,
             vhost=self._api_context.vhost_name(caller.vhost),
-            rights=list(map(_show_permission, vhost.permissions_of(caller.user))),
+            rights=list(map(_permission_to_proto, vhost.permissions_of(caller.user))),
             token_ends_in_ms=self._remaining_ms(await self._gate.token_until_ms(call)),
             session=caller.consumer.hex(),
             cluster_id=self._cluster_id,
             tags=[each for each in user.tags if self._machine().has_tag(user.name, each)],
             denied=[name for name, each in questions if not vhost.may(caller.user, each)],
             verdicts=verdicts,
-            **show_permissions(user.permissions),
+            **permissions_to_proto_fields(user.permissions),
         ).SerializeToString()
 
     async def _check_own_access(self, call: Call, checks: Sequence[pb.CheckAccessRequest]) -> list[bool]:
@@ -91,7 +91,7 @@ class AccountAdministration:
         await self._gate.catch_up(call)
         verdicts = []
         for each in checks:
-            verdicts.append(self._machine().decide(call.caller, read_access_check(each)) is None)
+            verdicts.append(self._machine().decide(call.caller, parse_access_check(each)) is None)
             await asyncio.sleep(0)  # Each may match costly expressions.
         return verdicts
 
@@ -109,13 +109,13 @@ class AccountAdministration:
         user = call.caller.user if request.username in ("", call.caller.account) else request.username
         if user != call.caller.user:
             check_user_name(user)
-        question = read_access_check(request)
+        question = parse_access_check(request)
         await self._gate.catch_up(call)
         if user != call.caller.user:
-            self._gate.check(call, PerformAction(Action.LIST_ACCOUNTS))
+            self._gate.check_permission(call, PerformAction(Action.LIST_ACCOUNTS))
         vhost = self._machine().vhost(call.caller.vhost)
         if (found := vhost.user(user)) is None:
-            raise unknown_role_user_error(user)
+            raise unknown_user_error(user)
         return explain_verdict(found, question, vhost.decide(user, question)).SerializeToString()
 
     # --- users ---
@@ -124,14 +124,14 @@ class AccountAdministration:
 
         A hash allows offline guessing without the login throttle, including the passwords of ROOT users.
         """
-        await self._gate.catch_up_and_admit(call, PerformAction(Action.LIST_ACCOUNTS))
+        await self._gate.catch_up_and_authorize(call, PerformAction(Action.LIST_ACCOUNTS))
         if request.password_hashes and self._machine().decide(call.caller, ACT_AS_ROOT):
             text = "password hashes are only for users with the role ROOT"
             raise call_error("PERMISSION_DENIED", text, reason="FORBIDDEN", metadata={"role": ROOT})
         vhost, names = self._machine().vhost(call.caller.vhost), self._api_context.vhost_names()
         users = {user.name: user for user in vhost.users() if user.name.startswith(request.prefix)}
         page, following = paginate_names(sorted(users), request.page_size, request.page_token)
-        shown = [self._show_user(users[name], names) for name in page]
+        shown = [self._user_to_proto(users[name], names) for name in page]
         if request.password_hashes:
             for user in shown:
                 credential = self._machine().credential(user.name)
@@ -146,7 +146,7 @@ class AccountAdministration:
             pepper_ids=self._accounts.pepper_ids() if may_create else (),
         ).SerializeToString()
 
-    def _show_user(self, user: ListedUser, vhost_names: Mapping[int, str]) -> pb.User:
+    def _user_to_proto(self, user: ListedUser, vhost_names: Mapping[int, str]) -> pb.User:
         vhosts = sorted(vhost_names[number] for number in user.vhosts)
         shown = pb.User(
             name=user.name,
@@ -155,8 +155,8 @@ class AccountAdministration:
             tags=user.tags,
             vhosts=vhosts,
             inactive_tags=user.inactive_tags,
-            identities=map(show_identity, user.identities),
-            **show_permissions(user.permissions),
+            identities=map(identity_to_proto, user.identities),
+            **permissions_to_proto_fields(user.permissions),
         )
         machine = self._machine()
         if (owner := machine.user_owner(user.name)) and (credential := machine.credential(user.name)):
@@ -171,8 +171,8 @@ class AccountAdministration:
         The roles are validated first. Otherwise a mistyped role would leave a user without any.
         """
         if request.roles:
-            await self._gate.admit(call, Action.CREATE_USER)
-            await self._gate.admit(call, Action.ASSIGN_ROLE)
+            await self._gate.authorize(call, Action.CREATE_USER)
+            await self._gate.authorize(call, Action.ASSIGN_ROLE)
             await self._gate.catch_up(call)
             known = self._machine().role_names()
             for role in request.roles:
@@ -219,14 +219,14 @@ class AccountAdministration:
     # --- roles ---
     async def list_roles(self, call: Call, request: pb.ListRolesRequest) -> bytes:
         """Return a page of the roles."""
-        await self._gate.catch_up_and_admit(call, PerformAction(Action.LIST_ACCOUNTS))
+        await self._gate.catch_up_and_authorize(call, PerformAction(Action.LIST_ACCOUNTS))
         roles = {role.name: role for role in self._machine().roles() if role.name.startswith(request.prefix)}
         page, following = paginate_names(sorted(roles), request.page_size, request.page_token)
         shown = (
             pb.Role(
                 name=name,
                 built_in=roles[name].is_built_in,
-                rights=map(_show_permission, roles[name].permissions),
+                rights=map(_permission_to_proto, roles[name].permissions),
                 users=roles[name].users,
                 expressions=roles[name].expressions,
             )
@@ -251,13 +251,13 @@ class AccountAdministration:
     # --- sessions ---
     async def list_sessions(self, call: Call, request: pb.ListSessionsRequest) -> bytes:
         """Return a page of sessions, sorted by user. Each connection is followed by its consumers' sessions."""
-        found = {_session_key(each): each for each in await self._find_sessions(call, request.username)}
+        found = {_session_sort_key(each): each for each in await self._find_sessions(call, request.username)}
         page, following = paginate_names(sorted(found), request.page_size, request.page_token)
         members = member_names(self._log)
         vhosts = {call.caller.vhost: self._api_context.vhost_name(call.caller.vhost)}
         if request.all_vhosts:
             vhosts = {number: name for name, number in self._vhosts.list_visible(call).items()}
-        shown = [self._show_session(found[key], members, vhosts) for key in page]
+        shown = [self._session_to_proto(found[key], members, vhosts) for key in page]
         if request.with_channels:
             await self._add_channels(call, shown, set(vhosts.values()))
         return pb.ListSessionsResponse(sessions=shown, next_page_token=following, total=len(found)).SerializeToString()
@@ -268,7 +268,7 @@ class AccountAdministration:
         machine = self._machine()
         if user == call.caller.user or machine.decide(call.caller, PerformAction(Action.LIST_ACCOUNTS)) is None:
             return machine.sessions(user)
-        self._gate.check(call, SEE_CLIENTS)
+        self._gate.check_permission(call, SEE_CLIENTS)
         return [each for each in machine.sessions(user) if each.connection or each.held]
 
     async def _add_channels(self, call: Call, sessions: list[pb.Session], vhosts: set[str]) -> None:
@@ -276,7 +276,7 @@ class AccountAdministration:
         connections = {bytes.fromhex(each.id): each.connection for each in own}
         for session, found in (await self._activity.find_channels(call, list(connections))).items():
             connections[session].channel_count = found.total
-            connections[session].channels.extend(map(_show_channel, found.listed))
+            connections[session].channels.extend(map(_channel_to_proto, found.listed))
 
     async def end_sessions(self, call: Call, request: pb.EndSessionsRequest) -> bytes:
         """Revoke one session, or all sessions of a user except the caller's own (S-11)."""
@@ -290,7 +290,7 @@ class AccountAdministration:
         ended = await self._changes.end_sessions(call, user, consumer)
         return pb.EndSessionsResponse(ended=ended).SerializeToString()
 
-    def _show_session(
+    def _session_to_proto(
         self, session: ListedSession, members: Mapping[int, str], vhosts: Mapping[int, str]
     ) -> pb.Session:
         """Convert a session to protobuf, with its leases in these virtual hosts."""
@@ -312,7 +312,7 @@ class AccountAdministration:
             ),
             connection=None
             if connection is None
-            else _show_connection(connection, members, self._api_context.vhost_name(connection.vhost)),
+            else _connection_to_proto(connection, members, self._api_context.vhost_name(connection.vhost)),
         )
 
     # --- helpers ---
@@ -333,11 +333,11 @@ def parse_role_permissions(role: str, rights: Iterable[pb.Right]) -> tuple[str, 
         raise invalid("rights", error.template, *error.values) from error
 
 
-def _show_permission(permission: Permission) -> pb.Right:
+def _permission_to_proto(permission: Permission) -> pb.Right:
     return pb.Right(action=permission.action, allow=permission.allow, deny=permission.deny)
 
 
-def _show_connection(connection: ListedConnection, members: Mapping[int, str], vhost: str) -> pb.Connection:
+def _connection_to_proto(connection: ListedConnection, members: Mapping[int, str], vhost: str) -> pb.Connection:
     info = connection.info
     return pb.Connection(
         session=connection.session.hex(),
@@ -349,7 +349,7 @@ def _show_connection(connection: ListedConnection, members: Mapping[int, str], v
     )
 
 
-def _show_channel(info: ChannelInfo) -> pb.Channel:
+def _channel_to_proto(info: ChannelInfo) -> pb.Channel:
     return pb.Channel(
         number=info.number,
         prefetch=info.prefetch,
@@ -360,6 +360,6 @@ def _show_channel(info: ChannelInfo) -> pb.Channel:
     )
 
 
-def _session_key(session: ListedSession) -> str:
+def _session_sort_key(session: ListedSession) -> str:
     first = session.consumer if session.connection is None else session.connection.session
     return f"{session.user} {first.hex()}{'' if first == session.consumer else session.consumer.hex()}"

@@ -47,7 +47,7 @@ class BackupsService(grpc.GenericRpcHandler):
         return self._handler if handler_call_details.method == _PATH and self._api_context.open_snapshot else None
 
     async def _serve(self, call: Call) -> None:
-        await self._gate.catch_up_and_admit(call, PerformAction(Action.MANAGE_CLUSTER))
+        await self._gate.catch_up_and_authorize(call, PerformAction(Action.MANAGE_CLUSTER))
         if self._api_context.machine().decide(call.caller, ACT_AS_ROOT):
             text = "backups are only for users with the role ROOT"
             raise call_error("PERMISSION_DENIED", text, reason="FORBIDDEN", metadata={"role": ROOT})
@@ -56,13 +56,13 @@ class BackupsService(grpc.GenericRpcHandler):
             raise call_error("RESOURCE_EXHAUSTED", text, self._streams, reason="LIMIT")
         self._streams += 1
         try:
-            with contextlib.closing(await self._open()) as snapshot:
+            with contextlib.closing(await self._open_snapshot()) as snapshot:
                 audit_backup(call, snapshot.index)
                 await self._serve_while_pinned(call, snapshot)
         finally:
             self._streams -= 1
 
-    async def _open(self) -> PinnedSnapshot:
+    async def _open_snapshot(self) -> PinnedSnapshot:
         assert self._api_context.open_snapshot is not None
         opening = asyncio.ensure_future(self._api_context.open_snapshot())
         ends_s = self._api_context.clock.monotonic_s() + limits.BACKUP_IDLE_S_MAX
@@ -78,7 +78,7 @@ class BackupsService(grpc.GenericRpcHandler):
         return opening.result()
 
     async def _serve_while_pinned(self, call: Call, snapshot: PinnedSnapshot) -> None:
-        serving = asyncio.ensure_future(self._respond(call, snapshot))
+        serving = asyncio.ensure_future(self._serve_read_requests(call, snapshot))
         try:
             while not (await asyncio.wait({serving}, timeout=_CHECK_S))[0]:
                 self._check_running()
@@ -91,8 +91,8 @@ class BackupsService(grpc.GenericRpcHandler):
         if self._long_calls.has_ended:
             raise _snapshot_lost_error("this member is shutting down")
 
-    async def _respond(self, call: Call, snapshot: PinnedSnapshot) -> None:
-        response = pb.ReadSnapshotResponse(snapshot=self._describe(snapshot)).SerializeToString()
+    async def _serve_read_requests(self, call: Call, snapshot: PinnedSnapshot) -> None:
+        response = pb.ReadSnapshotResponse(snapshot=self._describe_snapshot(snapshot)).SerializeToString()
         while True:
             try:
                 async with asyncio.timeout(limits.BACKUP_IDLE_S_MAX):
@@ -102,15 +102,15 @@ class BackupsService(grpc.GenericRpcHandler):
                 raise _snapshot_lost_error(f"no request arrived for {limits.BACKUP_IDLE_S_MAX:g} s") from None
             if not isinstance(raw, bytes):  # the end of the stream
                 return
-            request = _parse(raw, snapshot)
+            request = _parse_read_request(raw, snapshot)
             try:
-                response = await asyncio.to_thread(_read, snapshot, request)
+                response = await asyncio.to_thread(_read_file_range, snapshot, request)
             except OSError as error:
                 _check_pinned(snapshot)
                 raise _snapshot_lost_error(f"{request.file} cannot be read: {error.strerror}") from error
             _check_pinned(snapshot)  # otherwise the file may have changed during the read
 
-    def _describe(self, snapshot: PinnedSnapshot) -> pb.SnapshotDescription:
+    def _describe_snapshot(self, snapshot: PinnedSnapshot) -> pb.SnapshotDescription:
         machine, origin = self._api_context.machine(), snapshot.origin
         hashes = (each.password for each in machine.credentials())
         return pb.SnapshotDescription(
@@ -130,7 +130,7 @@ class BackupsService(grpc.GenericRpcHandler):
         )
 
 
-def _parse(raw: bytes, snapshot: PinnedSnapshot) -> pb.ReadSnapshotRequest:
+def _parse_read_request(raw: bytes, snapshot: PinnedSnapshot) -> pb.ReadSnapshotRequest:
     try:
         request = pb.ReadSnapshotRequest.FromString(raw)
     except DecodeError as error:
@@ -146,8 +146,8 @@ def _parse(raw: bytes, snapshot: PinnedSnapshot) -> pb.ReadSnapshotRequest:
     return request
 
 
-def _read(snapshot: PinnedSnapshot, request: pb.ReadSnapshotRequest) -> bytes:
-    """Return the encoded response. This runs in a thread."""
+def _read_file_range(snapshot: PinnedSnapshot, request: pb.ReadSnapshotRequest) -> bytes:
+    """Return the encoded response with the data or checksum of a file range. This runs in a thread."""
     if not request.checksum_only:
         data = snapshot.read_file(request.file, request.offset, request.length)
         return pb.ReadSnapshotResponse(data=data).SerializeToString()

@@ -64,7 +64,7 @@ class ChangeAdministration:
             text = "changes must have 1 to {} entries, not {}"
             raise invalid("changes", text, limits.CHANGES_PER_BATCH_MAX, len(request.changes))
         commands = await self._build_commands(call, request.changes)
-        _check_distinct(commands)
+        _reject_duplicate_changes(commands)
         if request.dry_run:
             batch, now_ms = ChangeBatch(call.caller, commands), self._context.log.now_ms()
             for part in change_batches.split_batch(batch):
@@ -72,7 +72,7 @@ class ChangeAdministration:
                 if (rejected := self._context.machine().check_changes(part, now_ms)) is not None:
                     raise rejection_error(rejected)
             preview = self._context.machine().preview_changes(batch, now_ms)
-            return (await self._report(call, commands, preview)).SerializeToString()
+            return (await self._build_dry_run_report(call, commands, preview)).SerializeToString()
         while commands:  # If a limit has stopped the batch, the rest is rejected with its error.
             reply = await self._gate.execute(call, ChangeBatch(call.caller, commands))
             assert isinstance(reply, Moved)
@@ -105,7 +105,7 @@ class ChangeAdministration:
         call.staged = None
         return tuple(sorted(staged, key=lambda each: _ORDER.index(type(each))))
 
-    async def _report(
+    async def _build_dry_run_report(
         self, call: Call, commands: Sequence[BatchedChange], preview: ChangePreview
     ) -> pb.ApplyChangesResponse:
         followers = defaultdict[Policy, list[str]](list)
@@ -121,17 +121,19 @@ class ChangeAdministration:
                     effect = preview.for_queue(name)
                     for policy in filter(None, effect.policies):
                         followers[policy].append(name)
-                    losses += (self._show_loss(name, *each) for each in effect.losses.items())
+                    losses += (self._describe_expected_loss(name, *each) for each in effect.losses.items())
                     total += max(effect.losses.values(), default=0)
         return pb.ApplyChangesResponse(
             policies=[
-                _show_queues(each.policy, followers[each.policy]) for each in commands if isinstance(each, PutPolicy)
+                _describe_policy_matches(each.policy, followers[each.policy])
+                for each in commands
+                if isinstance(each, PutPolicy)
             ],
             losses=sorted(losses, key=lambda each: -each.messages)[:_LOSSES_SHOWN],
             lost_messages=total,
         )
 
-    def _show_loss(self, queue: str, cause: Cause, messages: int) -> pb.ExpectedLoss:
+    def _describe_expected_loss(self, queue: str, cause: Cause, messages: int) -> pb.ExpectedLoss:
         counted, grace_ms = format_count(messages, "message"), self._context.settings.retention_grace_ms()
         has_grace = grace_ms and self._context.machine().version >= versions.RETENTION_GRACE
         when = f"after a grace period of {write_duration(grace_ms)}" if has_grace else "at once"
@@ -143,7 +145,7 @@ class ChangeAdministration:
         return pb.ExpectedLoss(queue=queue, cause=cause, messages=messages, text=texts[cause])
 
 
-def _check_distinct(commands: Sequence[BatchedChange]) -> None:
+def _reject_duplicate_changes(commands: Sequence[BatchedChange]) -> None:
     """Reject two changes to one object.
 
     Both are built from the state before the batch, so the second would undo the first.
@@ -158,7 +160,7 @@ def _check_distinct(commands: Sequence[BatchedChange]) -> None:
             raise invalid("changes", f"{kind} {{}} is changed twice; combine the changes", name)
 
 
-def _show_queues(policy: Policy, queues: list[str]) -> pb.PolicyQueues:
+def _describe_policy_matches(policy: Policy, queues: list[str]) -> pb.PolicyQueues:
     shown, named = queues[:_QUEUES_SHOWN], f"{'operator ' * policy.is_operator}policy {policy.name}"
     kinds = {*policy_keys.applicable_kinds(policy.apply_to, policy_keys.parse_validated_definition(policy.definition))}
     if queues:

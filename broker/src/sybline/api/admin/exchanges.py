@@ -10,7 +10,7 @@ from sybline import limits
 from sybline.amqp_codec.fields import encode_table
 from sybline.amqp_codec.properties import join_properties
 from sybline.api.admin.paging import paginate_names, read_page_size
-from sybline.api.admin.removals import encode_removal
+from sybline.api.admin.removals import encode_delete_response
 from sybline.api.admin.tracing import DEFAULT_EXCHANGES, explain_route
 from sybline.exchange_kinds import ExchangeKind, kind_from_proto, kind_to_proto
 from sybline.service.activity import ActivityDirectory
@@ -88,7 +88,7 @@ class ExchangeAdministration:
     async def get_exchange(self, call: Call, request: pb.GetExchangeRequest) -> bytes:
         """Return one exchange. A caller that may not see it does not learn whether it exists (A-2)."""
         check_exchange_name(request.name, field="name")
-        vhost = await self._gate.catch_up_and_admit(call, SeeInListing("exchange", request.name))
+        vhost = await self._gate.catch_up_and_authorize(call, SeeInListing("exchange", request.name))
         shown = describe_exchange(vhost, request.name)
         if request.with_rates:
             await self._add_rates(call, [shown])
@@ -118,7 +118,9 @@ class ExchangeAdministration:
         )
         page = list(islice(visible, size + 1))
         following = _encode_page_token(page[size - 1]) if len(page) > size else ""
-        shown = (_show_binding(each, arguments) for each in page[:size] for arguments in vhost.binding_arguments(each))
+        shown = (
+            _binding_to_proto(each, arguments) for each in page[:size] for arguments in vhost.binding_arguments(each)
+        )
         return pb.ListBindingsResponse(bindings=shown, next_page_token=following).SerializeToString()
 
     async def trace_route(self, call: Call, request: pb.TraceRouteRequest) -> bytes:
@@ -131,21 +133,21 @@ class ExchangeAdministration:
         await self._gate.catch_up(call)
         queues = [SeeInListing("queue", each) for each in (key, *read_cc_keys(headers))]
         for each in queues if exchange in DEFAULT_EXCHANGES else [SeeInListing("exchange", exchange)]:
-            self._gate.check(call, each)
+            self._gate.check_permission(call, each)
         return explain_route(self._machine(), call.caller, exchange, key, headers).SerializeToString()
 
     # --- changes ---
     async def create_exchange(self, call: Call, request: pb.CreateExchangeRequest) -> bytes:
         """Create an exchange."""
         _check_names(request)
-        command = _read_record(request).build_declaration(
+        command = _parse_exchange_record(request).build_declaration(
             call.caller,
             request.name,
             self._machine().version,
             auto_delete=request.auto_delete,
             internal=request.internal,
         )
-        await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
+        await self._gate.authorize(call, Action.CREATE_QUEUE, (request.name,))
         reply = await self._gate.execute(call, command)
         return pb.CreateExchangeResponse(unchanged=reply == Done(changed=False)).SerializeToString()
 
@@ -154,21 +156,21 @@ class ExchangeAdministration:
         _check_names(request)
         if not request.HasField("alternate"):
             raise invalid("alternate", "alternate is required; an empty one removes the alternate")
-        await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
+        await self._gate.authorize(call, Action.CREATE_QUEUE, (request.name,))
         await self._gate.execute(call, ConfigureExchange(call.caller, request.name, request.alternate))
         return b""
 
     async def delete_exchange(self, call: Call, request: pb.DeleteExchangeRequest) -> bytes:
         """Delete an exchange and its bindings."""
         check_exchange_name(request.name, field="name")
-        await self._gate.admit(call, Action.DELETE_QUEUE, (request.name,))
+        await self._gate.authorize(call, Action.DELETE_QUEUE, (request.name,))
         reply = await self._gate.execute(call, DeleteExchange(call.caller, request.name))
-        return encode_removal(pb.DeleteExchangeResponse, reply)
+        return encode_delete_response(pb.DeleteExchangeResponse, reply)
 
     async def bind(self, call: Call, request: pb.BindRequest) -> bytes:
         """Bind a queue or an exchange to an exchange."""
         command = AddBinding(call.caller, *_read_binding(request), _read_arguments(request.arguments))
-        await self._gate.admit_operation(call, ChangeBinding.of(command), (command.destination,))
+        await self._gate.authorize_operation(call, ChangeBinding.of(command), (command.destination,))
         await self._gate.execute(call, command)
         return b""
 
@@ -176,9 +178,9 @@ class ExchangeAdministration:
         """Remove a binding."""
         arguments = _read_arguments(request.arguments) if request.HasField("arguments") else None
         command = RemoveBinding(call.caller, *_read_binding(request), arguments)
-        await self._gate.admit_operation(call, ChangeBinding.of(command), (command.destination,))
+        await self._gate.authorize_operation(call, ChangeBinding.of(command), (command.destination,))
         reply = await self._gate.execute(call, command)
-        return encode_removal(pb.UnbindResponse, reply)
+        return encode_delete_response(pb.UnbindResponse, reply)
 
 
 def describe_exchange(vhost: VhostReads, name: str) -> pb.Exchange:
@@ -204,7 +206,7 @@ def describe_exchange(vhost: VhostReads, name: str) -> pb.Exchange:
     )
 
 
-def _read_record(request: pb.CreateExchangeRequest) -> ExchangeRecord:
+def _parse_exchange_record(request: pb.CreateExchangeRequest) -> ExchangeRecord:
     try:
         kind = kind_from_proto(request.kind)
     except ValueError as error:
@@ -269,7 +271,7 @@ def _read_binding(request: pb.BindRequest | pb.UnbindRequest) -> Binding:
     return Binding(request.exchange, request.routing_key, destination, to_exchange=not request.queue)
 
 
-def _show_binding(binding: Binding, arguments: bytes) -> pb.Binding:
+def _binding_to_proto(binding: Binding, arguments: bytes) -> pb.Binding:
     queue, exchange = ("", binding.destination) if binding.to_exchange else (binding.destination, "")
     return pb.Binding(
         exchange=binding.exchange,

@@ -3,7 +3,7 @@
 import asyncio
 from typing import Final
 
-from sybline.api.admin.removals import encode_removal
+from sybline.api.admin.removals import encode_delete_response
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.gate import Gate
@@ -23,7 +23,7 @@ class ExpiryMethods:
 
     async def get_expiry(self, call: Call, _: pb.GetExpiryRequest) -> bytes:
         """Return whether expiry is suspended, and what it would delete now."""
-        await self._gate.admit(call, Action.MANAGE_CLUSTER)
+        await self._gate.authorize(call, Action.MANAGE_CLUSTER)
         await self._gate.catch_up(call)
         context, found = self._context, list[Expiring]()
         for number in context.machine().queue_names():
@@ -39,5 +39,7 @@ class ExpiryMethods:
 
     async def resume_expiry(self, call: Call, _: pb.ResumeExpiryRequest) -> bytes:
         """Let TTLs, queue expiry and retention delete messages again."""
-        await self._gate.admit(call, Action.MANAGE_CLUSTER)
-        return encode_removal(pb.ResumeExpiryResponse, await self._gate.execute(call, ResumeExpiry(call.caller)))
+        await self._gate.authorize(call, Action.MANAGE_CLUSTER)
+        return encode_delete_response(
+            pb.ResumeExpiryResponse, await self._gate.execute(call, ResumeExpiry(call.caller))
+        )

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 
-from sybline.api.admin.permissions import show_permissions
+from sybline.api.admin.permissions import permissions_to_proto_fields
 from sybline.auth.claims import ClaimedPermissions, LoginRejectedError
 from sybline.identities import KUBERNETES
 from sybline.service.call import Call
@@ -38,18 +38,18 @@ class IdentityMethods:
 
     async def explain_token(self, call: Call, request: pb.ExplainTokenRequest) -> bytes:
         """Return the permissions that a token would get, or why it is rejected."""
-        await self._gate.catch_up_and_admit(call, PerformAction(Action.LIST_ACCOUNTS))
+        await self._gate.catch_up_and_authorize(call, PerformAction(Action.LIST_ACCOUNTS))
         try:
             token = await self._gate.identities.read_token(request.token)
         except LoginRejectedError as error:
             return pb.ExplainTokenResponse(reason=str(error)).SerializeToString()
         left_ms = max(0, token.expires_at_ms - self._api_context.clock.wall_ms())
-        response = pb.ExplainTokenResponse(identity=show_identity(token.identity), expires_in_ms=left_ms)
-        machine, login = self._api_context.machine(), self._gate.identities.describe(token)
+        response = pb.ExplainTokenResponse(identity=identity_to_proto(token.identity), expires_in_ms=left_ms)
+        machine, login = self._api_context.machine(), self._gate.identities.to_verified_login(token)
         found = machine.preview_login(login)
         rejected = machine.check_login(login, needs_permissions=True)
         response.accepted, response.reason = (True, "") if rejected is None else (False, rejected.subject)
-        if rejected is not None and (comparison := self._gate.identities.compare(token)):
+        if rejected is not None and (comparison := self._gate.identities.compare_claims(token)):
             response.reason += f": {comparison}"
         if not isinstance(found, Rejected):
             self._add_permissions(response, found, token.claimed)
@@ -68,7 +68,10 @@ class IdentityMethods:
             there, allowed = found[number]
             if allowed or there.roles or there.permissions.expressions:
                 response.vhosts.add(
-                    vhost=names[number], roles=there.roles, allowed=allowed, **show_permissions(there.permissions)
+                    vhost=names[number],
+                    roles=there.roles,
+                    allowed=allowed,
+                    **permissions_to_proto_fields(there.permissions),
                 )
         if claimed is not None and user.identities:  # A bound subject has only the permissions of its user.
             response.ignored.extend((*claimed.used, *claimed.ignored, *(each.value for each in claimed.roles)))
@@ -77,7 +80,7 @@ class IdentityMethods:
             response.ignored.extend((*claimed.ignored, *self._gate.identities.list_unresolved_groups(claimed)))
 
 
-def show_identity(identity: ClientIdentity) -> pb.Identity:
+def identity_to_proto(identity: ClientIdentity) -> pb.Identity:
     """Convert an identity to protobuf."""
     return pb.Identity(issuer=identity.issuer, subject=identity.subject)
 

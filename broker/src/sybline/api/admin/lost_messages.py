@@ -32,29 +32,31 @@ class LostMessageMethods:
 
     async def list_lost_messages(self, call: Call, _: admin.ListLostMessagesRequest) -> bytes:
         """Return the lost messages by queue."""
-        lost = await self._admit(call)
+        lost = await self._authorize_and_get_lost_data(call)
         return admin.ListLostMessagesResponse(
-            queues=[shown async for shown, _ in self._find(call, lost)],
+            queues=[shown async for shown, _ in self._find_lost_messages(call, lost)],
             fingerprint=_fingerprint(lost),
             damaged_files=lost.damaged_files,
         ).SerializeToString()
 
     async def discard_lost_messages(self, call: Call, request: admin.DiscardLostMessagesRequest) -> bytes:
         """Discard the messages that the caller has listed."""
-        lost, messages = await self._admit(call), 0
+        lost, messages = await self._authorize_and_get_lost_data(call), 0
         if request.fingerprint != _fingerprint(lost):
             text = "the lost messages do not match this fingerprint; list them again"
             raise call_error("FAILED_PRECONDITION", text, reason="LOSS_CHANGED")
-        async for _, command in self._find(call, lost):
+        async for _, command in self._find_lost_messages(call, lost):
             while isinstance(reply := await self._gate.execute(call, command), Moved) and reply.count:
                 messages += reply.count
         return admin.DiscardLostMessagesResponse(messages=messages).SerializeToString()
 
-    async def _admit(self, call: Call) -> LostData:
-        await self._gate.catch_up_and_admit(call, PerformAction(Action.MANAGE_CLUSTER))
+    async def _authorize_and_get_lost_data(self, call: Call) -> LostData:
+        await self._gate.catch_up_and_authorize(call, PerformAction(Action.MANAGE_CLUSTER))
         return self._log.lost_data()
 
-    async def _find(self, call: Call, lost: LostData) -> AsyncIterator[tuple[admin.LostMessages, DiscardLost]]:
+    async def _find_lost_messages(
+        self, call: Call, lost: LostData
+    ) -> AsyncIterator[tuple[admin.LostMessages, DiscardLost]]:
         """Yield the lost messages of each affected queue, and the command that discards them."""
         now_s = asyncio.get_running_loop().time
         pause_s = now_s() + _TURN_S
@@ -67,18 +69,18 @@ class LostMessageMethods:
                 if ids or offsets:
                     found += ids + offsets
                     bodies.append(each)
-                    retained += _count(offsets)
+                    retained += _count_messages(offsets)
                 if now_s() >= pause_s:
                     await asyncio.sleep(0)
                     pause_s = now_s() + _TURN_S
             if listed := join_ranges(found)[:_LISTED_RANGES_MAX]:
-                shown = admin.LostMessages(vhost=self._vhost_name(vhost), queue=name, messages=_count(found))
+                shown = admin.LostMessages(vhost=self._vhost_name(vhost), queue=name, messages=_count_messages(found))
                 shown.ids.extend(start for start, _ in listed)
                 shown.counts.extend(end - start for start, end in listed)
                 yield shown, DiscardLost(call.caller, number, tuple(bodies), tuple(segments), retained)
 
 
-def _count(ranges: list[Range]) -> int:
+def _count_messages(ranges: list[Range]) -> int:
     return sum(end - start for start, end in ranges)
 
 

@@ -22,8 +22,8 @@ RAFT_ROLES: Final = {
 _STOP_REASONS: Final = {reason: getattr(admin, f"STOP_REASON_{reason.name}") for reason in StopReason}
 
 
-def show_member(member: MemberInfo) -> admin.Member:
-    """Convert a member's entry in the configuration."""
+def member_to_proto(member: MemberInfo) -> admin.Member:
+    """Convert a member's entry in the Raft configuration to protobuf."""
     return admin.Member(
         id=member.id,
         name=member.name,
@@ -32,43 +32,43 @@ def show_member(member: MemberInfo) -> admin.Member:
     )
 
 
-def show_configuration(configuration: Configuration) -> admin.Configuration:
+def configuration_to_proto(configuration: Configuration) -> admin.Configuration:
     """Convert a Raft membership configuration to protobuf."""
     return admin.Configuration(
         version=configuration.version,
         cluster_uid=configuration.cluster_uid,
-        members=map(show_member, configuration.members),
+        members=map(member_to_proto, configuration.members),
         voters_awaited=configuration.voters_awaited,
     )
 
 
-def show_membership(view: Membership, heard_s: float, *, is_confirmed: bool) -> admin.Membership:
+def membership_to_proto(view: Membership, heard_s: float, *, is_confirmed: bool) -> admin.Membership:
     """Convert a membership view to protobuf. Fields that only the leader knows stay unset on other members."""
     return admin.Membership(
-        configuration=show_configuration(view.configuration),
+        configuration=configuration_to_proto(view.configuration),
         committed=view.committed,
         confirmed=is_confirmed,
         observer=view.member,
         leader=view.leader or 0,
         term=view.term,
         age_ms=_to_ms(view.view_age_s),
-        members=_show_views(view, heard_s),
+        members=_member_views_to_proto(view, heard_s),
         state_version=view.state_version,
         state_version_held_back_because=upgrade_blocker(view),
         clock_warning=describe_skew(view),
     )
 
 
-def _show_views(view: Membership, heard_s: float) -> Iterable[admin.MemberView]:
+def _member_views_to_proto(view: Membership, heard_s: float) -> Iterable[admin.MemberView]:
     is_leaders = view.member == view.leader
     for each in view.members:
         shown = admin.MemberView(
-            member=show_member(each.info),
+            member=member_to_proto(each.info),
             leads=each.info.id == view.leader,
             connected=each.connected,
             known_state_version=each.known_state_version,
             unhealthy_because=describe_problems(each.problems),
-            integrity=None if each.integrity is None else _show_integrity(each.integrity),
+            integrity=None if each.integrity is None else _integrity_to_proto(each.integrity),
         )
         if is_leaders:
             shown.match_index = each.match_index
@@ -80,7 +80,7 @@ def _show_views(view: Membership, heard_s: float) -> Iterable[admin.MemberView]:
         yield shown
 
 
-def _show_integrity(integrity: Integrity) -> admin.MemberIntegrity:
+def _integrity_to_proto(integrity: Integrity) -> admin.MemberIntegrity:
     return admin.MemberIntegrity(
         damaged_files=integrity.damaged_files,
         repairs=integrity.repairs,
@@ -92,8 +92,10 @@ def _show_integrity(integrity: Integrity) -> admin.MemberIntegrity:
     )
 
 
-def show_verdict(verdict: Verdict, view: Membership, heard_s: float, *, is_confirmed: bool) -> admin.MayStopResponse:
-    """Convert a MayStop decision and its evidence."""
+def stop_verdict_to_proto(
+    verdict: Verdict, view: Membership, heard_s: float, *, is_confirmed: bool
+) -> admin.MayStopResponse:
+    """Convert a MayStop decision and the quorum data behind it to protobuf."""
     evidence = verdict.evidence
     return admin.MayStopResponse(
         allowed=verdict.allowed,
@@ -106,7 +108,7 @@ def show_verdict(verdict: Verdict, view: Membership, heard_s: float, *, is_confi
             hand_over_to=evidence.hand_over_to or 0,
             heard_age_ms_max=_to_ms(heard_s),
             lag_entries_max=limits.CAUGHT_UP_LAG_ENTRIES_MAX,
-            membership=show_membership(view, heard_s, is_confirmed=is_confirmed),
+            membership=membership_to_proto(view, heard_s, is_confirmed=is_confirmed),
         ),
     )
 

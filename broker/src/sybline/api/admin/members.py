@@ -6,15 +6,21 @@ Replication decides on every change. This module validates and authorizes the ca
 from typing import Final
 
 from sybline import limits
-from sybline.api.admin.member_views import RAFT_ROLES, show_configuration, show_member, show_membership, show_verdict
+from sybline.api.admin.member_views import (
+    RAFT_ROLES,
+    configuration_to_proto,
+    member_to_proto,
+    membership_to_proto,
+    stop_verdict_to_proto,
+)
 from sybline.api.admin.validation import (
     check_address,
-    check_change,
-    check_id,
+    check_leadership_transfer,
+    check_member_id,
+    check_member_update,
     check_new_member,
-    check_transfer,
-    check_update,
-    check_version,
+    check_promote_or_remove,
+    require_expected_version,
 )
 from sybline.errors import NoLeader, Unreachable
 from sybline.membership.configuration import (
@@ -34,13 +40,13 @@ from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.credentials import Credentials
 from sybline.service.error_mapping import (
-    change_error,
     foreign_member_error,
-    not_a_voter,
-    too_old,
+    member_too_old_error,
+    member_unreachable_error,
+    membership_change_error,
+    not_a_voter_error,
     transfer_failed_error,
-    unknown_member,
-    unreachable,
+    unknown_member_error,
 )
 from sybline.service.gate import Gate
 from sybline.service.validation import invalid
@@ -68,14 +74,14 @@ class Members:
 
     # --- reads ---
     async def list_members(self, call: Call, request: admin.ListMembersRequest) -> bytes:
-        """Return this member's own view, or the leader's."""
+        """Return the membership as the leader sees it or, with `own_view`, as this member does."""
         if request.own_view:
             await self._authorize_leaderless(call)
             view = self._log.membership()
         else:
-            await self._gate.admit_operation(call, SEE_CLUSTER)
-            view = await self._ask_leader(call)
-        shown = show_membership(view, self._heard_s, is_confirmed=not request.own_view)
+            await self._gate.authorize_operation(call, SEE_CLUSTER)
+            view = await self._fetch_leader_membership(call)
+        shown = membership_to_proto(view, self._heard_s, is_confirmed=not request.own_view)
         return admin.ListMembersResponse(membership=shown).SerializeToString()
 
     async def member_status(self, call: Call, _: admin.MemberStatusRequest) -> bytes:
@@ -85,7 +91,7 @@ class Members:
         configuration = view.configuration
         own = configuration.get(view.member)
         return admin.MemberStatusResponse(
-            member=show_member(own) if own else admin.Member(id=view.member),
+            member=member_to_proto(own) if own else admin.Member(id=view.member),
             cluster_id=self._cluster_id,
             cluster_uid=configuration.cluster_uid,
             configuration_version=configuration.version,
@@ -108,13 +114,13 @@ class Members:
             settings_pending=health_info.settings_pending,
             settings_refused_because=health_info.settings_refused_because,
             last_log_term=status.last_log_term,
-            configured=map(show_member, configuration.members),
+            configured=map(member_to_proto, configuration.members),
             short_of=health_info.alarms,
             settings_outweighed=health_info.settings_outweighed,
             session_store_unreachable_because=health_info.session_store_unreachable_because,
             issuer_problems=health_info.issuer_problems,
             grpc_engine=health_info.grpc_engine,
-            last_backup=self._show_last_backup(),
+            last_backup=self._last_backup_to_proto(),
             scrapes=health_info.scrapes,
             last_scrape_age_ms=int(health_info.last_scrape_age_s * 1000),
             certificates=[
@@ -125,7 +131,7 @@ class Members:
             ],
         ).SerializeToString()
 
-    def _show_last_backup(self) -> admin.RecordedBackup | None:
+    def _last_backup_to_proto(self) -> admin.RecordedBackup | None:
         if (backup := self._activity.last_backup) is None:
             return None
         return admin.RecordedBackup(id=backup.id, age_ms=max(0, self._log.now_ms() - backup.completed_ms))
@@ -134,93 +140,93 @@ class Members:
         """Note that a backup has been completed."""
         if not 0 < len(request.id) <= _BACKUP_ID_MAX or not request.id.isprintable():
             raise invalid("id", "id must have 1 to {} printable characters: {}", _BACKUP_ID_MAX, request.id)
-        await self._gate.catch_up_and_admit(call, PerformAction(Action.MANAGE_CLUSTER))
+        await self._gate.catch_up_and_authorize(call, PerformAction(Action.MANAGE_CLUSTER))
         await self._activity.record_backup(call, request.id)
         return b""
 
     async def may_stop(self, call: Call, request: admin.MayStopRequest) -> bytes:
         """Return whether a member can be stopped safely. Without a leader, it cannot."""
         await self._authorize_leaderless(call)
-        check_id(request.id)
+        check_member_id(request.id)
         is_confirmed = True
         try:
-            view = await self._ask_leader(call)
+            view = await self._fetch_leader_membership(call)
         except NoLeader:
             view, is_confirmed = self._log.membership(), False
         verdict = may_stop(request.id, view, is_confirmed=is_confirmed, heard_s=self._heard_s)
-        return show_verdict(verdict, view, self._heard_s, is_confirmed=is_confirmed).SerializeToString()
+        return stop_verdict_to_proto(verdict, view, self._heard_s, is_confirmed=is_confirmed).SerializeToString()
 
     # --- changes ---
     async def add_member(self, call: Call, request: admin.AddMemberRequest) -> bytes:
         """Ask the member at an address for its identity, and add it as a learner."""
         check_new_member(request)
-        await self._gate.catch_up_and_admit(call, PerformAction(Action.MANAGE_CLUSTER))
-        found = await self._identify(call, request.address)
+        await self._gate.catch_up_and_authorize(call, PerformAction(Action.MANAGE_CLUSTER))
+        found = await self._fetch_member_identity(call, request.address)
         view = self._log.membership()
         if found.cluster_uid not in (0, view.configuration.cluster_uid):
             raise foreign_member_error(request.address)
         if found.known_state_version < view.state_version:
-            raise too_old(request.address, view.state_version)
+            raise member_too_old_error(request.address, view.state_version)
         change = AddLearner(found.id, request.name or found.name, request.address)
-        after = await self._change(call, change, request.expected_version)
+        after = await self._change_membership(call, change, request.expected_version)
         return admin.AddMemberResponse(configuration=after, id=found.id).SerializeToString()
 
     async def identify_member(self, call: Call, request: admin.IdentifyMemberRequest) -> bytes:
         """Return the identity of the member at an address."""
         check_address(request.address)
-        await self._gate.admit(call, Action.MANAGE_CLUSTER)
-        found = await self._identify(call, request.address)
+        await self._gate.authorize(call, Action.MANAGE_CLUSTER)
+        found = await self._fetch_member_identity(call, request.address)
         return admin.IdentifyMemberResponse(
             id=found.id, name=found.name, cluster_uid=found.cluster_uid
         ).SerializeToString()
 
     async def promote_member(self, call: Call, request: admin.PromoteMemberRequest) -> bytes:
         """Promote a learner to a voter."""
-        check_change(request)
-        await self._gate.catch_up_and_admit(call, PerformAction(Action.MANAGE_CLUSTER))
-        after = await self._change(call, Promote(request.id), request.expected_version)
+        check_promote_or_remove(request)
+        await self._gate.catch_up_and_authorize(call, PerformAction(Action.MANAGE_CLUSTER))
+        after = await self._change_membership(call, Promote(request.id), request.expected_version)
         return admin.PromoteMemberResponse(configuration=after).SerializeToString()
 
     async def remove_member(self, call: Call, request: admin.RemoveMemberRequest) -> bytes:
         """Remove a member from the cluster."""
-        check_change(request)
-        await self._gate.catch_up_and_admit(call, PerformAction(Action.MANAGE_CLUSTER))
-        after = await self._change(call, Remove(request.id), request.expected_version, force=request.force)
+        check_promote_or_remove(request)
+        await self._gate.catch_up_and_authorize(call, PerformAction(Action.MANAGE_CLUSTER))
+        after = await self._change_membership(call, Remove(request.id), request.expected_version, force=request.force)
         return admin.RemoveMemberResponse(configuration=after).SerializeToString()
 
     async def update_member(self, call: Call, request: admin.UpdateMemberRequest) -> bytes:
         """Change a member's address."""
-        check_update(request)
-        await self._gate.catch_up_and_admit(call, PerformAction(Action.MANAGE_CLUSTER))
+        check_member_update(request)
+        await self._gate.catch_up_and_authorize(call, PerformAction(Action.MANAGE_CLUSTER))
         change = UpdateAddress(request.id, request.address)
-        after = await self._change(call, change, request.expected_version)
+        after = await self._change_membership(call, change, request.expected_version)
         return admin.UpdateMemberResponse(configuration=after).SerializeToString()
 
     async def take_messages(self, call: Call, request: admin.TakeMessagesRequest) -> bytes:
         """Make a new cluster accept publishes before it has its initial number of voters."""
-        check_version(request)
-        await self._gate.catch_up_and_admit(call, PerformAction(Action.MANAGE_CLUSTER))
-        after = await self._change(call, TakeMessages(), request.expected_version)
+        require_expected_version(request)
+        await self._gate.catch_up_and_authorize(call, PerformAction(Action.MANAGE_CLUSTER))
+        after = await self._change_membership(call, TakeMessages(), request.expected_version)
         return admin.TakeMessagesResponse(configuration=after).SerializeToString()
 
     async def transfer_leadership(self, call: Call, request: admin.TransferLeadershipRequest) -> bytes:
         """Transfer leadership to another member."""
-        check_transfer(request)
-        await self._gate.catch_up_and_admit(call, PerformAction(Action.MANAGE_CLUSTER))
-        view = await self._ask_leader(call)
+        check_leadership_transfer(request)
+        await self._gate.catch_up_and_authorize(call, PerformAction(Action.MANAGE_CLUSTER))
+        view = await self._fetch_leader_membership(call)
         target = request.target or None
         if target is not None:
             info = view.configuration.get(target)
             if info is None:
-                raise unknown_member(target)
+                raise unknown_member_error(target)
             if not info.voter:
-                raise not_a_voter(target)
+                raise not_a_voter_error(target)
         is_moved = await self._log.transfer_leadership(
             deadline_s=call.remaining_s() * limits.SHARE_OF_DEADLINE, target=target
         )
         if not is_moved:
             raise transfer_failed_error(view.leader or 0)
-        after = await self._ask_leader(call)
+        after = await self._fetch_leader_membership(call)
         return admin.TransferLeadershipResponse(leader=after.leader or 0).SerializeToString()
 
     # --- helpers ---
@@ -230,25 +236,25 @@ class Members:
         The password is compared with the settings, because a login needs a leader.
         """
         shown = call.password()
-        if call.is_by_password and shown is not None:
+        if call.uses_password_auth and shown is not None:
             await self._credentials.check_first_admin(call, *shown)
         else:
-            await self._gate.admit_operation(call, SEE_CLUSTER)
+            await self._gate.authorize_operation(call, SEE_CLUSTER)
 
-    async def _ask_leader(self, call: Call) -> Membership:
+    async def _fetch_leader_membership(self, call: Call) -> Membership:
         return await self._log.ask_leader_membership(
             deadline_s=min(limits.LEADER_WAIT_S, call.remaining_s() * limits.SHARE_OF_DEADLINE)
         )
 
-    async def _identify(self, call: Call, address: str) -> MemberIdentity:
+    async def _fetch_member_identity(self, call: Call, address: str) -> MemberIdentity:
         deadline_s = min(limits.IDENTIFY_S, call.remaining_s() * limits.SHARE_OF_DEADLINE)
         try:
             found = await self._log.identify(address, deadline_s=deadline_s)
         except Unreachable as error:
-            raise unreachable(address, str(error)) from error
+            raise member_unreachable_error(address, str(error)) from error
         return found
 
-    async def _change(
+    async def _change_membership(
         self, call: Call, change: MemberChange, expected_version: int, *, force: bool = False
     ) -> admin.Configuration:
         """Apply a membership change and return the new configuration.
@@ -262,8 +268,8 @@ class Members:
             )
         except ChangeRejected as error:
             member = 0 if isinstance(change, TakeMessages) else change.id
-            raise change_error(error, member) from error
-        return show_configuration(after)
+            raise membership_change_error(error, member) from error
+        return configuration_to_proto(after)
 
 
 def _describe_alarm(alarm: ResourceAlarm | None) -> str:

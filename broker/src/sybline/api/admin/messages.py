@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from sybline import limits
 from sybline.api.admin.streams import StreamAdministration
 from sybline.api.convert import read_session_id
-from sybline.api.delivery_columns import show_dead_letter
+from sybline.api.delivery_columns import dead_letter_to_proto
 from sybline.delivery.bodies import BodyReader
 from sybline.service.call import IDEMPOTENCY_KEY, Call
 from sybline.service.context import ApiContext
@@ -65,7 +65,7 @@ class MessageAdministration:
         if request.id and request.after:
             raise invalid("id", "id and after cannot be used together")
         holder = read_session_id(request.session, field="session") if request.session else b""
-        await self._gate.catch_up_and_admit(call, PerformAction(Action.PEEK_QUEUE, (request.name,)))
+        await self._gate.catch_up_and_authorize(call, PerformAction(Action.PEEK_QUEUE, (request.name,)))
         key = call.caller.queue_key(request.name)
         if (queue := self._machine().queue(key)) is None:
             raise queue_not_found(request.name)
@@ -78,11 +78,13 @@ class MessageAdministration:
         found = list(islice(messages, (request.page_size or _PEEK_PAGE_SIZE) + 1))
         body_bytes_max = min(request.body_bytes_max or _BODIES_BYTES_MAX, _BODIES_BYTES_MAX)
         page = _fit_to_response(found[: request.page_size or _PEEK_PAGE_SIZE], body_bytes_max)
-        contents = await self._read(call, key, page)
+        contents = await self._read_contents(call, key, page)
         response, size = pb.PeekMessagesResponse(), 0
         for each in page:
             body, headers, label = contents.get(each.position, (b"", b"", Label("")))
-            message = self._show(each, body[request.body_offset : request.body_offset + body_bytes_max], headers, label)
+            message = self._message_to_proto(
+                each, body[request.body_offset : request.body_offset + body_bytes_max], headers, label
+            )
             message.body_offset = request.body_offset
             size += message.ByteSize()
             if response.messages and size > _RESPONSE_BYTES_MAX:
@@ -92,7 +94,7 @@ class MessageAdministration:
             response.next = page[len(response.messages) - 1].key
         return response.SerializeToString()
 
-    async def _read(
+    async def _read_contents(
         self, call: Call, queue: QueueKey, page: Sequence[PeekedMessage]
     ) -> dict[int, tuple[bytes, bytes, Label]]:
         """Return bodies, headers and labels by id, skipping messages that have left the queue in the meantime."""
@@ -100,7 +102,7 @@ class MessageAdministration:
         read = self._bodies.read(queue, deliveries, within_s=call.remaining_s())
         return {row.position: (bytes(row.bodies), row.headers, row.label) async for each in read for row in each.rows}
 
-    def _show(self, peeked: PeekedMessage, body: bytes, headers: bytes, label: Label) -> pb.StoredMessage:
+    def _message_to_proto(self, peeked: PeekedMessage, body: bytes, headers: bytes, label: Label) -> pb.StoredMessage:
         return pb.StoredMessage(
             id=peeked.position,
             state=_STATES[peeked.state],
@@ -111,7 +113,7 @@ class MessageAdministration:
             headers=read_header_set(headers) if headers else None,
             dead_letter=None
             if peeked.dead_letter_info is None
-            else show_dead_letter(peeked.dead_letter_info, wall_time(self._api_context)),
+            else dead_letter_to_proto(peeked.dead_letter_info, wall_time(self._api_context)),
             session=peeked.holder.hex(),
             destination=streams_pb2.Destination(exchange=label.exchange, routing_key=label.routing_key),
             priority=label.priority,
@@ -122,12 +124,12 @@ class MessageAdministration:
 
     # --- changes ---
     async def purge_queue(self, call: Call, request: pb.PurgeQueueRequest) -> bytes:
-        """Delete all messages of a queue, or some (Q-7)."""
+        """Delete all messages of a queue, or those with the given ids (Q-7)."""
         check_queue_name(request.name, field="name")
-        positions = _check_ids(request.ids)
+        positions = _parse_message_ids(request.ids)
         if request.all == bool(positions):
             raise invalid("ids", "name the messages to delete in ids, or set all, but not both")
-        await self._gate.admit(call, Action.PURGE_QUEUE, (request.name,))
+        await self._gate.authorize(call, Action.PURGE_QUEUE, (request.name,))
         reply = await self._gate.execute(call, Purge(call.caller, request.name, request.leased, positions))
         assert isinstance(reply, Moved)
         kept = self._api_context.machine().find_ids(call.caller.queue_key(request.name), positions)
@@ -136,16 +138,16 @@ class MessageAdministration:
     async def redrive_messages(self, call: Call, request: pb.RedriveMessagesRequest) -> bytes:
         """Redrive dead letters (D-7) with as many commands as needed, for up to half of the call's deadline.
 
-        With an idempotency key, a retry moves no more than was requested in total. Moving all needs no key.
+        With an idempotency key, a retry moves no more than was requested in total. A full redrive ignores the key.
         """
         check_queue_name(request.name, field="name")
         if request.target:
             check_queue_name(request.target, field="target")
-        positions = _check_ids(request.ids)
+        positions = _parse_message_ids(request.ids)
         if positions and request.reason:
             raise invalid("reason", "ids and reason cannot be used together")
         queues = (request.name, request.target) if request.target else (request.name,)
-        await self._gate.admit(call, Action.REDRIVE_QUEUE, queues)
+        await self._gate.authorize(call, Action.REDRIVE_QUEUE, queues)
         key = call.headers.get(IDEMPOTENCY_KEY) if positions or request.count else None
         if key is not None:
             check_idempotency_key(key)
@@ -170,7 +172,7 @@ class MessageAdministration:
         ends_s, by_id = call.remaining_s() / 2, self._machine().redrives_by_id(command.caller.queue_key(command.queue))
         while moved < wanted and call.remaining_s() > ends_s:
             if reason or by_id:
-                positions, after = self._find(
+                positions, after = self._scan_dead_letters(
                     command.caller.queue_key(command.queue), reason, after, min(wanted - moved, _IDS_MAX)
                 )
                 if positions:
@@ -191,7 +193,9 @@ class MessageAdministration:
         assert isinstance(reply, Moved)
         return uncounted + reply.count
 
-    def _find(self, queue: QueueKey, reason: str, after: int, amount: int) -> tuple[tuple[PositionRange, ...], int]:
+    def _scan_dead_letters(
+        self, queue: QueueKey, reason: str, after: int, amount: int
+    ) -> tuple[tuple[PositionRange, ...], int]:
         """Scan for ready dead letters after the key `after`, and return their ranges and a cursor (0 at the end).
 
         An empty `reason` matches all.
@@ -209,8 +213,8 @@ class MessageAdministration:
             ):
                 found.append(peeked.position)
                 if len(found) == amount:
-                    return _ranges(found), after
-        return _ranges(found), after if scanned == _SCANNED_AT_ONCE else 0
+                    return _to_position_ranges(found), after
+        return _to_position_ranges(found), after if scanned == _SCANNED_AT_ONCE else 0
 
 
 def _fit_to_response(found: Sequence[PeekedMessage], body_bytes_max: int) -> Sequence[PeekedMessage]:
@@ -223,12 +227,12 @@ def _fit_to_response(found: Sequence[PeekedMessage], body_bytes_max: int) -> Seq
     return found
 
 
-def _check_ids(ids: Sequence[int]) -> tuple[PositionRange, ...]:
+def _parse_message_ids(ids: Sequence[int]) -> tuple[PositionRange, ...]:
     if len(ids) > _IDS_MAX:
         raise invalid("ids", "number of ids {} exceeds the limit of {}", len(ids), _IDS_MAX)
-    return _ranges(ids)
+    return _to_position_ranges(ids)
 
 
-def _ranges(positions: Iterable[int]) -> tuple[PositionRange, ...]:
+def _to_position_ranges(positions: Iterable[int]) -> tuple[PositionRange, ...]:
     """Return positions as sorted, distinct ranges."""
     return tuple(PositionRange(position, 1) for position in sorted(set(positions)))

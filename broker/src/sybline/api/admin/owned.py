@@ -39,24 +39,24 @@ class OwnerMethods:
         check_queue_name(request.name, field="name")
         if not request.HasField("owner"):
             raise invalid("owner", "owner is required; to remove the owner, send an empty name")
-        _check_text(request.expected_owner, field="expected_owner")
+        _check_printable_ascii(request.expected_owner, field="expected_owner")
         command = SetQueueOwner(call.caller, request.name, read_owner(request.owner), request.expected_owner)
-        await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
+        await self._gate.authorize(call, Action.CREATE_QUEUE, (request.name,))
         await self._gate.execute(call, command)
         return b""
 
     async def delete_owned_queue(self, call: Call, request: queues_pb2.DeleteOwnedQueueRequest) -> bytes:
         """Delete a queue and its dead letters if it has this owner, and optionally only if it is empty (M-2)."""
         check_queue_name(request.name, field="name")
-        _check_text(request.expected_owner, field="expected_owner", is_required=True)
+        _check_printable_ascii(request.expected_owner, field="expected_owner", is_required=True)
         command = DeleteOwnedQueue(call.caller, request.name, request.expected_owner, request.if_empty)
-        await self._gate.admit(call, Action.DELETE_QUEUE, (request.name,))
+        await self._gate.authorize(call, Action.DELETE_QUEUE, (request.name,))
         await self._gate.execute(call, command)
         return b""
 
     async def apply_user(self, call: Call, request: accounts_pb2.ApplyUserRequest) -> bytes:
         """Create or change a user, its roles and its password in one step (M-3, M-4)."""
-        _check_user(request)
+        _check_apply_user_request(request)
         owner, raw = read_owner(request.owner), ""
         identities = read_identities(self._api_context, request.identities)
         unset = NO_PASSWORD if identities else None
@@ -65,7 +65,7 @@ class OwnerMethods:
             raw, document = parse_role_permissions(own_role(request.username), request.rights)
             permissions = document.permissions
         for action in APPLY_USER_NEEDS:
-            await self._gate.admit(call, action)
+            await self._gate.authorize(call, action)
         await self._gate.catch_up(call)
         command = ApplyUser(
             call.caller,
@@ -75,7 +75,7 @@ class OwnerMethods:
             tuple(dict.fromkeys(request.roles)),
             raw,
             permissions,
-            await self._hash(call, request.username, request.password) if request.password else unset,
+            await self._hash_password(call, request.username, request.password) if request.password else unset,
             request.password_version,
             request.grace_ms,
             identities,
@@ -83,35 +83,35 @@ class OwnerMethods:
         await self._gate.execute(call, command)
         return b""
 
-    async def _hash(self, call: Call, username: str, password: str) -> PasswordHash:
+    async def _hash_password(self, call: Call, username: str, password: str) -> PasswordHash:
         """Return the password hash.
 
         An unchanged password keeps its stored hash, so that it does not count as a rotation.
         """
-        credential = self._credentials.of(username)
+        credential = self._credentials.credential_of(username)
         # The command is rejected for a ROOT user, and the time that a comparison takes must not reveal its password.
         is_root = self._machine().vhost(call.caller.vhost).may(username, ACT_AS_ROOT)
         if credential is None or is_root or credential.password.is_imported:  # No login renews an owned user's hash.
             return await self._credentials.hash(call, password)
-        if await self._credentials.is_current(call, password, credential):
+        if await self._credentials.is_current_password(call, password, credential):
             return credential.password
         return await self._credentials.hash(call, password)
 
     async def release_user(self, call: Call, request: accounts_pb2.ReleaseUserRequest) -> bytes:
         """Remove the owner of a user, or delete the user, if it has this owner (M-5)."""
         check_user_name(request.username)
-        _check_text(request.expected_owner, field="expected_owner", is_required=True)
+        _check_printable_ascii(request.expected_owner, field="expected_owner", is_required=True)
         command = ReleaseUser(call.caller, request.username, request.expected_owner, request.delete)
-        await self._gate.admit(call, Action.DELETE_USER)
+        await self._gate.authorize(call, Action.DELETE_USER)
         await self._gate.execute(call, command)
         return b""
 
 
-def _check_user(request: accounts_pb2.ApplyUserRequest) -> None:
+def _check_apply_user_request(request: accounts_pb2.ApplyUserRequest) -> None:
     check_user_name(request.username)
-    _check_text(request.owner.name, field="owner.name", is_required=True)
-    _check_text(request.expected_owner, field="expected_owner")
-    _check_text(request.password_version, field="password_version")
+    _check_printable_ascii(request.owner.name, field="owner.name", is_required=True)
+    _check_printable_ascii(request.expected_owner, field="expected_owner")
+    _check_printable_ascii(request.password_version, field="password_version")
     for role in request.roles:
         check_role_name(role, field="roles")
     if request.password or (request.password_version and not request.identities):
@@ -122,12 +122,12 @@ def _check_user(request: accounts_pb2.ApplyUserRequest) -> None:
 
 def read_owner(owner: accounts_pb2.Owner) -> Owner:
     """Validate the owner in a request."""
-    _check_text(owner.name, field="owner.name", is_required=bool(owner.data))
-    _check_text(owner.data, field="owner.data")
+    _check_printable_ascii(owner.name, field="owner.name", is_required=bool(owner.data))
+    _check_printable_ascii(owner.data, field="owner.data")
     return Owner(owner.name, owner.data)
 
 
-def _check_text(text: str, *, field: str, is_required: bool = False) -> None:
+def _check_printable_ascii(text: str, *, field: str, is_required: bool = False) -> None:
     if is_required and not text:
         raise invalid(field, f"{field} is required")
     if len(text) > limits.OWNER_CHARACTERS_MAX or not (text.isascii() and text.isprintable()):

@@ -11,7 +11,7 @@ _PAGE_SIZE_MAX: Final = 1_000
 
 
 def read_page_size(page_size: int) -> int:
-    """Return the size of a page, which has a default.
+    """Return the requested page size, or the default if it is 0.
 
     Raises:
         CallError: the page would be too large.

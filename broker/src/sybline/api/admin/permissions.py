@@ -20,7 +20,7 @@ class PermissionMethods:
 
     async def set_permissions(self, call: Call, request: pb.SetPermissionsRequest) -> bytes:
         """Replace a user's configure, write and read patterns."""
-        _check_present(request)
+        _require_permissions_field(request)
         given = request.permissions
         expressions = Expressions(given.configure, given.write, given.read)
         await self._changes.set_permissions(call, request.username, expressions, keeps_roles=request.keep_roles)
@@ -33,7 +33,7 @@ class PermissionMethods:
 
     async def set_topic_permissions(self, call: Call, request: pb.SetTopicPermissionsRequest) -> bytes:
         """Replace the topic permissions of a user on an exchange."""
-        _check_present(request)
+        _require_permissions_field(request)
         given = request.permissions
         await self._changes.set_topic_permissions(call, request.username, given.exchange, (given.write, given.read))
         return b""
@@ -44,13 +44,13 @@ class PermissionMethods:
         return pb.ClearTopicPermissionsResponse(unchanged=not had_some).SerializeToString()
 
 
-def _check_present(request: pb.SetPermissionsRequest | pb.SetTopicPermissionsRequest) -> None:
+def _require_permissions_field(request: pb.SetPermissionsRequest | pb.SetTopicPermissionsRequest) -> None:
     if not request.HasField("permissions"):
         raise invalid("permissions", "permissions is required")
 
 
-def show_permissions(stored: VhostPermissions) -> dict[str, Any]:
-    """Return the fields that `User` and `WhoAmIResponse` share."""
+def permissions_to_proto_fields(stored: VhostPermissions) -> dict[str, Any]:
+    """Return the permission fields that `User` and `WhoAmIResponse` share."""
     return {
         "permissions": stored.expressions and pb.Permissions(**structs.asdict(stored.expressions)),
         "topic_permissions": [

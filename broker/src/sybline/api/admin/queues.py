@@ -1,4 +1,4 @@
-"""Queues, their bindings and access lists: one half of the service sybline.v1.Queues."""
+"""The methods of sybline.v1.Queues that manage queues, their bindings and their access lists."""
 
 from collections.abc import Iterable
 from functools import lru_cache, partial
@@ -14,8 +14,8 @@ from sybline.api.admin.option_requests import (
     translate_option_errors,
 )
 from sybline.api.admin.paging import paginate_names
-from sybline.api.admin.removals import encode_removal
-from sybline.api.admin.streams import show_retention_risks
+from sybline.api.admin.removals import encode_delete_response
+from sybline.api.admin.streams import describe_retention_risks
 from sybline.queue_options import LIMITS, QueueOptions
 from sybline.queue_options.advice import find_warnings, pause_warnings
 from sybline.role_names import ROLE_PREFIX
@@ -69,7 +69,7 @@ class QueueAdministration:
     async def get_queue(self, call: Call, request: pb.GetQueueRequest) -> bytes:
         """Return one queue. A caller that may not see it does not learn whether it exists (A-2)."""
         check_queue_name(request.name, field="name")
-        vhost = await self._gate.catch_up_and_admit(call, SeeInListing("queue", request.name))
+        vhost = await self._gate.catch_up_and_authorize(call, SeeInListing("queue", request.name))
         consumers = (
             await self._consumers.list_consumers(call, vhost.queue_key(request.name)) if request.with_consumers else []
         )
@@ -87,7 +87,7 @@ class QueueAdministration:
         stats, access = machine.queue(key), machine.access_list(key)
         if stats is None or access is None:
             raise queue_not_found(name)
-        shown = show_queue(stats, access, self._log.now_ms())
+        shown = queue_to_proto(stats, access, self._log.now_ms())
         if any(stats.policies):
             shown.option_sources.update(machine.option_sources(key))
         if (stream := stats.stream) is not None:
@@ -100,7 +100,9 @@ class QueueAdministration:
             shown.stream.first_ms = 0 if stream.first_ms is None else machine.calendar.timer_to_wall(stream.first_ms)
         shown.expiry_suspended = machine.is_affected_by_suspension(stats.number)
         if (view := machine.stream(stats.number)) is not None:
-            shown.stream.MergeFrom(show_retention_risks(view, self._log.now_ms(), self._settings.retention_grace_ms()))
+            shown.stream.MergeFrom(
+                describe_retention_risks(view, self._log.now_ms(), self._settings.retention_grace_ms())
+            )
         if (owner := machine.queue_owner(key)) is not None:
             shown.owner.name, shown.owner.data = owner.name, owner.data
         return shown
@@ -129,7 +131,7 @@ class QueueAdministration:
 
     # --- changes ---
     async def declare_queue(self, call: Call, request: pb.DeclareQueueRequest) -> bytes:
-        """Create a queue with any options, or check that it has them (Q-3)."""
+        """Create a queue with the requested options, or check that the existing queue has them (Q-3)."""
         await self._declare(call, request, _read_request(request, read_requested_options(request.options)))
         return pb.DeclareQueueResponse(
             queue=self._describe_queue(call, request.name), warnings=self._list_option_warnings(call, request.name)
@@ -156,7 +158,7 @@ class QueueAdministration:
         if request.routing_keys or request.dead_letters:
             raise invalid("replace", "routing_keys and dead_letters cannot be used with replace")
         requested = read_definition(request)
-        await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
+        await self._gate.authorize(call, Action.CREATE_QUEUE, (request.name,))
         await self._gate.catch_up(call)
         if (queue := self._machine().queue(call.caller.queue_key(request.name))) is None:
             raise queue_not_found(request.name)
@@ -177,9 +179,9 @@ class QueueAdministration:
         for key in keys:
             check_routing_key(key, field="routing_keys")
         if self._machine().decide(call.caller, DeclareReplyQueue(request.name)):
-            await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
+            await self._gate.authorize(call, Action.CREATE_QUEUE, (request.name,))
         if len(keys) > 1:
-            await self._gate.admit(call, Action.ADD_ROUTING_KEY, (request.name, *keys[1:]))
+            await self._gate.authorize(call, Action.ADD_ROUTING_KEY, (request.name, *keys[1:]))
         await self._gate.catch_up(call)
         with translate_option_errors():
             reply = await self._declarations(call).declare(request.name, keys[0], requested)
@@ -194,7 +196,7 @@ class QueueAdministration:
         requested = read_requested_options(request.options)
         if not requested.specified():
             raise invalid("options", "options must specify at least one option to change")
-        await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
+        await self._gate.authorize(call, Action.CREATE_QUEUE, (request.name,))
         await self._gate.catch_up(call)
         with translate_option_errors():
             await self._declarations(call).update(request.name, requested)
@@ -208,7 +210,7 @@ class QueueAdministration:
         check_queue_name(request.name, field="name")
         _require_field(request, "limits")
         options = read_limits(request.limits).with_defaults(self._settings.queue_defaults())
-        await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
+        await self._gate.authorize(call, Action.CREATE_QUEUE, (request.name,))
         explicit = tuple(each.name for each in LIMITS if each.name in request.explicit)
         if len(explicit) < len(set(request.explicit)):
             raise invalid("explicit", f"the field explicit may list only {', '.join(each.name for each in LIMITS)}")
@@ -222,31 +224,31 @@ class QueueAdministration:
     async def delete_queue(self, call: Call, request: pb.DeleteQueueRequest) -> bytes:
         """Delete a queue and everything in it (Q-4)."""
         check_queue_name(request.name, field="name")
-        await self._gate.admit(call, Action.DELETE_QUEUE, (request.name,))
+        await self._gate.authorize(call, Action.DELETE_QUEUE, (request.name,))
         reply = await self._gate.execute(call, DeleteQueue(call.caller, request.name))
-        return encode_removal(pb.DeleteQueueResponse, reply)
+        return encode_delete_response(pb.DeleteQueueResponse, reply)
 
     async def bind_queue(self, call: Call, request: pb.BindQueueRequest) -> bytes:
         """Bind a queue to a routing key (R-3)."""
         _check_binding(request)
-        await self._gate.admit(call, Action.ADD_ROUTING_KEY, (request.name, request.routing_key))
+        await self._gate.authorize(call, Action.ADD_ROUTING_KEY, (request.name, request.routing_key))
         await self._gate.execute(call, Bind(call.caller, request.name, request.routing_key))
         return b""
 
     async def unbind_queue(self, call: Call, request: pb.UnbindQueueRequest) -> bytes:
         """Unbind a queue from a routing key (R-4)."""
         _check_binding(request)
-        await self._gate.admit(call, Action.DELETE_ROUTING_KEY, (request.name, request.routing_key))
+        await self._gate.authorize(call, Action.DELETE_ROUTING_KEY, (request.name, request.routing_key))
         reply = await self._gate.execute(call, Unbind(call.caller, request.name, request.routing_key))
-        return encode_removal(pb.UnbindQueueResponse, reply)
+        return encode_delete_response(pb.UnbindQueueResponse, reply)
 
     async def set_queue_access(self, call: Call, request: pb.SetQueueAccessRequest) -> bytes:
         """Replace the access list of a queue (A-5)."""
         check_queue_name(request.name, field="name")
         _require_field(request, "access")
-        producers = _check_entries(request.access.producers, field="access.producers")
-        consumers = _check_entries(request.access.consumers, field="access.consumers")
-        await self._gate.admit(call, Action.MANAGE_QUEUE_ACCESS)
+        producers = _check_access_entries(request.access.producers, field="access.producers")
+        consumers = _check_access_entries(request.access.consumers, field="access.consumers")
+        await self._gate.authorize(call, Action.MANAGE_QUEUE_ACCESS)
         await self._gate.catch_up(call)
         self._check_users_and_roles_exist(call.caller.queue_key(request.name), (*producers, *consumers))
         await self._gate.execute(call, SetQueueAccess(call.caller, request.name, producers, consumers))
@@ -266,14 +268,14 @@ class QueueAdministration:
                 raise invalid("access", text, entry)
 
 
-def show_queue(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]], now_ms: int) -> pb.Queue:
+def queue_to_proto(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]], now_ms: int) -> pb.Queue:
     """Return the proto message of a queue.
 
     It is built from dicts, which takes half the time of nested message objects; a listing has thousands of queues.
     """
     producers, consumers = access
     counters = stats.counters
-    limits, options = _show_options(stats.declared.own)
+    limits, options = _options_to_proto_fields(stats.declared.own)
     policy, operator_policy = stats.policies
     return pb.Queue(
         name=stats.name,
@@ -282,12 +284,12 @@ def show_queue(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]], n
         options=options,
         policy=policy.name if policy else None,
         operator_policy=operator_policy.name if operator_policy else None,
-        effective_options=_show_options(stats.effective_options)[1] if any(stats.policies) else None,
+        effective_options=_options_to_proto_fields(stats.effective_options)[1] if any(stats.policies) else None,
         definition=definition_to_proto_fields(stats.declared.definition),
         dead_letter_queue=stats.dead_letters,
         dead_letters_of=stats.source,
         access={"producers": producers, "consumers": consumers},
-        flow=_show_flow(stats, now_ms),
+        flow=_flow_status_to_proto(stats, now_ms),
         counts={
             "ready": stats.ready,
             "leased": stats.leased,
@@ -319,7 +321,7 @@ def show_queue(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]], n
     )
 
 
-def _show_flow(stats: QueueStats, now_ms: int) -> pb.FlowStatus | None:
+def _flow_status_to_proto(stats: QueueStats, now_ms: int) -> pb.FlowStatus | None:
     if stats.throttle is None:
         return None
     return pb.FlowStatus(
@@ -331,7 +333,7 @@ def _show_flow(stats: QueueStats, now_ms: int) -> pb.FlowStatus | None:
 
 
 @lru_cache(maxsize=256)  # Most queues are alike.
-def _show_options(stored: StoredOptions) -> tuple[dict[str, Any], dict[str, Any]]:
+def _options_to_proto_fields(stored: StoredOptions) -> tuple[dict[str, Any], dict[str, Any]]:
     """Return the fields of the proto messages QueueLimits and QueueOptions."""
     options = QueueOptions(**stored.by_name())
     return options.to_limits(), options.limits() | options.custom_features()
@@ -359,7 +361,7 @@ def _check_binding(request: pb.BindQueueRequest | pb.UnbindQueueRequest) -> None
     check_routing_key(request.routing_key, field="routing_key")
 
 
-def _check_entries(entries: Iterable[str], *, field: str) -> tuple[str, ...]:
+def _check_access_entries(entries: Iterable[str], *, field: str) -> tuple[str, ...]:
     """Validate the producer or consumer entries of an access list, and return them without duplicates."""
     for entry in entries:
         if not entry.startswith(ROLE_PREFIX):

@@ -16,7 +16,7 @@ _SOURCES: Final = {source: getattr(admin, f"SETTING_SOURCE_{source.name}") for s
 
 
 class SettingsAdministration:
-    """ListSettings and UpdateSettings."""
+    """The handlers of ListSettings and UpdateSettings."""
 
     def __init__(self, api_context: ApiContext, gate: Gate) -> None:
         self._machine = api_context.machine
@@ -26,23 +26,25 @@ class SettingsAdministration:
     async def list_settings(self, call: Call, _: admin.ListSettingsRequest) -> bytes:
         """Return all settings. They are not secret, and clients that create queues may need them."""
         await self._gate.catch_up(call)
-        listed = map(_show, self._settings.list_settings())
+        listed = map(_setting_to_proto, self._settings.list_settings())
         return admin.ListSettingsResponse(settings=listed, state_version=self._machine().version).SerializeToString()
 
     async def update_settings(self, call: Call, request: admin.UpdateSettingsRequest) -> bytes:
         """Set and reset settings atomically."""
-        texts = {self._read_name(name, field="values"): text for name, text in request.values.items()}
+        texts = {self._resolve_setting_name(name, field="values"): text for name, text in request.values.items()}
         if len(texts) < len(request.values):
             raise invalid("values", "a setting is given under both its old and its new name")
-        reset = tuple(dict.fromkeys(self._read_name(name, field="reset") for name in request.reset))
+        reset = tuple(dict.fromkeys(self._resolve_setting_name(name, field="reset") for name in request.reset))
         if twice := {*texts} & {*reset}:
             raise invalid("reset", "setting {} is both set and reset", min(twice))
         values = [(name, self._check_value(name, text)) for name, text in sorted(texts.items())]
-        await self._gate.admit(call, Action.MANAGE_CLUSTER)
+        await self._gate.authorize(call, Action.MANAGE_CLUSTER)
         await self._gate.execute(call, ChooseSettings(call.caller, tuple(values), reset))
-        return admin.UpdateSettingsResponse(settings=map(_show, self._settings.list_settings())).SerializeToString()
+        return admin.UpdateSettingsResponse(
+            settings=map(_setting_to_proto, self._settings.list_settings())
+        ).SerializeToString()
 
-    def _read_name(self, name: str, *, field: str) -> str:
+    def _resolve_setting_name(self, name: str, *, field: str) -> str:
         """Return the name under which a setting is stored."""
         known = [each.name for each in self._settings.list_settings()]
         if (stored := stored_setting_name(name)) not in known:
@@ -56,7 +58,7 @@ class SettingsAdministration:
             raise invalid("values", "{}", TrustedText(error)) from error
 
 
-def _show(setting: CommonSetting) -> admin.Setting:
+def _setting_to_proto(setting: CommonSetting) -> admin.Setting:
     return admin.Setting(
         name=setting.name,
         value=setting.value,

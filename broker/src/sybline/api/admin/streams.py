@@ -4,8 +4,8 @@ from collections.abc import AsyncIterator, Sequence
 from typing import Final
 
 from sybline import limits
-from sybline.api.admin.removals import encode_removal
-from sybline.api.delivery_columns import show_dead_letter
+from sybline.api.admin.removals import encode_delete_response
+from sybline.api.delivery_columns import dead_letter_to_proto
 from sybline.api.stream_reads import read_start
 from sybline.delivery.rows import Row
 from sybline.service.call import Call
@@ -34,12 +34,12 @@ class StreamAdministration:
         self._api_context, self._gate, self._streams = services.api_context, services.gate, services.streams
         self._machine, self._now_ms = services.api_context.machine, services.api_context.log.now_ms
 
-    async def _find(self, call: Call, name: str, action: Action) -> StreamView:
+    async def _find_stream(self, call: Call, name: str, action: Action) -> StreamView:
         check_queue_name(name, field="name")
         await self._gate.catch_up(call)
         return self._streams.find(call.caller, name, action)
 
-    async def _read(
+    async def _read_messages(
         self, call: Call, name: str, found: Sequence[RetainedRange]
     ) -> AsyncIterator[tuple[int, Row, RetainedRange]]:
         """Read stream messages, and yield (offset, row with the body, retained range) for each."""
@@ -60,8 +60,8 @@ class StreamAdministration:
         found = stream.read(first, int(first == request.id) if request.id else page_size, _READ_BYTES_MAX)
         end = first + sum(each.count for each in found)  # The next page begins there if all of these were lost.
         response, size = pb.PeekMessagesResponse(next=end if end < stream.next_offset and not request.id else 0), 0
-        async for offset, row, run in self._read(call, request.name, found):
-            message = self._show(request, offset, row, run)
+        async for offset, row, run in self._read_messages(call, request.name, found):
+            message = self._message_to_proto(request, offset, row, run)
             size += message.ByteSize()
             if response.messages and size > _PEEKED_BYTES_MAX:
                 break
@@ -69,7 +69,9 @@ class StreamAdministration:
             response.next = offset + 1 if offset + 1 < stream.next_offset and not request.id else 0
         return response.SerializeToString()
 
-    def _show(self, request: pb.PeekMessagesRequest, offset: int, row: Row, run: RetainedRange) -> pb.StoredMessage:
+    def _message_to_proto(
+        self, request: pb.PeekMessagesRequest, offset: int, row: Row, run: RetainedRange
+    ) -> pb.StoredMessage:
         body, label = row.bodies[(offset - row.position) * row.size :][request.body_offset : row.size], row.label
         info = run.dead_letter_info
         return pb.StoredMessage(
@@ -80,7 +82,7 @@ class StreamAdministration:
             size=row.size,
             age_ms=max(0, self._now_ms() + self._machine().calendar.timer_offset_ms - run.entered_ms),
             headers=read_header_set(row.headers) if row.headers else None,
-            dead_letter=None if info is None else show_dead_letter(info, wall_time(self._api_context)),
+            dead_letter=None if info is None else dead_letter_to_proto(info, wall_time(self._api_context)),
             destination={"exchange": label.exchange, "routing_key": label.routing_key},
             priority=label.priority,
             group=label.group,
@@ -90,7 +92,7 @@ class StreamAdministration:
         """Copy one batch of a stream's offset range to a queue. The bodies stay in place in the log."""
         check_queue_name(request.target, field="target")
         places = read_start(request.start, "start"), read_start(request.end or "next", "end")
-        stream = await self._find(call, request.name, Action.REDRIVE_QUEUE)
+        stream = await self._find_stream(call, request.name, Action.REDRIVE_QUEUE)
         first, end = stream.seek(places[0], self._now_ms()), stream.seek(places[1], self._now_ms(), is_end=True)
         if end < first:
             raise invalid("end", "end is at offset {}, before start at offset {}", end, first)
@@ -100,7 +102,7 @@ class StreamAdministration:
             offset: ReplayedMessage(
                 offset + run.shift, row.size, len(row.headers) if has_quota else 0, row.label.priority, row.label.group
             )
-            async for offset, row, run in self._read(call, request.name, found)
+            async for offset, row, run in self._read_messages(call, request.name, found)
         }
         command = Replay(call.caller, request.name, stream.number, request.target, first, tuple(messages.values()))
         reply = await self._gate.execute(call, command)
@@ -111,7 +113,7 @@ class StreamAdministration:
 
     async def trim_stream(self, call: Call, request: pb.TrimStreamRequest) -> bytes:
         """Apply a stream's lowered retention now, instead of after the grace period."""
-        stream = await self._find(call, request.name, Action.PURGE_QUEUE)
+        stream = await self._find_stream(call, request.name, Action.PURGE_QUEUE)
         reply = await self._gate.execute(call, TrimStream(call.caller, request.name, stream.number))
         assert isinstance(reply, Moved)
         return pb.TrimStreamResponse(trimmed=reply.count).SerializeToString()
@@ -120,20 +122,20 @@ class StreamAdministration:
     async def list_readers(self, call: Call, request: pb.ListReadersRequest) -> bytes:
         """Return the named readers of a stream."""
         check_queue_name(request.name, field="name")
-        vhost = await self._gate.catch_up_and_admit(call, SeeInListing("queue", request.name))
+        vhost = await self._gate.catch_up_and_authorize(call, SeeInListing("queue", request.name))
         if not (number := self._machine().queue_number(vhost.queue_key(request.name))):
             raise queue_not_found(request.name)
         if (stream := self._machine().stream(number)) is None:
             raise rejection_error(Rejected(Reason.NOT_A_STREAM, request.name))
         return pb.ListReadersResponse(
-            readers=_show_readers(stream, sorted(stream.readers()), self._now_ms())
+            readers=_readers_to_proto(stream, sorted(stream.readers()), self._now_ms())
         ).SerializeToString()
 
     async def reset_reader(self, call: Call, request: pb.ResetReaderRequest) -> bytes:
         """Set the stored offset of a named reader."""
-        _check_reader(request.reader)
+        _check_reader_name(request.reader)
         start = read_start(request.start, "start")
-        stream = await self._find(call, request.name, Action.PURGE_QUEUE)
+        stream = await self._find_stream(call, request.name, Action.PURGE_QUEUE)
         offset = stream.seek(start, self._now_ms())
         if request.create and stream.reader(request.reader) is None:
             opening = OpenReader(call.caller, request.name, stream.number, request.reader, holder=b"", offset=offset)
@@ -143,13 +145,13 @@ class StreamAdministration:
 
     async def delete_reader(self, call: Call, request: pb.DeleteReaderRequest) -> bytes:
         """Delete a named reader."""
-        _check_reader(request.reader)
-        stream = await self._find(call, request.name, Action.PURGE_QUEUE)
+        _check_reader_name(request.reader)
+        stream = await self._find_stream(call, request.name, Action.PURGE_QUEUE)
         reply = await self._gate.execute(call, DeleteReader(call.caller, request.name, stream.number, request.reader))
-        return encode_removal(pb.DeleteReaderResponse, reply)
+        return encode_delete_response(pb.DeleteReaderResponse, reply)
 
 
-def show_retention_risks(stream: StreamView, now_ms: int, grace_ms: int) -> pb.StreamCounts:
+def describe_retention_risks(stream: StreamView, now_ms: int, grace_ms: int) -> pb.StreamCounts:
     """Return the fields that describe the messages which retention is about to delete."""
     shown = pb.StreamCounts()
     if (pending := stream.pending_deletion(now_ms)) is not None:
@@ -157,11 +159,11 @@ def show_retention_risks(stream: StreamView, now_ms: int, grace_ms: int) -> pb.S
         if pending.since_ms is not None:
             shown.pending_deletion.left_ms = max(0, pending.since_ms + grace_ms - now_ms)
     if (slowest := min(stream.readers(), key=lambda each: each.offset, default=None)) is not None:
-        shown.slowest_reader.CopyFrom(_show_readers(stream, [slowest], now_ms)[0])
+        shown.slowest_reader.CopyFrom(_readers_to_proto(stream, [slowest], now_ms)[0])
     return shown
 
 
-def _show_readers(stream: StreamView, readers: list[ReaderStats], now_ms: int) -> list[pb.NamedReader]:
+def _readers_to_proto(stream: StreamView, readers: list[ReaderStats], now_ms: int) -> list[pb.NamedReader]:
     return [
         pb.NamedReader(
             name=name,
@@ -177,6 +179,6 @@ def _show_readers(stream: StreamView, readers: list[ReaderStats], now_ms: int) -
     ]
 
 
-def _check_reader(name: str) -> None:
+def _check_reader_name(name: str) -> None:
     if not 0 < len(name.encode()) <= limits.QUEUE_NAME_BYTES_MAX:
         raise invalid("reader", "reader must be a name of 1 to {} bytes", limits.QUEUE_NAME_BYTES_MAX)

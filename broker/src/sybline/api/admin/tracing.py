@@ -51,16 +51,16 @@ def explain_route(
     elif not queues:
         problem = _REMARKS[hops[0].remark] if len(hops) == 1 else "no exchange on the route leads to a queue"
     response = pb.TraceRouteResponse(
-        hops=[_show(machine, caller, hop) for hop in shown],
+        hops=[_hop_to_proto(machine, caller, hop) for hop in shown],
         queues=[name for name in sorted(queues) if vhost.may(user, SeeInListing("queue", name))],
         problem=problem,
         partial=not is_complete or len(shown) < len(hops),
     )
-    response.summary = _summarise(response)
+    response.summary = _summarise_route(response)
     return response
 
 
-def _summarise(route: pb.TraceRouteResponse) -> str:
+def _summarise_route(route: pb.TraceRouteResponse) -> str:
     reached = f"it would reach {len(route.queues):,} queue{'s' * (len(route.queues) != 1)}"
     rest = "; parts of the route are left out, for lack of permission or of space" if route.partial else ""
     return (f"unroutable: {route.problem}" if route.problem else reached) + rest
@@ -81,7 +81,7 @@ def _visible_hops(vhost: VhostReads, user: str, hops: Iterable[Hop]) -> Iterator
             yield hop
 
 
-def _show(machine: StateMachine, caller: Caller, hop: Hop) -> pb.RouteHop:
+def _hop_to_proto(machine: StateMachine, caller: Caller, hop: Hop) -> pb.RouteHop:
     if hop.remark == "full":
         remark = f"is full, and {_OVERFLOWS[machine.queue_options(caller.queue_key(hop.name)).overflow]}"
     else:

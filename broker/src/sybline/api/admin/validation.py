@@ -18,7 +18,7 @@ class _ExpectsVersion(Protocol):
     def HasField(self, field_name: str) -> bool: ...
 
 
-def check_id(member: int, *, field: str = "id") -> None:
+def check_member_id(member: int, *, field: str = "id") -> None:
     """Check the id of a member."""
     if not member:
         raise invalid(field, "id must be the id of a member, more than 0")
@@ -27,7 +27,7 @@ def check_id(member: int, *, field: str = "id") -> None:
         raise invalid(field, "id {} exceeds the largest id, {}", member, most)
 
 
-def check_version(request: _ExpectsVersion) -> None:
+def require_expected_version(request: _ExpectsVersion) -> None:
     """Reject a change that does not name the configuration version it is based on."""
     if not request.HasField("expected_version"):
         text = "expected_version is required: the version that ListMembers showed"
@@ -45,7 +45,7 @@ def check_address(address: str) -> None:
         raise invalid("address", text, address)
 
 
-def check_name(name: str) -> None:
+def check_member_name(name: str) -> None:
     """Check the name of a new member. If it is empty, the member's own name is used."""
     if name and (len(name) > limits.HOST_CHARACTERS_MAX or not _PRINTABLE.fullmatch(name)):
         text = "name must be up to {} printable ASCII characters: {}"
@@ -53,26 +53,26 @@ def check_name(name: str) -> None:
 
 
 def check_new_member(request: admin_pb2.AddMemberRequest) -> None:
-    """Check AddMember."""
+    """Validate an AddMember request."""
     check_address(request.address)
-    check_name(request.name)
-    check_version(request)
+    check_member_name(request.name)
+    require_expected_version(request)
 
 
-def check_change(request: admin_pb2.PromoteMemberRequest | admin_pb2.RemoveMemberRequest) -> None:
-    """Check PromoteMember and RemoveMember."""
-    check_id(request.id)
-    check_version(request)
+def check_promote_or_remove(request: admin_pb2.PromoteMemberRequest | admin_pb2.RemoveMemberRequest) -> None:
+    """Validate a PromoteMember or RemoveMember request."""
+    check_member_id(request.id)
+    require_expected_version(request)
 
 
-def check_update(request: admin_pb2.UpdateMemberRequest) -> None:
-    """Check UpdateMember."""
-    check_id(request.id)
+def check_member_update(request: admin_pb2.UpdateMemberRequest) -> None:
+    """Validate an UpdateMember request."""
+    check_member_id(request.id)
     check_address(request.address)
-    check_version(request)
+    require_expected_version(request)
 
 
-def check_transfer(request: admin_pb2.TransferLeadershipRequest) -> None:
-    """Check TransferLeadership. Without a target, the leader chooses one."""
+def check_leadership_transfer(request: admin_pb2.TransferLeadershipRequest) -> None:
+    """Validate a TransferLeadership request. Without a target, the leader chooses one."""
     if request.target:
-        check_id(request.target, field="target")
+        check_member_id(request.target, field="target")

@@ -1,8 +1,8 @@
-"""The methods of sybline.v1.Vhosts: virtual hosts, policies, and the claims of controllers."""
+"""The methods of sybline.v1.Vhosts: virtual hosts, policies, and the ownership claims of controllers."""
 
 from sybline.api.admin.owned import read_owner
 from sybline.api.admin.paging import paginate_names
-from sybline.api.admin.removals import encode_removal
+from sybline.api.admin.removals import encode_delete_response
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.gate import Gate
@@ -27,9 +27,9 @@ class VhostAdministration:
         """Return the virtual hosts that the caller may access."""
         await self._gate.catch_up(call)
         visible = self._operations.list_visible(call).items()
-        return pb.ListVhostsResponse(vhosts=(self._show(call, *each) for each in visible)).SerializeToString()
+        return pb.ListVhostsResponse(vhosts=(self._vhost_to_proto(call, *each) for each in visible)).SerializeToString()
 
-    def _show(self, call: Call, name: str, number: int) -> pb.Vhost:
+    def _vhost_to_proto(self, call: Call, name: str, number: int) -> pb.Vhost:
         """Convert a virtual host to protobuf.
 
         All users see the default one, but its settings and usage need a permission.
@@ -64,11 +64,11 @@ class VhostAdministration:
     async def delete_vhost(self, call: Call, request: pb.DeleteVhostRequest) -> bytes:
         """Delete a virtual host."""
         reply = await self._operations.delete_vhost(call, request.name)
-        return encode_removal(pb.DeleteVhostResponse, reply)
+        return encode_delete_response(pb.DeleteVhostResponse, reply)
 
     async def list_policies(self, call: Call, _: pb.ListPoliciesRequest) -> bytes:
         """Return the policies and the operator policies."""
-        shown = map(_show_policy, await self._operations.list_policies(call))
+        shown = map(_policy_to_proto, await self._operations.list_policies(call))
         return pb.ListPoliciesResponse(policies=shown).SerializeToString()
 
     async def put_policy(self, call: Call, request: pb.PutPolicyRequest) -> bytes:
@@ -83,11 +83,11 @@ class VhostAdministration:
     async def delete_policy(self, call: Call, request: pb.DeletePolicyRequest) -> bytes:
         """Delete a policy."""
         reply = await self._operations.delete_policy(call, request.name, is_operator=request.operator)
-        return encode_removal(pb.DeletePolicyResponse, reply)
+        return encode_delete_response(pb.DeletePolicyResponse, reply)
 
     async def list_claims(self, call: Call, request: pb.ListClaimsRequest) -> bytes:
         """Return a page of the claims, which record the controller that owns a name."""
-        claims = (await self._gate.catch_up_and_admit(call, ManageAllQueues())).owners()
+        claims = (await self._gate.catch_up_and_authorize(call, ManageAllQueues())).owners()
         page, following = paginate_names(sorted(claims), request.page_size, request.page_token)
         shown = (pb.Claim(name=name, owner={"name": claims[name].name, "data": claims[name].data}) for name in page)
         return pb.ListClaimsResponse(claims=shown, next_page_token=following).SerializeToString()
@@ -99,12 +99,12 @@ class VhostAdministration:
         check_metadata_size((request.name,), what="name", field="name")
         check_metadata_size((request.expected_owner,), what="expected_owner", field="expected_owner")
         owner = read_owner(request.owner)
-        await self._gate.admit_operation(call, ManageAllQueues())
+        await self._gate.authorize_operation(call, ManageAllQueues())
         await self._gate.execute(call, SetClaim(call.caller, request.name, owner, request.expected_owner))
         return b""
 
 
-def _show_policy(policy: Policy) -> pb.Policy:
+def _policy_to_proto(policy: Policy) -> pb.Policy:
     return pb.Policy(
         name=policy.name,
         pattern=policy.pattern,

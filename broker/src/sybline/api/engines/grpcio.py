@@ -19,7 +19,7 @@ _PORT_POLL_S: Final = 0.01
 _PENDING_CALLS_MAX: Final = limits.CALLS_AT_ONCE_MAX
 
 
-def list_options(listener: Listener) -> dict[str, int]:
+def build_server_options(listener: Listener) -> dict[str, int]:
     """Return the options of the server."""
     return {
         "grpc.max_receive_message_length": listener.request_bytes_max,
@@ -70,7 +70,7 @@ class GrpcioEngine:
 
     async def start(self, listener: Listener) -> int:
         server = grpc.aio.server(
-            options=tuple(list_options(listener).items()),
+            options=tuple(build_server_options(listener).items()),
             compression=grpc.Compression.NoCompression,  # Legacy clients cannot decompress (wire §3).
             maximum_concurrent_rpcs=limits.CALLS_AT_ONCE_MAX,
         )

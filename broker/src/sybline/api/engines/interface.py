@@ -38,11 +38,11 @@ class GrpcEngine(Protocol):
 
     @property
     def name(self) -> str:
-        """Return the value of `grpc.engine` that selects it."""
+        """Return the value of `grpc.engine` that selects this engine."""
 
     @property
     def version(self) -> str:
-        """Return the version of its library."""
+        """Return the version of the underlying library, grpcio or libnghttp2."""
 
     async def start(self, listener: Listener) -> int:
         """Start serving, and return the port.

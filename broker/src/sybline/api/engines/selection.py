@@ -13,7 +13,7 @@ def select_engine(name: EngineName) -> tuple[GrpcEngine, str]:
     """Return the engine, and why `auto` fell back to grpcio, or "".
 
     Raises:
-        EngineUnavailableError: nghttp2 was named, and cannot be used.
+        EngineUnavailableError: nghttp2 was selected explicitly but cannot be used.
     """
     if name == "grpcio":
         return GrpcioEngine(), ""

@@ -2,9 +2,9 @@
 
 from collections.abc import Sequence
 
-from sybline.api.convert import MessageIds, RequestedIds, id_text
+from sybline.api.convert import MessageIds, RequestedIds, format_message_id
 from sybline.api.dispatch import OK_STATUS
-from sybline.delivery.polls import has_other_poller, poll_query_note
+from sybline.delivery.polls import encode_poll_query_note, has_other_poller
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import FAILED_IDS_SHOWN_MAX, ack_error, batch_ack_error
@@ -47,13 +47,13 @@ class AckMethods:
         return await self._nack(call, request.queueName, request.ids, Action.BATCH_ACK)
 
     async def _ack(self, call: Call, queue: str, ids: Sequence[bytes], action: Action) -> bytes:
-        await self._gate.admit(call, action, (queue,))
+        await self._gate.authorize(call, action, (queue,))
         named, is_batch = RequestedIds(ids, self._ids), action is Action.BATCH_ACK
         reply = await self._gate.execute(call, Ack(call.caller, queue, named.ranges, is_batch))
         return _build_response(reply, named, is_batch=is_batch)
 
     async def _nack(self, call: Call, queue: str, ids: Sequence[bytes], action: Action) -> bytes:
-        await self._gate.admit(call, action, (queue,))
+        await self._gate.authorize(call, action, (queue,))
         named, is_batch = RequestedIds(ids, self._ids), action is Action.BATCH_ACK
         has_other_recent_poller = await self._has_other_pollers(call, call.caller.queue_key(queue))
         reply = await self._gate.execute(
@@ -66,7 +66,7 @@ class AckMethods:
         consumer = call.caller.consumer
         if self._log.status().role == "leader":
             return self._polls.has_other_recent_poller(queue, consumer)
-        return has_other_poller(await self._gate.catch_up(call, note=poll_query_note(queue, consumer)))
+        return has_other_poller(await self._gate.catch_up(call, note=encode_poll_query_note(queue, consumer)))
 
 
 def _build_response(reply: AnyReply, named: RequestedIds, *, is_batch: bool) -> bytes:
@@ -85,5 +85,5 @@ def _first_failed_ids(failed: Sequence[AckFailure], named: RequestedIds) -> list
     for failure in failed:
         room = FAILED_IDS_SHOWN_MAX - len(ids)
         end = failure.position + min(failure.count, room)
-        ids += [id_text(named.id_at(position)) for position in range(failure.position, end)]
+        ids += [format_message_id(named.id_at(position)) for position in range(failure.position, end)]
     return ids

@@ -9,7 +9,7 @@ from sybline.service.context import ApiContext
 from sybline.service.credentials import Credentials
 from sybline.service.error_mapping import invalid_login, rejection_error
 from sybline.service.gate import Gate, require_token
-from sybline.service.identity_logins import Proof
+from sybline.service.identity_logins import VerifiedIdentity
 from sybline.service.validation import check_credentials, read_flag
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.commands import CloseSession, OpenSession
@@ -49,14 +49,14 @@ class SessionMethods:
             began_ms = self._machine().next_session_start_ms()
             credential, password = await self._check_password(call, request)
             token = new_token()
-            if await self._open(call, credential, began_ms, token, is_in_log=is_in_log):
+            if await self._open_password_session(call, credential, began_ms, token, is_in_log=is_in_log):
                 pair = ((USERNAME_KEY, credential.username), (TOKEN_KEY, token))
                 await call.context.send_initial_metadata(pair)
                 self._credentials.rehash_in_background(credential, password)
                 return OK_STATUS
         raise invalid_login()
 
-    async def _open_identity_session(self, call: Call, proof: Proof) -> bytes:
+    async def _open_identity_session(self, call: Call, proof: VerifiedIdentity) -> bytes:
         """Open or renew the session of a JWT or a certificate. Such sessions are stored in the log, never in Redis."""
         token, older = new_token(), call.headers.get(TOKEN_KEY)
         older_hash = _NO_TOKEN if older is None else hash_token(older)
@@ -80,14 +80,16 @@ class SessionMethods:
     async def _check_password(self, call: Call, request: mq_pb2.Credentials) -> tuple[Credential, str]:
         """Return the user's credential, and the variant of the password (such as trimmed) that matched its hash."""
         username = trim(request.username)  # User names have no whitespace, but a Secret may end with a newline.
-        credential = self._credentials.of(username)
+        credential = self._credentials.credential_of(username)
         password = await self._credentials.match_password(call, username, request.password, credential)
         if credential is None or password is None:
             raise self._credentials.record_failed_login(call, username, credential, request.password)
-        self._credentials.succeeded(call, username)
+        self._credentials.record_success(call, username)
         return credential, password
 
-    async def _open(self, call: Call, credential: Credential, began_ms: int, token: str, *, is_in_log: bool) -> bool:
+    async def _open_password_session(
+        self, call: Call, credential: Credential, began_ms: int, token: str, *, is_in_log: bool
+    ) -> bool:
         """Open a session. Return False if the password has changed in the meantime and must be verified again.
 
         `is_in_log` keeps the session in the log even if a session store is configured.

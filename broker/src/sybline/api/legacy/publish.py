@@ -57,7 +57,7 @@ class PublishMethods:
         if key is not None:
             check_idempotency_key(key)
         routing_keys, runs, bodies = content
-        await self._gate.admit(call, action, routing_keys)
+        await self._gate.authorize(call, action, routing_keys)
         rejected = check_run_count(len(runs))
         if rejected is not None:
             raise rejection_error(rejected)

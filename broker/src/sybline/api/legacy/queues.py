@@ -27,7 +27,7 @@ class Queues:
     async def create_queue(self, call: Call, request: mq_pb2.QueueInfo) -> bytes:
         """Create a queue with its binding, and its dead-letter queue if asked (Q-1)."""
         check_new_queue(request)
-        await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
+        await self._gate.authorize(call, Action.CREATE_QUEUE, (request.name,))
         if self._api_context.machine().queue_number(call.caller.queue_key(request.name)):
             await self._gate.catch_up(call)
         attempts = request.retryLimit or int(request.hasDLQueue)  # With dead letters, 0 means one attempt (N-4).
@@ -45,20 +45,20 @@ class Queues:
     async def delete_queue(self, call: Call, request: mq_pb2.DeleteQueueInfo) -> bytes:
         """Delete a queue and everything in it (Q-4)."""
         check_queue_name(request.queueName)
-        await self._gate.admit(call, Action.DELETE_QUEUE, (request.queueName,))
+        await self._gate.authorize(call, Action.DELETE_QUEUE, (request.queueName,))
         await self._gate.execute(call, DeleteQueue(call.caller, request.queueName))
         return OK_STATUS
 
     async def add_routing_key(self, call: Call, request: mq_pb2.AddRoute) -> bytes:
         """Bind a queue to a key (R-3)."""
         check_binding(request)
-        await self._gate.admit(call, Action.ADD_ROUTING_KEY, (request.queueName, request.routeName))
+        await self._gate.authorize(call, Action.ADD_ROUTING_KEY, (request.queueName, request.routeName))
         await self._gate.execute(call, Bind(call.caller, request.queueName, request.routeName))
         return OK_STATUS
 
     async def delete_routing_key(self, call: Call, request: mq_pb2.DeleteRoute) -> bytes:
         """Unbind a queue from a key (R-4)."""
         check_binding(request)
-        await self._gate.admit(call, Action.DELETE_ROUTING_KEY, (request.queueName, request.routeName))
+        await self._gate.authorize(call, Action.DELETE_ROUTING_KEY, (request.queueName, request.routeName))
         await self._gate.execute(call, Unbind(call.caller, request.queueName, request.routeName))
         return OK_STATUS

@@ -21,11 +21,11 @@ SERVICE_NAME: Final = "MQ.MQEndpoints"
 
 
 def build_mq_service(services: MemberServices, dispatcher: Dispatcher) -> Service:
-    """Return the service."""
-    return Service(SERVICE_NAME, dispatcher, _methods(services.api_context, services.gate, FetchMethod(services)))
+    """Build the gRPC service MQ.MQEndpoints, and register its methods with the dispatcher."""
+    return Service(SERVICE_NAME, dispatcher, _build_methods(services.api_context, services.gate, FetchMethod(services)))
 
 
-def _methods(api_context: ApiContext, gate: Gate, fetching: FetchMethod) -> tuple[Method[Any], ...]:
+def _build_methods(api_context: ApiContext, gate: Gate, fetching: FetchMethod) -> tuple[Method[Any], ...]:
     """Return all methods, in the order of the wire contract."""
     ids = MessageIds(api_context.cluster_id)
     credentials = Credentials(api_context)

@@ -1,6 +1,6 @@
 """Streams.Consume: the adapter between a gRPC stream and a `delivery.consumer.Consumer` (T-3 to T-5).
 
-Requests and small deliveries are handled in callbacks. The writer task does whatever has to wait.
+Requests and small deliveries are handled in callbacks. Anything that may block runs in the writer task.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ from sybline.api.stream_reads import read_options
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.bodies import DISK_S, BodyReader, MemoryRequest
 from sybline.delivery.consumer import Consumer
-from sybline.delivery.multiplexer import resolve
+from sybline.delivery.multiplexer import set_outcome
 from sybline.delivery.resumption import Resumption
 from sybline.delivery.rows import Rows
 from sybline.delivery.streams.named_reader import OffsetStoringReader
@@ -54,7 +54,7 @@ _bodies = attrgetter("bodies")
 
 
 class ConsumeStream:
-    """One open stream."""
+    """Serves one Streams.Consume call: delivers messages, and handles credit, acks and nacks."""
 
     _consumer: Consumer  # It exists once the first request is accepted.
 
@@ -100,21 +100,23 @@ class ConsumeStream:
         check_known_fields(first, "request")
         check_queue_name(first.queue, field="queue")
         check_subscription(first.subscription)
-        await self._gate.admit(self._call, Action.GET_MESSAGES, (first.queue,))
+        await self._gate.authorize(self._call, Action.GET_MESSAGES, (first.queue,))
         resumption = await self._read_resumption(first)
-        consumer = await self._open(first, resumption)
+        consumer = await self._open_consumer(first, resumption)
         if resumption is not None and (consumer.uses_leases or consumer.is_named):
             self._announce_session(first, consumer)
         consumer.priority = first.priority
         self._consumer = consumer
         consumer.credit_bytes = 0 if first.credit_bytes else None
-        reading = asyncio.create_task(self._read(first))
-        reading.add_done_callback(self._end_reading)
+        reading = asyncio.create_task(self._read_requests(first))
+        reading.add_done_callback(self._on_requests_ended)
         closed: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         is_broken = is_interrupted = False
         try:
             self._directory.stream_opened(self._call, consumer, lambda: self._prefetch)
-            await asyncio.create_task(self._deliver())  # Each wakeup would otherwise resume the whole call stack.
+            await asyncio.create_task(
+                self._write_responses()
+            )  # Each wakeup would otherwise resume the whole call stack.
             reading.result()
             consumer.may_resume = consumer.is_draining
             if consumer.unacked:
@@ -133,9 +135,9 @@ class ConsumeStream:
                 self._answer_timer.cancel()
             self._directory.stream_closed(consumer.key, consumer.holder.consumer)
             if is_interrupted and self._is_resumable:
-                self._consumers.suspend(consumer, partial(resolve, closed))
+                self._consumers.suspend(consumer, partial(set_outcome, closed))
             else:
-                self._consumers.close(consumer, partial(resolve, closed), is_broken=is_broken)
+                self._consumers.close(consumer, partial(set_outcome, closed), is_broken=is_broken)
         # Requeue the messages before the client sees the end. The wait is bounded, because nothing commits while the
         # whole cluster shuts down.
         await asyncio.wait((closed,), timeout=_CLOSE_S)
@@ -162,7 +164,7 @@ class ConsumeStream:
             self._session.kept.counts.extend([each.count for each in kept])
             self._consumers.resumes += 1
 
-    async def _open(self, first: pb.ConsumeRequest, resumption: Resumption | None) -> Consumer:
+    async def _open_consumer(self, first: pb.ConsumeRequest, resumption: Resumption | None) -> Consumer:
         caller, options = self._call.caller, read_options(first.stream)
         if first.HasField("stream"):
             await self._gate.catch_up(self._call)
@@ -202,7 +204,7 @@ class ConsumeStream:
                 await self._call.context.write(b"")
 
     # --- requests ---
-    async def _read(self, request: pb.ConsumeRequest) -> None:
+    async def _read_requests(self, request: pb.ConsumeRequest) -> None:
         self._handle_request(request)
         while True:
             while self._consumer.unsettled_ranges >= CREDIT_MAX:
@@ -214,7 +216,7 @@ class ConsumeStream:
         self._handle_request(parse_request(raw))
         return self._consumer.unsettled_ranges < CREDIT_MAX
 
-    def _end_reading(self, reading: "asyncio.Task[None]") -> None:
+    def _on_requests_ended(self, reading: "asyncio.Task[None]") -> None:
         retrieve_exception(reading)
         self._is_half_closed = True
         self._consumer.stop_leasing()
@@ -273,7 +275,7 @@ class ConsumeStream:
         elif self._is_confirm_due():
             self._writer.wake()
 
-    async def _deliver(self) -> None:
+    async def _write_responses(self) -> None:
         consumer, is_ending_sent = self._consumer, False
         while True:
             if self._is_ending and not consumer.is_draining:
@@ -351,7 +353,7 @@ class ConsumeStream:
         missing = sum([each.count for each in deliveries])  # Ends up as the number of bodies that were deleted.
         body_bytes = 0
         with ExitStack() as held:
-            memory = MemoryRequest(self._api_context.holder(self._call.caller), DISK_S, held.callback)
+            memory = MemoryRequest(self._api_context.memory_holder(self._call.caller), DISK_S, held.callback)
             async for rows in self._bodies.read(queue, deliveries, memory, within_s=DISK_S):
                 missing -= rows.messages
                 body_bytes += rows.body_bytes

@@ -10,7 +10,7 @@ from google.protobuf.message import DecodeError
 from sybline import limits
 from sybline.auth.tokens import CONSUMER_BYTES
 from sybline.delivery.consumer import Consumer
-from sybline.delivery.resumption import FailedEvent, Resumption
+from sybline.delivery.resumption import NackedStreamMessage, Resumption
 from sybline.service.validation import check_known_fields, invalid
 from sybline.state_machine.accounts import lineage
 from sybline.state_machine.commands import Caller, Discard, Nack, PositionRange
@@ -34,7 +34,7 @@ def read_nacks_and_rejects(request: pb.ConsumeRequest, consumer: Consumer) -> li
     """Return the commands for the nacked and the rejected messages of a request."""
     commands: list[Nack | Discard] = []
     if returned := read_ranges(request.returned, consumer.uses_leases):
-        delays_ms = _delays_ms(request, returned)
+        delays_ms = _parse_nack_delays_ms(request, returned)
         commands.append(Nack(consumer.holder, consumer.queue, returned, batch=True, delays_ms=delays_ms))
     if rejected := read_ranges(request.rejected, consumer.uses_leases):
         commands.append(Discard(consumer.holder, consumer.queue, rejected))
@@ -42,7 +42,7 @@ def read_nacks_and_rejects(request: pb.ConsumeRequest, consumer: Consumer) -> li
 
 
 def read_ranges(ranges: pb.MessageRanges, uses_leases: bool, ids_max: int = CREDIT_MAX) -> tuple[PositionRange, ...]:
-    """Return the ranges sorted, or raise CallError."""
+    """Validate message id ranges and return them sorted, or raise CallError."""
     ids = ranges.ids
     if not ids:
         return ()
@@ -67,7 +67,7 @@ def read_ranges(ranges: pb.MessageRanges, uses_leases: bool, ids_max: int = CRED
     return tuple(ranges_)
 
 
-def _delays_ms(request: pb.ConsumeRequest, returned: Sequence[PositionRange]) -> tuple[int, ...]:
+def _parse_nack_delays_ms(request: pb.ConsumeRequest, returned: Sequence[PositionRange]) -> tuple[int, ...]:
     """Return the delay of each nacked range, or () if none is delayed."""
     delays_ms, ids = request.return_delays_ms, request.returned.ids
     if not any(delays_ms):
@@ -105,7 +105,8 @@ def read_resumption(first: pb.ConsumeRequest, caller: Caller) -> Resumption:
     if (messages := sum([each.count for each in held]) + len(given.failed)) > _RESUMED_MAX:
         raise invalid("resume", "{} messages exceed the limit of {}", messages, _RESUMED_MAX)
     failed = {
-        each.offset: FailedEvent(each.offset, min(each.failures, _FAILURES_MAX), each.delay_ms) for each in given.failed
+        each.offset: NackedStreamMessage(each.offset, min(each.failures, _FAILURES_MAX), each.delay_ms)
+        for each in given.failed
     }
     prefix = lineage.resumed_id_prefix(former, given.attempt)
     resumption = Resumption(prefix, former, held, given.next_offset, tuple(failed.values()))

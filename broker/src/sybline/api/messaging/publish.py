@@ -24,10 +24,10 @@ from sybline import limits
 from sybline.api.direct import find_try_write, read_each
 from sybline.api.messaging.publish_frame import FrameContent, RejectedMessages, read_frame
 from sybline.api.messaging.publish_outcome import SkippedMessages, find_rejected_and_skipped
-from sybline.api.messaging.publish_parts import cut, find_split_point, is_cheap_frame, split_by_headers
+from sybline.api.messaging.publish_parts import find_split_point, is_cheap_frame, slice_frame, split_by_headers
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.in_flight import LARGE_BYTES, Reservation
-from sybline.delivery.multiplexer import resolve
+from sybline.delivery.multiplexer import set_outcome
 from sybline.errors import SyblineError
 from sybline.service.call import Call
 from sybline.service.error_mapping import rejection_error
@@ -47,7 +47,7 @@ _NOT_PROPOSED: Final = Rejected(Reason.INTERNAL, "a part of the frame was not pr
 _BODIES: Final = LargeField(pb.PublishRequest, "bodies")
 
 
-class _Frame:
+class _UnconfirmedFrame:
     """A frame that was read and is not confirmed yet."""
 
     __slots__ = ("bytes", "first", "last", "memory", "outcome", "rejected", "rows")
@@ -68,7 +68,7 @@ class _Frame:
 
 
 class PublishStream:
-    """One open stream."""
+    """Serves one Streams.Publish call: proposes its frames and sends their confirms."""
 
     def __init__(self, services: MemberServices, call: Call) -> None:
         self._api_context = services.api_context
@@ -77,7 +77,7 @@ class PublishStream:
         self._call = call
         self._try_write = find_try_write(call.context)
         self._work: Awaitable[None] | None = None  # It must end before the next frame is read.
-        self._frames: deque[_Frame] = deque()
+        self._frames: deque[_UnconfirmedFrame] = deque()
         self._frames_max = limits.FRAMES_IN_HAND_MAX
         self._frames_bytes = 0
         self._last = 0  # The sequence number of the last message that was read.
@@ -92,11 +92,11 @@ class PublishStream:
         Raises:
             CallError, SyblineError: the stream cannot continue. The client must resend unconfirmed messages.
         """
-        reading = asyncio.create_task(self._read())
+        reading = asyncio.create_task(self._read_frames())
         reading.add_done_callback(retrieve_exception)
         reading.add_done_callback(lambda _: self.end())
         try:
-            await asyncio.create_task(self._confirm())  # Each wakeup would otherwise resume the whole call stack.
+            await asyncio.create_task(self._send_confirms())  # Each wakeup would otherwise resume the whole call stack.
             if reading.done():
                 reading.result()
         finally:
@@ -112,9 +112,9 @@ class PublishStream:
         self._confirmer.wake()
         self._reader.wake()
 
-    async def _read(self) -> None:
+    async def _read_frames(self) -> None:
         while not self._is_read:
-            if not self._has_room():
+            if not self._can_accept_frame():
                 await self._reader.wait()
             elif not await read_each(self._call.context, self._on_raw_frame):
                 return
@@ -122,17 +122,17 @@ class PublishStream:
                 await self._work
                 self._work = None
 
-    def _has_room(self) -> bool:
+    def _can_accept_frame(self) -> bool:
         return len(self._frames) < self._frames_max and self._frames_bytes < self._frames_bytes_max
 
     def _on_raw_frame(self, raw: bytes) -> bool:
         if self._is_read:
             return False
         self._work = self._propose_large_frame(raw) if len(raw) > LARGE_BYTES else self._propose_frame(raw)
-        return self._work is None and self._has_room()
+        return self._work is None and self._can_accept_frame()
 
     async def _propose_large_frame(self, raw: bytes) -> None:
-        holder = self._api_context.holder(self._call.caller)
+        holder = self._api_context.memory_holder(self._call.caller)
         reservation = await self._publisher.memory.reserve(holder, len(raw), within_s=limits.CALL_DEADLINE_S_DEFAULT)
         with ExitStack() as undo:
             undo.callback(reservation.release)
@@ -142,7 +142,7 @@ class PublishStream:
                 undo.pop_all()
 
     def _propose_frame(self, raw: bytes, reservation: Reservation | None = None) -> Awaitable[None] | None:
-        """Propose a frame, or return the work of proposing it in parts, which must end before the next frame."""
+        """Propose a frame, or return an awaitable that proposes it in parts and must finish before the next frame."""
         try:
             request, data, start, end = _BODIES.decode(raw)
         except DecodeError as error:
@@ -157,13 +157,13 @@ class PublishStream:
             content = read_frame(
                 request, bodies, first, self._call.caller, self._api_context.body_bytes_max, is_split=True
             )
-        frame = _Frame(content, len(raw), reservation)
+        frame = _UnconfirmedFrame(content, len(raw), reservation)
         if frame.last > SEQUENCE_MAX:
             raise invalid("sequence", "sequence {} exceeds the limit of {}", frame.last, SEQUENCE_MAX)
         parts = None
         if len(content.rows) == 1 or not self._needs_split(content.command):
             self._publisher.publish(content.command, partial(self._on_outcome, frame))
-        elif (blocker := self._publisher.find_blocker()) is not None:  # A frame is admitted as a whole.
+        elif (blocker := self._publisher.find_block_reason()) is not None:  # A frame is admitted as a whole.
             raise blocker
         else:
             parts = self._propose_parts(request, bodies, content, frame)
@@ -182,7 +182,7 @@ class PublishStream:
         return is_begun or not is_cheap_frame(machine.vhost(command.caller.vhost), command)
 
     async def _propose_parts(
-        self, request: pb.PublishRequest, bodies: memoryview, content: FrameContent, frame: _Frame
+        self, request: pb.PublishRequest, bodies: memoryview, content: FrameContent, frame: _UnconfirmedFrame
     ) -> None:
         """Store a frame part by part. Each waits for the one before, so that the event loop runs in between."""
         firsts = list(accumulate((row.count for row in content.rows), initial=frame.first))
@@ -197,7 +197,7 @@ class PublishStream:
                     start = bisect_right(firsts, stored + 1) - 1
                 end = find_split_point(machine.vhost(caller.vhost), content, start)
                 part = read_frame(
-                    *cut(request, bodies, content.rows, start, end),
+                    *slice_frame(request, bodies, content.rows, start, end),
                     firsts[start],
                     caller,
                     body_bytes_max,
@@ -205,7 +205,7 @@ class PublishStream:
                 )
                 command = EnqueuePart(**structs.asdict(part.command), part_of=frame.last)
                 reply: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
-                self._publisher.turns.publish(command, partial(resolve, reply), limits.CALL_DEADLINE_S_DEFAULT)
+                self._publisher.turns.publish(command, partial(set_outcome, reply), limits.CALL_DEADLINE_S_DEFAULT)
                 outcome, start = await reply, end
                 if isinstance(outcome, Rejected | SyblineError):
                     break
@@ -226,14 +226,20 @@ class PublishStream:
             raise invalid("sequence", "sequence must be {}, not {}", self._last + 1, request.sequence)
         return request.sequence
 
-    def _on_outcome(self, frame: _Frame, outcome: Outcome) -> None:
+    def _on_outcome(self, frame: _UnconfirmedFrame, outcome: Outcome) -> None:
         """Record the outcome of a frame. A client that waits for each confirm gets it directly from this callback."""
         frame.outcome = outcome
         if frame.memory is not None:
             frame.memory.release()
         is_plain = type(outcome) is Enqueued and not frame.rejected
         send = self._try_write
-        if send and is_plain and len(self._frames) == 1 and self._confirmer.is_waiting and send(_encode(frame.last)):
+        if (
+            send
+            and is_plain
+            and len(self._frames) == 1
+            and self._confirmer.is_waiting
+            and send(_encode_confirm(frame.last))
+        ):
             self._frames.clear()
             self._frames_bytes, self._confirmed = 0, frame.last
             self._reader.wake()
@@ -241,7 +247,7 @@ class PublishStream:
                 return
         self._confirmer.wake()
 
-    async def _confirm(self) -> None:
+    async def _send_confirms(self) -> None:
         frames = self._frames
         while frames or not self._is_read:
             rejected: list[RejectedMessages] = []
@@ -264,7 +270,7 @@ class PublishStream:
             if confirmed:
                 self._confirmed = confirmed
                 self._reader.wake()
-                await self._call.context.write(_encode(confirmed, rejected, skipped))
+                await self._call.context.write(_encode_confirm(confirmed, rejected, skipped))
             else:
                 await self._confirmer.wait()
 
@@ -287,16 +293,18 @@ def _is_single_message(request: pb.PublishRequest, frame_bytes: int) -> bool:
     return frame_bytes - request.sizes[0] <= limits.HEADERS_BYTES_MAX + limits.MESSAGE_OVERHEAD_BYTES
 
 
-def _encode(
+def _encode_confirm(
     confirmed: int, rejected: Sequence[RejectedMessages] = (), skipped: Sequence[SkippedMessages] = ()
 ) -> bytes:
     if not (rejected or skipped):
         return _CONFIRMED_TAG + encode_varint(confirmed)
     skips = (pb.PublishSkip(sequence=each.first, count=each.messages, queue=each.queue) for each in skipped)
-    return pb.PublishResponse(confirmed=confirmed, refusals=map(_show, rejected), skips=skips).SerializeToString()
+    return pb.PublishResponse(
+        confirmed=confirmed, refusals=map(_rejection_to_proto, rejected), skips=skips
+    ).SerializeToString()
 
 
-def _show(rejected: RejectedMessages) -> pb.PublishRefusal:
+def _rejection_to_proto(rejected: RejectedMessages) -> pb.PublishRefusal:
     why = rejected.why
     return pb.PublishRefusal(
         sequence=rejected.first,

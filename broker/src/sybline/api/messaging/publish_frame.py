@@ -107,8 +107,8 @@ def read_frame(
     kept: Sequence[int] = range(len(rows))
     valid = rows
     if rejected:
-        kept = _kept_rows(first, rows, rejected)
-        valid, bodies = [rows[at] for at in kept], _bodies(bodies, rows, set(kept))
+        kept = _accepted_row_indexes(first, rows, rejected)
+        valid, bodies = [rows[at] for at in kept], _join_accepted_bodies(bodies, rows, set(kept))
     command = build_batch(
         caller,
         keys,
@@ -195,7 +195,7 @@ def _read_rows(request: pb.PublishRequest, keys: int, bodies_bytes: int) -> list
     if sum(counts) > limits.BATCH_MESSAGES_MAX:
         raise invalid("counts", "frame of {} messages exceeds the limit of {}", sum(counts), limits.BATCH_MESSAGES_MAX)
     if sum(map(mul, counts, sizes)) != bodies_bytes:
-        text = "bodies have {} bytes, and the sizes add up to {}"
+        text = "bodies have {} bytes, but the sizes add up to {}"
         raise invalid("bodies", text, bodies_bytes, sum(map(mul, counts, sizes)))
     return list(map(EnqueueRun, numbers, counts, sizes))
 
@@ -275,15 +275,15 @@ def _find_row_error(
     return None
 
 
-def _kept_rows(first: int, rows: Sequence[EnqueueRun], rejected: Sequence[RejectedMessages]) -> list[int]:
+def _accepted_row_indexes(first: int, rows: Sequence[EnqueueRun], rejected: Sequence[RejectedMessages]) -> list[int]:
     """Return the indexes of the rows that are not rejected."""
     gone = {each.first for each in rejected}
     firsts = accumulate((row.count for row in rows), initial=first)
     return [at for at, first in zip(range(len(rows)), firsts, strict=False) if first not in gone]
 
 
-def _bodies(bodies: memoryview, rows: Sequence[EnqueueRun], kept: Container[int]) -> memoryview:
-    """Return the bodies of the rows that are kept."""
+def _join_accepted_bodies(bodies: memoryview, rows: Sequence[EnqueueRun], kept: Container[int]) -> memoryview:
+    """Concatenate the bodies of the rows whose indexes are in `kept`."""
     parts: list[memoryview] = []
     offset = 0
     for at, row in enumerate(rows):

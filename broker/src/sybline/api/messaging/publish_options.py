@@ -35,7 +35,7 @@ def read_destinations(request: pb.PublishRequest) -> list[tuple[str, str]]:
     """Return the routing key and the exchange of each destination.
 
     Raises:
-        CallError: the frame has no destinations, or routing keys too, or a destination has an unknown field.
+        CallError: the frame has no destinations, or also has `routing_keys`, or a destination has an unknown field.
     """
     if not request.destinations:
         column = next(name for name in _COLUMNS if getattr(request, name))
@@ -52,10 +52,10 @@ def read_destinations(request: pb.PublishRequest) -> list[tuple[str, str]]:
 def read_options(
     request: pb.PublishRequest, destinations: Sequence[tuple[str, str]], key_numbers: Sequence[int]
 ) -> RowOptions:
-    """Return the options of a frame whose rows have these key numbers.
+    """Return each row's delivery options or error. `key_numbers` has each row's index into `destinations`.
 
     Raises:
-        CallError: the frame has too many rows, or a column has another length than the others.
+        CallError: the frame has too many rows, or its columns differ in length.
     """
     invalid_keys = {number: error for number, each in enumerate(destinations) if (error := destination_error(*each))}
     errors = {at: invalid_keys[key] for at, key in enumerate(key_numbers) if key in invalid_keys}

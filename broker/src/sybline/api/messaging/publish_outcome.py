@@ -40,7 +40,11 @@ def find_rejected_and_skipped(
             if firsts[at] not in left_out:
                 proposed[rows[at].key_number].append((firsts[at], rows[at].count))
         _add_rejected_and_skipped(part.keys, proposed, rejected, skipped)
-    skips = [SkippedMessages(*each, queue) for queue, ranges in skipped.items() for each in _join(sorted(ranges))]
+    skips = [
+        SkippedMessages(*each, queue)
+        for queue, ranges in skipped.items()
+        for each in _merge_adjacent_ranges(sorted(ranges))
+    ]
     return sorted(rejected, key=_first), sorted(skips)
 
 
@@ -59,7 +63,9 @@ def _add_rejected_and_skipped(
     for key in keys:
         if key.refused.reason is Reason.SKIPPED:
             stop = stored.get(key.key_number, limits.BATCH_MESSAGES_MAX)
-            skipped[key.refused.subject].extend(_join(_slice_ranges(proposed[key.key_number], key.stored, stop)))
+            skipped[key.refused.subject].extend(
+                _merge_adjacent_ranges(_slice_ranges(proposed[key.key_number], key.stored, stop))
+            )
 
 
 def _slice_ranges(ranges: Iterable[tuple[int, int]], start: int, stop: int) -> Iterator[tuple[int, int]]:
@@ -72,7 +78,7 @@ def _slice_ranges(ranges: Iterable[tuple[int, int]], start: int, stop: int) -> I
         at += count
 
 
-def _join(ranges: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
+def _merge_adjacent_ranges(ranges: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
     """Join adjacent (first, count) ranges, because each queue that skips them repeats them in the response."""
     joined: list[tuple[int, int]] = []
     for first, count in ranges:

@@ -1,6 +1,6 @@
 """Splits a publish frame that is too expensive for one log entry into parts (T-10).
 
-Only the member knows what a frame costs, because that depends on the queues behind its keys. A part is a range of rows.
+Only the member knows what a frame costs, because that depends on the queues it is routed to. A part is a range of rows.
 """
 
 from collections.abc import Sequence
@@ -74,7 +74,7 @@ def find_split_point(vhost: VhostReads, content: FrameContent, start: int) -> in
     return len(content.rows)
 
 
-def cut(
+def slice_frame(
     request: pb.PublishRequest, bodies: memoryview, rows: Sequence[EnqueueRun], start: int, end: int
 ) -> tuple[pb.PublishRequest, memoryview]:
     """Return rows [start, end) as a new frame with the same routing key table, together with their bodies."""

@@ -48,12 +48,12 @@ class StreamsService(grpc.GenericRpcHandler):
         return self._handlers.get(handler_call_details.method)
 
     def _with_max_age(self, build: type[PublishStream | ConsumeStream]) -> Callable[[Call], Awaitable[None]]:
-        async def served(call: Call) -> None:
+        async def serve_until_max_age(call: Call) -> None:
             if self._long_calls.has_ended:
                 text = "this member is shutting down: open the streaming RPC on another one"
                 raise call_error("UNAVAILABLE", text, reason="NOT_APPLIED", retry_after_s=0.0)
             stream = build(self._services, call)
-            with self._long_calls.opened(call.caller, stream.end):
+            with self._long_calls.track_call(call.caller, stream.end):
                 age_s = self._age_s * random.uniform(1 - _AGE_JITTER, 1 + _AGE_JITTER)
                 if is_external(call.caller.consumer):  # The state machine does not know when its token expires.
                     left_ms = await self._gate.token_until_ms(call) - self._api_context.log.now_ms()
@@ -64,4 +64,4 @@ class StreamsService(grpc.GenericRpcHandler):
                 finally:
                     timer.cancel()
 
-        return served
+        return serve_until_max_age

@@ -8,7 +8,7 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.api.convert import MessageIds
-from sybline.api.delivery_columns import show_dead_letter
+from sybline.api.delivery_columns import dead_letter_to_proto
 from sybline.api.dispatch import Dispatcher, Method, Service
 from sybline.api.fetching import Fetcher
 from sybline.api.messaging.publish_frame import read_frame
@@ -36,7 +36,7 @@ MESSAGING_SERVICE_NAME: Final = "sybline.v1.Messaging"
 
 
 def build_messaging_service(services: MemberServices, dispatcher: Dispatcher) -> Service:
-    """Return the service."""
+    """Build the gRPC service sybline.v1.Messaging, and register its methods with the dispatcher."""
     calls = _Messaging(services)
     methods: tuple[Method[Any], ...] = (
         Method("PublishMessage", pb.PublishMessageRequest.FromString, calls.publish_message, is_publish=True),
@@ -53,7 +53,7 @@ class _Messaging:
         self._gate = services.gate
         self._services = services
         self._ids = MessageIds(services.api_context.cluster_id)
-        self._fetcher = Fetcher(services, self._encode, lease_bytes=LEASE_BYTES)
+        self._fetcher = Fetcher(services, self._encode_fetch_response, lease_bytes=LEASE_BYTES)
 
     async def publish_message(self, call: Call, request: pb.PublishMessageRequest) -> bytes:
         """Publish one message as a single-message frame, so that it is validated exactly as in Streams.Publish."""
@@ -95,10 +95,10 @@ class _Messaging:
             text = "max_messages must be from 1 to {}, not {}"
             raise invalid("max_messages", text, limits.FETCHED_MESSAGES_MAX, request.max_messages)
         if request.HasField("stream") or request.cursor:
-            return await StreamFetch(self._services, call, request).serve(self._encode)
+            return await StreamFetch(self._services, call, request).serve(self._encode_fetch_response)
         return await self._fetcher.fetch(call, request.queue, request.max_messages or 1)
 
-    def _encode(self, read: Rows, write_cursor: Callable[[int], str] | None = None) -> bytes:
+    def _encode_fetch_response(self, read: Rows, write_cursor: Callable[[int], str] | None = None) -> bytes:
         response, to_wall = pb.FetchMessagesResponse(), wall_time(self._api_context)
         for row in read.rows:
             size, label, dead_letter_info = row.size, row.label, read.dead_letter_info.get(row.delivery.position)
@@ -116,7 +116,7 @@ class _Messaging:
                     published_ms=to_wall(row.published_ms),
                     failures=row.delivery.failures,
                     deliveries=row.delivery.acquired_count,
-                    dead_letter=None if dead_letter_info is None else show_dead_letter(dead_letter_info, to_wall),
+                    dead_letter=None if dead_letter_info is None else dead_letter_to_proto(dead_letter_info, to_wall),
                 )
         return response.SerializeToString()
 

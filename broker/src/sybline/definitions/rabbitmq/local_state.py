@@ -3,7 +3,7 @@
 import json
 
 from sybline.api.admin.exchanges import describe_exchange
-from sybline.api.admin.queues import show_queue
+from sybline.api.admin.queues import queue_to_proto
 from sybline.definitions.model import (
     CONSUMERS,
     POLICY_SECTIONS,
@@ -38,7 +38,7 @@ def read_referenced_objects(machine: StateMachine, vhost: int, part: RabbitVhost
         if queue.options.exclusive:  # Only its connection may use it.
             managers["queues", name] = CONSUMERS
             continue
-        found.queues[name] = build_queue_entry(show_queue(queue, access, 0), machine.version) if changes_queues else {}
+        found.queues[name] = build_queue_entry(queue_to_proto(queue, access, 0), machine.version) if changes_queues else {}
         if owner := machine.queue_owner(key):
             managers["queues", name] = owner.name
         elif part.queues and "type" not in found.queues[name]:

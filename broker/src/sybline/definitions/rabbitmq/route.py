@@ -107,14 +107,14 @@ class _Import:
         await self._reject_unsupported(export, accounts)
         for vhost in (each for each in export.vhosts if each.is_listed):
             body = msgspec.convert(vhost, vhosts.VhostBody, from_attributes=True)
-            await vhosts.set_vhost(await request.enter(request.vhost), vhost.name, body)
+            await vhosts.set_vhost(await request.enter_vhost(request.vhost), vhost.name, body)
         await self._set_users(each for each in accounts if each.name != request.user)
         for vhost in (each for each in export.vhosts if each.name):
             await self._set_permissions(vhost, skipped)
             await self._add_contents(vhost)
             if vhost.limits:  # They come last, because a virtual host may have more queues than its limit.
                 values = decode(msgspec.json.encode(vhost.limits), dict[str, int], "the value of vhost-limits")
-                await vhosts.set_limits(await request.enter(vhost.name), values)
+                await vhosts.set_limits(await request.enter_vhost(vhost.name), values)
         await self._set_users(each for each in accounts if each.name == request.user)  # This may end the session.
 
     async def _reject_unsupported(self, export: RabbitExport, accounts: list[RabbitUser]) -> None:
@@ -122,11 +122,11 @@ class _Import:
         self._raise_or_log_omissions(
             (*export.omissions, *(each for vhost in export.vhosts for each in vhost.omissions))
         )
-        for user in await self._request.select(accounts, lambda each: each.limits):
+        for user in await self._request.filter_in_batches(accounts, lambda each: each.limits):
             raise InvalidDefinitions(
                 f"Sybline does not support per-user limits, such as those of {user.name}; {_ADVICE}"
             )
-        await self._request.select(accounts, lambda each: _to_body(each).check(each.name))
+        await self._request.filter_in_batches(accounts, lambda each: _to_body(each).check(each.name))
 
     def _raise_or_log_omissions(self, omissions: Iterable[Omission]) -> None:
         for each in omissions:
@@ -139,13 +139,13 @@ class _Import:
 
     async def _set_users(self, accounts: Iterable[RabbitUser]) -> None:
         async for [user] in self._request.context.batches(accounts, 1):
-            await users.set_user(await self._request.enter(self._request.vhost), user.name, _to_body(user))
+            await users.set_user(await self._request.enter_vhost(self._request.vhost), user.name, _to_body(user))
 
     async def _set_permissions(self, vhost: RabbitVhost, skipped: str | None) -> None:
         """Set the permissions. Topic permissions restrict the others, so they come first."""
         listed = vhost.topic_permissions + vhost.permissions
         async for [each] in self._request.context.batches((each for each in listed if each.user != skipped), 1):
-            scope = await self._request.enter(vhost.name)
+            scope = await self._request.enter_vhost(vhost.name)
             await scope.catch_up()
             if scope.names.user(each.user) is None:
                 raise ManagementError(400, "no user {}", each.user)
@@ -159,7 +159,7 @@ class _Import:
 
     async def _add_contents(self, vhost: RabbitVhost) -> None:
         request = self._request
-        scope = await request.enter(vhost.name)
+        scope = await request.enter_vhost(vhost.name)
         await scope.catch_up()
         settings = scope.names.settings
         # Where there may be messages, the policies and bindings take effect together, at the end.
@@ -176,7 +176,7 @@ class _Import:
         )
         for parts, at_once in stages:
             async for batch in request.context.batches(parts, at_once):
-                scope = await request.enter(vhost.name)
+                scope = await request.enter_vhost(vhost.name)
                 await scope.catch_up()
                 for outcome in await asyncio.gather(
                     *(self._import_entry(scope, each, batched) for each in batch), return_exceptions=True

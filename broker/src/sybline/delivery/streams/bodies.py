@@ -25,13 +25,13 @@ class StreamBodies(BodyReader):
         retained = cast("Sequence[RetainedRange]", deliveries)
         return deliveries, {each.position: each.dead_letter_info for each in retained if each.dead_letter_info}
 
-    def _locate(self, queue: QueueKey, deliveries: Sequence[Delivery]) -> list[_Part]:
+    def _locate_bodies(self, queue: QueueKey, deliveries: Sequence[Delivery]) -> list[_Part]:
         retained = cast("Sequence[RetainedRange]", deliveries)
         return [(each, each.position, each.count, each.position + each.shift) for each in retained]
 
-    def _load(self, queue: QueueKey, part: _Part) -> EntryBodies | None:
+    def _load_entry(self, queue: QueueKey, part: _Part) -> EntryBodies | None:
         began_s = perf_counter()
-        entry = super()._load(queue, part)
+        entry = super()._load_entry(queue, part)
         self.decoding_s += perf_counter() - began_s
         return entry
 

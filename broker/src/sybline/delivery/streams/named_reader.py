@@ -98,28 +98,28 @@ class OffsetStoringReader(StreamReader):
             self._is_claiming = True
             named = self.login, self.queue, self.number, self._options.name
             claim = OpenReader(*named, self.token, 0, is_renewed=True, replaces=lineage.prefix_of(known.holder))
-            self._multiplexer.begin(claim, self._on_claimed)
+            self._multiplexer.submit_unbatched(claim, self._on_claimed)
 
     def _on_claimed(self, outcome: Outcome) -> None:
         self._is_claiming = False
         if self._is_closed:
-            self._release()
+            self._release_reader_name()
         elif isinstance(outcome, Done):
             self.offer()
         elif isinstance(outcome, Rejected) and not _is_fenced(outcome):
             self._fail(outcome)
             self._on_change()
 
-    def _release(self) -> None:
+    def _release_reader_name(self) -> None:
         if self._machine().version >= versions.STANDBY_READERS:
             linger_ms = limits.SUBSCRIPTION_LINGER_MS if self.may_resume else 0
             release_name(self._multiplexer, ReleaseReader(self.number, self._options.name, self.token, linger_ms))
 
     # --- deliveries ---
-    def _advance(self, stream: StreamView, messages: int, body_bytes: int) -> list[RetainedRange]:
+    def _advance_cursor(self, stream: StreamView, messages: int, body_bytes: int) -> list[RetainedRange]:
         missed, deliveries = self.missed, self._take_nacked(stream)
         if not deliveries and len(self._nacked) < _NACKED_MAX:
-            deliveries = super()._advance(stream, messages, body_bytes)
+            deliveries = super()._advance_cursor(stream, messages, body_bytes)
             self._pending.update(range(deliveries[0].position, self._cursor) if deliveries else ())
         if self.missed > missed:
             self._schedule_offset_store()
@@ -142,8 +142,8 @@ class OffsetStoringReader(StreamReader):
         self._redelivery = loop.call_at(self._nacked[0][0], self.offer) if self._nacked else None
         return []
 
-    def _select(self, read: Rows, start: int, end: int) -> Rows:
-        kept = super()._select(read, start, end)
+    def _select_deliverable(self, read: Rows, start: int, end: int) -> Rows:
+        kept = super()._select_deliverable(read, start, end)
         if kept.messages < end - start:
             for row in kept.rows:
                 self._mark_offsets_done(start, row.position)
@@ -183,9 +183,9 @@ class OffsetStoringReader(StreamReader):
     def _schedule_offset_store(self) -> None:
         if not self._is_storing:
             self._is_storing = True
-            self._multiplexer.defer(self._store)
+            self._multiplexer.defer(self._store_offset)
 
-    def _store(self) -> None:
+    def _store_offset(self) -> None:
         if not self._is_closed:
             command = self._build_store_offset()
             self._turns.own_entries += 1
@@ -207,7 +207,7 @@ class OffsetStoringReader(StreamReader):
             if self.unsettled_ranges or self._build_store_offset().offset > self._stored:
                 self._schedule_offset_store()
         elif isinstance(outcome, SyblineError) and now_s < self._retry_until_s:
-            asyncio.get_running_loop().call_later(RETRY_S, self._store)
+            asyncio.get_running_loop().call_later(RETRY_S, self._store_offset)
         else:
             self._fail(outcome)
         self._on_change()
@@ -219,7 +219,7 @@ class OffsetStoringReader(StreamReader):
         super().close(ignore, is_broken=is_broken)
 
         def on_stored(outcome: Outcome) -> None:
-            self._release()
+            self._release_reader_name()
             on_closed(outcome)
 
         if (command := self._build_store_offset()).offset > self._stored:
@@ -238,7 +238,7 @@ def release_name(multiplexer: Multiplexer, command: ReleaseReader, attempts: int
         if isinstance(outcome, SyblineError) and attempts > 1:
             asyncio.get_running_loop().call_later(_RELEASE_RETRY_S, release_name, multiplexer, command, attempts - 1)
 
-    multiplexer.begin(command, on_outcome)
+    multiplexer.submit_unbatched(command, on_outcome)
 
 
 def _is_fenced(outcome: Outcome) -> bool:

@@ -66,7 +66,7 @@ class StreamReader(Consumer):
         if self.wants_more():
             self._turns.offer(self)
 
-    def take_turn(self, *, is_short: bool) -> int:
+    def deliver_next_batch(self, *, is_short: bool) -> int:
         """Move the cursor over the next messages, and pass them to the adapter; see `ScheduledReader`."""
         if not self.wants_more() or (stream := self._find_stream()) is None:
             return 0
@@ -76,7 +76,7 @@ class StreamReader(Consumer):
             return 0
         missed = self.missed
         try:
-            deliveries = self._advance(stream, messages, min(body_bytes, self.credit_bytes or body_bytes))
+            deliveries = self._advance_cursor(stream, messages, min(body_bytes, self.credit_bytes or body_bytes))
         except DataDamaged:  # The index is being repaired.
             deliveries = []
             self._turns.retry(self)
@@ -87,7 +87,7 @@ class StreamReader(Consumer):
         if deliveries:
             self._leases.append(deliveries)
         else:
-            self._turns.wait(self, stream.next_offset)
+            self._turns.schedule_at_offset(self, stream.next_offset)
         self._free_shared_credit()
         if deliveries or self.missed > missed:
             self._on_change()
@@ -102,7 +102,7 @@ class StreamReader(Consumer):
         else:
             self.is_catching_up, self._least_lag = False, inf
 
-    def _advance(self, stream: StreamView, messages: int, body_bytes: int) -> list[RetainedRange]:
+    def _advance_cursor(self, stream: StreamView, messages: int, body_bytes: int) -> list[RetainedRange]:
         if self._cursor < stream.first_offset:
             self._count_missed(stream.first_offset - self._cursor)
             self._cursor = stream.first_offset
@@ -138,7 +138,7 @@ class StreamReader(Consumer):
         """Like `BodyReader.read_now`, but omit the messages that the reader's filter excludes."""
         if (read := self._turns.bodies.read_now(queue, deliveries)) is None:
             return None
-        return self._select(read, deliveries[0].position, _end_of(deliveries))
+        return self._select_deliverable(read, deliveries[0].position, _end_offset(deliveries))
 
     async def read(
         self,
@@ -149,16 +149,16 @@ class StreamReader(Consumer):
         within_s: float,
         repair_s: float = REPAIR_S,
     ) -> AsyncIterator[Rows]:
-        """Like `BodyReader.read`."""
+        """Like `BodyReader.read`, but omit the messages that the reader's filter excludes."""
         offset = deliveries[0].position
         async for read in self._turns.bodies.read(queue, deliveries, memory, within_s=within_s, repair_s=repair_s):
             if read.rows:
                 start, offset = offset, read.rows[-1].position + read.rows[-1].count
-                yield self._select(read, start, offset)
-        if offset < _end_of(deliveries):
-            yield self._select(Rows(self.queue, {}), offset, _end_of(deliveries))
+                yield self._select_deliverable(read, start, offset)
+        if offset < _end_offset(deliveries):
+            yield self._select_deliverable(Rows(self.queue, {}), offset, _end_offset(deliveries))
 
-    def _select(self, read: Rows, start: int, end: int) -> Rows:
+    def _select_deliverable(self, read: Rows, start: int, end: int) -> Rows:
         """Select the messages to deliver in [start, end). Retention may have deleted some since they were scheduled."""
         if read.messages < end - start:
             self._count_missed(end - start - read.messages)
@@ -185,6 +185,6 @@ class StreamReader(Consumer):
         self._free_shared_credit()
 
 
-def _end_of(deliveries: Sequence[Delivery]) -> int:
+def _end_offset(deliveries: Sequence[Delivery]) -> int:
     """Return the offset after these deliveries, whose offsets are consecutive."""
     return deliveries[-1].position + deliveries[-1].count

@@ -23,12 +23,12 @@ class ScheduledReader(Protocol):
     number: int  # Of its stream.
     is_catching_up: bool  # Its last turn had old messages, and reduced its lag.
 
-    def take_turn(self, *, is_short: bool) -> int:
+    def deliver_next_batch(self, *, is_short: bool) -> int:
         """Deliver the next batch of messages, a smaller one if `is_short`, and return their count."""
 
 
 class ReaderScheduler:
-    """The readers that have credit, and the counters of all readers."""
+    """Schedules the stream readers that have credit, and counts delivered, missed and skipped messages."""
 
     def __init__(self, log: ReplicatedLog, machine: Callable[[], StateMachine], bodies: StreamBodies) -> None:
         self.bodies = bodies
@@ -52,10 +52,10 @@ class ReaderScheduler:
     def offer(self, reader: ScheduledReader) -> None:
         """Schedule a reader soon."""
         if not self._due:
-            asyncio.get_running_loop().call_soon(self._run)
+            asyncio.get_running_loop().call_soon(self._run_due_readers)
         self._due[reader] = None
 
-    def wait(self, reader: ScheduledReader, offset: int) -> None:
+    def schedule_at_offset(self, reader: ScheduledReader, offset: int) -> None:
         """Schedule a reader once its stream has this offset, or is deleted."""
         if not self._is_listening:  # A member without readers does no work for them.
             self._is_listening = True
@@ -102,15 +102,15 @@ class ReaderScheduler:
         grown = machine.grown_streams(appends) if seen() is machine and deleted == self._seen[1] else None
         return list(self._waiting) if grown is None else [number for number in grown if number in self._waiting]
 
-    def _run(self) -> None:
+    def _run_due_readers(self) -> None:
         due, self._due = self._due, {}
         for reader in due:
             if reader.is_catching_up and self._has_contention():
                 self._resting[reader] = None
             else:
-                reader.take_turn(is_short=False)
+                reader.deliver_next_batch(is_short=False)
         if self._resting and self._timer is None:
-            self._end_pause()
+            self._run_next_throttled_reader()
 
     def _has_contention(self) -> bool:
         """Return whether other clients have committed entries lately."""
@@ -121,10 +121,12 @@ class ReaderScheduler:
             self._window, self._charged_s = (now_s, entries), self.bodies.decoding_s
         return self._is_contended
 
-    def _end_pause(self) -> None:
+    def _run_next_throttled_reader(self) -> None:
         self._timer = None
         if (reader := next(iter(self._resting), None)) is not None:
             del self._resting[reader]
-            work_s = reader.take_turn(is_short=True) * _MESSAGE_S + self.bodies.decoding_s - self._charged_s
+            work_s = reader.deliver_next_batch(is_short=True) * _MESSAGE_S + self.bodies.decoding_s - self._charged_s
             self._charged_s = self.bodies.decoding_s
-            self._timer = asyncio.get_running_loop().call_later(min(work_s / _SHARE, _WINDOW_S), self._end_pause)
+            self._timer = asyncio.get_running_loop().call_later(
+                min(work_s / _SHARE, _WINDOW_S), self._run_next_throttled_reader
+            )

@@ -65,7 +65,7 @@ class Actor(ABC):
         """Name a queue or an exchange in an error, as RabbitMQ does."""
         return f"{kind} {quote(name)} in vhost {quote(self.vhost_name)}"
 
-    def check(self, operation: GuardedOperation) -> None:
+    def check_permission(self, operation: GuardedOperation) -> None:
         """Check a permission in the local state."""
         if (rejected := self.machine().decide(self.login, operation)) is not None:
             raise self.error(rejected)

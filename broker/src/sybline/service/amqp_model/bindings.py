@@ -1,4 +1,4 @@
-"""Adds and removes bindings. As in RabbitMQ, their arguments tell them apart (R-10)."""
+"""Adds and removes bindings. As in RabbitMQ, bindings with different arguments are distinct (R-10)."""
 
 from typing import Final
 
@@ -18,7 +18,7 @@ def _encode_arguments(client: Actor, arguments: FieldTable) -> bytes | None:
 
 
 async def add_binding(client: Actor, binding: Binding, arguments: FieldTable) -> None:
-    """Add a binding to a named exchange. One that exists in the local state writes nothing to the log."""
+    """Add a binding to a named exchange. Nothing is written to the log if it already exists locally."""
     command = AddBinding(client.login, *binding, _encode_arguments(client, arguments) or b"")
     if not client.vhost().is_bound(command):
         await client.execute(command)

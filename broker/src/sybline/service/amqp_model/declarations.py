@@ -15,9 +15,9 @@ def check_equivalent(subject: str, received: Mapping[str, Any], current: Mapping
 
 def inequivalent_arg_error(subject: str, name: str, received: object, current: object) -> AmqpError:
     """Return the error for a redeclaration that differs."""
-    text = f"inequivalent arg '{name}' for {subject}: received {_show(received)} but current is {_show(current)}"
-    return precondition_failed(text)
+    values = f"received {_quote_value(received)} but current is {_quote_value(current)}"
+    return precondition_failed(f"inequivalent arg '{name}' for {subject}: {values}")
 
 
-def _show(value: object) -> str:
+def _quote_value(value: object) -> str:
     return "none" if value is None else f"'{str(value).lower() if isinstance(value, bool) else value}'"

@@ -8,7 +8,7 @@ from typing import Final, TypeAlias
 from sybline.amqp_codec.fields import MalformedData
 from sybline.amqp_codec.method_codec import UnknownMethod
 from sybline.errors import NoLeader, SyblineError
-from sybline.service.error_mapping import describe, rejection_error
+from sybline.service.error_mapping import rejection_error, to_call_error
 from sybline.service.errors import CallError, quote
 from sybline.state_machine.replies import Reason, Rejected
 
@@ -68,12 +68,12 @@ def no_leader_error() -> AmqpError:
     return AmqpError(ReplyCode.CONNECTION_FORCED, "this member has no leader; connect again")
 
 
-def token_expired() -> AmqpError:
+def token_expired_error() -> AmqpError:
     """Return the error of a connection that was not renewed in time (J-3). Clients reconnect after this code."""
     return AmqpError(ReplyCode.CONNECTION_FORCED, "the token or certificate has expired; connect with a new one")
 
 
-def session_ended() -> AmqpError:
+def session_ended_error() -> AmqpError:
     """Return the error of a connection whose session is gone (S-13)."""
     text = "the session was ended by an administrator or a password change, or this member could not renew it"
     return AmqpError(ReplyCode.CONNECTION_FORCED, text)
@@ -81,7 +81,7 @@ def session_ended() -> AmqpError:
 
 @contextmanager
 def translate_argument_errors(subject: str) -> Iterator[None]:
-    """Convert the ValueError of an invalid `x-` argument."""
+    """Convert the ValueError of an invalid `x-` argument to PRECONDITION_FAILED."""
     try:
         yield
     except ValueError as error:
@@ -96,7 +96,7 @@ def to_amqp_error(failure: Failure, virtual_host: str) -> AmqpError:
         code = ReplyCode.COMMAND_INVALID if isinstance(failure, UnknownMethod) else ReplyCode.SYNTAX_ERROR
         return AmqpError(code, str(failure))
     if isinstance(failure, SyblineError):
-        forced = AmqpError(ReplyCode.CONNECTION_FORCED, describe(failure, 0.0).text)
+        forced = AmqpError(ReplyCode.CONNECTION_FORCED, to_call_error(failure, 0.0).text)
         return no_leader_error() if isinstance(failure, NoLeader) else forced
     if isinstance(failure, Rejected):
         return _rejection_error(failure, virtual_host)
@@ -108,7 +108,7 @@ def _rejection_error(rejected: Rejected, virtual_host: str) -> AmqpError:
     subject = f"{quote(rejected.subject)} in vhost {quote(virtual_host)}"
     match rejected.reason:
         case Reason.UNAUTHENTICATED:
-            return session_ended()
+            return session_ended_error()
         case Reason.VHOST_NOT_FOUND:
             return AmqpError(ReplyCode.CONNECTION_FORCED, f"vhost {quote(virtual_host)} was deleted")
         case Reason.QUEUE_NOT_FOUND | Reason.BIND_QUEUE_NOT_FOUND:

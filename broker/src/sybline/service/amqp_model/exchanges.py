@@ -8,7 +8,7 @@ from sybline.service.amqp_model.actor import Actor
 from sybline.service.amqp_model.bindings import add_binding, remove_binding
 from sybline.service.amqp_model.declarations import check_equivalent
 from sybline.service.amqp_model.errors import AmqpError, ReplyCode, precondition_failed, translate_argument_errors
-from sybline.service.amqp_model.names import check_not_default, check_not_reserved, check_text, stored_exchange
+from sybline.service.amqp_model.names import check_not_reserved, check_utf8, reject_default_exchange, stored_exchange
 from sybline.service.exchange_records import ExchangeRecord
 from sybline.service.validation import check_binding_key, check_exchange_name
 from sybline.state_machine import commands
@@ -30,23 +30,25 @@ _ROUTING_KEYS: Final = DeclaredExchange("direct", "", 0, ExchangeTraits())
 async def declare_exchange(client: Actor, method: methods.ExchangeDeclare) -> methods.ExchangeDeclareOk:
     """Create an exchange, or check an existing one without writing to the log."""
     name = method.exchange
-    check_text(name)
-    check_not_default(name)
+    check_utf8(name)
+    reject_default_exchange(name)
     while True:  # It repeats only if another client has created the exchange in between.
         await client.catch_up()
-        client.check(DeclarePassively("exchange", name))
+        client.check_permission(DeclarePassively("exchange", name))
         if not method.passive:
-            client.check(SendAmqpMethod(Action.CREATE_QUEUE, required_permissions(Action.CREATE_QUEUE, name)))
+            client.check_permission(
+                SendAmqpMethod(Action.CREATE_QUEUE, required_permissions(Action.CREATE_QUEUE, name))
+            )
         found = _ROUTING_KEYS if name == ROUTING_KEYS_ALIAS else client.vhost().declared_exchange(name)
         if found is not None or method.passive:
             if found is None:
                 raise client.error(Rejected(Reason.EXCHANGE_NOT_FOUND, name))
             if not method.passive:
-                _compare(client, found, method)
+                _check_redeclaration(client, found, method)
             return methods.ExchangeDeclareOk()
         check_not_reserved("exchange", name)
         if isinstance(alternate := method.arguments.get("alternate-exchange"), str):
-            client.check(SendAmqpMethod(Action.CREATE_QUEUE, permissions_to_forward(name, alternate)))
+            client.check_permission(SendAmqpMethod(Action.CREATE_QUEUE, permissions_to_forward(name, alternate)))
         reply = await client.propose(_build_declaration(client, method))
         if reply == Done():
             return methods.ExchangeDeclareOk()
@@ -54,7 +56,7 @@ async def declare_exchange(client: Actor, method: methods.ExchangeDeclare) -> me
             raise client.error(reply)
 
 
-def is_public(client: Actor, name: str) -> bool:
+def accepts_publishes(client: Actor, name: str) -> bool:
     """Return whether an exchange exists in the local state and is not internal."""
     if name in _DEFAULTS:
         return True
@@ -63,10 +65,12 @@ def is_public(client: Actor, name: str) -> bool:
 
 
 async def check_destination(client: Actor, method: methods.BasicPublish) -> None:
-    """Fail a publish to a missing or internal exchange at once, so that the channel's later ones are not stored."""
+    """Fail a publish to a missing or internal exchange at once, so that the channel stores no later publish."""
     await client.catch_up()
-    client.check(Publish(Action.SUBMIT_BATCHED_MESSAGES, stored_exchange(method.exchange), method.routing_key))
-    if not is_public(client, method.exchange):
+    client.check_permission(
+        Publish(Action.SUBMIT_BATCHED_MESSAGES, stored_exchange(method.exchange), method.routing_key)
+    )
+    if not accepts_publishes(client, method.exchange):
         raise client.error(Rejected(Reason.EXCHANGE_NOT_FOUND, method.exchange))
 
 
@@ -84,7 +88,7 @@ def _build_declaration(client: Actor, method: methods.ExchangeDeclare) -> comman
     )
 
 
-def _compare(client: Actor, found: DeclaredExchange, method: methods.ExchangeDeclare) -> None:
+def _check_redeclaration(client: Actor, found: DeclaredExchange, method: methods.ExchangeDeclare) -> None:
     """Check that a redeclaration matches the existing exchange.
 
     If an administrator has created it, only the requested values are compared.
@@ -107,8 +111,8 @@ def _compare(client: Actor, found: DeclaredExchange, method: methods.ExchangeDec
 
 def _reject_default_exchanges(*names: str) -> None:
     """Reject the default exchange and the one for Sybline's routing keys, because only queues can be bound to them."""
-    check_text(*names)
-    check_not_default(*names)
+    check_utf8(*names)
+    reject_default_exchange(*names)
     if ROUTING_KEYS_ALIAS in names:
         text = f"exchange '{ROUTING_KEYS_ALIAS}' is built in, and only queues can be bound to it"
         raise AmqpError(ReplyCode.ACCESS_REFUSED, text)
@@ -121,7 +125,7 @@ async def delete_exchange(client: Actor, method: methods.ExchangeDelete) -> meth
     check_not_reserved("exchange", name)
     if method.if_unused:
         await client.catch_up()
-        client.check(PerformAction(Action.DELETE_QUEUE, (name,)))
+        client.check_permission(PerformAction(Action.DELETE_QUEUE, (name,)))
         if (found := client.vhost().declared_exchange(name)) is not None and found.bindings:
             raise precondition_failed(f"{client.describe('exchange', name)} in use")
     await client.execute(commands.DeleteExchange(client.login, name))
@@ -130,7 +134,7 @@ async def delete_exchange(client: Actor, method: methods.ExchangeDelete) -> meth
 
 def _read_binding(method: methods.ExchangeBind | methods.ExchangeUnbind) -> Binding:
     _reject_default_exchanges(method.source, method.destination)
-    check_text(method.routing_key)
+    check_utf8(method.routing_key)
     check_binding_key(method.routing_key, field="routing_key")
     return Binding(method.source, method.routing_key, method.destination, to_exchange=True)
 
@@ -139,9 +143,9 @@ async def bind_exchange(client: Actor, method: methods.ExchangeBind) -> methods.
     """Bind an exchange to another one. An existing binding writes nothing to the log."""
     binding = _read_binding(method)
     await client.catch_up()
-    client.check(DeclarePassively("exchange", binding.destination))
+    client.check_permission(DeclarePassively("exchange", binding.destination))
     needs = permissions_to_bind(binding.exchange, binding.destination)
-    client.check(SendAmqpMethod(Action.ADD_ROUTING_KEY, needs, (method.source, method.routing_key)))
+    client.check_permission(SendAmqpMethod(Action.ADD_ROUTING_KEY, needs, (method.source, method.routing_key)))
     await add_binding(client, binding, method.arguments)
     return methods.ExchangeBindOk()
 

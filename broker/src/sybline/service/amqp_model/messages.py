@@ -9,7 +9,7 @@ from sybline.amqp_codec.fields import (
     FieldTable,
     Timestamp,
     decode_table,
-    encode_name,
+    encode_short_string,
     encode_table,
     split_table,
     to_json,
@@ -25,7 +25,7 @@ from sybline.auth.claims import token_account_name
 from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.service.amqp_model.actor import Actor
 from sybline.service.amqp_model.errors import precondition_failed
-from sybline.service.amqp_model.misspellings import DELAY_MISSPELLINGS, warn_of_delay_header
+from sybline.service.amqp_model.misspellings import DELAY_MISSPELLINGS, warn_of_misspelled_delay_header
 from sybline.service.amqp_model.names import stored_exchange
 from sybline.service.errors import quote
 from sybline.service.header_sets import read_properties
@@ -40,7 +40,7 @@ from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo, R
 
 _EXPIRATION: Final = re.compile(rb"\+?[0-9]+|-0+")
 _REASONS: Final = {deaths.DISCARDED: "rejected", deaths.OVERFLOW: "maxlen"}  # The others have RabbitMQ's names.
-_DELAY_NAME: Final = encode_name(DELAY)
+_DELAY_NAME: Final = encode_short_string(DELAY)
 
 
 # --- publishing ---
@@ -73,8 +73,8 @@ def check_user_id(values: dict[str, bytes], client: Actor) -> bool:
     return True
 
 
-def split_origin(values: dict[str, bytes], origin: object) -> tuple[tuple[str, str], bytes]:
-    """Return a migrated message's original routing key and exchange (P-10), and its properties without that header."""
+def split_migration_header(values: dict[str, bytes], origin: object) -> tuple[tuple[str, str], bytes]:
+    """Return a migrated message's original routing key and exchange (P-10), and its other properties."""
     match origin:
         case [str(exchange), str(key), bool(had_table)] if (
             max(len(exchange.encode()), len(key.encode())) <= limits.QUEUE_NAME_BYTES_MAX
@@ -84,13 +84,15 @@ def split_origin(values: dict[str, bytes], origin: object) -> tuple[tuple[str, s
             if not (table or had_table):
                 del rest["headers"]
             return (key, stored_exchange(exchange)), join_properties(rest)
-    raise precondition_failed(f"the header {ORIGIN_HEADER} must be an array of an exchange, a routing key and a flag")
+    raise precondition_failed(
+        f"the header {ORIGIN_HEADER} must be an array: [exchange, routing key, whether the original had headers]"
+    )
 
 
 def read_delivery_options(properties: dict[str, bytes], headers: FieldTable) -> DeliveryOptions:
     """Return the delay, the TTL, the priority and the group of a message."""
     if not DELAY_MISSPELLINGS.isdisjoint(headers):
-        warn_of_delay_header()
+        warn_of_misspelled_delay_header()
     if (
         DELAY not in headers
         and GROUP_HEADER not in headers
@@ -179,12 +181,12 @@ def amend_properties(
     entries = split_table(values.get("headers", b""))
     if dead_letter_info is not None:
         copies = list_cc_keys(decode_table(entries["CC"])) if "CC" in entries else []
-        added |= _describe_deaths(dead_letter_info, published, copies, values.pop("expiration", None), to_wall)
+        added |= _build_x_death_headers(dead_letter_info, published, copies, values.pop("expiration", None), to_wall)
     entries |= {name: encode_table({name: value}) for name, value in added.items()}
     return join_properties(values | {"headers": b"".join(entries.values())})
 
 
-def _describe_deaths(
+def _build_x_death_headers(
     dead_letter_info: DeadLetterInfo, published: Route, copies: list[str], expiration: bytes | None, to_wall: ToWall
 ) -> FieldTable:
     history = dead_letter_info.history()

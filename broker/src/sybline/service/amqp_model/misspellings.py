@@ -13,13 +13,13 @@ log = structlog.get_logger(__name__)
 DELAY_MISSPELLINGS: Final = frozenset({"X-Delay", "X-DELAY", "X-delay", "x-Delay", "x_delay"})
 
 
-def warn_of_arguments(queue: str, names: Iterable[str]) -> None:
+def warn_of_misspelled_arguments(queue: str, names: Iterable[str]) -> None:
     """Log a warning for each queue argument that looks like a misspelling of a known one."""
     for name, meant in list_misspellings(names):
         log.warning("amqp_name_ignored", queue=queue, argument=name, did_you_mean=meant)
 
 
 @cache
-def warn_of_delay_header() -> None:
+def warn_of_misspelled_delay_header() -> None:
     """Warn about a misspelled delay header, at most once per process."""
     log.warning("amqp_name_ignored", header="one that differs in case or separator", did_you_mean=DELAY)

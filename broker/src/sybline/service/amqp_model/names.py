@@ -37,11 +37,11 @@ def stored_exchange(name: str) -> str:
 
 
 def random_name(prefix: str) -> str:
-    """Return a name that nobody can guess."""
+    """Return `prefix` followed by a cryptographically random suffix."""
     return prefix + secrets.token_urlsafe(16)
 
 
-def check_text(*names: str) -> None:
+def check_utf8(*names: str) -> None:
     """Reject short strings that were not UTF-8."""
     for name in names:
         try:
@@ -56,7 +56,7 @@ def check_not_reserved(kind: str, name: str) -> None:
         raise AmqpError(ReplyCode.ACCESS_REFUSED, f"{kind} name {quote(name)} contains reserved prefix 'amq.*'")
 
 
-def check_not_default(*exchanges: str) -> None:
+def reject_default_exchange(*exchanges: str) -> None:
     """Reject a change of the default exchange."""
     if "" in exchanges or BY_QUEUE_NAME in exchanges:
         raise AmqpError(ReplyCode.ACCESS_REFUSED, "operation not permitted on the default exchange")

@@ -11,12 +11,12 @@ from sybline.service.amqp_model.actor import Actor
 from sybline.service.amqp_model.bindings import add_binding, propose_removal, remove_binding
 from sybline.service.amqp_model.declarations import inequivalent_arg_error
 from sybline.service.amqp_model.errors import AmqpError, ReplyCode, precondition_failed, translate_argument_errors
-from sybline.service.amqp_model.misspellings import warn_of_arguments
+from sybline.service.amqp_model.misspellings import warn_of_misspelled_arguments
 from sybline.service.amqp_model.names import (
-    check_not_default,
     check_not_reserved,
-    check_text,
+    check_utf8,
     random_name,
+    reject_default_exchange,
     stored_exchange,
 )
 from sybline.service.declarations import compare_arguments
@@ -42,31 +42,31 @@ class QueueMethods:
         self._machine = client.machine
         self._last_declared = ""
 
-    def resolve(self, queue: str) -> str:
+    def resolve_queue_name(self, queue: str) -> str:
         """Return the queue that a method names. An empty name means the last one that the channel has declared."""
         if not (queue or self._last_declared):
             raise AmqpError(ReplyCode.NOT_FOUND, "no previously declared queue")
-        check_text(queue)
+        check_utf8(queue)
         return queue or self._last_declared
 
-    def _find(self, name: str) -> QueueStats | None:
+    def _find_queue(self, name: str) -> QueueStats | None:
         return self._machine().queue(self._client.login.queue_key(name))
 
     async def _count_consumers(self, queue: str) -> int:
         """Catch up with the leader, and return the queue's consumer count."""
-        return await self._client.directory.count_streams(self._client.new_call(), self._client.login.queue_key(queue))
+        return await self._client.directory.count_push_consumers(self._client.new_call(), self._client.login.queue_key(queue))
 
     # --- declare ---
     async def declare(self, method: methods.QueueDeclare) -> methods.QueueDeclareOk:
         if method.queue == limits.DIRECT_REPLY_TO:  # This is how clients detect direct reply-to.
             return methods.QueueDeclareOk(method.queue, 0, 1)
         if method.queue or method.passive:
-            reply = await self._declare_named(self.resolve(method.queue), method)
+            reply = await self._declare_named(self.resolve_queue_name(method.queue), method)
         elif method.arguments.get(arguments.QUEUE_TYPE) == arguments.STREAM:
             raise precondition_failed("a stream cannot be server-named; give it a name")
         else:
             reply = methods.QueueDeclareOk(random_name(limits.SERVER_NAMED_PREFIX), 0, 0)
-            self._check_expressions(reply.queue, method, is_new=True)
+            self._check_regex_permissions(reply.queue, method, is_new=True)
             await self._create(reply.queue, method)
         self._last_declared = reply.queue
         return reply
@@ -77,15 +77,15 @@ class QueueMethods:
             check_not_reserved("queue", name)
         while True:  # It repeats only if another client has created the queue in between.
             consumers = await self._count_consumers(name)
-            queue = self._find(name)
-            self._client.check(DeclarePassively("queue", name))
+            queue = self._find_queue(name)
+            self._client.check_permission(DeclarePassively("queue", name))
             if not (method.passive or is_reply_queue):
-                self._check_expressions(name, method, is_new=queue is None)
+                self._check_regex_permissions(name, method, is_new=queue is None)
             if queue is not None and is_reply_queue:  # A responder checks whether its requester still waits.
                 return methods.QueueDeclareOk(name, 0, consumers)
             if queue is not None and queue.options.exclusive:
                 await self._client.wait_for_dead_owner(queue.key)
-                queue = self._find(name)
+                queue = self._find_queue(name)
             if queue is not None or method.passive or is_reply_queue:
                 await self._redeclare(name, queue, method)
                 return methods.QueueDeclareOk(name, 0 if queue is None else queue.ready + queue.retained, consumers)
@@ -119,7 +119,7 @@ class QueueMethods:
         if isinstance(reply, Rejected) and reply.reason is not Reason.QUEUE_EXISTS:
             raise self._client.error(reply)
         if is_created := reply == Done():
-            warn_of_arguments(name, method.arguments)
+            warn_of_misspelled_arguments(name, method.arguments)
         return is_created
 
     async def _redeclare(self, name: str, queue: QueueStats | None, method: methods.QueueDeclare) -> None:
@@ -128,16 +128,16 @@ class QueueMethods:
             raise client.error(Rejected(Reason.QUEUE_NOT_FOUND, name))
         client.check_exclusive_owner(name)
         if not method.passive:
-            self._compare(queue, method)
-        await client.queue_declarations().note_use(queue)
+            self._check_redeclaration(queue, method)
+        await client.queue_declarations().reset_idle_expiry(queue)
 
-    def _check_expressions(self, name: str, method: methods.QueueDeclare, *, is_new: bool) -> None:
+    def _check_regex_permissions(self, name: str, method: methods.QueueDeclare, *, is_new: bool) -> None:
         needs = required_permissions(Action.CREATE_QUEUE, name)
         if is_new and isinstance(exchange := method.arguments.get("x-dead-letter-exchange"), str):
             needs += permissions_to_forward(name, exchange)
-        self._client.check(SendAmqpMethod(Action.CREATE_QUEUE, needs))
+        self._client.check_permission(SendAmqpMethod(Action.CREATE_QUEUE, needs))
 
-    def _compare(self, queue: QueueStats, method: methods.QueueDeclare) -> None:
+    def _check_redeclaration(self, queue: QueueStats, method: methods.QueueDeclare) -> None:
         if method.exclusive != queue.options.exclusive:
             raise self._client.error(Rejected(Reason.QUEUE_LOCKED, queue.name))
         subject = self._client.describe("queue", queue.name)
@@ -148,10 +148,10 @@ class QueueMethods:
 
     # --- bindings ---
     def _read_binding(self, method: methods.QueueBind | methods.QueueUnbind) -> Binding:
-        queue = self.resolve(method.queue)
+        queue = self.resolve_queue_name(method.queue)
         key = method.routing_key or ("" if method.queue else queue)
-        check_text(method.exchange, key)
-        check_not_default(method.exchange)
+        check_utf8(method.exchange, key)
+        reject_default_exchange(method.exchange)
         if method.exchange == ROUTING_KEYS_ALIAS:
             check_routing_key(key, field="routing_key", what="routing key")
         else:
@@ -162,10 +162,10 @@ class QueueMethods:
         client, binding = self._client, self._read_binding(method)
         exchange, key, name, _ = binding
         await client.catch_up()
-        queue = self._find(name)
-        self._client.check(DeclarePassively("queue", name))
+        queue = self._find_queue(name)
+        self._client.check_permission(DeclarePassively("queue", name))
         source = key if exchange == ROUTING_KEYS_ALIAS else exchange
-        client.check(
+        client.check_permission(
             SendAmqpMethod(Action.ADD_ROUTING_KEY, permissions_to_bind(source, name), (stored_exchange(exchange), key))
         )
         client.check_exclusive_owner(name)
@@ -189,21 +189,21 @@ class QueueMethods:
     async def _check_may_modify(self, action: Action, name: str) -> int:
         """Catch up, check that the client may change the queue, and return the number of its consumers."""
         consumers = await self._count_consumers(name)
-        self._client.check(PerformAction(action, (name,)))
+        self._client.check_permission(PerformAction(action, (name,)))
         self._client.check_exclusive_owner(name)
         return consumers
 
     async def purge(self, method: methods.QueuePurge) -> methods.QueuePurgeOk:
-        name = self.resolve(method.queue)
+        name = self.resolve_queue_name(method.queue)
         await self._check_may_modify(Action.PURGE_QUEUE, name)
         reply = await self._client.execute(commands.Purge(self._client.login, name))
         assert isinstance(reply, Moved)
         return methods.QueuePurgeOk(min(reply.count, limits.QUEUE_NUMBER_MAX))
 
     async def delete(self, method: methods.QueueDelete) -> methods.QueueDeleteOk:
-        client, name = self._client, self.resolve(method.queue)
+        client, name = self._client, self.resolve_queue_name(method.queue)
         if await self._check_may_modify(Action.DELETE_QUEUE, name) and method.if_unused:
             raise precondition_failed(f"{client.describe('queue', name)} in use")
-        if (queue := self._find(name)) is not None:
+        if (queue := self._find_queue(name)) is not None:
             await client.execute(commands.DeleteQueue(client.login, name, method.if_empty))
         return methods.QueueDeleteOk(0 if queue is None else queue.ready - queue.blocked + queue.retained)

@@ -1,4 +1,4 @@
-"""gRPC on the event loop. HTTP/2 is libnghttp2's; this package adds gRPC's layer and the limits (ADR-0023).
+"""gRPC on the event loop. libnghttp2 handles HTTP/2; this package adds the gRPC protocol and limits (ADR-0023).
 
 server       accepts connections and finds handlers
 connection   keepalive, ping policy, age, GOAWAY and flood limits

@@ -27,7 +27,7 @@ def check_encoding(encoding: bytes) -> None:
         raise StatusError(grpc.StatusCode.UNIMPLEMENTED, text, (("grpc-accept-encoding", _ACCEPTED),))
 
 
-def too_large(bytes_max: int) -> StatusError:
+def request_too_large_error(bytes_max: int) -> StatusError:
     """Return the error for a request above the limit."""
     return StatusError(grpc.StatusCode.RESOURCE_EXHAUSTED, f"Received message larger than max ({bytes_max} bytes)")
 
@@ -43,7 +43,7 @@ class Decompressor:
         """Return a decompressed message.
 
         Raises:
-            StatusError: it is damaged or too large, or the call has named no compression.
+            StatusError: the message is corrupt or too large, or the call has not set `grpc-encoding`.
         """
         if encoding == IDENTITY:
             raise StatusError(grpc.StatusCode.INTERNAL, "the request is compressed, but grpc-encoding is not set")
@@ -66,7 +66,7 @@ class Decompressor:
                 parts.append(part)
                 size += len(part)
                 if size > self._bytes_max:
-                    raise too_large(self._bytes_max)
+                    raise request_too_large_error(self._bytes_max)
                 step = inflater.unconsumed_tail
                 await asyncio.sleep(0)
         if not inflater.eof:

@@ -1,4 +1,4 @@
-"""One client connection: it joins the socket, the session and the calls, and applies the policies of the port."""
+"""One client connection: its socket, HTTP/2 session and calls, with keepalive, maximum age and flood limits."""
 
 import asyncio
 import math
@@ -79,7 +79,7 @@ class Connection:
         self.session = Http2Session(self, self._streams)
         self._is_serving = True
         age_s = self.shared.listener.connection_age_s * random.uniform(1 - AGE_JITTER, 1 + AGE_JITTER)
-        self._set_timer("age", age_s, self._retire)
+        self._set_timer("age", age_s, self._on_max_age)
         self.request_flush()
 
     def on_bytes(self, data: bytes) -> None:
@@ -141,12 +141,12 @@ class Connection:
 
     def _close_on_error(self, error: Exception) -> None:
         if isinstance(error, SessionError):
-            self._report(str(error))
+            self._log_close_reason(str(error))
         else:
             log.error("grpc_connection_failed", client=self.wire.peer, exc_info=error)
         self._close()
 
-    def _report(self, reason: str) -> None:
+    def _log_close_reason(self, reason: str) -> None:
         if self._is_greeted:
             self.shared.warnings.warn("grpc_connection_closed", address=self.wire.peer, reason=reason)
         else:  # It does not speak HTTP/2, like many health checks.
@@ -206,7 +206,7 @@ class Connection:
 
         Open calls continue, because mass cancellation can be legitimate.
         """
-        self._report(_TOO_MUCH_OVERHEAD.decode())
+        self._log_close_reason(_TOO_MUCH_OVERHEAD.decode())
         self.go_away(_GOAWAY_S)
 
     def on_settings(self) -> None:
@@ -267,7 +267,7 @@ class Connection:
             self.wire.abort()
 
     # --- GOAWAY ---
-    def _retire(self) -> None:
+    def _on_max_age(self) -> None:
         self.go_away(_GOAWAY_S)
         self.wire.extra_linger_s = limits.GRPC_SEND_TIMEOUT_S
         self._set_timer("age", self.shared.listener.connection_grace_s, self.wire.abort)

@@ -49,7 +49,7 @@ def check_request(headers: dict[bytes, bytes]) -> None:
 
 
 def parse_timeout_s(value: bytes) -> float:
-    """Return the seconds of `grpc-timeout`.
+    """Parse a `grpc-timeout` value into seconds.
 
     Raises:
         StatusError: it is malformed.
@@ -61,7 +61,7 @@ def parse_timeout_s(value: bytes) -> float:
 
 
 def encode_metadata(metadata: Metadata) -> Fields:
-    """Return the fields of metadata. Binary values are sent as base64."""
+    """Convert gRPC metadata to HTTP/2 header fields. Binary values are sent as base64."""
     return [
         (key.encode(), value.encode() if isinstance(value, str) else base64.b64encode(value).rstrip(b"="))
         for key, value in metadata

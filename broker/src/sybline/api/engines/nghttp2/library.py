@@ -17,7 +17,7 @@ _FIXES: Final = {
 
 
 class Field(ctypes.Structure):
-    """nghttp2_nv."""
+    """The C struct nghttp2_nv: the name and value of a header."""
 
     _fields_ = (
         ("name", c_char_p),
@@ -29,26 +29,26 @@ class Field(ctypes.Structure):
 
 
 class Setting(ctypes.Structure):
-    """nghttp2_settings_entry."""
+    """The C struct nghttp2_settings_entry: one HTTP/2 setting."""
 
     _fields_ = (("id", c_int32), ("value", c_uint32))
 
 
-class Provider(ctypes.Structure):
-    """nghttp2_data_provider."""
+class DataProvider(ctypes.Structure):
+    """The C struct nghttp2_data_provider: the callback that supplies response bytes."""
 
     _fields_ = (("source", c_void_p), ("read", c_void_p))
 
 
-class _Info(ctypes.Structure):
-    """The start of nghttp2_info."""
+class _VersionInfo(ctypes.Structure):
+    """The leading fields of the C struct nghttp2_info."""
 
     _fields_ = (("age", c_int), ("number", c_int), ("version", c_char_p))
 
 
 # The result and the parameters of each function, without the prefix `nghttp2_`.
 _FUNCTIONS: Final[dict[str, tuple[Any, ...]]] = {
-    "version": (POINTER(_Info), c_int),
+    "version": (POINTER(_VersionInfo), c_int),
     "strerror": (c_char_p, c_int),
     "option_new": (c_int, c_void_p),
     "option_set_max_continuations": (None, c_void_p, c_size_t),

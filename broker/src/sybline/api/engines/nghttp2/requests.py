@@ -1,6 +1,6 @@
 """The receiving half of a call: it cuts the request body into messages, and applies backpressure.
 
-A client gets credit only for what the handler has read or is waiting for.
+A client gets HTTP/2 flow-control credit only for what the handler has read or is waiting for.
 """
 
 import asyncio
@@ -12,7 +12,7 @@ from typing import Any, Final, Protocol
 import grpc
 
 from sybline import limits
-from sybline.api.engines.nghttp2.compression import IDENTITY, too_large
+from sybline.api.engines.nghttp2.compression import IDENTITY, request_too_large_error
 from sybline.api.engines.nghttp2.headers import StatusError
 from sybline.api.engines.nghttp2.session import INITIAL_WINDOW_BYTES, Http2Session
 from sybline.api.engines.nghttp2.shared import PortState
@@ -64,32 +64,32 @@ class RequestReader(ABC):
 
     # --- for the handler ---
     def try_read(self) -> bytes | None:
-        """Return the next request if it has arrived and needs no further work. Otherwise `read` has to be awaited."""
+        """Return the next request if it has arrived, is uncompressed and fits the limit. Otherwise await `read`."""
         buffer = self._buffer
         if len(buffer) < _PREFIX_BYTES:
             return None
         is_compressed, size = _unpack_prefix(buffer)
         if is_compressed or len(buffer) < _PREFIX_BYTES + size:
             return None
-        return self._remove(size) if size <= self._owner.shared.listener.request_bytes_max else None
+        return self._pop_message(size) if size <= self._owner.shared.listener.request_bytes_max else None
 
     async def read(self) -> Any:
         """Return the next request, or EOF. A request that cannot be read ends the call."""
         while (request := self.try_read()) is None:
             if not self._must_wait():
                 return await self._read_slow_path()
-            await self._wait()
+            await self._wait_for_data()
         return request
 
     async def read_each(self, take: Callable[[bytes], bool]) -> bool:
         """Pass each request to `take` as it arrives, without waking the task, until `take` returns False.
 
         Returns:
-            True if `take` has stopped, and False at the end of the requests.
+            True if `take` returned False, and False at the end of the requests.
         """
         while True:
             if self._must_wait():
-                if await self._wait(take):
+                if await self._wait_for_data(take):
                     return True
             elif (request := await self.read()) is grpc.aio.EOF:
                 return False
@@ -106,7 +106,7 @@ class RequestReader(ABC):
         if self._reader is None:
             return
         if self._take is not None:
-            self._owner.after_receive.append(self._deliver)
+            self._owner.after_receive.append(self._deliver_buffered_requests)
         elif not self._must_wait():
             self._wake_reader()
 
@@ -129,8 +129,8 @@ class RequestReader(ABC):
             self._extend_receive_window(self._owed_bytes + len(buffer))
         return True
 
-    async def _wait(self, take: Callable[[bytes], bool] | None = None) -> bool:
-        """Wait until the buffer needs to be checked again. Return whether `take` has stopped meanwhile."""
+    async def _wait_for_data(self, take: Callable[[bytes], bool] | None = None) -> bool:
+        """Wait until the buffer needs to be checked again. Return whether `take` returned False meanwhile."""
         self._reader, self._take = self._owner.shared.loop.create_future(), take
         try:
             return await self._reader
@@ -142,7 +142,7 @@ class RequestReader(ABC):
         if reader is not None and not reader.cancelled():
             reader.set_result(has_stopped)
 
-    def _deliver(self) -> None:
+    def _deliver_buffered_requests(self) -> None:
         take, reader = self._take, self._reader
         if take is None or reader is None or reader.cancelled():
             return
@@ -160,7 +160,7 @@ class RequestReader(ABC):
             self._wake_reader()
 
     # --- the buffer ---
-    def _remove(self, size: int) -> bytes:
+    def _pop_message(self, size: int) -> bytes:
         buffer, end = self._buffer, _PREFIX_BYTES + size
         if size <= _COPY_BYTES_MAX:
             message = bytes(buffer[_PREFIX_BYTES:end])
@@ -189,10 +189,10 @@ class RequestReader(ABC):
         try:
             flag, size = _unpack_prefix(buffer) if len(buffer) >= _PREFIX_BYTES else (0, 0)
             if size > shared.listener.request_bytes_max:
-                raise too_large(shared.listener.request_bytes_max)
+                raise request_too_large_error(shared.listener.request_bytes_max)
             if flag != 1 or len(buffer) < _PREFIX_BYTES + size:
                 raise StatusError(grpc.StatusCode.INTERNAL, "the request is truncated, or its prefix is malformed")
-            return await shared.decompressor.decompress(self._remove(size), self._encoding)
+            return await shared.decompressor.decompress(self._pop_message(size), self._encoding)
         except StatusError as error:
             self._fail(error)
         await asyncio.sleep(0)  # The handler's own task is cancelled here.

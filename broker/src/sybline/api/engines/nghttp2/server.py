@@ -38,7 +38,7 @@ class Nghttp2Engine:
 
     async def start(self, listener: Listener) -> int:
         self._shared = PortState(listener)
-        sockets = _listen_on_all(listener.host, listener.port)
+        sockets = _listen_on_all_addresses(listener.host, listener.port)
         self._acceptors = [
             Acceptor(each, accepted=self._accept, failed=_log_failure, lane=self._shared.lane) for each in sockets
         ]
@@ -80,11 +80,11 @@ class Nghttp2Engine:
             return
         connection = Connection(self._shared, tls, self._connections.discard)
         self._connections.add(connection)
-        attaching = asyncio.create_task(self._attach(connection, accepted))
+        attaching = asyncio.create_task(self._attach_socket(connection, accepted))
         self._attaching.add(attaching)
         attaching.add_done_callback(self._attaching.discard)
 
-    async def _attach(self, connection: Connection, accepted: socket.socket) -> None:
+    async def _attach_socket(self, connection: Connection, accepted: socket.socket) -> None:
         try:
             if hasattr(socket, "TCP_USER_TIMEOUT"):  # Only Linux has it.
                 timeout_ms = round(limits.GRPC_SEND_TIMEOUT_S * 1000)
@@ -96,7 +96,7 @@ class Nghttp2Engine:
             connection.wire.connection_lost(None)
 
 
-def _listen_on_all(host: str, port: int) -> list[socket.socket]:
+def _listen_on_all_addresses(host: str, port: int) -> list[socket.socket]:
     """Listen on each address of a host that this machine has, as grpcio does: `localhost` usually has two."""
     found = () if host in EVERY_ADDRESS else socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     sockets: list[socket.socket] = []

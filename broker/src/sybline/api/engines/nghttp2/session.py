@@ -15,7 +15,7 @@ from enum import IntEnum
 from typing import Any, Final, Protocol, TypeAlias
 
 from sybline import limits
-from sybline.api.engines.nghttp2.library import Field, Provider, Setting, load_library
+from sybline.api.engines.nghttp2.library import DataProvider, Field, Setting, load_library
 
 Fields: TypeAlias = Sequence[tuple[bytes, bytes]]
 
@@ -108,16 +108,16 @@ class Http2Session:
         self._unconsumed_bytes = 0
         self._out = (c_size_t * 1)()  # The library stores a pointer to its output here.
         self.sent = 0  # It grows with each header block, and by the size of all response data.
-        self._handle = _create(lambda out: _lib.nghttp2_session_server_new2(out, _CALLBACKS, self, _OPTIONS))
+        self._handle = _create_handle(lambda out: _lib.nghttp2_session_server_new2(out, _CALLBACKS, self, _OPTIONS))
         settings = (Setting * 2)(
             Setting(_MAX_CONCURRENT_STREAMS, limits.CALLS_PER_CONNECTION_MAX),
             Setting(_MAX_HEADER_LIST_SIZE, limits.REFUSED_METADATA_BYTES_MAX),
         )
-        _check(_lib.nghttp2_submit_settings(self._handle, 0, settings, len(settings)))
+        _raise_on_error(_lib.nghttp2_submit_settings(self._handle, 0, settings, len(settings)))
         self.set_window(0, _CONNECTION_WINDOW_BYTES)
 
     def close(self) -> None:
-        """Free the session. No event follows."""
+        """Free the session. No callback runs afterwards."""
         handle = self._handle
         del self._handle, self._events
         _lib.nghttp2_session_del(handle)
@@ -127,7 +127,7 @@ class Http2Session:
         """Process bytes from the client, and return whether there is something to send.
 
         Raises:
-            SessionError: only `close` may follow. The same holds if this raises the exception of an event.
+            SessionError: the session has failed. After this or a callback's exception, only `close` may be called.
         """
         if (result := _mem_recv(self._handle, data, len(data))) < 0:
             raise self._take_error(result)
@@ -137,7 +137,7 @@ class Http2Session:
         """Return the frames that can be sent. It stops after the frame that reaches `bytes_max`.
 
         Raises:
-            SessionError: as `receive`.
+            SessionError: the session has failed, and only `close` may be called.
         """
         handle, out, frames = self._handle, self._out, bytearray()
         while (size := _mem_send(handle, out)) > 0:
@@ -151,7 +151,7 @@ class Http2Session:
 
     def _take_error(self, result: int) -> BaseException:
         error, self._error = self._error, None
-        return error or _describe(result)
+        return error or _to_session_error(result)
 
     def is_finished(self) -> bool:
         """Return whether GOAWAY has ended the session, and everything has been sent."""
@@ -165,23 +165,23 @@ class Http2Session:
     def submit_headers(self, stream_id: int, block: HeaderBlock, *, is_last: bool) -> None:
         """Queue headers or trailers. They are sent ahead of any data that `fill` has not yet supplied."""
         self.sent += 1
-        _check(_submit_headers(self._handle, is_last, stream_id, None, block.address, block.count, None))
+        _raise_on_error(_submit_headers(self._handle, is_last, stream_id, None, block.address, block.count, None))
 
     def submit_data(self, stream_id: int) -> None:
         """Queue DATA frames. libnghttp2 pulls their bytes from the stream's `fill` as flow control allows."""
-        _check(_submit_data(self._handle, 0, stream_id, _PROVIDER_ADDRESS))
+        _raise_on_error(_submit_data(self._handle, 0, stream_id, _PROVIDER_ADDRESS))
 
     def reset(self, stream_id: int, code: ErrorCode) -> None:
         """Queue RST_STREAM. Frames of the stream that are still queued are dropped."""
-        _check(_lib.nghttp2_submit_rst_stream(self._handle, 0, stream_id, code))
+        _raise_on_error(_lib.nghttp2_submit_rst_stream(self._handle, 0, stream_id, code))
 
     def consume(self, stream_id: int, size: int) -> None:
         """Let the client send this many further bytes on a stream."""
-        _check(_lib.nghttp2_session_consume_stream(self._handle, stream_id, size))
+        _raise_on_error(_lib.nghttp2_session_consume_stream(self._handle, stream_id, size))
 
     def set_window(self, stream_id: int, size: int) -> None:
         """Set how many unconsumed bytes the client may send."""
-        _check(_lib.nghttp2_session_set_local_window_size(self._handle, 0, stream_id, size))
+        _raise_on_error(_lib.nghttp2_session_set_local_window_size(self._handle, 0, stream_id, size))
 
     # --- the connection ---
     def ping(self, payload: bytes, *, is_ack: bool) -> None:
@@ -190,35 +190,35 @@ class Http2Session:
         Raises:
             SessionError: the client has left a thousand acks unread.
         """
-        _check(_lib.nghttp2_submit_ping(self._handle, is_ack, payload))
+        _raise_on_error(_lib.nghttp2_submit_ping(self._handle, is_ack, payload))
 
     def announce_go_away(self) -> None:
         """Queue a GOAWAY that asks the client to reconnect, and still accepts the calls that are on their way."""
-        _check(_lib.nghttp2_submit_shutdown_notice(self._handle))
+        _raise_on_error(_lib.nghttp2_submit_shutdown_notice(self._handle))
 
     def go_away(self, code: ErrorCode, reason: bytes) -> None:
         """Queue a GOAWAY after which no further call is accepted."""
         last = _lib.nghttp2_session_get_last_proc_stream_id(self._handle)
-        _check(_lib.nghttp2_submit_goaway(self._handle, 0, last, code, reason, len(reason)))
+        _raise_on_error(_lib.nghttp2_submit_goaway(self._handle, 0, last, code, reason, len(reason)))
 
 
-def _check(result: int) -> None:
+def _raise_on_error(result: int) -> None:
     if result < 0:
-        raise _describe(result)
+        raise _to_session_error(result)
 
 
-def _describe(result: int) -> SessionError:
+def _to_session_error(result: int) -> SessionError:
     return SessionError(_lib.nghttp2_strerror(result).decode())
 
 
-def _create(create: Callable[[Any], int]) -> c_void_p:
+def _create_handle(create: Callable[[Any], int]) -> c_void_p:
     handle = c_void_p()
-    _check(create(ctypes.byref(handle)))
+    _raise_on_error(create(ctypes.byref(handle)))
     return handle
 
 
 # --- callbacks; the first parameter of each is the handle, and the last is the Http2Session ---
-def _callback(result: Any, *parameters: Any) -> Callable[[Callable[..., int]], Any]:
+def _c_callback(result: Any, *parameters: Any) -> Callable[[Callable[..., int]], Any]:
     def wrap(function: Callable[..., int]) -> Any:
         def guarded(*arguments: Any) -> int:
             try:
@@ -232,7 +232,7 @@ def _callback(result: Any, *parameters: Any) -> Callable[[Callable[..., int]], A
     return wrap
 
 
-@_callback(c_int, c_void_p)
+@_c_callback(c_int, c_void_p)
 def _on_begin_headers(_handle: int, _frame: int, session: Http2Session) -> int:
     session._fields.clear()  # The last block has no end if the library rejected it.
     session._fields_bytes = 0
@@ -240,7 +240,7 @@ def _on_begin_headers(_handle: int, _frame: int, session: Http2Session) -> int:
 
 
 # The library ends names and values with a zero byte. One that contains a zero byte arrives here cut short.
-@_callback(c_int, c_void_p, c_char_p, c_size_t, c_char_p, c_size_t, c_uint8)
+@_c_callback(c_int, c_void_p, c_char_p, c_size_t, c_char_p, c_size_t, c_uint8)
 def _on_header(
     _handle: int, _frame: int, name: bytes, name_size: int, value: bytes, value_size: int, _: int, session: Http2Session
 ) -> int:
@@ -252,7 +252,7 @@ def _on_header(
     return 0
 
 
-@_callback(c_int, c_void_p)
+@_c_callback(c_int, c_void_p)
 def _on_frame(_handle: int, frame: int, session: Http2Session) -> int:
     size, stream_id, kind, flags = _unpack_head(_MEMORY, frame)
     if kind <= _HEADERS:
@@ -278,24 +278,24 @@ def _on_frame(_handle: int, frame: int, session: Http2Session) -> int:
     return 0
 
 
-@_callback(c_int, c_uint8, c_int32, c_void_p, c_size_t)
+@_c_callback(c_int, c_uint8, c_int32, c_void_p, c_size_t)
 def _on_data(handle: int, _flags: int, stream_id: int, data: int, size: int, session: Http2Session) -> int:
     session._unconsumed_bytes += size
     if session._unconsumed_bytes >= _CONNECTION_WINDOW_BYTES // 8:
-        _check(_lib.nghttp2_session_consume_connection(handle, session._unconsumed_bytes))
+        _raise_on_error(_lib.nghttp2_session_consume_connection(handle, session._unconsumed_bytes))
         session._unconsumed_bytes = 0
     if (stream := session._streams.get(stream_id)) is not None:
         stream.on_data(_MEMORY[data : data + size])
     return 0
 
 
-@_callback(c_int, c_int32, c_uint32)
+@_c_callback(c_int, c_int32, c_uint32)
 def _on_stream_close(_handle: int, stream_id: int, _code: int, session: Http2Session) -> int:
     session._events.on_stream_closed(stream_id)
     return 0
 
 
-@_callback(c_ssize_t, c_int32, c_void_p, c_size_t, c_void_p, c_void_p)
+@_c_callback(c_ssize_t, c_int32, c_void_p, c_size_t, c_void_p, c_void_p)
 def _read_response(
     _handle: int, stream_id: int, buffer: int, room: int, flags: int, _: int, session: Http2Session
 ) -> int:
@@ -307,7 +307,7 @@ def _read_response(
 
 
 def _build_callbacks() -> c_void_p:
-    callbacks = _create(_lib.nghttp2_session_callbacks_new)
+    callbacks = _create_handle(_lib.nghttp2_session_callbacks_new)
     _lib.nghttp2_session_callbacks_set_on_begin_headers_callback(callbacks, _on_begin_headers)
     _lib.nghttp2_session_callbacks_set_on_header_callback(callbacks, _on_header)
     _lib.nghttp2_session_callbacks_set_on_frame_recv_callback(callbacks, _on_frame)
@@ -317,7 +317,7 @@ def _build_callbacks() -> c_void_p:
 
 
 def _build_options() -> c_void_p:
-    options = _create(_lib.nghttp2_option_new)
+    options = _create_handle(_lib.nghttp2_option_new)
     _lib.nghttp2_option_set_no_auto_window_update(options, 1)
     _lib.nghttp2_option_set_no_auto_ping_ack(options, 1)
     _lib.nghttp2_option_set_no_closed_streams(options, 1)
@@ -335,7 +335,7 @@ def _build_options() -> c_void_p:
 
 _CALLBACKS: Final = _build_callbacks()
 _OPTIONS: Final = _build_options()
-_PROVIDER: Final = Provider(None, ctypes.cast(_read_response, c_void_p))
+_PROVIDER: Final = DataProvider(None, ctypes.cast(_read_response, c_void_p))
 _PROVIDER_ADDRESS: Final = ctypes.addressof(_PROVIDER)
 _mem_recv, _mem_send = _lib.nghttp2_session_mem_recv, _lib.nghttp2_session_mem_send
 _want_read, _want_write = _lib.nghttp2_session_want_read, _lib.nghttp2_session_want_write

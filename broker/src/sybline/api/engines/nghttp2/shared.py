@@ -29,7 +29,7 @@ class _CallDetails(NamedTuple):
 
 
 class PortState:
-    """The state of a port."""
+    """The state shared by all connections of one gRPC port."""
 
     def __init__(self, listener: Listener) -> None:
         self.listener = listener
@@ -47,7 +47,7 @@ class PortState:
         """Return the route of a method.
 
         Raises:
-            StatusError: no service has it.
+            StatusError: no service implements the method.
         """
         route = self._routes.get(path)
         if route is None:
@@ -65,7 +65,7 @@ class PortState:
         raise StatusError(grpc.StatusCode.UNIMPLEMENTED, "Method not found!")
 
     def flush_soon(self, flush: Callable[[], None]) -> None:
-        """Call `flush` after the callbacks that are ready. One callback of the loop serves all connections."""
+        """Call `flush` in the next event loop iteration, in one callback shared by all connections."""
         if not self._flushes:
             self.loop.call_soon(self._flush)
         self._flushes.append(flush)

@@ -51,7 +51,7 @@ class Stream(RequestReader):
     _writer: "asyncio.Future[None] | None" = None
 
     def start(self, fields: Fields | None) -> None:
-        """Start the handler, or reject the call. `fields` is None if there are too many."""
+        """Start the handler, or reject the call. `fields` is None if the headers exceed the size limit."""
         shared = self._owner.shared
         try:
             if fields is None:
@@ -76,7 +76,7 @@ class Stream(RequestReader):
             self._encoding = encoding
         if (timeout := headers.get(b"grpc-timeout")) is not None:
             self._ends_s = ends_s = shared.loop.time() + parse_timeout_s(timeout)
-            self._timer_slot = shared.timers.add(ends_s, self._expire)
+            self._timer_slot = shared.timers.add(ends_s, self._on_deadline)
         self._metadata = tuple(
             [
                 (name.decode("latin-1"), value.decode(errors="replace"))
@@ -92,18 +92,18 @@ class Stream(RequestReader):
         except (grpc.aio.AbortError, grpc.aio.InternalError):  # The call has ended.
             response = None
         except asyncio.CancelledError:
-            self._end(encode_status(grpc.StatusCode.CANCELLED, "the call was cancelled"))
+            self._end_with_status(encode_status(grpc.StatusCode.CANCELLED, "the call was cancelled"))
             raise
         except Exception:  # A bug in a handler ends only its call (C-9).
             log.exception("grpc_handler_failed")
-            self._end(encode_status(grpc.StatusCode.INTERNAL, "internal error of this member"))
+            self._end_with_status(encode_status(grpc.StatusCode.INTERNAL, "internal error of this member"))
             response = None
         finally:
             self._task = None
         if not self._is_ended:
             if response is not None:
-                self._queue(response)
-            self._end(None)
+                self._queue_response(response)
+            self._end_with_status(None)
 
     # --- for the handler ---
     def invocation_metadata(self) -> tuple[tuple[str, str], ...]:
@@ -130,14 +130,14 @@ class Stream(RequestReader):
 
     async def send_initial_metadata(self, metadata: Metadata) -> None:
         self._check_open()
-        self._respond(HeaderBlock([*RESPONSE_FIELDS, *encode_metadata(metadata)]))
+        self._send_response_headers(HeaderBlock([*RESPONSE_FIELDS, *encode_metadata(metadata)]))
         self._owner.request_flush()
 
     def try_write(self, message: bytes) -> bool:
         """Queue a response unless the call has ended or the send buffer is full, and return whether it was queued."""
         if self._is_ended or self._unsent_bytes > _UNSENT_BYTES_MAX or self._owner.wire.is_blocked:
             return False
-        self._queue(message)
+        self._queue_response(message)
         return True
 
     async def write(self, message: bytes) -> None:
@@ -147,7 +147,7 @@ class Stream(RequestReader):
             InternalError: the call has ended. grpcio raises the same.
         """
         self._check_open()
-        self._queue(message)
+        self._queue_response(message)
         if self._unsent_bytes > _UNSENT_BYTES_MAX:
             self._writer = self._owner.shared.loop.create_future()
             await self._writer
@@ -159,7 +159,7 @@ class Stream(RequestReader):
         Raises:
             AbortError: always.
         """
-        self._end(encode_status(code, details, trailing_metadata))
+        self._end_with_status(encode_status(code, details, trailing_metadata))
         raise grpc.aio.AbortError
 
     def _check_open(self) -> None:
@@ -167,14 +167,14 @@ class Stream(RequestReader):
             raise grpc.aio.InternalError("the call has ended")
 
     # --- responses ---
-    def _respond(self, headers: HeaderBlock) -> None:
+    def _send_response_headers(self, headers: HeaderBlock) -> None:
         self._has_responded = True
         self._unsent = deque()
         self._owner.session.submit_headers(self._id, headers, is_last=False)
 
-    def _queue(self, message: bytes) -> None:
+    def _queue_response(self, message: bytes) -> None:
         if not self._has_responded:
-            self._respond(_RESPONSE)
+            self._send_response_headers(_RESPONSE)
         owner, size = self._owner, len(message)
         if not self._unsent_bytes:
             owner.session.submit_data(self._id)
@@ -211,7 +211,7 @@ class Stream(RequestReader):
             writer.set_result(None)
 
     # --- the end ---
-    def _end(self, error: Fields | None, http_status: int = 200) -> None:
+    def _end_with_status(self, error: Fields | None, http_status: int = 200) -> None:
         """Send the status after the responses, unless the call has ended already. No error means OK."""
         if self._is_ended:
             return
@@ -236,11 +236,11 @@ class Stream(RequestReader):
             self._owner.reset_after_flush(self._id)  # This tells the client to stop sending (RFC 9113 §8.1).
 
     def _fail(self, error: StatusError) -> None:
-        self._end(error.trailers, error.http_status)
+        self._end_with_status(error.trailers, error.http_status)
         if self._task is not None:
-            _cancel(self._task)
+            _cancel_handler(self._task)
 
-    def _expire(self) -> None:
+    def _on_deadline(self) -> None:
         if self._is_closed:
             return
         self._fail(StatusError(grpc.StatusCode.DEADLINE_EXCEEDED, "Deadline Exceeded"))
@@ -252,14 +252,14 @@ class Stream(RequestReader):
         """Handle the end of the stream or of its connection. Requests that have arrived can still be read."""
         self._is_closed = self._is_ended = True
         if self._timer_slot:
-            self._owner.shared.timers.discard(self._timer_slot, self._expire)
+            self._owner.shared.timers.discard(self._timer_slot, self._on_deadline)
         if self._reader is not None:
             self._wake_reader()
         if self._task is None:
             self._release()
         else:
             self._task.add_done_callback(self._release)
-            _cancel(self._task)
+            _cancel_handler(self._task)
         if self._writer is not None:
             self._wake_writer()
 
@@ -272,6 +272,6 @@ class Stream(RequestReader):
                 callback(self)
 
 
-def _cancel(handler: "asyncio.Task[None]") -> None:
+def _cancel_handler(handler: "asyncio.Task[None]") -> None:
     handler.add_done_callback(retrieve_exception)
     handler.cancel()

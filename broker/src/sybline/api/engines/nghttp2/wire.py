@@ -86,7 +86,7 @@ class GrpcWire(asyncio.Protocol):
         if (tls := self._tls) is not None and tls.is_handshaking:
             tls.do_handshake(data, partial(self._on_handshake, tls))
         elif len(data) <= _SLICE_BYTES:
-            self._read(data)
+            self._process_received_bytes(data)
         elif not self._read_slices(data, 0):
             self._transport.pause_reading()
 
@@ -101,7 +101,7 @@ class GrpcWire(asyncio.Protocol):
                 self._loop.call_soon(self._continue_reading, data, at)
                 return False
             began_s = time.perf_counter()
-            self._read(data[at : at + _SLICE_BYTES])
+            self._process_received_bytes(data[at : at + _SLICE_BYTES])
             self._busy_s += time.perf_counter() - began_s
         return True
 
@@ -109,7 +109,7 @@ class GrpcWire(asyncio.Protocol):
         if self._read_slices(data, start) and not self._transport.is_closing():
             self._transport.resume_reading()
 
-    def _read(self, data: bytes) -> None:
+    def _process_received_bytes(self, data: bytes) -> None:
         if not self._is_open:
             return
         tls = self._tls
@@ -127,7 +127,7 @@ class GrpcWire(asyncio.Protocol):
             self.close()
         else:
             self._events.on_open()
-            self._read(b"")
+            self._process_received_bytes(b"")
 
     # --- writing ---
     def write(self, data: bytearray) -> None:
