@@ -58,7 +58,9 @@ def member_page() -> str:
     counted = queue("q", vhost=1, counters=QueueCounters(dead_lettered=reasons, removed=reasons, refused=reasons))
     stream = queue("stream", vhost=1, stream=Mock(is_held=False, messages=0))
     paused = queue("paused", vhost=1, options=QueueFeatures(paused=True), throttle=Throttle())
-    metrics.watch(Member(TwoVhosts(counted, paused, stream, queue("skipping", options=QueueFeatures(overflow="skip")))))
+    metrics.watch_member(
+        Member(TwoVhosts(counted, paused, stream, queue("skipping", options=QueueFeatures(overflow="skip"))))
+    )
     certificate = Mock(serial="1", not_after_s=1.0)
     usage = Mock(material=Mock(certificate=certificate, trusted=[certificate]), replaced=0, refused=0)
     metrics.watch_tls([usage])

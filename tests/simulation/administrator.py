@@ -18,7 +18,7 @@ from sybline.membership.configuration import (
     Promote,
     Remove,
     UpdateAddress,
-    changed,
+    apply_change,
 )
 from tests.simulation.checker import Checker
 from tests.simulation.configurations import Administration
@@ -280,7 +280,7 @@ class Administrator:
 
 def _after(configuration: Configuration, change: MemberChange) -> Configuration | None:
     try:
-        return changed(configuration, change)
+        return apply_change(configuration, change)
     except ChangeRejected:
         return None
 

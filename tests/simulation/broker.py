@@ -21,7 +21,7 @@ from sybline.replication.calls.peer_clocks import PeerClocks
 from sybline.replication.calls.proposals import Proposals
 from sybline.replication.calls.reads import Reads
 from sybline.replication.counters import Counters, NoObserver
-from sybline.replication.pressure import Pressure
+from sybline.replication.pressure import ClusterAlarms
 from sybline.replication.raft.group_commit import GroupCommit
 from sybline.state_machine.commands import (
     AnyCommand,
@@ -162,7 +162,7 @@ class BrokerClients:
         self._node = node
         host.check_bodies(self.state)
         self._log_time = LogTime(host.clock)
-        self._log_time.follow(self.state.machine.now_ms)
+        self._log_time.resync(self.state.machine.now_ms)
         self._is_stamped = False
         self._intake = ProposalAdmission(node=node, log_time=self._log_time, wire=wire, counters=self._counters)
         self._route = LeaderRoute(
@@ -186,7 +186,7 @@ class BrokerClients:
             route=self._route,
             proposals=self._proposals,
             reads=self._reads,
-            pressure=Pressure(frozenset()),
+            pressure=ClusterAlarms(frozenset()),
             peer_clocks=PeerClocks(clock=host.clock, send=lambda *_: None, known_state_version=lambda _peer: 0),
             leader_calls=self._questions,
             administration=self._questions.administration,
@@ -330,9 +330,9 @@ class BrokerClients:
         self._workload.observe(self.state.machine, index, reply)
         self._is_stamped = True
         if origin == self._proposals.origin:
-            self._proposals.applied(sequence, reply)
+            self._proposals.on_applied(sequence, reply)
         else:
-            self._intake.applied(origin, sequence)
+            self._intake.on_applied(origin, sequence)
 
     def leader_changed(self, leader: int | None, term: int) -> None:
         self._intake.reset()
@@ -340,15 +340,15 @@ class BrokerClients:
 
     def applied(self, index: int) -> None:
         if self._is_stamped and self._route.leader != self._node.member:
-            self._log_time.follow(self.state.machine.now_ms)
+            self._log_time.resync(self.state.machine.now_ms)
         self._is_stamped = False
-        self._reads.applied(index)
+        self._reads.on_applied(index)
 
     def installed(self) -> None:
         self._history.totals["installs"] += 1
-        self.state_check.check.installed()
+        self.state_check.check.on_snapshot_installed()
         self._is_stamped = True
-        self._proposals.restored(self.state.machine.replies_of)
+        self._proposals.on_snapshot_installed(self.state.machine.replies_of)
         self.applied(self._node.applied_index)
 
     def checkpointed(self, index: int) -> None:

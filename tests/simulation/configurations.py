@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 
-from sybline.replication.raft.node import CheckpointDistance
+from sybline.replication.raft.node import CheckpointThresholds
 from sybline.replication.raft.timing import Timing
 from sybline.state_machine import versions
 from sybline.storage.journal import JournalOptions
@@ -23,7 +23,7 @@ SMALL_CHUNKS = {
     "INSTALL_WINDOW_CHUNKS": 4,
 }
 QUICK_HEALTH = {"HEALTH_CHECK_S": 0.05, "DISK_PROBE_S": 0.1, "DISK_STALLED_S": 0.3, "DISK_HUNG_S": 0.6}
-FAR = CheckpointDistance(entries=1_000_000)
+FAR = CheckpointThresholds(entries=1_000_000)
 PROCESSES = ("crash", "crash_leader", "power", "crash_soon", "stop")
 NETWORK = ("cut_off", "cut_off_leader", "cut_pair", "one_way", "deaf_leader", "break_one")
 
@@ -51,7 +51,7 @@ class Configuration:
     rate: float = 14.0  # of client actions a second
     timing: Timing = QUICK
     options: JournalOptions = SMALL
-    checkpoint: CheckpointDistance = field(default_factory=lambda: CheckpointDistance(entries=40))
+    checkpoint: CheckpointThresholds = field(default_factory=lambda: CheckpointThresholds(entries=40))
     late_rate: float = 0.0  # of frames
     late_s: tuple[float, float] = (0.02, 0.6)
     slow_sync_rate: float = 0.02
@@ -84,7 +84,7 @@ CONFIGURATIONS: dict[str, Configuration] = {
         faults=("cut_off", "crash", "power", "crash_soon", "break_one", "cut_off_leader"),
         gap_s=0.7,
         options=TINY,
-        checkpoint=CheckpointDistance(entries=12),
+        checkpoint=CheckpointThresholds(entries=12),
         rate=20.0,
         bounds=SMALL_CHUNKS,
     ),
@@ -95,7 +95,7 @@ CONFIGURATIONS: dict[str, Configuration] = {
         lasts_s=(0.5, 1.5),
         seconds=6.0,
         options=JournalOptions(segment_bytes=700, recent_bytes=3_000, margin_entries=0, margin_bytes=0),
-        checkpoint=CheckpointDistance(entries=8),
+        checkpoint=CheckpointThresholds(entries=8),
         rate=30.0,
         bounds=SMALL_CHUNKS,
         install_crash_rate=0.3,
@@ -152,7 +152,7 @@ CONFIGURATIONS: dict[str, Configuration] = {
         rate=20.0,
         options=TINY,
         slow_sync_rate=0.35,
-        checkpoint=CheckpointDistance(entries=10),
+        checkpoint=CheckpointThresholds(entries=10),
         bounds={**SMALL_CHUNKS, "APPLY_ENTRIES_PER_TICK": 3},
     ),
     "hung-disks": Configuration(
@@ -170,7 +170,7 @@ CONFIGURATIONS: dict[str, Configuration] = {
         lasts_s=(0.4, 2.0),
         rate=8.0,
         options=TINY,
-        checkpoint=CheckpointDistance(entries=12),
+        checkpoint=CheckpointThresholds(entries=12),
         checks_health=True,
         bounds={**SMALL_CHUNKS, **QUICK_HEALTH},
     ),
@@ -213,7 +213,7 @@ CONFIGURATIONS: dict[str, Configuration] = {
         seconds=6.0,
         rate=30.0,
         options=TINY,
-        checkpoint=CheckpointDistance(entries=15),
+        checkpoint=CheckpointThresholds(entries=15),
         bounds=SMALL_CHUNKS,
         must_happen=("compactions", "installs", "repairs"),
     ),
@@ -223,7 +223,7 @@ CONFIGURATIONS: dict[str, Configuration] = {
         seconds=4.0,
         rate=12.0,
         options=TINY,
-        checkpoint=CheckpointDistance(entries=20),
+        checkpoint=CheckpointThresholds(entries=20),
         product_state=True,
         bounds={**SMALL_CHUNKS, **SHORT_SUBSCRIPTIONS, "INSTALL_CHUNK_BYTES": 1_500},
         must_happen=("compactions", "installs", "repairs"),
@@ -239,7 +239,7 @@ CONFIGURATIONS: dict[str, Configuration] = {
         gap_s=0.5,
         rate=12.0,
         options=TINY,
-        checkpoint=CheckpointDistance(entries=25),
+        checkpoint=CheckpointThresholds(entries=25),
         product_state=True,
         bounds={"INSTALL_CHUNK_BYTES": 700, "APPLY_ENTRIES_PER_TICK": 2, **SHORT_SUBSCRIPTIONS},
         administration=Administration(gap_s=0.5),
@@ -300,7 +300,7 @@ CONFIGURATIONS: dict[str, Configuration] = {
         faults=(*PROCESSES, *NETWORK, "pause", "jump", "transfer", "power_all", "sync_error", "full_disk"),
         gap_s=0.35,
         options=TINY,
-        checkpoint=CheckpointDistance(entries=20),
+        checkpoint=CheckpointThresholds(entries=20),
         late_rate=0.02,
         bounds={"INSTALL_CHUNK_BYTES": 700, "APPEND_ENTRIES_MAX": 20, "WINDOW_ENTRIES_MAX": 40},
         administration=Administration(gap_s=0.5),
@@ -321,7 +321,7 @@ CONFIGURATIONS: dict[str, Configuration] = {
         slow_sync_rate=0.1,
         administration=Administration(gap_s=0.15, sizes=(2, 4, 3)),
         ambush_rate=0.06,
-        checkpoint=CheckpointDistance(entries=15),
+        checkpoint=CheckpointThresholds(entries=15),
     ),
     "membership-partitions": Configuration(
         faults=NETWORK,
@@ -337,7 +337,7 @@ CONFIGURATIONS: dict[str, Configuration] = {
         gap_s=1.0,
         rate=12.0,
         options=TINY,
-        checkpoint=CheckpointDistance(entries=15),
+        checkpoint=CheckpointThresholds(entries=15),
         bounds={**SMALL_CHUNKS, **SMALL_LAG},
         administration=Administration(gap_s=0.12, replaces=True, whims=0.1),
         ambush_rate=0.03,
@@ -349,6 +349,6 @@ CONFIGURATIONS: dict[str, Configuration] = {
         members=1,
         administration=Administration(gap_s=0.12, sizes=(3, 5, 3, 1), whims=0.1),
         ambush_rate=0.03,
-        checkpoint=CheckpointDistance(entries=20),
+        checkpoint=CheckpointThresholds(entries=20),
     ),
 }

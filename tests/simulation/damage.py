@@ -105,7 +105,10 @@ def is_repaired(host: Host) -> bool:
     if journal.salvage.generations or not journal.damage.allows_snapshots:
         return False
     try:
-        for path, length in (*journal.hot_files().items(), *((each.path, each.length) for each in journal.cold.tier)):
+        for path, length in (
+            *journal.log_and_checkpoint_files().items(),
+            *((each.path, each.length) for each in journal.cold.tier),
+        ):
             check_file(host.disk, path, length, OWNER, journal.checkpoints.newest)
     except (CorruptData, FileNotFoundError):
         return False

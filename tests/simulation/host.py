@@ -25,7 +25,7 @@ from sybline.replication.peers.peer_directory import PeerDirectory
 from sybline.replication.peers.transport import Link
 from sybline.replication.raft.divergence import Diverged
 from sybline.replication.raft.messages import BadFrame, RaftMessage, encode
-from sybline.replication.raft.node import CheckpointDistance
+from sybline.replication.raft.node import CheckpointThresholds
 from sybline.replication.raft.timing import Timing
 from sybline.state_machine import versions
 from sybline.storage.checkpoints.checkpoint_store import LoadState
@@ -58,7 +58,7 @@ def _is_damage_before_apply(error: Exception) -> bool:
     """Return whether a member has stopped at a damaged entry that it has not applied. Its next start recovers."""
     cause = error.__cause__ if isinstance(error.__cause__, CorruptData) else error
     places = {each.name for each in traceback.extract_tb(cause.__traceback__)}
-    return bool(places & ({"_stop_if_deadlocked"} if cause is error else {"_apply", "_send_entries"}))
+    return bool(places & ({"_stop_if_deadlocked"} if cause is error else {"_apply_committed", "_send_entries"}))
 
 
 @dataclass(frozen=True)
@@ -67,7 +67,7 @@ class Manner:
 
     timing: Timing
     options: JournalOptions
-    checkpoint: CheckpointDistance
+    checkpoint: CheckpointThresholds
     threads: bool  # syncs and checkpoints in the background
     hasty: bool  # without pre-vote and stickiness
     slow_sync_rate: float
@@ -473,7 +473,7 @@ class Host:
     def _look_for_space(self) -> None:
         """What the product's watch over the disk does for a log that could not reserve its next segment."""
         if self.journal.is_full:
-            self.journal.retry_reserve()
+            self.journal.retry_preallocation()
         self.later(RESERVE_LOOK_S, self._look_for_space)
 
     def check_bodies(self, state: ReplicatedState, *, is_settled: bool = False) -> None:
@@ -484,7 +484,9 @@ class Host:
         live = state.live_bodies(0, (journal.last + 1) * per_entry, 1 << 30)
         for position, count in zip(live.positions, live.counts, strict=True):
             index, number = divmod(position, per_entry)
-            if (entry := journal.stored(index)) is None or state.lacking(entry.payload, [(number, count)]):
+            if (entry := journal.read_stored_entry(index)) is None or state.find_removed_ranges(
+                entry.payload, [(number, count)]
+            ):
                 raise Violation("body lost", f"member {self.member}: entry {index}")
             if entry.term != self._checker.committed.get(index) and not self.has_abandoned_checkpoint:
                 raise Violation("wrong body", f"member {self.member}: entry {index} of term {entry.term}")
@@ -511,7 +513,7 @@ class Host:
     def judge(self, peer: Introduction) -> Rejection | None:
         """Return why its process does not talk to another one; None: it talks."""
         assert self._peer_directory is not None
-        return self._peer_directory.judge(peer)
+        return self._peer_directory.check_admission(peer)
 
     def rejected_by(self, member: int, refusal: Rejection) -> None:
         """Another member refused this one."""

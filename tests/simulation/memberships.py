@@ -34,7 +34,7 @@ class Held:
 
 def is_quorum(members: Iterable[int], voters: frozenset[int]) -> bool:
     """Return whether these are a majority of the voters."""
-    return len(voters.intersection(members)) >= quorums.needed(len(voters))
+    return len(voters.intersection(members)) >= quorums.majority_of(len(voters))
 
 
 def change_between(before: Configuration, after: Configuration) -> MemberChange:

@@ -86,7 +86,7 @@ MUTATIONS: tuple[Mutation, ...] = (
             RaftCore,
             "flush",
             "self._syncing, self._awaiting_sync = batch, messages",
-            "self._syncing, self._awaiting_sync = batch, []; self._release(messages)",
+            "self._syncing, self._awaiting_sync = batch, []; self._send_held_messages(messages)",
         ),
     ),
     Mutation(
@@ -111,7 +111,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     # --- repairs (ADR-0034)
     Mutation(
         "a repair keeps every intact record",
-        off(HoleFiller, "_rewrite", "self._files, intact,", "self._files, None,"),
+        off(HoleFiller, "_rewrite_cold_file", "self._files, intact,", "self._files, None,"),
         DAMAGE,
     ),
     Mutation(
@@ -126,12 +126,12 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "a repair follows a start with missing bodies",
-        off(Repairs, "_audit", "journal.report_hole(min(missing))"),
+        off(Repairs, "_scan_indexes_for_missing_data", "journal.report_missing_entry(min(missing))"),
         DAMAGE,
     ),
     Mutation(
         "a repair ends with a checkpoint",
-        off(Repairs, "_complete", "yield from self._write_checkpoint()"),
+        off(Repairs, "_clear_repaired_damage", "yield from self._write_checkpoint()"),
         ("restart after a repair",),
     ),
     Mutation(
@@ -207,16 +207,16 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "damaged members serve their intact entries",
-        off(LogExchange, "_own_runs", ", *self._salvage.runs", ""),
+        off(LogExchange, "_local_entry_ranges", ", *self._salvage.runs", ""),
         DAMAGED_LOGS,
     ),
     Mutation(
         "damaged logs join two terms only with proof",
         off(
             runs,
-            "best_log",
-            "for run in merged(runs):",
-            "for run in (each._replace(term_before=max(reached)) for each in merged(runs)):",
+            "most_up_to_date_log",
+            "for run in merge_runs(runs):",
+            "for run in (each._replace(term_before=max(reached)) for each in merge_runs(runs)):",
         ),
         ("replaced entry in the gap",),
     ),
@@ -279,12 +279,12 @@ MUTATIONS: tuple[Mutation, ...] = (
     Mutation("a new segment is synced before it gets its name", off(SegmentWriter, "start_segment", "file.sync()")),
     Mutation(
         "a checkpoint is synced before it gets its name",
-        off(checkpoint, "write_root", "file.sync()"),
+        off(checkpoint, "write_root_file", "file.sync()"),
         ("snapshots", "power", "everything"),
     ),
     Mutation(
         "the name of a checkpoint is synced before the log is dropped",
-        off(checkpoint, "write_root", "files.sync_directory(path.parent)"),
+        off(checkpoint, "write_root_file", "files.sync_directory(path.parent)"),
         ("log dropped",),
     ),
     Mutation(
@@ -305,7 +305,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     Mutation("a replaced file is synced before it gets its name", off(files, "replace_file", "file.sync()")),
     Mutation(
         "a received image is synced before it counts",
-        off(snapshot, "verify_received", "file.sync()"),
+        off(snapshot, "verify_received_snapshot", "file.sync()"),
         ("snapshots", "everything"),
     ),
     # --- the log (rules 1, 2 and 4)
@@ -334,7 +334,7 @@ MUTATIONS: tuple[Mutation, ...] = (
         "answers of other terms do not count",
         off(
             Replicator,
-            "_progress_of",
+            "_record_response",
             "if self._core.role_number != LEADER or term != self._core.term:",
             "if self._core.role_number != LEADER:",
         ),
@@ -345,10 +345,10 @@ MUTATIONS: tuple[Mutation, ...] = (
         off(rules, "may_commit", " and index_term == term", ""),
         ("figure 8",),
     ),
-    Mutation("a quorum is a majority", off(quorums, "needed", "voters // 2 + 1", "max(1, voters // 2)")),
+    Mutation("a quorum is a majority", off(quorums, "majority_of", "voters // 2 + 1", "max(1, voters // 2)")),
     Mutation(
         "only what is committed is applied",
-        off(RaftNode, "_apply", "min(self.commit_index, self", "min(self.journal.last, self"),
+        off(RaftNode, "_apply_committed", "min(self.commit_index, self", "min(self.journal.last, self"),
     ),
     # --- elections (rules 1, 5 and 6)
     Mutation("one vote a term", off(Elections, "on_request_vote", "and core.voted_for in (None, peer)", "")),
@@ -389,7 +389,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "the log behind an image is kept if it matches",
-        off(Journal, "_adopt", "if self.has_entry(", "if False and self.has_entry("),
+        off(Journal, "_adopt_generation", "if self.has_entry(", "if False and self.has_entry("),
         ("image behind the log",),
     ),
     Mutation(
@@ -400,7 +400,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     # --- incremental snapshots (ADR-0030)
     Mutation(
         "a snapshot builds only on an entry of the leader's history",
-        off(Journal, "_can_build_on", "return is_shared and ", "return "),
+        off(Journal, "_is_usable_incremental_base", "return is_shared and ", "return "),
         ("base of another history",),
     ),
     Mutation(
@@ -509,7 +509,7 @@ MUTATIONS: tuple[Mutation, ...] = (
         "one change at a time",
         off(
             Leadership,
-            "is_settled",
+            "are_no_op_and_configuration_committed",
             "self._core.is_configuration_committed and self._core.commit_index >= self._no_op",
             "self._core.commit_index >= self._no_op",
         ),
@@ -518,9 +518,16 @@ MUTATIONS: tuple[Mutation, ...] = (
     Mutation(
         "no change before the first commit of the term",
         (
-            Edit(Leadership, "is_settled", " and self._core.commit_index >= self._no_op", ""),
+            Edit(
+                Leadership, "are_no_op_and_configuration_committed", " and self._core.commit_index >= self._no_op", ""
+            ),
             Edit(Leadership, "have_all_followers_reported", "return had_time or", "return True or"),
-            Edit(MemberChanges, "make", "if not leadership.quorum_confirmed:", "if self._core.role_number != 2:"),
+            Edit(
+                MemberChanges,
+                "propose_change",
+                "if not leadership.quorum_confirmed:",
+                "if self._core.role_number != 2:",
+            ),
         ),
         ("change before the first commit",),
     ),
@@ -536,7 +543,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "a cut brings back the configuration before",
-        off(RaftCore, "cut", "self.configurations.truncate_from(index)"),
+        off(RaftCore, "truncate_log_from", "self.configurations.truncate_from(index)"),
         MEMBERS,
     ),
     Mutation(
@@ -551,7 +558,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "a change is made to the version that was expected",
-        off(MemberChanges, "make", "if expected_version != before.version:", "if False:"),
+        off(MemberChanges, "propose_change", "if expected_version != before.version:", "if False:"),
         MEMBERS,
     ),
     Mutation(
@@ -594,7 +601,12 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "a leader that is no member steps down",
-        off(RaftNode, "_handle_committed_changes", "if not self.is_voter and self.leadership.is_settled:", "if False:"),
+        off(
+            RaftNode,
+            "_handle_committed_changes",
+            "if not self.is_voter and self.leadership.are_no_op_and_configuration_committed:",
+            "if False:",
+        ),
         ("removed but needed",),
     ),
     Mutation("an idle member probes its disk", off(DiskTimer, "advance", "core.flush(probe=True)"), ("hung follower",)),
@@ -610,7 +622,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "a leader whose disk hangs withdraws",
-        off(MemberHealth, "check", "self._find_successors()", "[]"),
+        off(MemberHealth, "check", "self._find_voters_with_faster_disks()", "[]"),
         ("hung leader",),
     ),
     Mutation(
@@ -620,7 +632,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "a member withdraws only for faster disks",
-        off(MemberHealth, "_find_successors", "FASTER_FACTOR *", "0 *"),
+        off(MemberHealth, "_find_voters_with_faster_disks", "FASTER_FACTOR *", "0 *"),
         ("all disks slow",),
     ),
     Mutation(
@@ -635,12 +647,12 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "a learner votes once it has caught up",
-        off(MemberChanges, "_check", "case Promote():", "case Promote() if False:"),
+        off(MemberChanges, "_check_change_is_safe", "case Promote():", "case Promote() if False:"),
         MEMBERS,
     ),
     Mutation(
         "no change that leaves too few healthy voters",
-        off(MemberChanges, "_check", "if after.voters != core.voters and not force:", "if False:"),
+        off(MemberChanges, "_check_change_is_safe", "if after.voters != core.voters and not force:", "if False:"),
         ("needed voter removed",),
     ),
     Mutation(
@@ -655,7 +667,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "a lost disk is refused by the others",
-        off(admission, "judge", "if peer.is_blank and configuration.cluster_uid:", "if False:"),
+        off(admission, "check_admission", "if peer.is_blank and configuration.cluster_uid:", "if False:"),
         MEMBERS,
     ),
     Mutation(

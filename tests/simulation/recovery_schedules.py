@@ -151,7 +151,7 @@ def replaced_entry_offered_for_a_hole() -> None:
     stage.lose()
     _repair(stage, 2, source=1)
     assert stage.nodes[2].repairs.copies.received_bytes
-    if stage.journal(2).stored(8) is not None:
+    if stage.journal(2).read_stored_entry(8) is not None:
         raise Violation("wrong body", "member 2 has taken entry 8 from member 1")
 
 
@@ -161,7 +161,7 @@ def last_copy_in_a_salvage() -> None:
     _restart_with_hole(stage, 1, 4)
     _restart_damaged(stage, 2, 2, _flip)
     _repair(stage, 1, source=2)
-    if stage.journal(1).stored(4) is None:
+    if stage.journal(1).read_stored_entry(4) is None:
         raise Violation("body lost", "member 1 has not fetched entry 4")
 
 

@@ -8,7 +8,7 @@ from unittest import mock
 from sybline import limits
 from sybline.errors import FailStop
 from sybline.membership.configuration import Promote, Remove
-from sybline.storage.checkpoints.checkpoint import NO_CHECKPOINT, PREFIX, checkpoint_name, load_root
+from sybline.storage.checkpoints.checkpoint import NO_CHECKPOINT, PREFIX, checkpoint_name, load_root_file
 from sybline.storage.checkpoints.checkpoint_store import CheckpointStore
 from sybline.storage.identity import FileOwner, Identity
 from sybline.storage.journal import COMMAND, Entry, Journal
@@ -212,7 +212,7 @@ def log_dropped() -> None:
         journal.run_checkpoint(job)
         assert journal.end_checkpoint(job)
         while (work := journal.cold.next_work(journal.checkpoint_index, _keep_all)) is not None:
-            journal.run_upkeep(journal.cold, work.run)
+            journal.run_cold_file_job(journal.cold, work.run)
             work.done()
     assert removed, "nothing was dropped"
 
@@ -252,7 +252,7 @@ def pages_durable() -> None:
         nonlocal named
         if step.startswith("rename ") and PREFIX in step:
             named += 1
-            facts, _ = load_root(disk, Path(step.split()[1]), FileOwner(bytes(16), 0))
+            facts, _ = load_root_file(disk, Path(step.split()[1]), FileOwner(bytes(16), 0))
             durable = disk.durable_files(ROOT)
             for name, _ in facts.names()[1:]:
                 if name not in durable:
@@ -321,7 +321,7 @@ def removed_but_needed() -> None:
     assert stage.change(2, Remove(2))
     stage.start(2)
     stage.lose()
-    stage.nodes[2].elections.time_out(stage.clock.monotonic_s())
+    stage.nodes[2].elections.on_election_timeout(stage.clock.monotonic_s())
     stage.exchange(2, 1)
     for member in (1, 2):
         node = stage.nodes[member]
@@ -346,7 +346,7 @@ def promoted_without_knowing() -> None:
     stage.deliver((3, 4), 1)
     stage.lose()  # and member 3 is never heard again
     for member in (1, 2, 4, 1):  # the learner leads until its log is committed, then a voter can
-        stage.nodes[member].elections.time_out(stage.clock.monotonic_s())
+        stage.nodes[member].elections.on_election_timeout(stage.clock.monotonic_s())
         for one, other in ((1, 2), (1, 4), (2, 4), (1, 4)):
             stage.exchange(one, other)
     if stage.nodes[1].role != "leader" or stage.nodes[2].leader != 1:

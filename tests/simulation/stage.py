@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from sybline.errors import NotApplied
 from sybline.membership.configuration import MemberChange, MemberInfo, first_configuration
 from sybline.replication.raft.messages import RaftMessage, decode, encode
-from sybline.replication.raft.node import CheckpointDistance
+from sybline.replication.raft.node import CheckpointThresholds
 from sybline.storage.identity import Identity
 from sybline.storage.journal import Journal, OnDamage
 from tests.simulation.checker import Checker
@@ -92,7 +92,7 @@ class Stage:
             rng=random.Random(member),
             timing=QUICK,
             listener=_Silent(),
-            checkpoint=CheckpointDistance(entries=40) if member in self._forgetful else FAR,
+            checkpoint=CheckpointThresholds(entries=40) if member in self._forgetful else FAR,
             checker=self.checker,
             sync_thread=SimpleNamespace(start=_at_once) if self._forgetful else None,
             file_thread=SimpleNamespace(start=lambda run, done: self._background[member].append((run, done))),
@@ -145,7 +145,7 @@ class Stage:
     def lead(self, member: int, *voters: int) -> None:
         """Let a member campaign in a new term and be elected by these."""
         node = self.nodes[member]
-        node.elections.follow(max(other.term for other in self.nodes.values()), None)
+        node.elections.become_follower(max(other.term for other in self.nodes.values()), None)
         node.elections.campaign(self.clock.monotonic_s(), transfer=False)
         for voter in voters:
             self.deliver((member, voter), 1)

@@ -51,7 +51,7 @@ class Tags(ReplicatedState):
     def begin_checkpoint(self, first_page: int) -> "TagsCapture":
         return TagsCapture(self, first_page)
 
-    def forget_pages(self, *, but: object) -> None:
+    def invalidate_saved_pages(self, *, but: object) -> None:
         self.saved = array(PAGE_NUMBERS)
 
     def restore(self, saved: SavedState) -> None:
@@ -81,7 +81,7 @@ class Tags(ReplicatedState):
     def needs_body(self, start: int, end: int) -> bool:
         return bool(self.live_bodies(start, end, 1).positions)
 
-    def thin(self, payload: bytes, _live: Iterable[tuple[int, int]]) -> bytes | None:
+    def compact_payload(self, payload: bytes, _live: Iterable[tuple[int, int]]) -> bytes | None:
         return payload
 
 

@@ -144,7 +144,7 @@ def test_lingering_proposals_are_rejected_when_leadership_is_lost() -> None:
     propose(node)
     propose(node, refusals)
     propose(node, refusals)
-    node.elections.follow(node.term + 1, None)
+    node.elections.become_follower(node.term + 1, None)
     node.tick()
     assert refusals == [False, False]
 
@@ -309,7 +309,7 @@ def test_urgent_proposal_skips_the_linger_of_the_current_batch_only() -> None:
         commit.on_proposal(in_flight=1, is_urgent=True)
         assert not commit.is_lingering
         assert not commit.should_linger(now_s + 0.2, in_flight=1)
-        commit.end()
+        commit.clear_pending()
 
 
 @pytest.mark.parametrize(("cores", "linger_ms"), [(1.0, 26), (0.4, 64), (0.1, 100)])

@@ -22,7 +22,7 @@ def test_proposal_after_lost_leadership_is_rejected_but_not_as_overload() -> Non
     overloaded: list[bool] = []
     node.propose(TAG.pack(1), overloaded.append)
     assert overloaded == []
-    node.elections.follow(node.term + 1, None)
+    node.elections.become_follower(node.term + 1, None)
     node.tick()
     assert overloaded == [False]
 
@@ -76,7 +76,7 @@ def test_slow_entries_are_applied_in_small_batches_so_heartbeats_continue() -> N
     stage.exchange(1, 2)
     stage.exchange(1, 3)
     node = stage.nodes[1]
-    apply, turn, turns = node.state.apply, node._apply, []
+    apply, turn, turns = node.state.apply, node._apply_committed, []
 
     def slow(index: int, term: int, payload: bytes) -> None:
         stage.clock.jumped_s += APPLY_S_PER_TICK / 2
@@ -87,7 +87,7 @@ def test_slow_entries_are_applied_in_small_batches_so_heartbeats_continue() -> N
         turn()
         turns.append(node.applied_index - before)
 
-    node.state.apply, node._apply = slow, counted
+    node.state.apply, node._apply_committed = slow, counted
     stage.propose(1, 6)
     stage.exchange(1, 2)
     stage.exchange(1, 3)

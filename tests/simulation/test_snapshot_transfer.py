@@ -181,7 +181,7 @@ def test_new_snapshot_transfer_waits_until_files_of_the_superseded_one_are_delet
     behind, disk = stage.nodes[BEHIND], stage.disks[BEHIND]
     received, snapshot_bytes = behind.snapshot_progress
     assert 0 < received < snapshot_bytes
-    stage.nodes[LEADER].replicator.progress[BEHIND].probe(0.0)  # the next image is another one
+    stage.nodes[LEADER].replicator.progress[BEHIND].enter_probe_mode(0.0)  # the next image is another one
     stage.lose()
     fill(disk, but=snapshot_bytes - received // 2)
     pass_heartbeats(stage, 2)

@@ -53,9 +53,9 @@ class WatchedJournal(Journal):
             self.checker.totals["cuts"] += 1
         super().truncate_from(index)
 
-    def _adopt(self, installation: Installation, verified: Any) -> bool:
+    def _adopt_generation(self, installation: Installation, verified: Any) -> bool:
         has_later = self.has_entry(installation.index, installation.term) and self.durable > installation.index
-        switched = super()._adopt(installation, verified)
+        switched = super()._adopt_generation(installation, verified)
         if switched and has_later:
             raise Violation("acknowledged entries forgotten", f"member {self.member} after {installation.index}")
         if self.checker is not None:
@@ -103,9 +103,9 @@ class WatchedNode(RaftNode):
             self._checker.restores(self.member, index, before, term)
         super().set_applied(index)
 
-    def start_at(self, index: int) -> None:
+    def mark_applied_up_to(self, index: int) -> None:
         self._is_starting_at = True
-        super().start_at(index)
+        super().mark_applied_up_to(index)
         self._is_starting_at = False
 
 

@@ -205,7 +205,7 @@ class JournalModel:
     def survey(self) -> None:
         """Tell the journal what is needed of its cold files, unless it still has work to do."""
         checkpoint = self.journal.checkpoint_index
-        if self.journal.cold.has_rewrites(checkpoint):
+        if self.journal.cold.is_compaction_due(checkpoint):
             return
         # Bodies are settled by entries.
         as_of = checkpoint + (self.needed != self.saved_needs[checkpoint])
@@ -234,7 +234,7 @@ class JournalModel:
     def check_bodies(self) -> None:
         """Check every body that the state of the newest checkpoint needs."""
         for index, entry in self.saved_needs[self.journal.checkpoint_index].items():
-            assert self.journal.stored(index) == entry, index
+            assert self.journal.read_stored_entry(index) == entry, index
 
     def install(self, source: Journal, needs: Log) -> bool:
         """Receive an image if it is ahead of this log. `needs` are the entries that its state needs."""

@@ -91,4 +91,6 @@ class JournalPair:
     def wrong_bodies(self) -> list[int]:
         """Return the live entries that the follower should have, but lacks or has with another content."""
         follower = self.follower
-        return [at for at, entry in self.live.items() if at <= follower.last and follower.stored(at) != entry]
+        return [
+            at for at, entry in self.live.items() if at <= follower.last and follower.read_stored_entry(at) != entry
+        ]

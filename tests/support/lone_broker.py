@@ -10,7 +10,7 @@ from sybline.membership.configuration import static_configuration
 from sybline.replication.calls import codec
 from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.counters import Counters
-from sybline.replication.raft.node import CheckpointDistance, RaftNode
+from sybline.replication.raft.node import CheckpointThresholds, RaftNode
 from sybline.replication.raft.timing import Timing
 from sybline.state_machine.commands import (
     Ack,
@@ -56,7 +56,7 @@ class LoneBroker:
         self.disk = disk
         self.options = options
         self.clock = ManualClock()
-        self._distance = CheckpointDistance(entries=checkpoint_entries)
+        self._distance = CheckpointThresholds(entries=checkpoint_entries)
         self._sequence = 0
         self._replies: dict[int, AnyReply] = {}
         self.open()
@@ -139,7 +139,7 @@ class LoneBroker:
 
     def body(self, position: int) -> bytes | None:
         """Read a body from the disk; None: its entry is gone."""
-        entry = self.journal.stored(position // PER_ENTRY)
+        entry = self.journal.read_stored_entry(position // PER_ENTRY)
         if entry is None:
             return None
         command = codec.decode_command(entry.payload)

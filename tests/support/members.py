@@ -26,7 +26,7 @@ from sybline.replication.counters import NoObserver, Observer
 from sybline.replication.engine import Engine
 from sybline.replication.interface import NoteHook
 from sybline.replication.member import Member, MemberSettings
-from sybline.replication.raft.node import CheckpointDistance
+from sybline.replication.raft.node import CheckpointThresholds
 from sybline.replication.raft.timing import Timing
 from sybline.state_machine import versions
 from sybline.state_machine.commands import (
@@ -94,14 +94,14 @@ class Group:
         *,
         size: int = 3,
         timing: Timing = CALM,
-        checkpoint: CheckpointDistance | None = None,
+        checkpoint: CheckpointThresholds | None = None,
         on_note: Callable[[int], NoteHook] = lambda _member: no_note,
         observer: Observer | None = None,
     ) -> None:
         """`timing` counts from the first leader on. `on_note` makes each member's hook. `observer` hears of all."""
         self._directory = directory
         self._timing = timing
-        self._checkpoint = checkpoint or CheckpointDistance()
+        self._checkpoint = checkpoint or CheckpointThresholds()
         self._on_note = on_note
         self._observer = observer or NoObserver()
         self.ports = {member: free_port() for member in range(1, size + 1)}

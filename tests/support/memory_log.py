@@ -77,7 +77,7 @@ class MemoryLog(MemoryMembership):
             raise lost
         return reply
 
-    def begin(self, command: AnyCommand, *, deadline_s: float) -> "asyncio.Future[AnyReply]":
+    def propose_nowait(self, command: AnyCommand, *, deadline_s: float) -> "asyncio.Future[AnyReply]":
         """Do the same, and return the reply in a future."""
         return asyncio.ensure_future(self.propose(command, deadline_s=deadline_s))
 
@@ -118,13 +118,13 @@ class MemoryLog(MemoryMembership):
     def request_flush(self, *, is_urgent: bool = False) -> None:
         """Propose the commands of the sources in the next iteration of the event loop."""
         for source in self._sources:
-            asyncio.get_running_loop().call_soon(source.flush, self.begin)
+            asyncio.get_running_loop().call_soon(source.flush, self.propose_nowait)
 
     def payload(self, index: int) -> bytes:
         """Return an entry."""
         return self._payloads[index]
 
-    def report_missing(self, index: int) -> None:
+    def report_missing_body(self, index: int) -> None:
         """There is no peer to ask."""
 
     def lost_data(self) -> LostData:
@@ -186,7 +186,7 @@ class MemoryLog(MemoryMembership):
         for index, payload in list(self._payloads.items()):
             live = self.machine.live_bodies(index * per_entry, (index + 1) * per_entry, per_entry)
             runs = [(position % per_entry, count) for position, count in zip(live.positions, live.counts, strict=True)]
-            if (thinned := codec.thin(payload, runs)) is not None:
+            if (thinned := codec.compact_payload(payload, runs)) is not None:
                 self._payloads[index] = thinned
                 freed += len(payload) - len(thinned)
         return freed

@@ -15,7 +15,7 @@ from sybline.membership.configuration import (
     Configuration,
     MemberChange,
     MemberInfo,
-    changed,
+    apply_change,
 )
 from sybline.replication.interface import MemberIdentity, Membership, MemberView
 from sybline.state_machine import versions
@@ -84,7 +84,7 @@ class MemoryMembership:
         if expected_version != self.configuration.version:
             text = f"the configuration is at version {self.configuration.version}"
             raise ChangeRejected(ChangeReason.VERSION, text)
-        self.configuration = changed(self.configuration, change)
+        self.configuration = apply_change(self.configuration, change)
         if self.lost_change is not None:
             lost, self.lost_change = self.lost_change, None
             raise lost

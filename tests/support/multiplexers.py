@@ -20,9 +20,9 @@ class RecordingLog(MemoryLog):
         super().__init__(clock)
         self.entries: list[AnyCommand] = []
 
-    def begin(self, command, *, deadline_s):
+    def propose_nowait(self, command, *, deadline_s):
         self.entries.append(command)
-        return super().begin(command, deadline_s=deadline_s)
+        return super().propose_nowait(command, deadline_s=deadline_s)
 
 
 class Scene:

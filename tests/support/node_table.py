@@ -14,7 +14,7 @@ from sybline.membership.configuration import (
     static_configuration,
 )
 from sybline.replication.raft.messages import RaftMessage
-from sybline.replication.raft.node import CheckpointDistance, RaftNode
+from sybline.replication.raft.node import CheckpointThresholds, RaftNode
 from sybline.replication.raft.timing import Timing
 from sybline.storage.journal import Journal
 from tests.simulation.configurations import SMALL
@@ -73,7 +73,7 @@ class Table:
             rng=random.Random(member),
             timing=TIMING,
             listener=Silent(),
-            checkpoint=CheckpointDistance(entries=self._entries),
+            checkpoint=CheckpointThresholds(entries=self._entries),
         )
         if meets:
             for other in self._first.ids:
@@ -113,7 +113,7 @@ class Table:
     def lead(self, member: int, *voters: int) -> RaftNode:
         """Let a member campaign, be elected by these, and commit its first entry with them."""
         node = self.nodes[member]
-        node.elections.follow(max(other.term for other in self.nodes.values()), None)
+        node.elections.become_follower(max(other.term for other in self.nodes.values()), None)
         node.elections.campaign(self.clock.monotonic_s(), transfer=True)
         self.exchange(member, *voters)
         assert node.is_ready_leader, f"{member} is {node.role} in {node.term}"

@@ -12,7 +12,7 @@ from sybline.replication.calls.machine_state import MachineState, load_stored_st
 from sybline.replication.counters import Counters
 from sybline.replication.raft import messages
 from sybline.replication.raft.core import NodeListener
-from sybline.replication.raft.node import CheckpointDistance, RaftNode
+from sybline.replication.raft.node import CheckpointThresholds, RaftNode
 from sybline.replication.raft.timing import Timing
 from sybline.replication.recovery.inspection import verify
 from sybline.state_machine import commands as c
@@ -66,7 +66,7 @@ class SteppedMember(NodeListener):
             rng=self.rng,
             timing=Timing(),
             listener=self,
-            checkpoint=CheckpointDistance(entries=20),
+            checkpoint=CheckpointThresholds(entries=20),
             scrub_interval_s=NEVER_S,
         )
         for other in cluster.running.values():
@@ -84,7 +84,7 @@ class SteppedMember(NodeListener):
         self.installs += 1
 
     def files(self, pattern):
-        generation = next(iter(self.journal.hot_files())).parent
+        generation = next(iter(self.journal.log_and_checkpoint_files())).parent
         return [generation / name for name in self.disk.names(generation) if Path(name).match(pattern)]
 
     def locate(self, data):
@@ -93,7 +93,7 @@ class SteppedMember(NodeListener):
 
     def body(self, position, size):
         """Return a body as a consumer would get it, or None."""
-        if (entry := self.journal.stored(position // PER_ENTRY)) is None:
+        if (entry := self.journal.read_stored_entry(position // PER_ENTRY)) is None:
             return None
         stored = EntryBodies(messages_of(codec.decode_command(entry.payload)))
         return next((stored.bodies[at : at + size] for _, _, at, _ in stored.find(position % PER_ENTRY, 1, size)), None)

@@ -86,7 +86,7 @@ def default_management_port(*, has_tls: bool) -> int:
 
 
 def format_amqp_url(address: str, user: str, password: str, *, has_tls: bool, virtual_host: str = "/") -> str:
-    """Return the AMQP URL of "host:port", with a login.
+    """Return the AMQP URL of "host:port", with credentials.
 
     The virtual host "/" is left out, because it is every client's default, and not all clients decode "%2F".
     """
@@ -94,16 +94,16 @@ def format_amqp_url(address: str, user: str, password: str, *, has_tls: bool, vi
     return f"{'amqps' if has_tls else 'amqp'}://{quote(user, safe='')}:{quote(password, safe='')}@{address}{path}"
 
 
-def find_local_host(listen_host: str) -> str:
+def host_for_local_clients(listen_host: str) -> str:
     """Return the host at which a program on the same machine reaches a listener."""
     return _ALL_ADDRESSES.get(listen_host, listen_host)
 
 
 def check_host_name(host: str) -> None:
-    """Check that a text has the shape of a host name or an IPv4 address.
+    """Check that a string is a syntactically valid host name or IPv4 address.
 
     Raises:
-        ValueError: it has another shape.
+        ValueError: the string is neither.
     """
     if len(host) > limits.HOST_CHARACTERS_MAX or not _HOST.fullmatch(host):
         raise ValueError("not a host name")

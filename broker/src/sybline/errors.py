@@ -81,7 +81,7 @@ class DiskFull(Overloaded):
 
 
 class UnknownToLeader(Overloaded):
-    """The leader runs an earlier version that does not know the command."""
+    """The leader runs an older release that does not support the command."""
 
     def __init__(self, member: int) -> None:
         super().__init__(f"what the version of member {member} knows", retry_after_s=10.0)
@@ -102,13 +102,13 @@ class NotProposed(NotApplied):
 
 
 class MembersTooOld(NotApplied):
-    """The command needs a version of the replicated state that some members do not know; the text names them."""
+    """The command needs a state version that some members do not support. The error message lists those members."""
 
     status = "FAILED_PRECONDITION"
 
 
 class Unreachable(NotApplied):
-    """No member at this address proved its identity in time. The text says why."""
+    """No member at this address completed the peer handshake in time. The error message says why."""
 
     status = "FAILED_PRECONDITION"
 

@@ -1,4 +1,4 @@
-"""The kinds of exchanges, by the names that users write and by their numbers in the API, and the built-in exchanges."""
+"""Exchange types with their names and protobuf numbers, and the predeclared exchanges."""
 
 from collections.abc import Mapping
 from typing import Final, Literal, TypeAlias

@@ -1,4 +1,4 @@
-"""How members, clients and the operator recognise a JWT, and name the issuers that have no URL."""
+"""JWT detection and login identity constants, shared by members, clients and the operator."""
 
 import re
 from typing import Final

@@ -5,7 +5,7 @@ from typing import Final
 ROLE_PREFIX: Final = "role:"  # Marks an access list entry that names a role.
 
 
-def own_role(username: str, vhost: str = "") -> str:
+def per_user_role_name(username: str, vhost: str = "") -> str:
     """Return the name of the role that holds the permissions of just this user in a virtual host.
 
     `vhost` is empty for the default one. A user name has no `/`, so two users never share a role.

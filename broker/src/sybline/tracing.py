@@ -84,10 +84,10 @@ class _Spans:
         if count is not None:
             attributes["messaging.batch.message_count"] = count
         is_valid = isinstance(headers, Mapping)  # Otherwise the client raises its own error.
-        links = _link_to(_extract(headers)) if is_valid else []
+        links = _link_to(_extract_trace_context(headers)) if is_valid else []
         kind = trace.SpanKind.CLIENT if links else trace.SpanKind.PRODUCER
         with self._span("publish", str(exchange or key), attributes, kind, links):
-            yield _inject(headers) if is_valid and not links else headers
+            yield _inject_trace_context(headers) if is_valid and not links else headers
 
     @contextmanager
     def process(self, message: _Message) -> Iterator[None]:
@@ -103,7 +103,7 @@ class _Spans:
             "messaging.sybline.message.delivery_count": message.deliveries,
             _ROUTING_KEY: message.routing_key,
         }
-        published = _extract(message.headers)
+        published = _extract_trace_context(message.headers)
         with ExitStack() as stack:
             if links := _link_to(published):
                 links += _link_to(get_current())
@@ -134,13 +134,13 @@ class _Spans:
                 raise
 
 
-def _extract(headers: Headers) -> Context:
+def _extract_trace_context(headers: Headers) -> Context:
     """Return the trace context of a message. Some AMQP clients send its headers as bytes."""
     texts = {name: each.decode("latin-1") if isinstance(each, bytes) else str(each) for name, each in headers.items()}
     return propagate.extract(texts, Context())
 
 
-def _inject(headers: Headers) -> Headers:
+def _inject_trace_context(headers: Headers) -> Headers:
     """Return the headers with the current trace context added, unless that exceeds the header limit."""
     traced = dict(headers)
     propagate.inject(traced)

@@ -5,7 +5,7 @@ import pytest
 from sybline.console.troubles import REJECTED_WITHIN_S, TroubleKind, count_rejected, find_troubles
 from sybline.state_machine.commands import DeclareQueue
 from sybline.state_machine.declared.stored_options import QueueFeatures
-from sybline.telemetry.queue_metrics import QueueTable, _fill_ratio_samples
+from sybline.telemetry.queue_metrics import QueueMetrics, _fill_ratio_samples
 from tests.support.amqp import Amqp
 from tests.support.api_server import serving_api
 from tests.support.refusals import refused
@@ -71,5 +71,5 @@ async def test_vhost_quota_rejections_are_counted_from_state_version_6(version: 
         with refused("RESOURCE_EXHAUSTED", "virtual host is full"):
             await client.publish("q", b"x" * 11)
         machine = api.log.machine
-        text = QueueTable().write(list(machine.queue_stats()), now_ms=0, deleted={}, vhosts=machine.vhost_names())
+        text = QueueMetrics().render(list(machine.queue_stats()), now_ms=0, deleted={}, vhosts=machine.vhost_names())
     assert f'sybline_publish_refused_total{{queue="q",reason="vhost_full"}} {counted}\n' in text

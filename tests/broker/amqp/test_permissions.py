@@ -13,7 +13,7 @@ from sybline.state_machine.commands import (
     UnassignRole,
 )
 from sybline.state_machine.replies import Done
-from sybline.telemetry.amqp_metrics import write_amqp
+from sybline.telemetry.amqp_metrics import render_amqp_metrics
 from tests.broker.amqp.steps import confirms, counts, ending, fill, settle, until, with_queue
 from tests.support.amqp import Amqp, AmqpClient, Method
 from tests.support.cluster import ADMIN, parse_metrics
@@ -255,7 +255,7 @@ async def test_metrics_count_connections_channels_unroutable_messages_and_errors
     await attempt(channel.client, "basic.get", queue="missing")
     assert ending(await (await member.dial()).log_in(password="wrong")) == ("connection", 403)
     await until(lambda: member.server.count().channels == 1)
-    assert parse_metrics(write_amqp(member.server.count())) == {
+    assert parse_metrics(render_amqp_metrics(member.server.count())) == {
         "sybline_amqp_connections": 1,
         "sybline_amqp_channels": 1,
         "sybline_amqp_unroutable_messages_total": 1,

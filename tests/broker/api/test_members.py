@@ -17,7 +17,7 @@ from sybline.membership.configuration import (
     Promote,
     Remove,
     UpdateAddress,
-    without,
+    without_member,
 )
 from sybline.replication.calls.stop_verdict import StopReason
 from sybline.replication.interface import MemberIdentity
@@ -213,7 +213,7 @@ async def test_member_status_reports_alarms_expiring_certificates_and_removal(ap
         api.health_info, not_ready_because="no leader is known", alarms=("disk",), certificates=certificates
     )
     api.log.short = ResourceAlarm(2, Resource.DISK)
-    api.log.configuration = without(api.log.configuration, 1)
+    api.log.configuration = without_member(api.log.configuration, 1)
     api.log.is_removed = True
     status = await call("MemberStatus", pb.MemberStatusRequest())
     assert (status.ready, status.not_ready_because) == (False, "no leader is known")

@@ -12,7 +12,7 @@ def test_seeking_back_across_a_chunk_boundary_fetches_each_chunk_once() -> None:
         return data[number * 1000 : (number + 1) * 1000]
 
     files = ChunkedFiles(fetch)
-    files.show([BackedUpFile("log", tuple((str(number), 1000) for number in range(5)))])
+    files.set_files([BackedUpFile("log", tuple((str(number), 1000) for number in range(5)))])
     file = files.open(ROOT / "log")
     for offset in range(0, len(data), 300):
         assert file.read_at(offset, 500) == data[offset : offset + 500]

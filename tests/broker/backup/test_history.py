@@ -2,7 +2,7 @@
 
 import pytest
 
-from sybline.backup.history import NoBackup, choose
+from sybline.backup.history import NoBackup, choose_backup
 from sybline.backup.manifest import BackupOrigin, ListedBackup, Manifest
 from sybline.backup.store import BackupError
 
@@ -21,7 +21,7 @@ def unreadable(listed: ListedBackup) -> ListedBackup:
 
 
 def latest(*listed: ListedBackup, **options: str) -> Manifest:
-    return choose(listed, "latest", "the store", **options)
+    return choose_backup(listed, "latest", "the store", **options)
 
 
 def test_latest_backup_is_chosen_by_restore_lineage_and_not_by_timestamp() -> None:
@@ -49,7 +49,7 @@ def test_diverged_backup_histories_are_listed_and_neither_is_chosen(other: Liste
     with pytest.raises(BackupError, match="2 histories") as raised:
         latest(production, other)
     assert all(each.id in str(raised.value) for each in (production, other))
-    assert choose([production, other], production.id, "the store") == production.manifest
+    assert choose_backup([production, other], production.id, "the store") == production.manifest
 
 
 def test_cluster_restored_by_release_0_3_continues_the_backup_history() -> None:
@@ -79,5 +79,5 @@ def test_latest_backup_of_a_store_with_several_clusters_needs_a_cluster_id() -> 
 def test_ambiguous_backup_id_requires_cluster_uid() -> None:
     listed = [backup(A, 1, 1), backup(B, 1, 1)]
     with pytest.raises(BackupError, match=f"name {A}/"):
-        choose(listed, listed[0].id, "the store")
-    assert choose(listed, f"{B}/{listed[0].id}", "the store").cluster_uid == B
+        choose_backup(listed, listed[0].id, "the store")
+    assert choose_backup(listed, f"{B}/{listed[0].id}", "the store").cluster_uid == B

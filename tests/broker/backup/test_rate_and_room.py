@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from sybline.backup.copying import Pacer
+from sybline.backup.copying import RateLimiter
 from sybline.backup.manifest import BackedUpFile, Manifest
 from sybline.backup.repository import Repository
 from sybline.backup.store import DirectoryStore
@@ -15,9 +15,9 @@ from sybline.storage.files import RealFiles
 
 
 async def test_backup_transfers_respect_the_bandwidth_limit() -> None:
-    pacer, clock = Pacer(bytes_per_s=100_000), asyncio.get_running_loop().time
+    pacer, clock = RateLimiter(bytes_per_s=100_000), asyncio.get_running_loop().time
     began_s = clock()
-    await asyncio.gather(*(pacer.take(1_000) for _ in range(11)))
+    await asyncio.gather(*(pacer.acquire(1_000) for _ in range(11)))
     assert clock() - began_s >= 0.09
 
 

@@ -104,7 +104,7 @@ def test_pruning_spares_the_chunks_of_a_running_backup_until_its_lock_expires(
     repository: Repository, tmp_path: Path
 ) -> None:
     add(repository, 1, b"kept")
-    StoreLock(repository.store, UID, "backup").hold()
+    StoreLock(repository.store, UID, "backup").acquire_or_renew()
     repository.store.put(repository.chunk_key(UID, "c" * 64), b"just uploaded")
     assert prune(repository, 1).is_deferred
     assert len(repository.chunks(UID)) == 2

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import sybline
-from sybline.telemetry.stream_metrics import ReadCounts, write_streams
+from sybline.telemetry.stream_metrics import ReadCounts, render_stream_metrics
 from sybline.v1 import messaging_pb2
 from tests.support.admin_cli import Typed, ask
 from tests.support.api_server import Api
@@ -70,7 +70,7 @@ async def test_running_reader_follows_a_reset_and_stops_when_its_permission_is_r
 def scrape(api: Api) -> dict[str, float]:
     turns, machine = api.server.services.streams.turns, api.log.machine
     counts = ReadCounts(turns.delivered, turns.missed, turns.skipped)
-    return parse_metrics(write_streams(machine, machine.queue_stats(), counts, api.log.now_ms()))
+    return parse_metrics(render_stream_metrics(machine, machine.queue_stats(), counts, api.log.now_ms()))
 
 
 @pytest.mark.parametrize("ending", ["time", "administrator", "disk"])

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from sybline import limits
 from sybline.api.convert import MessageIds, encode_collection, read_batch
 from sybline.delivery.bodies import BodyReader, EntryBodies
-from sybline.replication.calls.codec import decode_command, encode_request, thin
+from sybline.replication.calls.codec import compact_payload, decode_command, encode_request
 from sybline.state_machine.commands import (
     Ack,
     Caller,
@@ -177,7 +177,7 @@ def test_entry_with_scattered_acks_stays_small_in_the_cache() -> None:
     payload = encode_request(
         1, 1, 0, EnqueueFrame(Caller("u", bytes(16)), ("k",), runs, bytes(8_000), delivery_options=marks)
     )
-    entry = EntryBodies(decode_command(thin(payload, [(n, 1) for n in range(1, 1_000, 4)])))
+    entry = EntryBodies(decode_command(compact_payload(payload, [(n, 1) for n in range(1, 1_000, 4)])))
     assert entry.cost_bytes < 10_000
     assert [found[0] for found in entry.find(0, 8, 8)] == [1, 5]
     assert list(entry.find(0, 8, 0)) == []

@@ -88,13 +88,13 @@ async def test_messages_are_delivered_in_order_when_a_lease_overtakes_an_earlier
         return held[-1][1]
 
     worker = await scene.consume(0)
-    scene.log.begin = hold
+    scene.log.propose_nowait = hold
     for count in (1, 2):
         worker.consumer.add_credit(1)
         await until(lambda count=count: len(held) == count, "a lease is proposed")
     for reply, future in [(scene.log.apply(command), future) for command, future in reversed(held)]:
         future.set_result(reply)
-        scene.multiplexers[0].replied(future)
+        scene.multiplexers[0].on_replied(future)
     scene.log.advance(0)
     first, second = worker.received
     assert first < second
@@ -211,7 +211,7 @@ async def test_route_lookup_for_a_forwarded_frame_stops_at_the_routing_step_limi
     scene.log.apply(AddBinding(scene.root, "x", "#", "q", False))
     scene.multiplexers[0].scheduler.count_consumer("q", 1)
     keys = ["a." * 120 + end for end in "12"]
-    scene.multiplexers[0].proposed(frame(scene.root, *((key, b"x") for key in keys), exchanges=("x", "x")))
+    scene.multiplexers[0].on_proposed(frame(scene.root, *((key, b"x") for key in keys), exchanges=("x", "x")))
     assert list(scene.log.machine._state.vhosts[0].exchanges._cache) == [("x", keys[0], b"")]
 
 
@@ -261,13 +261,13 @@ async def test_leader_leases_only_forwarded_messages_that_the_follower_has_not_l
     await scene.consume(10)
     multiplexer, proposed = scene.multiplexers[0], []
     without_key = EnqueueRun(7, 1, 1)  # A peer's command is not validated yet.
-    multiplexer.proposed(Enqueue(scene.root, ("q",), (EnqueueRun(0, 5, 1), without_key), memoryview(b"123456")))
-    multiplexer.proposed(Enqueue(scene.root, ("q",), (EnqueueRun(0, 5, 1),), memoryview(b"12345")))
+    multiplexer.on_proposed(Enqueue(scene.root, ("q",), (EnqueueRun(0, 5, 1), without_key), memoryview(b"123456")))
+    multiplexer.on_proposed(Enqueue(scene.root, ("q",), (EnqueueRun(0, 5, 1),), memoryview(b"12345")))
     delayed = EnqueueFrame(
         scene.root, ("q",), (EnqueueRun(0, 1, 1),), memoryview(b"6"), delivery_options=(DeliveryOptions(delay_ms=1),)
     )
-    multiplexer.proposed(delayed)
-    multiplexer.proposed(LeaseMessages(scene.root, "q", 2, limits.MIB, 1_000))
+    multiplexer.on_proposed(delayed)
+    multiplexer.on_proposed(LeaseMessages(scene.root, "q", 2, limits.MIB, 1_000))
     multiplexer.flush(lambda command, deadline_s: proposed.append(command) or asyncio.Future())
     assert [each.amount for each in proposed] == [3]
 

@@ -4,13 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from sybline.membership.admission import AdmissionContext, Introduction, RejectionKind, judge
+from sybline.membership.admission import AdmissionContext, Introduction, RejectionKind, check_admission
 from sybline.membership.configuration import (
     NO_MEMBERS,
     AddLearner,
     Configuration,
     Remove,
-    changed,
+    apply_change,
     static_configuration,
     with_cluster_uid,
 )
@@ -35,8 +35,8 @@ def view(
 
 def test_member_too_old_for_the_state_version_is_rejected() -> None:
     seen = replace(view(), state_version=3)
-    assert judge(seen, Introduction(2, cluster_uid=77, version=1, known_state_version=3)) is None
-    refusal = judge(seen, Introduction(2, cluster_uid=77, version=1, known_state_version=2))
+    assert check_admission(seen, Introduction(2, cluster_uid=77, version=1, known_state_version=3)) is None
+    refusal = check_admission(seen, Introduction(2, cluster_uid=77, version=1, known_state_version=2))
     assert refusal is not None
     assert refusal.text == (
         "member 2 knows the replicated state up to version 2, and the cluster uses version 3: start a newer version of "
@@ -45,7 +45,7 @@ def test_member_too_old_for_the_state_version_is_rejected() -> None:
 
 
 def kind(seen: AdmissionContext, peer: Introduction) -> RejectionKind | None:
-    refusal = judge(seen, peer)
+    refusal = check_admission(seen, peer)
     return None if refusal is None else refusal.kind
 
 
@@ -69,15 +69,15 @@ def test_voter_with_an_empty_disk_is_rejected_after_bootstrap() -> None:
 def test_a_single_member_accepts_only_members_that_it_added() -> None:
     """On a new disk, the member has bootstrapped another cluster and must not vote in the old one."""
     alone = with_cluster_uid(static_configuration((1,)), 88)
-    grown = changed(alone, AddLearner(70_000, "", "h:1"))
+    grown = apply_change(alone, AddLearner(70_000, "", "h:1"))
     joiner = Introduction(70_000, version=8)
     assert kind(view(alone, own=Introduction(1, cluster_uid=88)), joiner) is RejectionKind.OTHER
     assert kind(view(grown, own=Introduction(1, cluster_uid=88)), joiner) is None
 
 
 def test_member_with_an_empty_disk_is_accepted_only_as_a_learner() -> None:
-    grown = changed(FORMED, AddLearner(70_000, "", "h:1"))
-    shrunk = changed(FORMED, Remove(3))
+    grown = apply_change(FORMED, AddLearner(70_000, "", "h:1"))
+    shrunk = apply_change(FORMED, Remove(3))
     assert kind(view(grown), Introduction(70_000, is_blank=True)) is None
     assert kind(view(), Introduction(70_000, is_blank=True)) is RejectionKind.REMOVED
     for seen in (view(shrunk), view(shrunk, leaving=frozenset({3})), view(shrunk, committed=FORMED)):
@@ -85,7 +85,7 @@ def test_member_with_an_empty_disk_is_accepted_only_as_a_learner() -> None:
 
 
 def test_removed_member_is_rejected_unless_not_yet_notified_or_its_configuration_is_newer() -> None:
-    shrunk = changed(FORMED, Remove(3))  # version 2
+    shrunk = apply_change(FORMED, Remove(3))  # version 2
     gone = Introduction(3, cluster_uid=77, version=1)
     assert kind(view(shrunk), gone) is RejectionKind.REMOVED
     assert kind(view(shrunk), replace(gone, version=3)) is None
@@ -93,7 +93,7 @@ def test_removed_member_is_rejected_unless_not_yet_notified_or_its_configuration
 
 
 def test_an_uncommitted_removal_is_no_reason_to_reject_a_member() -> None:
-    shrunk = changed(FORMED, Remove(3))
+    shrunk = apply_change(FORMED, Remove(3))
     assert kind(view(shrunk, committed=FORMED), Introduction(3, cluster_uid=77, version=1)) is None
 
 

@@ -17,10 +17,10 @@ from sybline.membership.configuration import (
     MemberInfo,
     Promote,
     Remove,
-    TakeMessages,
+    StopAwaitingVoters,
     UnknownConfiguration,
     UpdateAddress,
-    changed,
+    apply_change,
     decode_configuration,
     encode_configuration,
     first_configuration,
@@ -35,20 +35,20 @@ CHANGES: st.SearchStrategy[MemberChange] = st.one_of(
     st.builds(Promote, IDS),
     st.builds(Remove, IDS),
     st.builds(UpdateAddress, IDS, IDS.map(lambda n: f"host-{n}:1")),
-    st.just(TakeMessages()),
+    st.just(StopAwaitingVoters()),
 )
 
 
 def reason_of(configuration: Configuration, change: MemberChange) -> ChangeReason:
     with pytest.raises(ChangeRejected) as caught:
-        changed(configuration, change)
+        apply_change(configuration, change)
     return caught.value.reason
 
 
 def majorities(voters: frozenset[int]) -> list[set[int]]:
     ordered = sorted(voters)
     subsets = ({v for at, v in enumerate(ordered) if bits >> at & 1} for bits in range(1 << len(ordered)))
-    return [each for each in subsets if len(each) >= quorums.needed(len(ordered))]
+    return [each for each in subsets if len(each) >= quorums.majority_of(len(ordered))]
 
 
 @given(st.lists(CHANGES, max_size=25))
@@ -56,7 +56,7 @@ def test_majorities_before_and_after_any_change_overlap(changes: list[MemberChan
     before = static_configuration((1, 2, 3))
     for change in changes:
         try:
-            after = changed(before, change)
+            after = apply_change(before, change)
         except ChangeRejected:
             continue
         assert after.version == before.version + 1
@@ -72,26 +72,26 @@ def test_majorities_before_and_after_any_change_overlap(changes: list[MemberChan
 def test_each_change_produces_the_expected_configuration() -> None:
     first = first_configuration(MemberInfo(m, f"m{m}", f"h{m}:1", voter=True) for m in (2, 1))
     assert (first.version, first.ids, first.voters) == (0, (1, 2), {1, 2})
-    grown = changed(first, AddLearner(70_000, "new", "h9:1"))
+    grown = apply_change(first, AddLearner(70_000, "new", "h9:1"))
     assert (grown.version, grown.ids, grown.learners) == (1, (1, 2, 70_000), {70_000})
-    promoted = changed(grown, Promote(70_000))
+    promoted = apply_change(grown, Promote(70_000))
     assert (promoted.voters, promoted.learners) == ({1, 2, 70_000}, frozenset())
-    moved = changed(promoted, UpdateAddress(1, "elsewhere:2"))
+    moved = apply_change(promoted, UpdateAddress(1, "elsewhere:2"))
     assert moved.get(1) == MemberInfo(1, "m1", "elsewhere:2", voter=True)
-    shrunk = changed(moved, Remove(1))
+    shrunk = apply_change(moved, Remove(1))
     assert (shrunk.ids, shrunk.get(1)) == ((2, 70_000), None)
     assert with_cluster_uid(shrunk, 5) == Configuration(5, 5, shrunk.members)
 
 
 def test_invalid_changes_are_rejected() -> None:
-    configuration = changed(static_configuration((1, 2)), AddLearner(3, "", "h3:1"))
+    configuration = apply_change(static_configuration((1, 2)), AddLearner(3, "", "h3:1"))
     assert reason_of(configuration, AddLearner(3, "", "x:1")) is ChangeReason.ALREADY_MEMBER
     assert reason_of(configuration, AddLearner(4, "", "h3:1")) is ChangeReason.ADDRESS_TAKEN
     assert reason_of(configuration, UpdateAddress(1, "h3:1")) is ChangeReason.ADDRESS_TAKEN
     assert reason_of(configuration, Promote(1)) is ChangeReason.ALREADY_MEMBER
     for change in (Promote(9), Remove(9), UpdateAddress(9, "x:1")):
         assert reason_of(configuration, change) is ChangeReason.UNKNOWN_MEMBER
-    alone = changed(configuration, Remove(2))
+    alone = apply_change(configuration, Remove(2))
     assert reason_of(alone, Remove(1)) is ChangeReason.LAST_VOTER
     full = static_configuration(range(1, limits.MEMBERS_MAX + 1))
     assert reason_of(full, AddLearner(99, "", "x:1")) is ChangeReason.LIMIT
@@ -115,7 +115,7 @@ def test_change_must_leave_a_quorum_of_healthy_voters() -> None:
 
 
 def test_configuration_round_trips_and_invalid_bytes_are_rejected() -> None:
-    configuration = changed(static_configuration((1, 2)), AddLearner(3, "näme", "[::1]:1"))
+    configuration = apply_change(static_configuration((1, 2)), AddLearner(3, "näme", "[::1]:1"))
     assert decode_configuration(encode_configuration(configuration)) == configuration
     assert decode_configuration(encode_configuration(NO_MEMBERS)) == NO_MEMBERS
     for wrong in (b"", b"\x92\x02\x93\x00\x00\x90", b"\x92\x01\x93\x00\x00", b"\x90", b"\xc0"):
@@ -128,10 +128,10 @@ def test_bootstrap_wait_for_voters_does_not_resume_when_a_voter_is_removed() -> 
     steps: list[MemberChange] = [AddLearner(2, "b", "b:1"), Remove(2), AddLearner(3, "c", "c:1")]
     for change in steps:
         assert decode_configuration(encode_configuration(founded)).voters_awaited == 2
-        founded = changed(founded, change)
-    assert changed(founded, TakeMessages()).voters_awaited == 0
-    grown = changed(founded, Promote(3))
-    assert (grown.voters_awaited, changed(grown, Remove(3)).voters_awaited) == (0, 0)
+        founded = apply_change(founded, change)
+    assert apply_change(founded, StopAwaitingVoters()).voters_awaited == 0
+    grown = apply_change(founded, Promote(3))
+    assert (grown.voters_awaited, apply_change(grown, Remove(3)).voters_awaited) == (0, 0)
     alone = first_configuration([MemberInfo(1, "a", "a:1", voter=True)], 77, voters_awaited=1)
     assert alone.voters_awaited == 0
 

@@ -118,7 +118,7 @@ def test_change_waits_for_the_previous_change_and_the_first_commit_of_the_term()
     with pytest.raises(NoLeader):
         change(other, Remove(4))
     table.lose()
-    other.elections.follow(leader.term, None)
+    other.elections.become_follower(leader.term, None)
     other.elections.campaign(table.clock.monotonic_s(), transfer=True)
     table.deliver(2, 3)
     table.deliver(3, 2)
@@ -184,7 +184,7 @@ def test_checkpoint_stores_the_configuration_as_of_its_index() -> None:
     restarted = table.start(1)
     assert restarted.configuration.voters == {1, 2}
     assert restarted.configuration_index > journal.checkpoint_index
-    restarted.cut(restarted.configuration_index)
+    restarted.truncate_log_from(restarted.configuration_index)
     assert restarted.configuration == before
 
 

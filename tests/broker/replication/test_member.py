@@ -11,7 +11,7 @@ import pytest
 from sybline import limits
 from sybline.errors import DeadlinePassed, NoLeader, NotApplied, OutcomeUnknown, Overloaded
 from sybline.replication.calls.codec import decode_command
-from sybline.replication.interface import Add
+from sybline.replication.interface import AddProposal
 from sybline.replication.member import Member
 from sybline.replication.pressure import Resource
 from sybline.replication.resource_watch import ResourceUse
@@ -99,12 +99,12 @@ class Leaser:
         self._published = 0
         self.leases: list[tuple[int, asyncio.Future[AnyReply]]] = []
 
-    def replied(self, reply: object) -> None: ...
+    def on_replied(self, reply: object) -> None: ...
 
-    def proposed(self, command: AnyCommand) -> None:
+    def on_proposed(self, command: AnyCommand) -> None:
         self._published += isinstance(command, Enqueue)
 
-    def flush(self, add: Add) -> None:
+    def flush(self, add: AddProposal) -> None:
         if self._published:
             checkout = LeaseMessages(self._caller, "q", self._published, limits.MESSAGE_BYTES_MAX, 60_000)
             self._published = 0
@@ -215,12 +215,12 @@ async def test_rejected_command_is_freed_without_garbage_collection(tmp_path: Pa
     async with running(Group(tmp_path), 1) as group:
         member = group.running[1]
         message = Root().message(b"x" * (4 * limits.MIB))
-        waiting = [member.begin(message, deadline_s=60) for _ in range(20)]
+        waiting = [member.propose_nowait(message, deadline_s=60) for _ in range(20)]
         gc.disable()  # it runs seldom in a member
         tracemalloc.start()
         try:
             for _ in range(20):
-                assert type(member.begin(message, deadline_s=60).exception()) is Overloaded
+                assert type(member.propose_nowait(message, deadline_s=60).exception()) is Overloaded
             assert tracemalloc.get_traced_memory()[0] < 8 * limits.MIB
         finally:
             tracemalloc.stop()
@@ -382,7 +382,7 @@ async def test_overloaded_leader_transfers_leadership_to_the_follower_without_a_
         leader = await group.leader()
         engine = engine_of(leader)
         full, fit = (number_of(member) for member in await group.followers())
-        engine.pressure.reported(full, {Resource.DISK})
+        engine.pressure.record_alarms(full, {Resource.DISK})
         with monkeypatch.context() as patched:  # only now: otherwise the next leader hands over as well
             patched.setattr(limits, "UNSYNCED_BYTES_MAX", 0)
             engine._on_resources_measured(frozenset())

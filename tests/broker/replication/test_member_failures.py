@@ -13,7 +13,7 @@ from sybline.errors import DISK_ADVICE, DiskFull, FailStop, OutcomeUnknown, Sybl
 from sybline.replication.calls.codec import decode_command
 from sybline.replication.member import Member
 from sybline.replication.pressure import Resource, ResourceAlarm
-from sybline.replication.raft.checkpointing import CheckpointDistance
+from sybline.replication.raft.checkpointing import CheckpointThresholds
 from sybline.state_machine import versions
 from sybline.state_machine.commands import BootstrapAdmin
 from sybline.state_machine.replies import Done, Enqueued
@@ -98,7 +98,7 @@ async def compact_beyond(group: Group, root: Root, last: int) -> None:
 
 async def test_long_absent_member_gets_a_snapshot(tmp_path: Path) -> None:
     durations = Durations()
-    distance = CheckpointDistance(entries=50)
+    distance = CheckpointThresholds(entries=50)
     async with running(Group(tmp_path, checkpoint=distance, observer=durations)) as group:
         root = await Root.create(await group.leader())
         await group.equal_states()
@@ -125,7 +125,7 @@ async def test_long_absent_member_gets_a_snapshot(tmp_path: Path) -> None:
 async def test_caller_waiting_during_a_snapshot_install_gets_its_reply(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    distance = CheckpointDistance(entries=50)
+    distance = CheckpointThresholds(entries=50)
     async with running(Group(tmp_path, checkpoint=distance)) as group:
         leader = await group.leader()
         root = await Root.create(leader)

@@ -1,15 +1,15 @@
 """Disk and memory alarms, and when they block publishes (Z-5)."""
 
 from sybline import limits
-from sybline.replication.pressure import Pressure, Resource, ResourceAlarm, Watermarks
+from sybline.replication.pressure import ClusterAlarms, Resource, ResourceAlarm, Watermarks
 
 GIB = 1024 * limits.MIB
 DISK, MEMORY = frozenset({Resource.DISK}), frozenset({Resource.MEMORY})
 NOTHING: frozenset[Resource] = frozenset()
 
 
-def three() -> Pressure:
-    return Pressure(frozenset({1, 2, 3}))
+def three() -> ClusterAlarms:
+    return ClusterAlarms(frozenset({1, 2, 3}))
 
 
 # --- marks ---
@@ -41,7 +41,7 @@ def test_memory_alarm_clears_with_hysteresis() -> None:
 # --- what follows ---
 def test_resource_alarm_on_the_leader_blocks_publishes() -> None:
     pressure = three()
-    pressure.reported(2, MEMORY)
+    pressure.record_alarms(2, MEMORY)
     assert pressure.resource_alarm(leader=2) == ResourceAlarm(2, Resource.MEMORY)
     assert pressure.resource_alarm(leader=1) is None
     assert pressure.resource_alarm(leader=None) is None
@@ -49,24 +49,24 @@ def test_resource_alarm_on_the_leader_blocks_publishes() -> None:
 
 def test_any_mix_of_alarms_on_a_majority_blocks_publishes() -> None:
     pressure = three()
-    pressure.reported(2, MEMORY)
-    pressure.reported(3, DISK)
+    pressure.record_alarms(2, MEMORY)
+    pressure.record_alarms(3, DISK)
     assert pressure.resource_alarm(leader=1) == ResourceAlarm(2, Resource.MEMORY)
-    pressure.reported(3, NOTHING)
+    pressure.record_alarms(3, NOTHING)
     assert pressure.resource_alarm(leader=1) is None
 
 
 def test_disk_alarm_takes_precedence_over_a_memory_alarm() -> None:
     pressure = three()
-    pressure.reported(1, MEMORY | DISK)
+    pressure.record_alarms(1, MEMORY | DISK)
     assert pressure.resource_alarm(leader=1) == ResourceAlarm(1, Resource.DISK)
     assert pressure.alarms_of(1) == MEMORY | DISK
 
 
 def test_alarms_of_non_members_are_ignored() -> None:
     pressure = three()
-    pressure.reported(8, DISK)
-    pressure.reported(9, DISK)
+    pressure.record_alarms(8, DISK)
+    pressure.record_alarms(9, DISK)
     assert pressure.resource_alarm(leader=1) is None
     assert pressure.alarms_of(8) == NOTHING
 
@@ -78,5 +78,5 @@ def test_disk_headroom_is_the_minimum_of_the_leader_and_the_quorum_with_most_spa
     for member, headroom in ((1, 9.0), (2, 2.0), (3, 5.0), (4, 1.0)):
         pressure.record_headroom(member, headroom)
     assert [pressure.disk_headroom(leader) for leader in (1, 2, 3)] == [5.0, 2.0, 5.0]
-    pressure.follow(frozenset({1}))
+    pressure.set_members(frozenset({1}))
     assert pressure.disk_headroom(1) == 9.0

@@ -68,7 +68,7 @@ class NoState(ReplicatedState):
     def needs_body(self, _start: int, _end: int) -> bool:
         return False
 
-    def thin(self, payload: bytes, _live: object) -> bytes | None:
+    def compact_payload(self, payload: bytes, _live: object) -> bytes | None:
         return payload
 
 

@@ -14,7 +14,7 @@ from structlog.testing import capture_logs
 
 from sybline import limits
 from sybline.replication import resource_watch
-from sybline.replication.pressure import Pressure, Resource, ResourceAlarm, Watermarks
+from sybline.replication.pressure import ClusterAlarms, Resource, ResourceAlarm, Watermarks
 from sybline.replication.resource_watch import BURST_BYTES, OPEN_FILES, ResourceUse, ResourceWatch
 from tests.support.waiting import HANG_S
 
@@ -50,7 +50,7 @@ class Bench:
 
     def __init__(self, machine: Machine) -> None:
         self.machine = machine
-        self.pressure = Pressure(frozenset({MEMBER}))
+        self.pressure = ClusterAlarms(frozenset({MEMBER}))
         self.told: list[AbstractSet[Resource]] = []
         self.watch = ResourceWatch(
             member=MEMBER,

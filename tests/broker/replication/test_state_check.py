@@ -85,7 +85,7 @@ async def test_diverged_member_rejects_clients_but_counts_toward_quorum_until_it
         await group.stop(number_of(other))
         for _ in ("at once", "after a restart"):
             with pytest.raises(NoLeader, match="differs from that of the majority"):
-                await victim.begin(root.message(b"never"), deadline_s=DEADLINE_S)
+                await victim.propose_nowait(root.message(b"never"), deadline_s=DEADLINE_S)
             with pytest.raises(NoLeader, match="differs from that of the majority"):
                 await victim.barrier(deadline_s=DEADLINE_S)
             await root.publish(leader)

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 import uvloop
 
-from sybline.replication.turns import Turns
+from sybline.replication.turns import TurnScheduler
 from sybline.util.fail_stop import FailStopEdge
 from tests.support.manual_clock import ManualClock
 
@@ -19,7 +19,7 @@ def test_due_work_runs_immediately_and_short_waits_use_a_timer(wait_s: float, is
             has_run.set()
             return now_s + wait_s
 
-        turns = Turns(clock=ManualClock(), edge=FailStopEdge(pytest.fail), run=run)
+        turns = TurnScheduler(clock=ManualClock(), edge=FailStopEdge(pytest.fail), run=run)
         turns.wake()
         await has_run.wait()
         turns.stop()

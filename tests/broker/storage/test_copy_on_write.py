@@ -40,5 +40,5 @@ async def test_startup_warns_if_copy_on_write_cannot_be_disabled(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert await warned_file_systems(tmp_path) == []
-    monkeypatch.setattr(copy_on_write, "_type_of", lambda _path: ZFS)
+    monkeypatch.setattr(copy_on_write, "_file_system_type", lambda _path: ZFS)
     assert await warned_file_systems(tmp_path) == ["ZFS"]

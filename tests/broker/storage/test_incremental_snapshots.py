@@ -97,12 +97,12 @@ def test_full_disk_while_merging_files_fails_only_the_snapshot() -> None:
 
 def test_damaged_follower_body_is_still_reported_after_the_snapshot() -> None:
     pair = after_absence()
-    span = pair.follower.span(3)
+    span = pair.follower.disk_range_of(3)
     data = bytearray(pair.disks[2].peek(span.path))
     data[span.start + 50] ^= 1
     pair.disks[2].poke(span.path, bytes(data))
     install(pair.transfer())
-    assert list(pair.follower.damage.files) == [pair.follower.span(3).path] != [span.path]
+    assert list(pair.follower.damage.files) == [pair.follower.disk_range_of(3).path] != [span.path]
 
 
 def test_follower_rejects_an_incremental_snapshot_with_an_unknown_base() -> None:

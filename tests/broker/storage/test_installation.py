@@ -46,7 +46,7 @@ def test_most_snapshot_bytes_are_verified_before_the_last_chunk(pair: JournalPai
 
 
 def test_a_damaged_body_in_an_early_file_rejects_the_snapshot(pair: JournalPair) -> None:
-    span = pair.leader.span(3)
+    span = pair.leader.disk_range_of(3)
     data = bytearray(pair.disks[1].peek(span.path))
     data[span.start + 50] ^= 1
     pair.disks[1].poke(span.path, bytes(data))

@@ -380,5 +380,5 @@ def test_corrupt_snapshot_is_not_installed() -> None:
     assert finish_install(send_image(source, target, 100)) == b"the state"
     assert entries_of(target) == {i: source.entry(i) for i in range(source.first, image.index + 1)}
     for index in range(1, source.first):
-        assert target.stored(index) == source.stored(index)
-        assert target.stored(index) is not None
+        assert target.read_stored_entry(index) == source.read_stored_entry(index)
+        assert target.read_stored_entry(index) is not None

@@ -116,7 +116,7 @@ def test_a_member_starts_on_a_full_disk_and_reports_that_it_is_full() -> None:
     assert journal.is_full
     assert entries_of(journal) == held
     disk.capacity = UNLIMITED
-    assert journal.retry_reserve()
+    assert journal.retry_preallocation()
     assert not journal.is_full
 
 
@@ -311,7 +311,7 @@ def test_a_checkpoint_makes_room_on_a_full_disk() -> None:
     journal.run_checkpoint(job)
     assert journal.end_checkpoint(job)
     remove_dead(journal)
-    assert journal.retry_reserve()
+    assert journal.retry_preallocation()
 
 
 def test_failed_checkpoint_fsync_stops_the_journal_and_keeps_the_previous_checkpoint() -> None:

@@ -11,7 +11,7 @@ from sybline import limits
 from sybline.replication.calls.codec import decode_command
 from sybline.replication.member import Member
 from sybline.storage.files import RealFiles
-from sybline.storage.log.segment_reader import GAP_BYTES, Span, cost_bytes, joined, warm_page_cache
+from sybline.storage.log.segment_reader import GAP_BYTES, Span, coalesce_spans, read_cost_bytes, warm_page_cache
 from tests.support.members import Group, Root, engine_of, running
 from tests.support.waiting import HANG_S, wait_for
 
@@ -89,15 +89,15 @@ async def test_read_returns_a_bounded_batch_of_at_least_one_entry(
 def test_adjacent_entries_share_one_read() -> None:
     one, two = Path("one"), Path("two")
     spans = [Span(two, 0, 9), Span(one, 10, 20), Span(one, 0, 10), Span(one, 21 + GAP_BYTES, 99_999)]
-    assert joined(spans) == [Span(one, 0, 20), Span(one, 21 + GAP_BYTES, 99_999), Span(two, 0, 9)]
+    assert coalesce_spans(spans) == [Span(one, 0, 20), Span(one, 21 + GAP_BYTES, 99_999), Span(two, 0, 9)]
 
 
 def test_gaps_between_entries_count_toward_the_read_limit() -> None:
     one, two = Path("one"), Path("two")
-    assert cost_bytes(Span(one, 500, 600), after=None) == 100
-    assert cost_bytes(Span(one, 500, 600), after=Span(one, 0, 200)) == 400
-    assert cost_bytes(Span(two, 500, 600), after=Span(one, 0, 200)) == 100
-    assert cost_bytes(Span(one, 2 * GAP_BYTES, 2 * GAP_BYTES + 100), after=Span(one, 0, 200)) == 100
+    assert read_cost_bytes(Span(one, 500, 600), after=None) == 100
+    assert read_cost_bytes(Span(one, 500, 600), after=Span(one, 0, 200)) == 400
+    assert read_cost_bytes(Span(two, 500, 600), after=Span(one, 0, 200)) == 100
+    assert read_cost_bytes(Span(one, 2 * GAP_BYTES, 2 * GAP_BYTES + 100), after=Span(one, 0, 200)) == 100
 
 
 def test_read_ahead_ignores_a_deleted_file(tmp_path: Path) -> None:

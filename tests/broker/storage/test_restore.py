@@ -13,7 +13,7 @@ from sybline.state_machine.machine import StateMachine
 from sybline.storage.files import RealFiles
 from sybline.storage.identity import Identity
 from sybline.storage.journal import CorruptData, Journal, JournalOptions
-from sybline.storage.restore import DirectoryNotEmpty, StagedRestore, staging
+from sybline.storage.restore import DirectoryNotEmpty, StagedRestore, stage_restore
 from tests.simulation.disk import SimulatedDisk
 from tests.support.lone_broker import PER_ENTRY, QUEUE, LoneBroker
 
@@ -58,7 +58,7 @@ def source() -> Source:
 def test_every_kind_of_file_is_restored(source: Source, tmp_path: Path, cluster_id: str) -> None:
     kinds = {(name.partition("-")[0], name.endswith(".index")) for name in source.snapshot.sizes}
     assert kinds >= {("checkpoint", False), ("pages", False), ("log", True), ("cold", False), ("cold", True)}
-    with staging(FILES, tmp_path) as staged:
+    with stage_restore(FILES, tmp_path) as staged:
         source.stage(staged, cluster_id)
         staged.commit()
     assert verify(FILES, tmp_path) == []
@@ -69,25 +69,25 @@ def test_every_kind_of_file_is_restored(source: Source, tmp_path: Path, cluster_
             state.restore(saved)
         assert state.machine.queue(QUEUE).leased == len(source.waiting)
         for index in {position // PER_ENTRY for position in source.waiting}:
-            assert journal.stored(index) == source.broker.journal.stored(index) is not None
+            assert journal.read_stored_entry(index) == source.broker.journal.read_stored_entry(index) is not None
 
 
 @pytest.mark.parametrize("offset", [12, -9], ids=["header", "content"])
 def test_rewriting_file_headers_does_not_mask_damage(source: Source, tmp_path: Path, offset: int) -> None:
     for name in (name for name in source.snapshot.sizes if not name.endswith(".index")):
-        with pytest.raises(CorruptData), staging(FILES, tmp_path) as staged:
+        with pytest.raises(CorruptData), stage_restore(FILES, tmp_path) as staged:
             source.stage(staged, "another", damaged=name, offset=offset)
 
 
 def test_interrupted_restore_is_redone_but_never_deletes_a_members_log(source: Source, tmp_path: Path) -> None:
-    with staging(FILES, tmp_path) as staged:
+    with stage_restore(FILES, tmp_path) as staged:
         source.stage(staged, "test")
         (staged.root / "group-0").rename(tmp_path / "group-0")
     with pytest.raises(CorruptData):
         Journal.open(tmp_path, cluster_id="test", member=7)
-    with staging(FILES, tmp_path) as staged:
+    with stage_restore(FILES, tmp_path) as staged:
         source.stage(staged, "test")
         staged.commit()
     (tmp_path / "IDENTITY").unlink()
-    with pytest.raises(DirectoryNotEmpty), staging(FILES, tmp_path):
+    with pytest.raises(DirectoryNotEmpty), stage_restore(FILES, tmp_path):
         pass

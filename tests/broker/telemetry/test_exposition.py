@@ -3,7 +3,7 @@
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from sybline.telemetry.exposition import Durations, Family, label_text, write_family, write_histograms
+from sybline.telemetry.exposition import DurationHistogram, Family, label_text, render_family, render_histograms
 
 
 def samples(text: str) -> dict[tuple[str, tuple[tuple[str, str], ...]], float]:
@@ -16,7 +16,7 @@ def samples(text: str) -> dict[tuple[str, tuple[tuple[str, str], ...]], float]:
 
 def test_metric_family_round_trips() -> None:
     family = Family("x_total", "counter", "Things.")
-    text = write_family(family, [("", 7), (label_text(a="b", n=3), 0.25)])
+    text = render_family(family, [("", 7), (label_text(a="b", n=3), 0.25)])
     assert samples(text) == {("x_total", ()): 7, ("x_total", (("a", "b"), ("n", "3"))): 0.25}
     [read] = text_string_to_metric_families(text)
     assert (read.type, read.documentation) == ("counter", "Things.")
@@ -24,15 +24,15 @@ def test_metric_family_round_trips() -> None:
 
 @pytest.mark.parametrize("value", ['a"b', "a\\b", "a\\nb", "a\nb", "a,b}", "ü€", ""])
 def test_any_label_value_round_trips(value: str) -> None:
-    text = write_family(Family("x", "gauge", "Things."), [(label_text(queue=value), 1)])
+    text = render_family(Family("x", "gauge", "Things."), [(label_text(queue=value), 1)])
     assert samples(text) == {("x", (("queue", value),)): 1}
 
 
 def test_histogram_bucket_upper_bounds_are_inclusive() -> None:
-    durations = Durations((0.1, 1.0))
+    durations = DurationHistogram((0.1, 1.0))
     for seconds in (0.05, 0.1, 0.5, 2.0):
         durations.observe(seconds)
-    text = write_histograms(Family("t", "histogram", "Time."), [("", durations)])
+    text = render_histograms(Family("t", "histogram", "Time."), [("", durations)])
     assert samples(text) == {
         ("t_bucket", (("le", "0.1"),)): 2,
         ("t_bucket", (("le", "1.0"),)): 3,
@@ -44,9 +44,9 @@ def test_histogram_bucket_upper_bounds_are_inclusive() -> None:
 
 
 def test_histograms_of_one_family_are_distinguished_by_their_labels() -> None:
-    first, second = Durations((1.0,)), Durations((1.0,))
+    first, second = DurationHistogram((1.0,)), DurationHistogram((1.0,))
     second.observe(3.0)
-    text = write_histograms(
+    text = render_histograms(
         Family("t", "histogram", "Time."), [(label_text(m="a"), first), (label_text(m="b"), second)]
     )
     read = samples(text)

@@ -160,14 +160,14 @@ def page(metrics: Metrics) -> dict[str, float]:
 
 
 def test_every_documented_metric_is_exported(metrics: Metrics) -> None:
-    metrics.watch(Member(Machine(queue("q"))))
+    metrics.watch_member(Member(Machine(queue("q"))))
     lines = metrics.render().decode().splitlines()
     names = {line.split()[2] for line in lines if line.startswith("# TYPE ")}
     assert [name for name in NAMES_OF_THE_CONTRACT.split() if name not in names] == []
 
 
 def test_metrics_page_is_valid_prometheus_text(metrics: Metrics) -> None:
-    metrics.watch(Member(Machine(queue('odd "name"\\', ready=3), queue("other"))))
+    metrics.watch_member(Member(Machine(queue('odd "name"\\', ready=3), queue("other"))))
     metrics.grpc_started("/MQ.MQEndpoints/Login")
     metrics.grpc_handled("/MQ.MQEndpoints/Login", "OK", 0.1)
     seen: set[str] = set()
@@ -259,7 +259,7 @@ def test_local_raft_state_is_exported(metrics: Metrics) -> None:
     member.counters.leader_changes = 3
     member.counters.apply_errors = 1
     member.counters.forwarded_out = 8
-    metrics.watch(member)
+    metrics.watch_member(member)
     values = page(metrics)
     expected = {
         "sybline_raft_term": 7,
@@ -291,7 +291,7 @@ def test_membership_storage_and_resource_alarms_are_shown(metrics: Metrics) -> N
         configuration_version=5,
         peers=(PeerStatus(4, 0, 95, 0.1, connected=True, snapshot_sent_bytes=60, snapshot_bytes=80),),
     )
-    metrics.watch(Member(Machine(), status))
+    metrics.watch_member(Member(Machine(), status))
     values = page(metrics)
     expected = {
         'sybline_members{role="voter"}': 3,
@@ -326,7 +326,7 @@ def test_membership_storage_and_resource_alarms_are_shown(metrics: Metrics) -> N
 @pytest.mark.parametrize(("role", "confirmed"), [("leader", False), ("follower", True), ("candidate", False)])
 def test_leader_metric_requires_contact_with_a_quorum(metrics: Metrics, role: str, confirmed: bool) -> None:
     status = replace(STATUS, role=role, quorum_confirmed=confirmed)
-    metrics.watch(Member(Machine(), status))
+    metrics.watch_member(Member(Machine(), status))
     assert page(metrics)["sybline_raft_is_leader"] == 0
 
 
@@ -347,7 +347,7 @@ def test_queue_metrics_cover_every_message_state(metrics: Metrics) -> None:
     shown = queue(
         "q", ready=5, leased=4, parked=1, bytes=123, consumers=2, oldest_ms=NOW_MS - 61_000, counters=counters
     )
-    metrics.watch(Member(Machine(shown)))
+    metrics.watch_member(Member(Machine(shown)))
     values = page(metrics)
     expected = {
         'sybline_queue_messages{queue="q",state="ready"}': 5,
@@ -372,14 +372,14 @@ def test_queue_metrics_cover_every_message_state(metrics: Metrics) -> None:
 
 
 def test_the_backlog_is_the_ready_and_unacked_messages_and_0_for_an_empty_queue(metrics: Metrics) -> None:
-    metrics.watch(Member(Machine(queue("q", ready=1, leased=2, delayed=4, parked=8), queue("empty"))))
+    metrics.watch_member(Member(Machine(queue("q", ready=1, leased=2, delayed=4, parked=8), queue("empty"))))
     values = page(metrics)
     assert values['sybline_queue_backlog{queue="q"}'] == 3
     assert values['sybline_queue_backlog{queue="empty"}'] == 0
 
 
 def test_the_clock_skew_is_reported_for_each_peer_that_has_sent_its_time(metrics: Metrics) -> None:
-    metrics.watch(Member(Machine()))
+    metrics.watch_member(Member(Machine()))
     skews = {name: value for name, value in page(metrics).items() if "clock_skew" in name}
     assert skews == {'sybline_peer_clock_skew_seconds{peer="2"}': -1.5}
 
@@ -387,7 +387,7 @@ def test_the_clock_skew_is_reported_for_each_peer_that_has_sent_its_time(metrics
 def test_message_age_grows_without_new_entries(metrics: Metrics) -> None:
     name = 'sybline_queue_oldest_message_age_seconds{queue="q"}'
     member = Member(Machine(queue("q", ready=1, oldest_ms=NOW_MS - 1_000)))
-    metrics.watch(member)
+    metrics.watch_member(member)
     assert page(metrics)[name] == 1
     member.log_time_ms += 30_000
     assert page(metrics)[name] == 31
@@ -399,7 +399,7 @@ def test_queues_beyond_the_series_limit_are_aggregated_under_the_other_label(
     monkeypatch.setattr(limits, "QUEUE_METRIC_SERIES_MAX", 2)
     counters = QueueCounters(settled=1, removed={"purged": 2, "expired": 1})
     same = {"ready": 3, "bytes": 7, "consumers": 1, "counters": counters}
-    metrics.watch(
+    metrics.watch_member(
         Member(
             Machine(
                 queue("a", **same, number=1),
@@ -423,7 +423,7 @@ def test_queues_beyond_the_series_limit_are_aggregated_under_the_other_label(
 
 
 def test_queue_named_like_the_aggregate_label_is_aggregated(metrics: Metrics) -> None:
-    metrics.watch(Member(Machine(queue("_other", bytes=5), queue("q", bytes=1))))
+    metrics.watch_member(Member(Machine(queue("_other", bytes=5), queue("q", bytes=1))))
     lines = metrics.render().decode().splitlines()
     assert [line for line in lines if line.startswith("sybline_queue_bytes")] == [
         'sybline_queue_bytes{queue="q"} 1',
@@ -445,7 +445,7 @@ def test_counters_never_decrease_when_queues_are_deleted_or_recreated(
             queue(name[-1], number=numbers[name], counters=QueueCounters(published=n, removed={"purged": 2 * n}))
             for name, n in published.items()
         )
-        metrics.watch(Member(Machine(*queues)))
+        metrics.watch_member(Member(Machine(*queues)))
         values = page(metrics)
         return values[total], values.get(purged, 0)
 
@@ -460,11 +460,11 @@ def test_counters_never_decrease_when_queues_are_deleted_or_recreated(
 def test_queue_metrics_are_exported_only_after_the_member_has_caught_up(metrics: Metrics) -> None:
     """Until then their counters are those of an older checkpoint, and lower than before its restart."""
     shop = queue("q", counters=QueueCounters(published=5))
-    metrics.watch(Member(Machine(shop, deleted=3), replace(STATUS, has_caught_up=False)))
+    metrics.watch_member(Member(Machine(shop, deleted=3), replace(STATUS, has_caught_up=False)))
     names = {name.partition("{")[0] for name in page(metrics)}
     assert "sybline_raft_term" in names
     assert not names & {"sybline_messages_published_total", "sybline_messages_deleted_total", "sybline_queue_bytes"}
-    metrics.watch(Member(Machine(shop, deleted=3)))
+    metrics.watch_member(Member(Machine(shop, deleted=3)))
     assert page(metrics)['sybline_messages_published_total{queue="q"}'] == 5
 
 
@@ -474,7 +474,7 @@ def test_alert_metrics_cover_queues_beyond_the_series_cap_under_the_other_label(
     monkeypatch.setattr(limits, "QUEUE_METRIC_SERIES_MAX", 1)
     own = queue("q", ready=4, leased=2, bytes=30, max_bytes=100, oldest_unacked_ms=NOW_MS - 70_000)
     full = queue("full", delayed=10, number=1, oldest_unacked_ms=NOW_MS - 9_000)
-    metrics.watch(Member(Machine(own, full, queue("empty", size=1_000, number=2))))
+    metrics.watch_member(Member(Machine(own, full, queue("empty", size=1_000, number=2))))
     values = page(metrics)
     assert {name.partition("{")[2]: value for name, value in values.items() if "fill_ratio" in name} == {
         'queue="q",limit="messages"}': 0.6,

@@ -7,16 +7,16 @@ from sybline.state_machine.commands import DeclareQueue, PutVhost, VhostSettings
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.reads.state import QueueStats
-from sybline.telemetry.queue_metrics import QueueTable
-from sybline.telemetry.vhost_metrics import write_vhosts
+from sybline.telemetry.queue_metrics import QueueMetrics
+from sybline.telemetry.vhost_metrics import render_vhost_metrics
 from tests.broker.telemetry.test_metrics import queue
 from tests.support.replicas import Replicas
 
 VHOSTS = {0: "", 1: "shop"}
 
 
-def scrape(*queues: QueueStats, table: QueueTable | None = None, now_ms=0, deleted=None) -> dict[str, float]:
-    return samples((table or QueueTable()).write(queues, now_ms=now_ms, deleted=deleted or {}, vhosts=VHOSTS))
+def scrape(*queues: QueueStats, table: QueueMetrics | None = None, now_ms=0, deleted=None) -> dict[str, float]:
+    return samples((table or QueueMetrics()).render(queues, now_ms=now_ms, deleted=deleted or {}, vhosts=VHOSTS))
 
 
 def samples(page: str) -> dict[str, float]:
@@ -52,7 +52,7 @@ def test_temporary_queues_are_aggregated_with_a_separate_fill_ratio_per_overflow
 
 
 def test_queue_that_becomes_temporary_adds_only_new_counts_to_the_other_label() -> None:
-    table = QueueTable()
+    table = QueueMetrics()
     scrape(queue("q", counters=QueueCounters(published=5_000)), table=table)
     page = scrape(
         queue("q", counters=QueueCounters(published=5_007), options=QueueFeatures(expires_ms=1_000)), table=table
@@ -78,7 +78,7 @@ def removals(page):
 
 
 def test_the_messages_of_a_deleted_queue_are_counted_under_its_name_for_ten_minutes() -> None:
-    table = QueueTable()
+    table = QueueMetrics()
     scrape(queue("q", number=1), table=table)
     deleted = {1: QueueCounters(removed={"queue_deleted": 5})}
     expected = {'queue="q",reason="queue_deleted"}': 5}
@@ -87,7 +87,7 @@ def test_the_messages_of_a_deleted_queue_are_counted_under_its_name_for_ten_minu
 
 
 def test_deleted_messages_of_a_recreated_queue_are_counted_under_the_other_label() -> None:
-    table = QueueTable()
+    table = QueueMetrics()
     scrape(queue("q", number=1, counters=QueueCounters(removed={"purged": 2})), table=table)
     deleted = {1: QueueCounters(removed={"purged": 2, "queue_deleted": 5})}
     page = scrape(queue("q", number=2), table=table, deleted=deleted)
@@ -95,7 +95,7 @@ def test_deleted_messages_of_a_recreated_queue_are_counted_under_the_other_label
 
 
 def test_removals_of_temporary_queues_between_scrapes_are_counted() -> None:
-    replicas, table = Replicas(), QueueTable()
+    replicas, table = Replicas(), QueueMetrics()
     machine = replicas.machine
 
     def scrape_state():
@@ -127,7 +127,7 @@ def test_vhost_label_distinguishes_queues_and_is_omitted_for_the_default() -> No
 
 
 def test_removals_of_a_deleted_queue_are_not_merged_with_a_same_named_queue() -> None:
-    default, shop, table = replace(queue("q"), number=1), replace(queue("q"), number=2, vhost=1), QueueTable()
+    default, shop, table = replace(queue("q"), number=1), replace(queue("q"), number=2, vhost=1), QueueMetrics()
     scrape(default, shop, table=table)
     page = scrape(default, table=table, deleted={2: QueueCounters(removed={"queue_deleted": 4})})
     removed = {name: value for name, value in page.items() if "queue_deleted" in name}
@@ -144,7 +144,7 @@ def test_a_virtual_host_has_series_for_its_usage_and_for_the_limits_that_are_set
     machine = replicas.machine
     replicas.apply(PutVhost(replicas.root, "shop", VhostSettings(max_queues=3, max_connections=0)))
     replicas.apply(DeclareQueue(replicas.root.in_vhost(machine.vhost_number("shop")), "q", "q", 10, 1, True))
-    assert samples(write_vhosts(map(machine.vhost, machine.vhost_names()))) == {
+    assert samples(render_vhost_metrics(map(machine.vhost, machine.vhost_names()))) == {
         "sybline_vhost_share": 0,
         'sybline_vhost_share{vhost="shop"}': 0,
         "sybline_vhost_connections": 0,

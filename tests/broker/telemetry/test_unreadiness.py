@@ -16,7 +16,7 @@ def test_persistent_unready_reason_is_logged_periodically() -> None:
         ends_s = clock.now_s + seconds
         with capture_logs() as lines:
             while clock.now_s < ends_s:
-                unreadiness.note(reason)
+                unreadiness.log_if_due(reason)
                 clock.now_s += POLL_S
         assert {line["event"] for line in lines} <= {"member_not_ready"}
         return [line["reason"] for line in lines]

@@ -50,7 +50,7 @@ class Inbox:
     def introduction(self) -> Introduction:
         return Introduction(self._member, f"name-{self._member}")
 
-    def judge(self, peer: Introduction) -> Rejection | None:
+    def check_admission(self, peer: Introduction) -> Rejection | None:
         return None
 
     def rejected_by(self, member: int, refusal: Rejection) -> None: ...

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from sybline.service.validation import check_queue_name
-from sybline.telemetry.exposition import Family, label_text, write_family
-from sybline.telemetry.tls_metrics import write_tls
+from sybline.telemetry.exposition import Family, label_text, render_family
+from sybline.telemetry.tls_metrics import render_tls_metrics
 from sybline.tls.certificates import CertificateInfo
 from sybline.tls.material import load_key_pair
 from sybline_operator import limits
@@ -75,7 +75,7 @@ def _facts(mark: CertificateId) -> CertificateInfo:
 
 
 def page(clients: Material, peers: Material) -> str:
-    return write_tls([Shown("clients", clients), Shown("peers", peers)])
+    return render_tls_metrics([Shown("clients", clients), Shown("peers", peers)])
 
 
 @contextmanager
@@ -168,7 +168,7 @@ def test_queue_name_cannot_inject_metric_lines() -> None:
     name = f"a\u2028{_SHOWN} b\u2029{_SHOWN}{{"
     check_queue_name(name)
     serves = material(OLD)
-    queues = write_family(Family("sybline_bytes", "gauge", "_"), [(label_text(queue=name), 0)])
+    queues = render_family(Family("sybline_bytes", "gauge", "_"), [(label_text(queue=name), 0)])
     with member(serves, queues + page(serves, serves)) as address:
         seen = probe(serves).probe_all({"orders-0": address})["orders-0"]
     assert seen.trouble == ""

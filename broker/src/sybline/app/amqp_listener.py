@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 log = structlog.get_logger(__name__)
 
 
-def fit_amqp_connections(settings: Settings) -> int:
+def amqp_connection_limit(settings: Settings) -> int:
     """Return the connection limit, leaving open files for storage, peers and the other listeners."""
     if not settings.amqp.enabled:
         return 0

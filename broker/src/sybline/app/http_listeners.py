@@ -87,7 +87,7 @@ def count_rest_ports(settings: Settings) -> int:
     return rest * settings.rest.enabled + settings.management.enabled
 
 
-def fit_rest_connections(settings: Settings) -> int:
+def rest_connection_limit(settings: Settings) -> int:
     """Return the connection limit of each REST port, leaving open files for storage, peers and gRPC."""
     ports, wanted = count_rest_ports(settings), settings.rest.max_connections
     if not ports:

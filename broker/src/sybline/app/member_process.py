@@ -13,8 +13,8 @@ import structlog
 
 from sybline import limits
 from sybline.api.server import ApiServer
-from sybline.app.amqp_listener import build_amqp_server, fit_amqp_connections
-from sybline.app.http_listeners import HttpListeners, count_rest_ports, fit_rest_connections
+from sybline.app.amqp_listener import amqp_connection_limit, build_amqp_server
+from sybline.app.http_listeners import HttpListeners, count_rest_ports, rest_connection_limit
 from sybline.app.readiness import why_not_ready
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.throttle import LoginThrottle
@@ -85,8 +85,8 @@ class MemberProcess:
         self._redis: ReloadingSessionStore | None = None
         self._common = EffectiveSettings(lambda: self._member.machine, lambda: self._live.effective)
         self._stored_sessions = self._build_stored_sessions()
-        self._rest_capacity = fit_rest_connections(settings)
-        self._amqp_capacity = fit_amqp_connections(settings)
+        self._rest_capacity = rest_connection_limit(settings)
+        self._amqp_capacity = amqp_connection_limit(settings)
         self._api = self._build_api(polls)
         self._http = self._build_http_listeners()
         self._amqp = build_amqp_server(settings, self._api, self._tls, capacity=self._amqp_capacity)
@@ -156,7 +156,7 @@ class MemberProcess:
             OSError: the generated password cannot be written to its file.
         """
         while reason := self.ready():
-            self._unreadiness.note(reason)
+            self._unreadiness.log_if_due(reason)
             status = self._member.status()
             if status.role == "leader" and status.ready and not self._member.machine.is_bootstrapped:
                 await self._administrator.create()
@@ -170,7 +170,9 @@ class MemberProcess:
             supervise(self._report_health(), name="health", die=end_process),
             supervise(self._takeover.follow(), name="configuration for the cluster", die=end_process),
             supervise(self._given_passwords.follow(), name="passwords of the definitions file", die=end_process),
-            supervise(log_overridden_settings(self._list_overridden), name="differences of settings", die=end_process),
+            supervise(
+                log_overridden_settings(self._list_overridden_settings), name="differences of settings", die=end_process
+            ),
             *(supervise(run(), name="HTTP background work", die=end_process) for run in self._http.background),
         ]
         log.info("member_ready", member=self._member.status().member)
@@ -182,7 +184,7 @@ class MemberProcess:
         ready_s = now_s()
         while True:
             reason = self.ready()
-            self._unreadiness.note(reason)
+            self._unreadiness.log_if_due(reason)
             if not reason:
                 ready_s = now_s()
             serves = now_s() - ready_s < limits.LEADER_WAIT_S
@@ -298,7 +300,7 @@ class MemberProcess:
 
     def _register_metric_sources(self) -> None:
         """Register the components whose state the metrics report."""
-        self._metrics.watch(self._member)
+        self._metrics.watch_member(self._member)
         self._metrics.watch_resumes(lambda: self._api.services.gate.consumers.resumes)
         self._metrics.watch_consumers(self._api.services.directory.count_local)
         if self._tls is not None:
@@ -403,7 +405,7 @@ class MemberProcess:
             config_sha256=self._live.sha256,
             settings_pending=self._live.pending,
             settings_refused_because=self._live.refusal,
-            settings_outweighed=self._list_overridden(),
+            settings_outweighed=self._list_overridden_settings(),
             session_store_unreachable_because="" if self._redis is None else self._redis.store.trouble,
             issuer_problems=tuple(each.problem for each in self._signing_keys if each.problem),
             grpc_engine=f"{self._api.engine.name} {self._api.engine.version}",
@@ -415,7 +417,7 @@ class MemberProcess:
             ),
         )
 
-    def _list_overridden(self) -> tuple[str, ...]:
+    def _list_overridden_settings(self) -> tuple[str, ...]:
         """Return the differences between this member's configuration and the cluster, a sentence each."""
         problem = self._takeover.problem
         not_applied = (f"definitions_file is not applied: {problem}",) if problem else ()

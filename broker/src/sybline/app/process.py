@@ -35,7 +35,7 @@ async def run(loaded: LoadedSettings) -> int:
     """
     stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, partial(_interrupt, stop))
+        asyncio.get_running_loop().add_signal_handler(number, partial(_on_stop_signal, stop))
     _raise_open_file_limit()
     with _as_start_error():
         member = MemberProcess(loaded)
@@ -56,7 +56,7 @@ async def run(loaded: LoadedSettings) -> int:
     return 0
 
 
-def _interrupt(stop: asyncio.Event) -> None:
+def _on_stop_signal(stop: asyncio.Event) -> None:
     if stop.is_set():
         os._exit(INTERRUPTED_EXIT_CODE)
     stop.set()
@@ -80,10 +80,10 @@ def _as_start_error() -> Iterator[None]:
     try:
         yield
     except (CorruptData, DirectoryInUse, ConfigError, TlsFileError, InvalidDefinitions, FailStop, OSError) as error:
-        raise StartError(_one_line(error)) from error
+        raise StartError(_format_on_one_line(error)) from error
 
 
-def _one_line(error: BaseException) -> str:
+def _format_on_one_line(error: BaseException) -> str:
     text = str(error)
     if isinstance(error, OSError) and error.strerror:
         text = f"{error.filename}: {error.strerror}" if error.filename else error.strerror

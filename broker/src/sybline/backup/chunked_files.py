@@ -33,7 +33,7 @@ class ChunkedFiles(ReadableFiles):
         self._held: dict[str, Future[bytes]] = {}
         self._heads: dict[str, bytes] = {}  # The headers of all files are read before their records.
 
-    def show(self, files: Iterable[BackedUpFile]) -> None:
+    def set_files(self, files: Iterable[BackedUpFile]) -> None:
         """Set the files that the directory contains."""
         self._files = {each.name: each for each in files}
 

@@ -15,7 +15,7 @@ from sybline.backup.manifest import BackedUpFile
 from sybline.backup.repository import TRANSFERS_AT_ONCE, Progress, Repository
 from sybline.backup.source import SnapshotReader
 from sybline.backup.store import BackupError
-from sybline.storage.checkpoints.checkpoint import NO_CHECKPOINT, checkpoint_name, load_root
+from sybline.storage.checkpoints.checkpoint import NO_CHECKPOINT, checkpoint_name, load_root_file
 from sybline.storage.file_check import check_file
 from sybline.storage.identity import Identity
 from sybline.v1 import backups_pb2 as pb
@@ -23,14 +23,14 @@ from sybline.v1 import backups_pb2 as pb
 _CHECKSUM_SPEEDUP: Final = 8  # Comparing a chunk costs the member no network and little time on its event loop.
 
 
-class Pacer:
+class RateLimiter:
     """Limits the transfer rate. Idle time does not build up a burst allowance."""
 
     def __init__(self, bytes_per_s: float) -> None:
         self._bytes_per_s = bytes_per_s
         self._next_s = 0.0
 
-    async def take(self, size: int) -> None:
+    async def acquire(self, size: int) -> None:
         """Wait until this many bytes may be transferred."""
         now_s = asyncio.get_running_loop().time()
         begins_s = max(now_s, self._next_s)
@@ -42,14 +42,14 @@ class Uploads:
     """Uploads the chunks of one backup, and tracks which are stored or in flight."""
 
     def __init__(self, repository: Repository, cluster_uid: str, lock: StoreLock, *, is_full: bool) -> None:
-        """List the store. With `is_full`, no stored chunk is reused."""
+        """List the chunks that are already stored. With `is_full`, no stored chunk is reused."""
         self.cipher = repository.cipher
         self.lock = lock
         self.marks = repository.marks(cluster_uid)
         self.uploaded_bytes = 0
         self._repository = repository
         self._cluster_uid = cluster_uid
-        self._sizes = {} if is_full else self._list_usable()
+        self._sizes = {} if is_full else self._list_usable_chunks()
         self._running: list[asyncio.Future[None]] = []
 
     def has(self, name: str, size: int) -> bool:
@@ -75,13 +75,13 @@ class Uploads:
 
     def check_stored(self, files: tuple[BackedUpFile, ...]) -> None:
         """Raise BackupError unless the store lists all chunks of these files."""
-        usable = self._list_usable()
+        usable = self._list_usable_chunks()
         for name, size in (chunk for file in files for chunk in file.chunks):
             if usable.get(name) != size:
                 key = f"{self._repository.store.location}/{self._repository.chunk_key(self._cluster_uid, name)}"
                 raise BackupError(f"{key} was lost during the backup, or is in an archive storage class")
 
-    def _list_usable(self) -> dict[str, int]:
+    def _list_usable_chunks(self) -> dict[str, int]:
         return {
             name: info.size - self.cipher.overhead_bytes
             for name, info in self._repository.chunks(self._cluster_uid).items()
@@ -98,7 +98,12 @@ class SnapshotCopy:
     """Copies one snapshot to the store."""
 
     def __init__(
-        self, reader: SnapshotReader, uploads: Uploads, pacer: Pacer, progress: Progress, need: Callable[[str], None]
+        self,
+        reader: SnapshotReader,
+        uploads: Uploads,
+        pacer: RateLimiter,
+        progress: Progress,
+        need: Callable[[str], None],
     ) -> None:
         """`need` is called with the name of each chunk of the snapshot."""
         self._reader = reader
@@ -130,13 +135,13 @@ class SnapshotCopy:
             try:
                 for described in sorted(self._reader.description.files, key=lambda each: each.name != root):
                     known = unchanged.get((described.name, described.bytes, described.content_id))
-                    files.append(file := known or await self._describe(described))
+                    files.append(file := known or await self._checksum_chunks(described))
                     for name, _ in file.chunks:
                         self._need(name)
-                    view.show([file])
+                    view.set_files([file])
                     path = ROOT / file.name
                     if file.name == root:
-                        self._checkpoint, _ = await asyncio.to_thread(load_root, view, path, self._owner)
+                        self._checkpoint, _ = await asyncio.to_thread(load_root_file, view, path, self._owner)
                     elif (file.name, file.chunks) not in sound:
                         await asyncio.to_thread(check_file, view, path, described.bytes, self._owner, self._checkpoint)
                     for number, chunk in enumerate(file.chunks):
@@ -149,15 +154,15 @@ class SnapshotCopy:
                 await self._uploads.abandon()
         return tuple(files)
 
-    async def _describe(self, file: pb.SnapshotFile) -> BackedUpFile:
+    async def _checksum_chunks(self, file: pb.SnapshotFile) -> BackedUpFile:
         chunks, self._digests = [], []
         for offset in range(0, file.bytes, limits.BACKUP_CHUNK_BYTES):
             size = min(limits.BACKUP_CHUNK_BYTES, file.bytes - offset)
-            await asyncio.to_thread(self._uploads.lock.hold)
+            await asyncio.to_thread(self._uploads.lock.acquire_or_renew)
             self._digests.append(await self._reader.checksum(file.name, offset, size))
-            chunks.append((name := self._uploads.cipher.name(self._digests[-1]), size))
+            chunks.append((name := self._uploads.cipher.chunk_name(self._digests[-1]), size))
             if self._uploads.has(name, size):
-                await self._pacer.take(size // _CHECKSUM_SPEEDUP)
+                await self._pacer.acquire(size // _CHECKSUM_SPEEDUP)
         return BackedUpFile(file.name, tuple(chunks), file.content_id)
 
     def _fetch_from_thread(self, file: BackedUpFile, number: int) -> bytes:
@@ -166,8 +171,8 @@ class SnapshotCopy:
     async def _fetch(self, file: BackedUpFile, number: int) -> bytes:
         """Return a chunk from the member, and store it if the store lacks it."""
         (name, size), offset = file.chunks[number], number * limits.BACKUP_CHUNK_BYTES
-        await asyncio.to_thread(self._uploads.lock.hold)
-        data = await self._reader.read(file.name, offset, size, self._digests[number], self._pacer.take)
+        await asyncio.to_thread(self._uploads.lock.acquire_or_renew)
+        data = await self._reader.read(file.name, offset, size, self._digests[number], self._pacer.acquire)
         if not self._uploads.has(name, size):
             await self._uploads.add(name, data)
         self._progress(self._done_bytes + offset + size, self._total_bytes)

@@ -91,7 +91,7 @@ def _clean_setting(found: re.Match[str]) -> str:
     return found.expand(r"\1\2\3\2" if is_program else r"\1\3\4")
 
 
-def hide_secrets(text: str, more: Iterable[str | None] = ()) -> str:
+def redact_secrets(text: str, more: Iterable[str | None] = ()) -> str:
     """Redact the environment's credentials, passwords in URLs, and the strings in `more` from a text."""
     secrets = [*more, *(os.environ.get(name) for name in _SECRETS)]
     for name, value in os.environ.items():

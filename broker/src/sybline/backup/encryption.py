@@ -27,7 +27,7 @@ class Cipher(Protocol):
     key_id: str  # It identifies the key without revealing it, and is empty without encryption.
     overhead_bytes: int  # of each stored chunk
 
-    def name(self, digest: str) -> str:
+    def chunk_name(self, digest: str) -> str:
         """Return the name under which the chunk with this digest is stored."""
 
     def seal(self, name: str, data: bytes) -> bytes:
@@ -41,7 +41,7 @@ class _Plain(Cipher):
     key_id = ""
     overhead_bytes = 0
 
-    def name(self, digest: str) -> str:
+    def chunk_name(self, digest: str) -> str:
         return digest
 
     def seal(self, name: str, data: bytes) -> bytes:
@@ -55,7 +55,7 @@ PLAIN: Final[Cipher] = _Plain()
 
 
 class EncryptionKey(Cipher):
-    """An encryption key. Names are keyed too, so that the store cannot confirm a guess of the content."""
+    """An encryption key. Chunk names are HMACs, so that the store cannot confirm a guess of the content."""
 
     overhead_bytes = _NONCE_BYTES + _TAG_BYTES
 
@@ -68,7 +68,7 @@ class EncryptionKey(Cipher):
         self._names = derive("names")
         self._manifests = derive("manifests")
 
-    def name(self, digest: str) -> str:
+    def chunk_name(self, digest: str) -> str:
         return hmac.digest(self._names, digest.encode(), "sha256").hex()
 
     def seal(self, name: str, data: bytes) -> bytes:

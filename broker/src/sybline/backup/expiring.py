@@ -23,7 +23,7 @@ def load_state(journal: Journal) -> StateMachine:
         with contextlib.closing(saved):
             state.restore(saved)
     for index in range(journal.checkpoint_index + 1, journal.last + 1):
-        entry = journal.stored(index)
+        entry = journal.read_stored_entry(index)
         assert entry is not None, "the log was verified"
         if entry.kind == COMMAND:
             state.apply(index, entry.term, entry.payload)

@@ -51,7 +51,7 @@ def find_by_id(listed: Sequence[ListedBackup], wanted: str, where: str) -> Liste
     return found[0]
 
 
-def choose(
+def choose_backup(
     listed: Sequence[ListedBackup], wanted: str, where: str, *, cluster_id: str = "", preferred: str = ""
 ) -> Manifest:
     """Return the backup with an id, or the latest.
@@ -72,13 +72,13 @@ def choose(
         cluster_id = preferred if preferred in clusters else ""
     if not (candidates := backups_of_cluster(listed, cluster_id)):
         raise NoBackup(f"{where} has no backup of cluster {cluster_id}, only of {', '.join(clusters)}")
-    chosen = _latest(candidates, where) if wanted == LATEST else find_by_id(candidates, wanted, where)
+    chosen = _find_latest_backup(candidates, where) if wanted == LATEST else find_by_id(candidates, wanted, where)
     if chosen.manifest is None:
         raise BackupError(f"backup {chosen.id} cannot be used: {chosen.problem}; name another backup")
     return chosen.manifest
 
 
-def _latest(listed: Sequence[ListedBackup], where: str) -> ListedBackup:
+def _find_latest_backup(listed: Sequence[ListedBackup], where: str) -> ListedBackup:
     groups = list(by_cluster_uid(listed).values())
     ends = [own[-1] for own in groups if not any(_descends_from(other, own) for other in groups if other is not own)]
     ends = sorted(ends or [own[-1] for own in groups], key=lambda each: each.time)
@@ -88,7 +88,7 @@ def _latest(listed: Sequence[ListedBackup], where: str) -> ListedBackup:
         return unknown[-1]
     ends = [each for each in ends if each.cluster_uid in known or each is ends[-1]]
     if len(ends) > 1 and ends[-1].cluster_uid in known:
-        choices = "; ".join(map(_describe, ends))
+        choices = "; ".join(map(_describe_history_end, ends))
         raise BackupError(
             f"the backups in {where} have {len(ends)} histories, so none is the latest. Name a backup, or delete the "
             f"other history with `sybline backup delete UID`. They end with: {choices}"
@@ -108,7 +108,7 @@ def _descends_from(later: Sequence[ListedBackup], earlier: Sequence[ListedBackup
     return first.time_ms > last.manifest.time_ms and first.index > last.index and first.term > last.manifest.term
 
 
-def _describe(end: ListedBackup) -> str:
+def _describe_history_end(end: ListedBackup) -> str:
     origin = end.manifest.origin if end.manifest else None
     began = f", a copy of {origin.cluster_uid} as of entry {origin.index}" if origin else ""
     return f"{end.id} (UID {end.cluster_uid}{began})"

@@ -1,7 +1,7 @@
 """Locks that keep pruning from deleting a newly pinned backup, or the still unreferenced chunks of a running one.
 
-Backups and pruning each write a lock and then look for the other kind: at least one of them sees the other. A backup
-waits, and pruning is left to the next backup. A lock that is not renewed expires by the store's clock, so a killed
+Backups and pruning each write a lock and then look for the other kind: at least one of them sees the other. Then a
+backup waits, and pruning is postponed. A lock that is not renewed expires by the store's clock, so a killed
 process blocks nothing for long. Locks are empty and never overwritten, so that they work in a full or a locked bucket.
 """
 
@@ -33,7 +33,7 @@ class StoreLock:
         self._keys: list[str] = []  # All stay until the release, or a listing in between could miss the lock.
         self._renewed_s = 0.0
 
-    def hold(self) -> None:
+    def acquire_or_renew(self) -> None:
         """Write the lock, or renew it if that is due.
 
         Raises:
@@ -70,7 +70,7 @@ class StoreLock:
         """Hold this lock, and yield poll delays in seconds while another process is pruning."""
         ends_s = time.monotonic() + 2 * LOCK_S["prune"]
         for attempt in itertools.count():
-            self.hold()
+            self.acquire_or_renew()
             if not self.is_held_by("prune"):
                 return
             if time.monotonic() > ends_s:

@@ -101,7 +101,7 @@ class ListedBackup(Struct, frozen=True):
 
 def format_pepper_checks(checks: Iterable[bytes], cipher: Cipher) -> tuple[str, ...]:
     """Format the fingerprints of the password peppers for a manifest. An empty one means no pepper."""
-    return tuple(cipher.name(each.hex()) if each else "" for each in checks)
+    return tuple(cipher.chunk_name(each.hex()) if each else "" for each in checks)
 
 
 class _Envelope(Struct, omit_defaults=True):

@@ -30,14 +30,14 @@ class BackupMarks:
     def refresh(self) -> None:
         """Add the marks that others have written since."""
         for found in filter(None, map(_KEY.fullmatch, self._store.list_objects(self._folder))):
-            self._numbers[found[1], found[3]] = max(int(found[2]), self._number(found[1], found[3]))
+            self._numbers[found[1], found[3]] = max(int(found[2]), self._highest_mark_number(found[1], found[3]))
 
     def has(self, subject: str, kind: Kind) -> bool:
         """Return whether a backup or chunk has a mark.
 
-        If opposite marks were written concurrently, the safer one wins.
+        If opposite marks were written concurrently, "pinned" and "damaged" win.
         """
-        own, other = self._number(subject, kind), self._number(subject, _OPPOSITE[kind])
+        own, other = self._highest_mark_number(subject, kind), self._highest_mark_number(subject, _OPPOSITE[kind])
         return own > other or (own == other > 0 and kind in ("pinned", "damaged"))
 
     def health(self, manifest: Manifest) -> Health:
@@ -53,7 +53,7 @@ class BackupMarks:
         """Mark a backup or a chunk. This object remembers the mark even if the store raises BackupError."""
         if self.has(subject, kind):
             return
-        overridden = self._number(subject, _OPPOSITE[kind])
+        overridden = self._highest_mark_number(subject, _OPPOSITE[kind])
         self._numbers[subject, kind] = overridden + 1
         self._store.put(f"{self._folder}/{subject}.{overridden + 1}.{kind}", b"")
 
@@ -64,5 +64,5 @@ class BackupMarks:
                 if found[1] not in subjects:
                     self._store.delete(found[0])
 
-    def _number(self, subject: str, kind: str) -> int:
+    def _highest_mark_number(self, subject: str, kind: str) -> int:
         return self._numbers.get((subject, kind), 0)

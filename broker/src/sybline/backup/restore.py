@@ -43,7 +43,7 @@ from sybline.storage.errors import BadSnapshot, CorruptData, DirectoryInUse
 from sybline.storage.files import RealFiles, replace_file
 from sybline.storage.identity import Identity, generate_member_id
 from sybline.storage.journal import COMMAND, CONFIGURATION, Entry, Journal
-from sybline.storage.restore import DirectoryNotEmpty, StagedRestore, staging
+from sybline.storage.restore import DirectoryNotEmpty, StagedRestore, stage_restore
 
 RECORD_NAME: Final = "group-0/RESTORED"  # Says which backup a data directory began with.
 _HASHING_S: Final = 600.0
@@ -66,7 +66,7 @@ class Restoration:
         return msgspec.json.decode((directory / RECORD_NAME).read_bytes(), type=dict[str, Any])
 
     def run(self, repository: Repository, manifest: Manifest | None, progress: Progress) -> dict[str, Any]:
-        """Restore a backup, or create an empty cluster for None, and return the result.
+        """Restore a backup, or create an empty cluster if `manifest` is None, and return the result.
 
         Raises:
             BackupError: nothing was restored.
@@ -88,9 +88,9 @@ class Restoration:
             "member": identity.member,
         }
         try:
-            commands = self._first_commands(manifest, repository.cipher_of(manifest)) if manifest else ()
+            commands = self._build_initial_commands(manifest, repository.cipher_of(manifest)) if manifest else ()
             names = [each.name for each in manifest.files] if manifest else []
-            with staging(files, settings.member.data_dir, names) as staged:
+            with stage_restore(files, settings.member.data_dir, names) as staged:
                 if manifest is None:
                     self._open(staged, identity, alone).close()
                 else:
@@ -128,7 +128,7 @@ class Restoration:
             options=journal_options(self.loaded.settings),
         )
 
-    def _first_commands(self, manifest: Manifest, cipher: Cipher) -> Sequence[AnyCommand]:
+    def _build_initial_commands(self, manifest: Manifest, cipher: Cipher) -> Sequence[AnyCommand]:
         """Check that this member can use the backup, and return the commands that the new cluster begins with.
 
         They go through the log, because members that join may replay it from its first entry.
@@ -165,7 +165,7 @@ def _download(repository: Repository, manifest: Manifest, staged: StagedRestore,
         path, offset = staged.path_of(backed_up.name), 0
         with contextlib.closing(files.open(path) if path.exists() else files.create(path)) as file:
             for name, size in backed_up.chunks:
-                if cipher.name(hashlib.sha256(file.read_at(offset, size)).hexdigest()) != name:
+                if cipher.chunk_name(hashlib.sha256(file.read_at(offset, size)).hexdigest()) != name:
                     missing.append((path, offset, name, size))
                 offset += size
             os.truncate(path, min(offset, file.size()))

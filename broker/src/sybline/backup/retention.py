@@ -63,9 +63,9 @@ class Pruning:
 
     def run(self, policy: RetentionPolicy, *, spare: Container[str] = ()) -> PruneResult:
         """Delete the expired backups, and the unused chunks that are not in `spare`."""
-        return self.delete(self.expired(policy), policy, spare=spare)
+        return self.delete(self.find_deletable_backups(policy), policy, spare=spare)
 
-    def expired(self, policy: RetentionPolicy, *, may_verify: bool = True) -> list[ListedBackup]:
+    def find_deletable_backups(self, policy: RetentionPolicy, *, may_verify: bool = True) -> list[ListedBackup]:
         """Return the backups that may be deleted, after ensuring that one of the remaining ones is verified.
 
         If no remaining one is verified, this verifies them, the newest first.
@@ -128,7 +128,7 @@ class Pruning:
         self, backups: Sequence[ListedBackup], policy: RetentionPolicy | None = None, *, spare: Container[str] = ()
     ) -> PruneResult:
         """Delete these backups unless a pin or the policy now protects them, then delete unreferenced chunks."""
-        if backups or self._find_unused(spare):  # Otherwise the lock would be all that is written.
+        if backups or self._find_unused_chunks(spare):  # Otherwise the lock would be all that is written.
             lock = StoreLock(self._repository.store, self._cluster_uid, "prune")
             try:
                 self._delete_backups(lock, backups, policy)
@@ -142,7 +142,9 @@ class Pruning:
         by_key = {each.key: each for each in backups}
         if backups and policy is not None:  # A verification may have taken hours.
             self.marks.refresh()
-            by_key = {each.key: each for each in self.expired(policy, may_verify=False) if each.key in by_key}
+            by_key = {
+                each.key: each for each in self.find_deletable_backups(policy, may_verify=False) if each.key in by_key
+            }
 
         def list_unpinned() -> Iterator[str]:
             for key, each in by_key.items():
@@ -156,7 +158,7 @@ class Pruning:
         for key in self._delete_objects(list_unpinned()):
             self.result.deleted.append(by_key[key])
 
-    def _find_unused(self, spare: Container[str]) -> dict[str, int]:
+    def _find_unused_chunks(self, spare: Container[str]) -> dict[str, int]:
         """Return the size of each unused chunk, the oldest first, because a bucket may protect the recent ones."""
         stored = self._repository.chunks(self._cluster_uid)
         for each in self._repository.backups(self._cluster_uid):
@@ -174,9 +176,13 @@ class Pruning:
             # In a store that is too full for a lock, no backup can begin. Make room with one chunk at a time.
             if not is_locked and lock.is_held_by("backup"):
                 break
-            unused = self._find_unused(spare)
+            unused = self._find_unused_chunks(spare)
             sizes = {self._repository.chunk_key(self._cluster_uid, name): size for name, size in unused.items()}
-            gone = [*self._delete_objects(sizes if is_locked else [*sizes][:1], lock.hold if is_locked else None)]
+            gone = [
+                *self._delete_objects(
+                    sizes if is_locked else [*sizes][:1], lock.acquire_or_renew if is_locked else None
+                )
+            ]
             self.result.freed_bytes += sum(sizes[key] for key in gone)
             if is_locked:
                 self._delete_unused_marks(lock)
@@ -188,7 +194,7 @@ class Pruning:
         subjects = set(self._repository.chunks(self._cluster_uid))
         for each in self._repository.backups(self._cluster_uid):
             subjects |= {each.id, *(name for name, _ in (each.manifest.chunks() if each.manifest else ()))}
-        lock.hold()  # After its expiry, a backup could have written a pin that has no manifest yet.
+        lock.acquire_or_renew()  # After its expiry, a backup could have written a pin that has no manifest yet.
         self.marks.keep_only(subjects)
 
     def _delete_objects(self, keys: Iterable[str], before_each: Callable[[], None] | None = None) -> Iterator[str]:
@@ -231,7 +237,7 @@ def _has_all_chunks(manifest: Manifest, stored: Mapping[str, ObjectInfo]) -> boo
 
 def _try_to_hold_lock(lock: StoreLock) -> bool:
     try:
-        lock.hold()
+        lock.acquire_or_renew()
     except WriteFailed:
         return False
     return True

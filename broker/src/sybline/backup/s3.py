@@ -16,7 +16,7 @@ from botocore.parsers import ResponseParserError
 from urllib3.exceptions import HTTPError
 
 from sybline import limits
-from sybline.backup.credentials import check_credential, clean_variables, cleaned_files, hide_secrets
+from sybline.backup.credentials import check_credential, clean_variables, cleaned_files, redact_secrets
 from sybline.backup.store import (
     AmbiguousWriteError,
     BackupError,
@@ -79,7 +79,7 @@ class S3Store(ObjectStore):
         try:
             self._client = self._connect(endpoint, config)
         except _ERRORS as error:
-            raise _classify(error)(f"cannot use {self.location}: {self._explain(error)}") from None
+            raise _error_class_for(error)(f"cannot use {self.location}: {self._format_redacted_error(error)}") from None
 
     def _connect(self, endpoint: str | None, config: Config) -> Any:
         session = botocore.session.Session()
@@ -99,8 +99,8 @@ class S3Store(ObjectStore):
         try:
             self._client.put_object(**self._bucket_and_key(key), Body=data, ContentMD5=md5)
         except _ERRORS as error:
-            kind = _classify(error, WriteFailed if isinstance(error, ClientError) else BackupError)
-            if _status(error) == HTTPStatus.INTERNAL_SERVER_ERROR:  # A full SeaweedFS responds so.
+            kind = _error_class_for(error, WriteFailed if isinstance(error, ClientError) else BackupError)
+            if _http_status(error) == HTTPStatus.INTERNAL_SERVER_ERROR:  # A full SeaweedFS responds so.
                 kind = AmbiguousWriteError
             # A bucket that forbids overwriting rejects the retry of a write whose response was lost.
             if not (issubclass(kind, WriteFailed) and self._has_content(key, data)):
@@ -121,9 +121,9 @@ class S3Store(ObjectStore):
                 if self._resume_read(key, parts, bytes_max):
                     return b"".join(parts)[:bytes_max]
         except _ERRORS as error:
-            if _code(error) == "NoSuchKey":
+            if _error_code(error) == "NoSuchKey":
                 raise MissingObject(f"{self.location}/{key} is missing") from None
-            kind = UnreadableObject if _code(error) == "InvalidObjectState" else _classify(error)
+            kind = UnreadableObject if _error_code(error) == "InvalidObjectState" else _error_class_for(error)
             raise kind(self._describe_failure("read", key, error)) from None
         raise StoreUnavailable(f"cannot read {self.location}/{key}: the connection was cut {_BODY_ATTEMPTS} times")
 
@@ -149,8 +149,8 @@ class S3Store(ObjectStore):
         try:
             self._client.delete_object(**self._bucket_and_key(key))
         except _ERRORS as error:
-            if _code(error) != "NoSuchKey":  # Google's answer if it is gone already
-                raise _classify(error)(self._describe_failure("delete", key, error)) from None
+            if _error_code(error) != "NoSuchKey":  # Google's answer if it is gone already
+                raise _error_class_for(error)(self._describe_failure("delete", key, error)) from None
 
     def list_objects(self, folder: str) -> dict[str, ObjectInfo]:
         try:
@@ -165,15 +165,15 @@ class S3Store(ObjectStore):
                 for each in page.get("Contents", ())
             }
         except _ERRORS as error:
-            raise _classify(error)(self._describe_failure("list", folder, error)) from None
+            raise _error_class_for(error)(self._describe_failure("list", folder, error)) from None
 
     def _bucket_and_key(self, key: str) -> dict[str, str]:
         return {"Bucket": self._bucket, "Key": self._prefix + key}
 
     def _describe_failure(self, verb: str, key: str, error: Exception) -> str:
-        return f"cannot {verb} {self.location}/{key}: {self._explain(error)}"
+        return f"cannot {verb} {self.location}/{key}: {self._format_redacted_error(error)}"
 
-    def _explain(self, error: Exception) -> str:
+    def _format_redacted_error(self, error: Exception) -> str:
         text = str(error)
         if isinstance(error, exceptions.NoCredentialsError):
             text = "there are no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give the pod a role"
@@ -181,21 +181,21 @@ class S3Store(ObjectStore):
             text += "; AWS_CA_BUNDLE names the file of a private CA"
         elif "header value" in text:  # It quotes the header, which may be a token that the SDK has read from a file.
             text = "a credential contains a line break"
-        return " ".join(hide_secrets(text, self._secrets).split())
+        return " ".join(redact_secrets(text, self._secrets).split())
 
 
-def _code(error: Exception) -> str:
+def _error_code(error: Exception) -> str:
     return str(error.response.get("Error", {}).get("Code", "")) if isinstance(error, ClientError) else ""
 
 
-def _status(error: Exception) -> int | None:
+def _http_status(error: Exception) -> int | None:
     return error.response.get("ResponseMetadata", {}).get("HTTPStatusCode") if isinstance(error, ClientError) else None
 
 
-def _classify(error: Exception, otherwise: type[BackupError] = BackupError) -> type[BackupError]:
-    """Return StoreUnavailable if a retry may succeed."""
+def _error_class_for(error: Exception, otherwise: type[BackupError] = BackupError) -> type[BackupError]:
+    """Return StoreUnavailable if a retry may succeed, else `otherwise`."""
     if isinstance(error, ClientError):
-        is_temporary = _status(error) in _TEMPORARY_STATUSES or _code(error) in _TEMPORARY_CODES
+        is_temporary = _http_status(error) in _TEMPORARY_STATUSES or _error_code(error) in _TEMPORARY_CODES
     elif isinstance(error, exceptions.CredentialRetrievalError):
         is_temporary = error.kwargs["provider"] == "container-role"
     elif isinstance(error, exceptions.SSLError):  # The others are mistakes, such as an unknown CA.

@@ -43,18 +43,18 @@ async def find_candidates(access: Access, metadata: Metadata) -> list[Candidate]
         BackupError: the user lacks the permission.
     """
 
-    async def ask(address: str) -> Candidate | BackupError:
+    async def query_member_status(address: str) -> Candidate | BackupError:
         async with open_channel(address, access) as channel:
             stub = admin_pb2_grpc.AdminStub(channel)  # type: ignore[no-untyped-call]  # generated
             try:
                 status = await stub.MemberStatus(admin_pb2.MemberStatusRequest(), metadata=metadata, timeout=_STATUS_S)
             except grpc.aio.AioRpcError as error:
-                return _failure(address, error)
+                return _to_backup_error(address, error)
         if not status.ready:
             return SourceLost(f"{address}: {status.not_ready_because}")
         return Candidate(address, status.member.id, f"{status.cluster_uid:016x}", status.leader == status.member.id)
 
-    results = await asyncio.gather(*map(ask, access.addresses))
+    results = await asyncio.gather(*map(query_member_status, access.addresses))
     if ready := [each for each in results if isinstance(each, Candidate)]:
         return ready
     final = [each for each in results if type(each) is BackupError]
@@ -73,21 +73,23 @@ class SnapshotReader:
     async def checksum(self, file: str, offset: int, length: int) -> str:
         """Return the SHA-256 of a range, which the member computes."""
         request = pb.ReadSnapshotRequest(file=file, offset=offset, length=length, checksum_only=True)
-        return (await self.exchange(request)).sha256.hex()
+        return (await self.send_and_receive(request)).sha256.hex()
 
     async def read(self, file: str, offset: int, length: int, sha256: str, pace: Callable[[int], Any]) -> bytes:
-        """Return a range that has this checksum. `pace` is awaited with the size of each part."""
+        """Read a range of a file, and verify it against `sha256`. `pace` is awaited with the size of each part."""
         parts, digest = [], hashlib.sha256()
         for start in range(offset, offset + length, limits.BACKUP_READ_BYTES):
             size = min(limits.BACKUP_READ_BYTES, offset + length - start)
             await pace(size)
-            parts.append((await self.exchange(pb.ReadSnapshotRequest(file=file, offset=start, length=size))).data)
+            parts.append(
+                (await self.send_and_receive(pb.ReadSnapshotRequest(file=file, offset=start, length=size))).data
+            )
             digest.update(parts[-1])
         if digest.hexdigest() != sha256:
             raise SourceLost(f"{self._address}: {file} at byte {offset} changed while it was read")
         return b"".join(parts)
 
-    async def exchange(self, request: pb.ReadSnapshotRequest | None) -> pb.ReadSnapshotResponse:
+    async def send_and_receive(self, request: pb.ReadSnapshotRequest | None) -> pb.ReadSnapshotResponse:
         """Send a request and return its response. The first response needs no request, but waits for a checkpoint."""
         try:
             async with asyncio.timeout(_RESPONSE_S + (0 if request else limits.BACKUP_IDLE_S_MAX)):
@@ -97,7 +99,7 @@ class SnapshotReader:
                         await self._stream.write(request)
                 response = await self._stream.read()
         except grpc.aio.AioRpcError as error:
-            raise _failure(self._address, error) from None
+            raise _to_backup_error(self._address, error) from None
         except TimeoutError:
             raise SourceLost(f"{self._address} does not respond") from None
         if not isinstance(response, pb.ReadSnapshotResponse):
@@ -111,11 +113,11 @@ async def open_snapshot(address: str, access: Access, metadata: Metadata) -> Asy
     async with open_channel(address, access) as channel:
         stub = backups_pb2_grpc.BackupsStub(channel)  # type: ignore[no-untyped-call]  # generated
         reader = SnapshotReader(address, stub.ReadSnapshot(metadata=metadata))
-        reader.description = (await reader.exchange(None)).snapshot
+        reader.description = (await reader.send_and_receive(None)).snapshot
         yield reader
 
 
-def _failure(address: str, error: grpc.aio.AioRpcError) -> BackupError:
+def _to_backup_error(address: str, error: grpc.aio.AioRpcError) -> BackupError:
     if error.code() is grpc.StatusCode.UNIMPLEMENTED:
         return SourceLost(f"{address} runs a release before 0.3.0, which has no online backup")
     text = f"{address}: {' '.join((error.details() or '').split())} ({read_reason(error) or error.code().name})"

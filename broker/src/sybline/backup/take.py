@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from sybline.backup.copying import Pacer, SnapshotCopy, Uploads
+from sybline.backup.copying import RateLimiter, SnapshotCopy, Uploads
 from sybline.backup.locks import StoreLock
 from sybline.backup.manifest import BackedUpFile, BackupOrigin, ListedBackup, Manifest, format_pepper_checks
 from sybline.backup.repository import Progress, Repository
@@ -66,7 +66,7 @@ class BackupRun:
         self._options = options
         self._progress = progress
         self._notify = notify
-        self._pacer = Pacer(options.bytes_per_s)
+        self._pacer = RateLimiter(options.bytes_per_s)
         self._failures = Counter[str]()  # by address
         self._damaged: dict[int, str] = {}  # by member
         self._cluster_uid = ""
@@ -78,26 +78,26 @@ class BackupRun:
         """Take the backup, and apply the retention.
 
         Raises:
-            BackupError: there is no new backup that restores.
+            BackupError: no restorable backup was created.
         """
         try:
-            manifest = await self._take()
+            manifest = await self._back_up_with_retries()
         except WriteFailed as error:
             await self._make_room(error)
-            manifest = await self._take()
+            manifest = await self._back_up_with_retries()
         remaining, is_damaged = await asyncio.to_thread(self._prune, manifest)
         if is_damaged:
             self._notify(f"backup {manifest.id} reuses chunks that are damaged in the store; replacing them")
-            manifest = await self._take()
+            manifest = await self._back_up_with_retries()
             remaining, is_damaged = await asyncio.to_thread(self._prune, manifest)
             if is_damaged:
                 raise BackupError(f"the store returned data that differs from the upload: {self._warnings[-1]}")
-        await self._record(manifest)
+        await self._report_to_cluster(manifest)
         warning = "; ".join(dict.fromkeys([*self._damaged.values(), *self._warnings]))
         return TakenBackup(manifest, self._uploaded_bytes, self._expired, remaining, warning)
 
-    async def _record(self, manifest: Manifest) -> None:
-        """Report the backup to the cluster, for the console. It is complete even if that fails."""
+    async def _report_to_cluster(self, manifest: Manifest) -> None:
+        """Report the backup to the cluster, for the console. The backup is valid even if the report fails."""
         connection = Connection(self._access, is_in_order=True)
         try:
             await connection.call("RecordBackup", RecordBackupRequest(id=manifest.id), timeout_s=_RECORD_S)
@@ -126,7 +126,7 @@ class BackupRun:
         raise BackupError(f"{error}; if the store is full, `sybline backup prune` makes room") from error
 
     def _prune(self, new: Manifest) -> tuple[list[ListedBackup] | None, bool]:
-        """Return the remaining backups, or None if the store has failed, and whether the new one is damaged."""
+        """Prune, and return (the remaining backups or None if the store failed, whether `new` is damaged)."""
         pruning = Pruning(self._repository, self._cluster_uid, self._notify)
         remaining, is_damaged = None, False
         try:
@@ -139,16 +139,16 @@ class BackupRun:
         self._warnings += [f"pruning: {each}" for each in pruning.result.problems]
         return remaining, is_damaged
 
-    async def _take(self) -> Manifest:
+    async def _back_up_with_retries(self) -> Manifest:
         for attempt in range(1, ATTEMPTS):
             try:
-                return await self._attempt()
+                return await self._attempt_backup()
             except SourceLost as error:
                 self._notify(f"{error}; trying again")
                 await asyncio.sleep(_RETRY_S * attempt)
-        return await self._attempt()
+        return await self._attempt_backup()
 
-    async def _attempt(self) -> Manifest:
+    async def _attempt_backup(self) -> Manifest:
         connection = Connection(self._access, timeout_s=self._options.login_s, is_in_order=True)
         async with contextlib.AsyncExitStack() as stack:
             stack.push_async_callback(connection.close)
@@ -212,7 +212,7 @@ class BackupRun:
         finally:
             self._uploaded_bytes += uploads.uploaded_bytes
         manifest = self._build_manifest(reader, files, time_ms)
-        await asyncio.to_thread(self._complete, manifest, uploads)
+        await asyncio.to_thread(self._commit_backup, manifest, uploads)
         return manifest
 
     def _build_manifest(self, reader: SnapshotReader, files: tuple[BackedUpFile, ...], time_ms: int) -> Manifest:
@@ -234,9 +234,9 @@ class BackupRun:
             is_checked=True,
         )
 
-    def _complete(self, manifest: Manifest, uploads: Uploads) -> None:
+    def _commit_backup(self, manifest: Manifest, uploads: Uploads) -> None:
         uploads.check_stored(manifest.files)
-        uploads.lock.hold()
+        uploads.lock.acquire_or_renew()
         if self._options.is_pinned:  # first, so that the backup never exists without its pin
             uploads.marks.add(manifest.id, "pinned")
         self._repository.save(manifest)

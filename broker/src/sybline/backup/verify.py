@@ -17,13 +17,13 @@ from sybline.state_machine import versions
 from sybline.storage.cold.cold_file import verify_records
 from sybline.storage.errors import BadSnapshot, CorruptData
 from sybline.storage.identity import Identity
-from sybline.storage.snapshot import recover_snapshot
+from sybline.storage.snapshot import verify_snapshot_files
 
 _KEPT_BYTES: Final = 128 * limits.MIB
 
 
 class NotVerifiable(BackupError):
-    """This process cannot tell whether a backup restores: it lacks the key, is too old, or cannot read it."""
+    """A backup cannot be verified: its key is missing, it needs a newer release, or it cannot be read."""
 
 
 class Verifier:
@@ -41,10 +41,10 @@ class Verifier:
         self._done_bytes = 0
 
     def verify(self, manifest: Manifest) -> list[str]:
-        """Return why a backup does not restore, or nothing if it does.
+        """Return the problems that would prevent a restore, or an empty list.
 
         Raises:
-            NotVerifiable: nothing is known about this backup.
+            NotVerifiable: the check could not be completed.
             BackupError: the store is unreachable.
         """
         try:
@@ -58,14 +58,14 @@ class Verifier:
             in_records = self._check_records(manifest)
             # Read the rest even after damage, so that the next backup replaces all damaged chunks.
             unread = [each for each in names if each not in self._chunks]
-            for _ in map_with_prefetch(partial(self._try_chunk, manifest), unread):
+            for _ in map_with_prefetch(partial(self._check_chunk, manifest), unread):
                 pass
         except BackupError as error:
             raise NotVerifiable(str(error)) from error
         problems = [text for text in (in_records, *map(self._chunks.get, names)) if text]
         if problems and not self._repository.has(manifest):
             raise NotVerifiable(f"backup {manifest.id} was deleted while it was read")
-        self._record(manifest, names, is_sound=not problems, has_bad_record=bool(in_records))
+        self._write_marks(manifest, names, is_sound=not problems, has_bad_record=bool(in_records))
         return problems
 
     def _check_records(self, manifest: Manifest) -> str:
@@ -76,9 +76,9 @@ class Verifier:
             ahead=TRANSFERS_AT_ONCE - 1,
             kept_bytes=_KEPT_BYTES,
         )
-        files.show(manifest.files)
+        files.set_files(manifest.files)
         try:
-            recovered = recover_snapshot(files, ROOT, owner, index=manifest.index, term=manifest.term)
+            recovered = verify_snapshot_files(files, ROOT, owner, index=manifest.index, term=manifest.term)
             for cold in recovered.cold:
                 if by_name[cold.path.name] not in self._sound_files:
                     verify_records(files, cold)
@@ -108,11 +108,11 @@ class Verifier:
         self._chunks[name] = ""
         return data
 
-    def _try_chunk(self, manifest: Manifest, name: str) -> None:
+    def _check_chunk(self, manifest: Manifest, name: str) -> None:
         with contextlib.suppress(DamagedChunk):  # `_read` records it
             self._read(manifest, name)
 
-    def _record(self, manifest: Manifest, names: list[str], *, is_sound: bool, has_bad_record: bool) -> None:
+    def _write_marks(self, manifest: Manifest, names: list[str], *, is_sound: bool, has_bad_record: bool) -> None:
         marks = self._marks
         writes = [partial(marks.add, name, "damaged") for name in names if self._chunks[name]]
         healed = (name for name in names if not self._chunks[name] and marks.has(name, "damaged"))

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from sybline.addresses import CLIENT_PORT, find_local_host, join_address, parse_member_address
+from sybline.addresses import CLIENT_PORT, host_for_local_clients, join_address, parse_member_address
 from sybline.cli.arguments import require_utf8
 from sybline.cli.profiles import (
     DEFAULT_PROFILE,
@@ -91,7 +91,7 @@ def _build_local_member(settings: "Settings") -> LocalMember:
         pair = (files.certificate, files.key) if settings.tls.client_auth == "required" else (None, None)
         tls = TlsPaths(files.ca, files.certificate, *pair)
     return LocalMember(
-        server=join_address(find_local_host(settings.listen.host), settings.listen.grpc_port),
+        server=join_address(host_for_local_clients(settings.listen.host), settings.listen.grpc_port),
         user=settings.admin.username,
         password=_read_password(settings.admin),
         tls=tls,

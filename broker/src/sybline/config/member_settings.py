@@ -11,7 +11,7 @@ from sybline.config.problems import ConfigError
 from sybline.config.settings import LimitsSection, Settings
 from sybline.replication.member import MemberSettings
 from sybline.replication.pressure import Watermarks
-from sybline.replication.raft.checkpointing import CheckpointDistance
+from sybline.replication.raft.checkpointing import CheckpointThresholds
 from sybline.replication.raft.timing import Timing
 from sybline.storage.journal import JournalOptions
 from sybline.util.memory_budget import IDLE_BYTES, MAPPED_FILES_BYTES, MemoryBudget, largest_request_bytes
@@ -48,7 +48,7 @@ def member_settings(settings: Settings, tls: "PeerTls | None", *, earlier_secret
         secret=settings.peer.secret.get_secret_value().encode(),
         earlier_secret=earlier_secrets[0].encode() if earlier_secrets else b"",
         timing=Timing(settings.raft.election_timeout_s, settings.raft.heartbeat_s),
-        checkpoint=CheckpointDistance(entries=settings.raft.checkpoint_entries),
+        checkpoint=CheckpointThresholds(entries=settings.raft.checkpoint_entries),
         journal=journal_options(settings),
         scrub_interval_s=settings.storage.scrub_interval_s,
         marks=resource_watermarks(settings.limits),

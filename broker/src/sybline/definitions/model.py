@@ -34,7 +34,7 @@ from sybline.definitions.claims import ClaimNoun, split_claim
 from sybline.definitions.spellings import SETTINGS_PREFIX, Spelling, rename_limits_for_export
 from sybline.exchange_kinds import kind_from_proto
 from sybline.queue_options import LIMITS, QueueOptions, count_messages
-from sybline.role_names import own_role
+from sybline.role_names import per_user_role_name
 from sybline.state_machine.declared.queue_requests import QueueRequest
 from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, queues_pb2, vhosts_pb2
 
@@ -358,7 +358,7 @@ def definitions_from_responses(
             **{("queues", name): CONSUMERS for name in sorted(transient)},
             **{("queues", queue.name): queue.owner.name for queue in queues if queue.owner.name},
             **{("users", user.name): user.owner.name for user in users.users if user.owner.name},
-            **{("roles", own_role(user.name)): user.owner.name for user in users.users if user.owner.name},
+            **{("roles", per_user_role_name(user.name)): user.owner.name for user in users.users if user.owner.name},
         },
     )
 

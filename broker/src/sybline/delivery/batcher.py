@@ -10,7 +10,7 @@ import structlog
 
 from sybline import limits
 from sybline.errors import SyblineError
-from sybline.replication.interface import Add
+from sybline.replication.interface import AddProposal
 from sybline.state_machine.commands import AnyCommand, ConsumerBatch, EnqueueBatch
 from sybline.state_machine.replies import AnyReply, Reason, Rejected, Replies
 
@@ -78,7 +78,7 @@ class Batcher:
         batch.weight += weight
         batch.bytes += size
 
-    def flush(self, add: Add, version: int) -> None:
+    def flush(self, add: AddProposal, version: int) -> None:
         """Propose all commands: in batches, or separately if the state version does not support batches."""
         batches, self._batches = self._batches, []
         self._open.clear()
@@ -91,7 +91,9 @@ class Batcher:
                 for command, on_outcome in zip(batch.commands, batch.callbacks, strict=True):
                     self._propose(add, command, batch.deadline_s, (on_outcome,))
 
-    def _propose(self, add: Add, command: AnyCommand, deadline_s: float, callbacks: Sequence[OnOutcome]) -> None:
+    def _propose(
+        self, add: AddProposal, command: AnyCommand, deadline_s: float, callbacks: Sequence[OnOutcome]
+    ) -> None:
         try:
             reply = add(command, deadline_s=deadline_s)
         except (ValueError, OverflowError):

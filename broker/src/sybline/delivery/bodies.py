@@ -17,7 +17,7 @@ from sybline.delivery.consumer import LEASE_MS
 from sybline.delivery.in_flight import LARGE_BYTES, InFlight, MemoryHolder, body_bytes_of
 from sybline.delivery.rows import Row, Rows
 from sybline.errors import DataDamaged, DeadlinePassed
-from sybline.replication.calls.codec import decode_command, decode_header, thin
+from sybline.replication.calls.codec import compact_payload, decode_command, decode_header
 from sybline.state_machine.batches import messages_of
 from sybline.state_machine.commands import Enqueue, EnqueueFrame, uniform_size_runs
 from sybline.state_machine.machine import StateMachine
@@ -145,16 +145,16 @@ class BodyReader:
         machine: Callable[[], StateMachine],
         *,
         is_in_memory: Callable[[int], bool] = lambda _index: False,
-        report_missing: Callable[[int], None] = lambda _index: None,
+        report_missing_body: Callable[[int], None] = lambda _index: None,
         in_flight: InFlight | None = None,
         cache_bytes_max: int = limits.BODY_CACHE_BYTES_MAX,
     ) -> None:
-        """`payload`, `read_ahead`, `is_in_memory` and `report_missing` are those of `ReplicatedLog`."""
+        """`payload`, `read_ahead`, `is_in_memory` and `report_missing_body` are those of `ReplicatedLog`."""
         self._machine = machine
         self._payload = payload
         self._read_ahead = read_ahead
         self._is_in_memory = is_in_memory
-        self._report_missing = report_missing
+        self._report_missing = report_missing_body
         self._memory = (in_flight or InFlight()).sending
         self._cache: OrderedDict[_CacheKey, EntryBodies] = OrderedDict()
         self._missed: OrderedDict[tuple[str, int], None] = OrderedDict()  # By queue and index.
@@ -320,7 +320,11 @@ class BodyReader:
         except KeyError:
             return None
         numbers = self._excerpt_numbers(queue, index)
-        excerpt = thin(payload, [(each, 1) for each in numbers]) if _contains_range(numbers, number, part[2]) else None
+        excerpt = (
+            compact_payload(payload, [(each, 1) for each in numbers])
+            if _contains_range(numbers, number, part[2])
+            else None
+        )
         command = decode_command(excerpt or payload)
         messages = messages_of(command)
         if messages is None:

@@ -15,7 +15,7 @@ from sybline.delivery.batcher import BATCH_BYTES_MAX, Batcher, OnOutcome, Outcom
 from sybline.delivery.exchange_traffic import ExchangeTraffic
 from sybline.delivery.scheduler import LeaseScheduler, ready_runs
 from sybline.errors import SyblineError
-from sybline.replication.interface import Add, ReplicatedLog
+from sybline.replication.interface import AddProposal, ReplicatedLog
 from sybline.state_machine import versions
 from sybline.state_machine.commands import (
     UNBATCHED_PUBLISHES,
@@ -154,7 +154,7 @@ class Multiplexer:
 
     def submit_unbatched(self, command: AnyCommand, on_outcome: OnOutcome, deadline_s: float = _DEADLINE_S) -> None:
         """Replicate a command that is never batched."""
-        forward_outcome(self._log.begin(command, deadline_s=deadline_s), on_outcome)
+        forward_outcome(self._log.propose_nowait(command, deadline_s=deadline_s), on_outcome)
 
     async def propose(self, command: AnyCommand, *, deadline_s: float) -> AnyReply:
         """Like `ReplicatedLog.propose`, for a call that waits. Acks and nacks are batched."""
@@ -214,16 +214,16 @@ class Multiplexer:
             self._commands.complete(reply)
         self.scheduler.scan()
 
-    def replied(self, reply: object) -> None:
+    def on_replied(self, reply: object) -> None:
         """Buffer an applied command's future, to be handled after the current batch of entries is applied."""
         self._replies.append(reply)
 
-    def proposed(self, command: AnyCommand) -> None:
+    def on_proposed(self, command: AnyCommand) -> None:
         """Observe a command that enters the log ahead of this member's next flush."""
         self._is_due = True
         self.scheduler.observe(command)
 
-    def flush(self, add: Add) -> None:
+    def flush(self, add: AddProposal) -> None:
         """Propose everything that was submitted, and lease what the waiting consumers can take."""
         if not self._is_due:
             return

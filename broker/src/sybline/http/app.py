@@ -71,7 +71,7 @@ def build_app(
         if metrics_need_certificate and not has_certificate(request):
             raise HTTPException(403, "a client certificate is required")
         if _SCRAPE_HEADER in request.headers:
-            metrics.scraped()
+            metrics.count_scrape()
         return Response(page.read(), headers={"content-type": CONTENT_TYPE})
 
     page = _MetricsCache(metrics)

@@ -54,7 +54,7 @@ class AdmissionContext:
     state_version: int = 1  # the effective version of the replicated state
 
 
-def judge(context: AdmissionContext, peer: Introduction) -> Rejection | None:
+def check_admission(context: AdmissionContext, peer: Introduction) -> Rejection | None:
     """Return the reason to reject a member, or None to accept it."""
     own, configuration = context.own, context.configuration
     if own.cluster_uid and peer.cluster_uid and own.cluster_uid != peer.cluster_uid:

@@ -89,11 +89,11 @@ class UpdateAddress(Struct, frozen=True, tag="address"):
     address: Address
 
 
-class TakeMessages(Struct, frozen=True, tag="take messages"):
+class StopAwaitingVoters(Struct, frozen=True, tag="take messages"):
     """Let a new cluster accept messages although it has fewer voters than it was bootstrapped for."""
 
 
-MemberChange: TypeAlias = AddLearner | Promote | Remove | UpdateAddress | TakeMessages
+MemberChange: TypeAlias = AddLearner | Promote | Remove | UpdateAddress | StopAwaitingVoters
 
 
 class ClusterOrigin(Struct, frozen=True):
@@ -158,7 +158,7 @@ def static_configuration(voters: Iterable[int], cluster_uid: int = 0) -> Configu
 
 
 # --- changes ---
-def changed(configuration: Configuration, change: MemberChange) -> Configuration:
+def apply_change(configuration: Configuration, change: MemberChange) -> Configuration:
     """Return the configuration after a change.
 
     Raises:
@@ -170,10 +170,10 @@ def changed(configuration: Configuration, change: MemberChange) -> Configuration
         case Promote():
             return with_promoted(configuration, change.id)
         case Remove():
-            return without(configuration, change.id)
+            return without_member(configuration, change.id)
         case UpdateAddress():
             return with_address(configuration, change.id, change.address)
-        case TakeMessages():
+        case StopAwaitingVoters():
             return structs.replace(configuration, version=configuration.version + 1, voters_awaited=0)
 
 
@@ -199,19 +199,19 @@ def with_promoted(configuration: Configuration, member: int) -> Configuration:
     Raises:
         ChangeRejected: UNKNOWN_MEMBER, ALREADY_MEMBER (it is a voter).
     """
-    found = _find(configuration, member)
+    found = _require_member(configuration, member)
     if found.voter:
         raise ChangeRejected(ChangeReason.ALREADY_MEMBER, f"member {member} is already a voter")
     return _with_member_replaced(configuration, structs.replace(found, voter=True))
 
 
-def without(configuration: Configuration, member: int) -> Configuration:
+def without_member(configuration: Configuration, member: int) -> Configuration:
     """Return the configuration without a member.
 
     Raises:
         ChangeRejected: UNKNOWN_MEMBER, LAST_VOTER.
     """
-    _find(configuration, member)
+    _require_member(configuration, member)
     if configuration.voters == {member}:
         text = f"member {member} is the only voter: no other member could lead"
         raise ChangeRejected(ChangeReason.LAST_VOTER, text)
@@ -225,7 +225,7 @@ def with_address(configuration: Configuration, member: int, address: str) -> Con
     Raises:
         ChangeRejected: UNKNOWN_MEMBER, ADDRESS_TAKEN.
     """
-    found = _find(configuration, member)
+    found = _require_member(configuration, member)
     _check_address_is_free(configuration, member, address)
     return _with_member_replaced(configuration, structs.replace(found, address=address))
 
@@ -235,7 +235,7 @@ def with_cluster_uid(configuration: Configuration, uid: int) -> Configuration:
     return structs.replace(configuration, version=configuration.version + 1, cluster_uid=uid)
 
 
-def _find(configuration: Configuration, member: int) -> MemberInfo:
+def _require_member(configuration: Configuration, member: int) -> MemberInfo:
     found = configuration.get(member)
     if found is None:
         raise ChangeRejected(ChangeReason.UNKNOWN_MEMBER, f"there is no member {member}")

@@ -6,7 +6,7 @@ from msgspec import Struct
 class Integrity(Struct, frozen=True):
     """The damage and repair counts in a health report.
 
-    It is a msgpack map, so it can grow. Totals count from the member's start.
+    It is encoded as a msgpack map, so later releases can add fields. Totals count from the member's start.
     """
 
     damaged_files: int = 0

@@ -9,7 +9,7 @@ from sybline import limits
 from sybline.membership.configuration import ChangeReason, ChangeRejected, Configuration
 
 
-def needed(voters: int) -> int:
+def majority_of(voters: int) -> int:
     """Return how many of `voters` are a majority."""
     return voters // 2 + 1
 
@@ -20,7 +20,7 @@ def required_bootstrap_peers(voters: int) -> int:
     This member may have voted before its disk was emptied. Every majority that it could have been part of includes at
     least one of that many peers.
     """
-    return min(voters - 1, voters - needed(voters) + 1)
+    return min(voters - 1, voters - majority_of(voters) + 1)
 
 
 def is_responsive_and_caught_up(*, lag_entries: int, heard_age_s: float, heard_s: float) -> bool:
@@ -49,7 +49,7 @@ def check_quorum(after: Configuration, fit: AbstractSet[int]) -> None:
         ChangeRejected: WOULD_BREAK_QUORUM.
     """
     voters = after.voters
-    healthy, quorum = len(voters & fit), needed(len(voters))
+    healthy, quorum = len(voters & fit), majority_of(len(voters))
     if healthy < quorum:
         text = f"{healthy} of the {len(voters)} resulting voters are healthy and caught up, the quorum is {quorum}"
         raise ChangeRejected(ChangeReason.WOULD_BREAK_QUORUM, text)

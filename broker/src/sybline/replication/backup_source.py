@@ -24,7 +24,7 @@ class BackupSnapshot(PinnedSnapshot):
         self._engine = engine
         self._snapshot = snapshot
         self.index, self.term, self.sizes = snapshot.index, snapshot.term, snapshot.sizes
-        self.content_ids = _identify_files(engine.journal)
+        self.content_ids = _compute_content_ids(engine.journal)
         self.cluster_uid = engine.journal.cluster_uid
         self.origin = engine.node.configuration.origin
 
@@ -48,7 +48,7 @@ class BackupSnapshot(PinnedSnapshot):
         self._snapshot.close()
 
 
-def _identify_files(journal: Journal) -> dict[str, str]:
+def _compute_content_ids(journal: Journal) -> dict[str, str]:
     """Identify the page files by their checksums, and the cold files by their random seeds."""
     checkpoint = journal.checkpoints.newest
     ids = {page_file_name(each.number): f"{each.checksum:08x}" for each in checkpoint.files}
@@ -61,7 +61,7 @@ def _identify_files(journal: Journal) -> dict[str, str]:
 
 
 async def open_backup_snapshot(engine: Engine) -> BackupSnapshot:
-    """Wait for a checkpoint with all entries applied so far, and pin its files. The caller limits the time.
+    """Wait for a checkpoint with all entries applied so far, and pin its files. The caller sets the timeout.
 
     Raises:
         DataDamaged: a file is damaged, or a needed body is missing.

@@ -1,6 +1,6 @@
 """Checks that every message body that the state needs exists (ADR-0034). Checksums cannot detect missing data.
 
-The log has no gaps, so only the cold entries are checked. The check works in slices, and between two of them the state
+The log has no gaps, so only the cold files are checked. The check works in slices, and between two of them the state
 and the files may change.
 """
 
@@ -18,7 +18,7 @@ PER_ENTRY: Final = limits.BATCH_MESSAGES_MAX
 Bodies = dict[int, BodyRuns]  # By the index of their entry, in order.
 
 
-class Slice(NamedTuple):
+class BodySlice(NamedTuple):
     """A batch of referenced message bodies, and the file that must contain them."""
 
     file: ColdFile | None
@@ -26,7 +26,7 @@ class Slice(NamedTuple):
 
 
 def list_live_body_slices(state: ReplicatedState, entries: range) -> Iterator[Bodies]:
-    """Yield the needed bodies of these entries, in slices.
+    """Yield, in batches, the message bodies in these log entries that the state still references.
 
     Raises:
         DataDamaged: the index of a stream cannot be read.
@@ -38,20 +38,20 @@ def list_live_body_slices(state: ReplicatedState, entries: range) -> Iterator[Bo
         yield dict(live_runs_by_entry(live.positions, live.counts))
 
 
-def list_cold_body_slices(state: ReplicatedState, tier: ColdTier, entries: range) -> Iterator[Slice]:
+def list_cold_body_slices(state: ReplicatedState, tier: ColdTier, entries: range) -> Iterator[BodySlice]:
     """Like `list_live_body_slices`, for cold entries. It skips never-rewritten segments, which have no gaps."""
     position = entries.start * PER_ENTRY
     while position < entries.stop * PER_ENTRY:
-        file, region = tier.region(position // PER_ENTRY, entries.stop)
+        file, region = tier.file_and_range_at(position // PER_ENTRY, entries.stop)
         if file is not None and file.indexes is None:
             position = max(position, file.next_index * PER_ENTRY)
         if position < (end := min(region.stop, entries.stop) * PER_ENTRY):
             live = state.live_bodies(position, end, limits.SURVEY_RUNS)
             position = live.end
-            yield Slice(file, dict(live_runs_by_entry(live.positions, live.counts)))
+            yield BodySlice(file, dict(live_runs_by_entry(live.positions, live.counts)))
 
 
-def find_missing(state: ReplicatedState, part: Slice, reader: SegmentReader | None = None) -> Bodies:
+def find_missing_bodies(state: ReplicatedState, part: BodySlice, reader: SegmentReader | None = None) -> Bodies:
     """Return the needed bodies that a file lacks. Any thread may call this.
 
     Without `reader` it uses only the file's index, and does not notice an entry from which compaction has removed
@@ -68,7 +68,11 @@ def find_missing(state: ReplicatedState, part: Slice, reader: SegmentReader | No
     for index, runs in needed.items():
         if index not in stored:
             missing[index] = runs
-        elif reader and file.name.number and (lacking := state.lacking(reader.entry(file, index).payload, runs)):
+        elif (
+            reader
+            and file.name.number
+            and (lacking := state.find_removed_ranges(reader.entry(file, index).payload, runs))
+        ):
             missing[index] = lacking
     return missing
 

@@ -21,7 +21,7 @@ class Observer(Protocol):
 
 
 class NoObserver:
-    """Ignores everything."""
+    """An `Observer` that discards all measurements."""
 
     def fsync_seconds(self, seconds: float) -> None: ...
 

@@ -113,25 +113,25 @@ class MemberIdentity:
     known_state_version: int = 1  # the newest version of the replicated state that it supports
 
 
-class Add(Protocol):
+class AddProposal(Protocol):
     """Proposes a command after those already entering the log, and returns a future for its reply."""
 
     def __call__(self, command: AnyCommand, *, deadline_s: float) -> "Future[AnyReply]": ...
 
 
 class CommandSource(Protocol):
-    """Supplies commands at the last moment of a group commit, so that they can be batched. It must be quick.
+    """Supplies commands at the last moment of a group commit, so that they can be batched. It must not block.
 
     In a running member, this is `delivery.multiplexer.Multiplexer`.
     """
 
-    def proposed(self, command: AnyCommand) -> None:
+    def on_proposed(self, command: AnyCommand) -> None:
         """Observe another caller's command on its way to the log. The leader sees those of all members."""
 
-    def flush(self, add: Add) -> None:
+    def flush(self, add: AddProposal) -> None:
         """Add commands to the group commit, after all those observed since the last call. There may be none."""
 
-    def replied(self, reply: object) -> None:
+    def on_replied(self, reply: object) -> None:
         """Observe the future of a command that was just applied, ahead of its callbacks. Calls come in log order."""
 
 
@@ -152,14 +152,14 @@ class ReplicatedLog(Protocol):
             OutcomeUnknown: the command may have entered the log (DeadlinePassed).
         """
 
-    def begin(self, command: AnyCommand, *, deadline_s: float) -> Future[AnyReply]:
+    def propose_nowait(self, command: AnyCommand, *, deadline_s: float) -> Future[AnyReply]:
         """Like `propose`, but return a future immediately. Cancel it if the reply is no longer needed.
 
         Commands that are in flight together may be applied in any order. Their futures resolve in that order (O-5).
         """
 
     async def barrier(self, *, deadline_s: float, note: bytes = b"") -> bytes:
-        """Return once everything acknowledged before this call is applied here (read index).
+        """Return once everything acknowledged before this call is applied locally (read index).
 
         `note` is a request that only the leader can serve. It is passed to the leader's `on_note` hook, whose response
         is returned.
@@ -193,17 +193,17 @@ class ReplicatedLog(Protocol):
         """Return the command bytes of a log entry that is applied and still live.
 
         Raises:
-            KeyError: the entry is no longer stored, or is damaged. The state shows whether it is still needed.
+            KeyError: the entry is no longer stored, or is damaged. Check the state to tell the two apart.
         """
 
-    def report_missing(self, index: int) -> None:
+    def report_missing_body(self, index: int) -> None:
         """Report that a needed body of this entry cannot be read, so that it is repaired."""
 
     def lost_data(self) -> LostData:
         """Return the data that this member needs, and of which no member has a good copy."""
 
     def is_in_memory(self, index: int) -> bool:
-        """Return whether `payload` needs no disk for an entry."""
+        """Return whether `payload` can return an entry without a disk read."""
 
     async def read_ahead(self, indexes: Sequence[int]) -> int:
         """Read entries, so that `payload` need not wait for the disk. Return how many of them were read, at least one.
@@ -233,7 +233,7 @@ class ReplicatedLog(Protocol):
     async def change_members(
         self, change: MemberChange, *, expected_version: int, force: bool = False, deadline_s: float
     ) -> Configuration:
-        """Make one change through the leader and return the configuration once it is committed.
+        """Make one membership change through the leader and return the configuration once it is committed.
 
         `expected_version` is the version of the configuration that the caller has seen. With `force`, the change is
         made even if too few voters are healthy. A leader that is to be removed transfers leadership first.
@@ -294,9 +294,9 @@ class ReplicatedState(Protocol):
         self.apply(index, term, payload)
 
     def begin_checkpoint(self, first_page: int) -> StateCapture:
-        """Return the state as of the last applied entry, to be collected while it goes on changing.
+        """Start an incremental checkpoint at the last applied entry. The state may change while it is collected.
 
-        New pages are numbered from `first_page` on. After this call, nothing may be collected of an earlier capture.
+        New pages are numbered from `first_page` on. This call invalidates any earlier capture.
         """
 
     @property
@@ -315,17 +315,17 @@ class ReplicatedState(Protocol):
     def needs_body(self, start: int, end: int) -> bool:
         """Return whether the queues need any message among the positions from `start` to before `end`."""
 
-    def thin(self, payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
+    def compact_payload(self, payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
         """Return an entry's payload with only the bodies of the runs in `live` (first number, count).
 
         Return None if the entry has no messages. This may be called from any thread.
         """
 
-    def lacking(self, payload: bytes, live: BodyRuns) -> BodyRuns:
-        """Return the parts of `live` that `thin` has removed from a payload. This may be called from any thread."""
+    def find_removed_ranges(self, payload: bytes, live: BodyRuns) -> BodyRuns:
+        """Return the parts of `live` that `compact_payload` has removed from a payload. Any thread may call this."""
         return []
 
-    def forget_pages(self, *, but: Container[int]) -> None:
+    def invalidate_saved_pages(self, *, but: Container[int]) -> None:
         """Make the next capture rewrite all in-memory pages except the given ones."""
 
     def missing_pages(self, stored: Container[int]) -> list[IndexPage]:
@@ -333,11 +333,11 @@ class ReplicatedState(Protocol):
         return []
 
     def export_page(self, page: IndexPage) -> bytes:
-        """Return a page for a peer, or b"" if this member has no good copy."""
+        """Return a stream index page for a peer's repair, or b"" if this member has no good copy."""
         return b""
 
     def import_page(self, page: IndexPage, data: bytes) -> None:
-        """Keep a peer's page in memory until the next checkpoint."""
+        """Keep a stream index page from a peer in memory until the next checkpoint."""
 
 
 NoteHook = Callable[[bytes], bytes]

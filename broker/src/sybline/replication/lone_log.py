@@ -1,6 +1,6 @@
 """A replicated log of one member, in memory: the product's commands and state machine, no Raft, no disk.
 
-Each command is encoded and decoded as in a cluster. The log keeps all commands until it is dropped.
+Each command is encoded and decoded as in a cluster. The log is never compacted.
 """
 
 import asyncio
@@ -56,7 +56,7 @@ class InMemoryLog:
         """Apply a command, and return the reply."""
         return self.apply(command)
 
-    def begin(self, command: AnyCommand, *, deadline_s: float) -> "asyncio.Future[AnyReply]":
+    def propose_nowait(self, command: AnyCommand, *, deadline_s: float) -> "asyncio.Future[AnyReply]":
         """Apply a command, and return the reply in a future."""
         future: asyncio.Future[AnyReply] = asyncio.get_running_loop().create_future()
         future.set_result(self.apply(command))
@@ -85,7 +85,7 @@ class InMemoryLog:
     def request_flush(self, *, is_urgent: bool = False) -> None:
         """Apply the commands of the sources in the next iteration of the event loop."""
         for source in self._sources:
-            asyncio.get_running_loop().call_soon(source.flush, self.begin)
+            asyncio.get_running_loop().call_soon(source.flush, self.propose_nowait)
 
     def payload(self, index: int) -> bytes:
         """Return the encoded command at a log index."""
@@ -95,7 +95,7 @@ class InMemoryLog:
         """Return True, because there is no disk."""
         return True
 
-    def report_missing(self, index: int) -> None:
+    def report_missing_body(self, index: int) -> None:
         """Do nothing, because there is no other copy."""
 
     def lost_data(self) -> LostData:

@@ -100,7 +100,7 @@ class Member(ReplicatedLog):
     def _open_journal(self) -> Journal:
         """Open the data directory. An empty one bootstraps a cluster only if the settings say so."""
         settings, member = self._settings, self._settings.member
-        first = _first_members(settings)
+        first = _initial_configuration(settings)
         if not settings.bootstrap and not is_initialised(settings.data_dir):
             member = None  # an empty disk is a new member, because the configured id may have been used before
         journal = Journal.open(
@@ -156,7 +156,7 @@ class Member(ReplicatedLog):
             await engine.state_version.wait_for(command, deadline_s=deadline_s)
         return await engine.propose(command, deadline_s=deadline_s)
 
-    def begin(self, command: AnyCommand, *, deadline_s: float) -> "asyncio.Future[AnyReply]":
+    def propose_nowait(self, command: AnyCommand, *, deadline_s: float) -> "asyncio.Future[AnyReply]":
         """Like `propose`, but return a future immediately; see `ReplicatedLog`."""
         engine = self._engine
         if engine is None or required_state_version(command) > engine.state.machine.version:
@@ -217,13 +217,13 @@ class Member(ReplicatedLog):
 
     async def ask_leader_membership(self, *, deadline_s: float) -> Membership:
         """Return the leader's view, confirmed by a quorum after this call; see `ReplicatedLog`."""
-        return await self._running_engine().administration.view(deadline_s=deadline_s)
+        return await self._running_engine().administration.fetch_leader_view(deadline_s=deadline_s)
 
     async def change_members(
         self, change: MemberChange, *, expected_version: int, force: bool = False, deadline_s: float
     ) -> Configuration:
-        """Make one change of members through the leader; see `ReplicatedLog`."""
-        return await self._running_engine().administration.change(
+        """Make one membership change through the leader; see `ReplicatedLog`."""
+        return await self._running_engine().administration.change_members(
             change, expected_version=expected_version, force=force, deadline_s=deadline_s
         )
 
@@ -256,8 +256,8 @@ class Member(ReplicatedLog):
         if engine is not None and not (engine.excluded_because or engine.is_stopped):
             engine.request_flush(is_urgent=is_urgent)
             return
-        for source in self._command_sources:  # No turn would commit the commands, so `begin` fails them.
-            asyncio.get_running_loop().call_soon(source.flush, self.begin)
+        for source in self._command_sources:  # No turn would commit the commands, so `propose_nowait` fails them.
+            asyncio.get_running_loop().call_soon(source.flush, self.propose_nowait)
 
     def payload(self, index: int) -> bytes:
         """Return the command bytes of a log entry that is applied and still live.
@@ -270,14 +270,14 @@ class Member(ReplicatedLog):
             raise KeyError(index)
         entry: Entry | None = None
         with self._edge:  # damage is repaired, but any other error of the disk stops the member
-            entry = engine.journal.stored(index)
+            entry = engine.journal.read_stored_entry(index)
         if entry is None or entry.kind != COMMAND:
             raise KeyError(index)
         return entry.payload
 
-    def report_missing(self, index: int) -> None:
+    def report_missing_body(self, index: int) -> None:
         """Report an unreadable message body for repair; see `ReplicatedLog`."""
-        self._running_engine().journal.report_hole(index)
+        self._running_engine().journal.report_missing_entry(index)
 
     def lost_data(self) -> LostData:
         """Return the data that this member needs, and of which no member has a good copy."""
@@ -285,8 +285,8 @@ class Member(ReplicatedLog):
         return engine.node.repairs.lost._replace(damaged_files=engine.journal.damage.count)
 
     def is_in_memory(self, index: int) -> bool:
-        """Return whether `payload` needs no disk for an entry."""
-        return self._engine is not None and self._engine.journal.span(index) is None
+        """Return whether `payload` can return an entry without a disk read."""
+        return self._engine is not None and self._engine.journal.disk_range_of(index) is None
 
     async def read_ahead(self, indexes: Sequence[int]) -> int:
         """Prefetch a prefix of these entries for `payload`, and return its length; see `ReplicatedLog`."""
@@ -360,7 +360,7 @@ class Member(ReplicatedLog):
         return self._running_engine().transport.port
 
     async def open_snapshot(self) -> PinnedSnapshot:
-        """Return a snapshot with all entries applied so far, for a backup. The caller limits the time."""
+        """Return a snapshot with all entries applied so far, for a backup. The caller sets the timeout."""
         return await open_backup_snapshot(self._participating_engine())
 
     def on_fenced(self, call: Callable[[], None]) -> None:
@@ -377,7 +377,7 @@ class Member(ReplicatedLog):
         return ResourceUse() if self._engine is None else self._engine.resources.use
 
     def disk_headroom(self) -> float:
-        """Return how far the cluster is from a disk alarm while this member leads, as a multiple of the watermark."""
+        """Return the free space, in watermarks, of the disk that would block publishes first. For the leader only."""
         engine = self._engine
         return math.inf if engine is None else engine.pressure.disk_headroom(engine.node.member)
 
@@ -397,7 +397,7 @@ class Member(ReplicatedLog):
         return min(self.machine.body_bytes(), self.log_bytes)  # a body in several queues is stored once
 
 
-def _first_members(settings: MemberSettings) -> Configuration:
+def _initial_configuration(settings: MemberSettings) -> Configuration:
     """Return the first configuration of a new directory: the members in the settings, or none to join a cluster."""
     if not settings.bootstrap:
         return NO_MEMBERS

@@ -29,7 +29,7 @@ class ResourceAlarm:
 
 @dataclass(frozen=True, slots=True)
 class Watermarks:
-    """The watermarks that raise an alarm. It clears only well beyond the watermark, so that it does not flap."""
+    """The disk and memory alarm thresholds. Alarms clear with hysteresis, so that they do not flap."""
 
     disk_low_bytes: int = limits.DISK_LOW_MARK_BYTES_DEFAULT
     disk_low_ratio: float = limits.DISK_LOW_MARK_RATIO_DEFAULT
@@ -54,27 +54,27 @@ class Watermarks:
         return resident_bytes > (int(mark * limits.MEMORY_RECOVERED_FACTOR) if was_high else mark)
 
 
-class Pressure:
+class ClusterAlarms:
     """The resource alarms of all members, as far as this member knows."""
 
     __slots__ = ("_alarms", "_headrooms", "_members", "_quorum")
 
     def __init__(self, members: frozenset[int]) -> None:
         self._members = members
-        self._quorum = quorums.needed(len(members))
+        self._quorum = quorums.majority_of(len(members))
         self._alarms: dict[int, AbstractSet[Resource]] = {}  # only members with an active alarm
         self._headrooms: dict[int, float] = {}
 
-    def follow(self, members: frozenset[int]) -> None:
+    def set_members(self, members: frozenset[int]) -> None:
         """Set the members whose alarms count, and forget those of all others."""
         self._members = members
-        self._quorum = quorums.needed(len(members))
+        self._quorum = quorums.majority_of(len(members))
         for member in self._alarms.keys() - members:
             del self._alarms[member]
         for member in self._headrooms.keys() - members:
             del self._headrooms[member]
 
-    def reported(self, member: int, alarms: AbstractSet[Resource]) -> None:
+    def record_alarms(self, member: int, alarms: AbstractSet[Resource]) -> None:
         """Record the active alarms that a member reports."""
         if alarms and member in self._members:
             self._alarms[member] = alarms

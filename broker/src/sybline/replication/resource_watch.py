@@ -18,7 +18,7 @@ from typing import Final, TypeVar
 import structlog
 
 from sybline import limits
-from sybline.replication.pressure import Pressure, Resource, Watermarks
+from sybline.replication.pressure import ClusterAlarms, Resource, Watermarks
 from sybline.util.process import anonymous_bytes, count_open_files, open_files_max, release_free_memory, resident_bytes
 
 log = structlog.get_logger(__name__)
@@ -93,7 +93,7 @@ class ResourceWatch:
         member: int,
         directory: Path,
         marks: Watermarks,
-        pressure: Pressure,
+        pressure: ClusterAlarms,
         is_full: Callable[[], bool],
         measured: Callable[[AbstractSet[Resource]], None],
     ) -> None:
@@ -146,19 +146,19 @@ class ResourceWatch:
         is_high = self._is_memory_high(measured.resident_bytes, was_high=Resource.MEMORY in before)
         if has_collected := is_high and await self._collect_garbage():
             measured = await self._measure_in_thread()
-        self._note_errors(measured.errors)
+        self._log_measurement_errors(measured.errors)
         short = set()
         if self._is_disk_low(measured, was_low=Resource.DISK in before):
             short.add(Resource.DISK)
         if self._is_memory_high(measured.resident_bytes, was_high=Resource.MEMORY in before):
             short.add(Resource.MEMORY)
         self._alarms = frozenset(short)
-        self._pressure.reported(self._member, self._alarms)
-        self._note_changes(before, short)
-        self._note_open_files(measured.open_files)
+        self._pressure.record_alarms(self._member, self._alarms)
+        self._log_alarm_changes(before, short)
+        self._update_open_files_warning(measured.open_files)
         self._measured(short)
         # The heap still holds the memory of acked messages, which would count as used.
-        if not has_collected and (Resource.MEMORY in short or self._is_after_burst(used_before_bytes)):
+        if not has_collected and (Resource.MEMORY in short or self._has_memory_spike_ended(used_before_bytes)):
             await asyncio.get_running_loop().run_in_executor(None, release_free_memory)
             self._settled_bytes = 0
 
@@ -176,7 +176,7 @@ class ResourceWatch:
         await loop.run_in_executor(None, release_free_memory)
         return True
 
-    def _is_after_burst(self, used_before_bytes: int) -> bool:
+    def _has_memory_spike_ended(self, used_before_bytes: int) -> bool:
         """Return whether memory usage has grown a lot, and has stopped growing."""
         used_bytes = self._memory_used_bytes
         self._settled_bytes = min(self._settled_bytes or used_bytes, used_bytes)
@@ -210,13 +210,13 @@ class ResourceWatch:
         self._memory_used_bytes = measured
         return self._marks.is_memory_high(measured, was_high=was_high)
 
-    def _note_errors(self, errors: Mapping[str, str]) -> None:
+    def _log_measurement_errors(self, errors: Mapping[str, str]) -> None:
         unmeasured = frozenset(errors)
         for resource in unmeasured - self._unmeasured:
             log.warning("resource_not_measured", resource=resource, error=errors[resource])
         self._unmeasured = unmeasured
 
-    def _note_changes(self, before: AbstractSet[Resource], now: AbstractSet[Resource]) -> None:
+    def _log_alarm_changes(self, before: AbstractSet[Resource], now: AbstractSet[Resource]) -> None:
         fields = {
             Resource.DISK: {"free_bytes": self._disk_free_bytes, "mark_bytes": self._disk_low_mark_bytes},
             Resource.MEMORY: {"used_bytes": self._memory_used_bytes, "mark_bytes": self._marks.memory_high_bytes},
@@ -226,7 +226,7 @@ class ResourceWatch:
         for resource in before - now:
             log.info("resource_recovered", resource=resource.value, **fields[resource])
 
-    def _note_open_files(self, measured: int | None) -> None:
+    def _update_open_files_warning(self, measured: int | None) -> None:
         if measured is None:
             return
         was_short, allowed = self._has_few_files_left, self._open_files_max

@@ -1,7 +1,7 @@
 """Compares one slice of the state at a time with the other members, and fences this member if it differs (ADR-0036).
 
 The leader begins a round by naming a slice and a log index. Each member hashes that slice when it has applied exactly
-that index, sends the digest to all others, and judges only itself.
+that index, sends the digest to all others, and fences itself if a majority agrees on a different digest.
 """
 
 import hashlib
@@ -16,7 +16,7 @@ from zlib_ng.zlib_ng import crc32
 
 from sybline import limits
 from sybline.errors import DataDamaged
-from sybline.replication.calls.leader_route import Wire, send_message
+from sybline.replication.calls.leader_route import PeerSender, send_message
 from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.counters import Counters
 from sybline.replication.raft.messages import DigestReport, DigestRequest
@@ -49,12 +49,12 @@ class _Round:
 
 
 class StateCheck:
-    """This member's part in the comparison of states."""
+    """Compares digests of this member's replicated state with those of its peers."""
 
     def __init__(
-        self, *, node: RaftNode, state: MachineState, wire: Wire, counters: Counters, changed: Callable[[], None]
+        self, *, node: RaftNode, state: MachineState, wire: PeerSender, counters: Counters, changed: Callable[[], None]
     ) -> None:
-        """`changed` is called when `is_fenced` has changed. It may be true from the start."""
+        """`changed` is called when `is_fenced` has changed. A fence from before a restart causes no call."""
         self._node = node
         self._state = state
         self._wire = wire
@@ -71,7 +71,7 @@ class StateCheck:
         self._intervals = 0  # since this leader began its last round
         self.due_s = node.now_s() + limits.STATE_CHECK_S
         self.is_disputed = False  # its last digest differed from another, and no majority shared it
-        self.is_fenced = self._evidence.is_marked
+        self.is_fenced = self._evidence.is_marked_diverged
         if self.is_fenced:
             node.demand_snapshot("the state had diverged before the start", is_state_diverged=True)
 
@@ -113,7 +113,7 @@ class StateCheck:
             self._end_round()
             self._join_round(message)
 
-    def installed(self) -> None:
+    def on_snapshot_installed(self) -> None:
         """Forget the digest of the state that a snapshot has replaced."""
         self._round = None
         if self.is_fenced and not self._node.is_state_diverged:
@@ -122,14 +122,14 @@ class StateCheck:
 
     def _join_round(self, request: DigestRequest) -> None:
         self._newest = request.term, request.number
-        self._node.call_at_index(request.index, lambda: self._report(request))
+        self._node.call_at_index(request.index, lambda: self._broadcast_digest(request))
 
-    def _report(self, request: DigestRequest) -> None:
+    def _broadcast_digest(self, request: DigestRequest) -> None:
         node = self._node
         if self.is_fenced or not node.journal.has_entry(request.index, request.term):
             return
         start = _cursor_of(request)
-        if (state_slice := self._read(start)) is None:
+        if (state_slice := self._read_state_slice(start)) is None:
             self._cursor = Cursor(start.turn, start.owner + 1)
             return
         digest = hashlib.sha256(b"".join(state_slice.parts)).digest()
@@ -137,7 +137,7 @@ class StateCheck:
         self._broadcast(DigestReport(request.term, request.number, request.index, RELEASE, digest))
         self._compare_digests()
 
-    def _read(self, start: Cursor) -> StateSlice | None:
+    def _read_state_slice(self, start: Cursor) -> StateSlice | None:
         try:
             return self._state.machine.read_digest_slice(start)
         except DataDamaged:
@@ -193,14 +193,14 @@ class StateCheck:
     def _fence(self, lost: _Round) -> None:
         self._round, self.is_fenced, self.is_disputed = None, True, False
         self._counters.state_divergences += 1
-        self._write(self._evidence.mark)
+        self._write_evidence(self._evidence.mark_diverged)
         log.error("state_diverged", **self._save_slice(lost))
         self._node.demand_snapshot("the state differs from that of the majority", is_state_diverged=True)
         self._changed()
 
     def _lift_fence(self) -> None:
         self.is_fenced = False
-        self._write(self._evidence.unmark)
+        self._write_evidence(self._evidence.clear_diverged_mark)
         self._changed()
 
     # --- evidence ---
@@ -209,11 +209,13 @@ class StateCheck:
         index, parts = ended.request.index, ended.state_slice.parts
         digests = {str(member): digest.hex()[:16] for member, digest in sorted(ended.digests.items())}
         head = f"member {self._node.member}, index {index}, digests {digests}"
-        self._write(lambda: self._evidence.save(index, [head, *(repr(msgspec.msgpack.decode(each)) for each in parts)]))
+        self._write_evidence(
+            lambda: self._evidence.save(index, [head, *(repr(msgspec.msgpack.decode(each)) for each in parts)])
+        )
         path = str(self._evidence.path_of(index))
         return {"index": index, "digests": digests, "evidence": path, "documentation": _MANUAL}
 
-    def _write(self, write: Callable[[], None]) -> None:
+    def _write_evidence(self, write: Callable[[], None]) -> None:
         def run() -> None:
             try:
                 write()

@@ -13,7 +13,7 @@ from sybline.util.fail_stop import FailStopEdge
 EARLIER_S = 0.001  # a timer is rescheduled only if it would fire this much too late
 
 
-class Turns:
+class TurnScheduler:
     """Calls `run`, which is `Engine.run_turn`, after each `wake`, and at the time that the last run returned."""
 
     def __init__(self, *, clock: Clock, edge: FailStopEdge, run: Callable[[float], float]) -> None:
@@ -30,7 +30,7 @@ class Turns:
     def wake(self) -> None:
         """Run once more in this turn of the loop, after the callbacks that are ready already."""
         if self._soon is None and not self._stopped:
-            self._soon = self._loop.call_soon(self._turn)
+            self._soon = self._loop.call_soon(self._run_turn)
 
     def stop(self) -> None:
         """Cancel all scheduled runs."""
@@ -42,9 +42,9 @@ class Turns:
     def _on_timer(self) -> None:
         self._timer = None
         self._timer_s = float("inf")
-        self._turn()
+        self._run_turn()
 
-    def _turn(self) -> None:
+    def _run_turn(self) -> None:
         self._soon = None
         if self._stopped or self._edge.is_broken:
             return

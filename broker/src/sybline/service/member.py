@@ -24,7 +24,7 @@ class MemberServices:
             api_context.log.read_ahead,
             api_context.machine,
             is_in_memory=api_context.log.is_in_memory,
-            report_missing=api_context.log.report_missing,
+            report_missing_body=api_context.log.report_missing_body,
             in_flight=api_context.in_flight,
             cache_bytes_max=api_context.in_flight.budget.body_cache_bytes,
         )

@@ -48,7 +48,7 @@ class StreamOperations:
             self._log.read_ahead,
             self._machine,
             is_in_memory=self._log.is_in_memory,
-            report_missing=self._log.report_missing,
+            report_missing_body=self._log.report_missing_body,
             in_flight=api_context.in_flight,
             cache_bytes_max=api_context.in_flight.budget.body_cache_bytes // 2,
         )

@@ -1,4 +1,4 @@
-"""Adds term and vote, checkpoints and cold files to the log. `Journal` extends it, and has the rules for threads."""
+"""Adds term and vote, checkpoints and cold files to the log. `Journal` extends it, and documents thread safety."""
 
 import contextlib
 import threading
@@ -8,12 +8,12 @@ from pathlib import Path
 
 from sybline.storage.checkpoints.checkpoint import SavedState, StateCapture
 from sybline.storage.checkpoints.checkpoint_store import CheckpointJob, CheckpointStore
-from sybline.storage.cold.cold_store import ColdStore, HasLive, Leftovers, TierPlan
-from sybline.storage.damage import Damage
+from sybline.storage.cold.cold_store import ColdStore, HasLive, ObsoleteDirectories, TierPlan
+from sybline.storage.damage import DamageRegistry
 from sybline.storage.data_directory import (
-    Contents,
-    Current,
+    CurrentGeneration,
     DataDirectory,
+    VerifiedContents,
 )
 from sybline.storage.errors import CorruptData, LogRangeError
 from sybline.storage.files import File
@@ -40,7 +40,7 @@ class CheckpointedLog(SegmentedLog):
         self,
         directory: DataDirectory,
         vote: VoteFile,
-        contents: Contents,
+        contents: VerifiedContents,
         tail: File,
         options: JournalOptions,
         *,
@@ -53,12 +53,12 @@ class CheckpointedLog(SegmentedLog):
         self.salvage = salvage
         self._generation = contents.current.generation
         self._newest_generation = self._generation  # the newest one that was begun; its name is never used again
-        self._leftovers = Leftovers(directory.files)
+        self._leftovers = ObsoleteDirectories(directory.files)
         self.first_configuration = contents.first  # effective until the log or a checkpoint has a configuration
         # Indexes of the configurations in the log, as it was opened or installed.
         self.configuration_indexes = recovered.configurations
         self._options = options
-        self.damage = Damage(recovered.damage)
+        self.damage = DamageRegistry(recovered.damage)
         self.checkpoints = self._open_checkpoint_store(recovered)
         self._checkpoint_job: CheckpointJob | None = None
         self._plan: TierPlan | None = None  # of the checkpoint that is being written
@@ -146,7 +146,7 @@ class CheckpointedLog(SegmentedLog):
         with self.limit_sync():
             self.salvage.lift_floor(self._path)
 
-    def release_salvage(self) -> None:
+    def release_damaged_generations(self) -> None:
         """Schedule the removal of the damaged generations."""
         with self.limit_sync():
             for path in self.salvage.release():
@@ -194,7 +194,7 @@ class CheckpointedLog(SegmentedLog):
         """Return the size of the log and the cold files."""
         return self.log_bytes + self.cold.tier.total_bytes
 
-    def stored(self, index: int) -> Entry | None:
+    def read_stored_entry(self, index: int) -> Entry | None:
         """Return an entry from the log or the cold files, for its message bodies, or None if there is no good copy.
 
         The record is verified, and damage is reported. In an older entry, bodies that no queue needs may be missing.
@@ -209,15 +209,15 @@ class CheckpointedLog(SegmentedLog):
             return self._recent.get(index)
         return None
 
-    def span(self, index: int) -> Span | None:
-        """Return which part of a file `stored` would read for an entry, or None if it would read nothing from disk."""
+    def disk_range_of(self, index: int) -> Span | None:
+        """Return the file range that `read_stored_entry` would read for an entry, or None if it needs no disk read."""
         if self.first <= index <= self.last:
             return None if self._recent.get(index) else span_of(self._index.locate(index), index)
         try:
             cold = self.cold.tier.find(index)
             return None if cold is None else span_of(cold, index)
         except (CorruptData, OSError):
-            return None  # the sidecar is unreadable; `stored` reports that
+            return None  # the sidecar is unreadable; `read_stored_entry` reports that
 
     def warm_page_cache(self, spans: Sequence[Span]) -> None:
         """Read these parts of files into the page cache, so that the loop does not wait for them later.
@@ -226,7 +226,7 @@ class CheckpointedLog(SegmentedLog):
         """
         warm_page_cache(self._files, spans)
 
-    def hot_files(self) -> dict[Path, int]:
+    def log_and_checkpoint_files(self) -> dict[Path, int]:
         """Map each file of the log and the newest checkpoint to its stable length, excluding any write in progress."""
         found = {self._path / name: size for name, size in self.checkpoints.newest.names()}
         found |= {segment.path: segment.length for segment in self._index.segments}
@@ -261,13 +261,13 @@ class CheckpointedLog(SegmentedLog):
     ) -> CheckpointJob:
         """Begin a checkpoint of the state as of an entry.
 
-        Then call `collect` and `run_checkpoint` in turns until it is done.
+        Then alternate `job.collect` and `run_checkpoint` until the job is done.
 
         The entry must be durable on this disk. A leader may have committed it with the disks of other members, but a
         checkpoint must never be ahead of the log, which has the message bodies.
 
         `live(first, end)` says whether the state, as of the entry, needs a body from the entries `first` to `end - 1`.
-        The log is kept from the entry `keep_from` on. By default, only the margin before the checkpoint is. Damaged
+        The log is kept from the entry `keep_from` on. The default is a fixed margin before the checkpoint. Damaged
         segments are never kept. A repair may write the newest checkpoint again.
 
         Raises:
@@ -299,7 +299,7 @@ class CheckpointedLog(SegmentedLog):
 
     def _last_entries_of_terms(self, index: int) -> tuple[EntryId, ...]:
         """Return the last entry of each recent term up to a committed index, including terms that have left the log."""
-        ends = dict((*self.checkpoints.newest.term_ends, *self._terms.ends(index)))
+        ends = dict((*self.checkpoints.newest.term_ends, *self._terms.last_entries_of_terms(index)))
         return tuple(EntryId(*end) for end in sorted(ends.items())[-TERM_ENDS_MAX:])
 
     @property
@@ -308,7 +308,7 @@ class CheckpointedLog(SegmentedLog):
         return self.bytes_before(self.checkpoint_index) > self._options.margin_bytes
 
     def run_checkpoint(self, job: CheckpointJob) -> None:
-        """Write the pages that the job has collected, and finish the checkpoint after the last ones. Any thread.
+        """Write the job's collected pages, and finish the checkpoint after the last ones. Any thread may call this.
 
         On a full disk nothing is changed, and `end_checkpoint` returns False.
 
@@ -358,12 +358,12 @@ class CheckpointedLog(SegmentedLog):
             segment_bytes=self._options.segment_bytes,
             compress=self._options.compress_cold,
             is_pinned=lambda name: any(name in snapshot.names for snapshot in self._snapshots),
-            forget=lambda path: self._reader.forget(path),
+            forget=lambda path: self._reader.close_file(path),
             leftovers=self._leftovers,
             damage=self.damage,
         )
 
-    def run_upkeep(self, store: ColdStore, run: Callable[[], None]) -> None:
+    def run_cold_file_job(self, store: ColdStore, run: Callable[[], None]) -> None:
         """Run a job on the cold files, unless the generation has changed. Any thread may call this, one at a time.
 
         Raises:
@@ -390,7 +390,7 @@ class CheckpointedLog(SegmentedLog):
     # ------------------------------------------------------------------ hooks of the log
 
     def _prepare_segment_number(self, sequence: int) -> None:
-        self._directory.prepare_current(Current(self._generation, sequence))
+        self._directory.prepare_current(CurrentGeneration(self._generation, sequence))
 
     def _persist_segment_number(self) -> None:
         self._directory.commit_current()

@@ -29,15 +29,15 @@ _ALWAYS_COPY: Final = {0x2FC12FC1: "ZFS", 0xCA451A4E: "bcachefs"}
 
 
 def disable_copy_on_write(directory: Path) -> None:
-    """Have btrfs overwrite the files that are created in a directory from now on, at any depth.
+    """Disable btrfs copy-on-write for all files created below a directory from now on.
 
     The flag does not change files that exist already. On other file systems this does nothing.
     """
-    if _type_of(directory) != _BTRFS:
+    if _file_system_type(directory) != _BTRFS:
         return
     # If btrfs rejects the flag, for example in a compressed directory, `copy_on_write_file_system` detects that.
-    with _opened(directory) as descriptor, contextlib.suppress(OSError):
-        fcntl.ioctl(descriptor, _SET_FLAGS, _FLAGS.pack(_flags(descriptor) | _NO_COPY))
+    with _open_descriptor(directory) as descriptor, contextlib.suppress(OSError):
+        fcntl.ioctl(descriptor, _SET_FLAGS, _FLAGS.pack(_read_inode_flags(descriptor) | _NO_COPY))
 
 
 def copy_on_write_file_system(file: Path) -> str:
@@ -46,20 +46,20 @@ def copy_on_write_file_system(file: Path) -> str:
     Raises:
         OSError: the file cannot be read.
     """
-    kind = _type_of(file)
+    kind = _file_system_type(file)
     if kind != _BTRFS:
         return _ALWAYS_COPY.get(kind, "")
-    with _opened(file) as descriptor:
-        return "" if _flags(descriptor) & _NO_COPY else "btrfs"
+    with _open_descriptor(file) as descriptor:
+        return "" if _read_inode_flags(descriptor) & _NO_COPY else "btrfs"
 
 
-def _flags(descriptor: int) -> int:
+def _read_inode_flags(descriptor: int) -> int:
     (flags,) = _FLAGS.unpack(fcntl.ioctl(descriptor, _GET_FLAGS, bytes(_FLAGS.size)))
     return int(flags)
 
 
 @contextlib.contextmanager
-def _opened(path: Path) -> Iterator[int]:
+def _open_descriptor(path: Path) -> Iterator[int]:
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         yield descriptor
@@ -67,7 +67,7 @@ def _opened(path: Path) -> Iterator[int]:
         os.close(descriptor)
 
 
-def _type_of(path: Path) -> int:
+def _file_system_type(path: Path) -> int:
     """Return the number of the file system's type, as statfs(2) gives it; Python's `os.statvfs` leaves it out."""
     if not IS_LINUX:  # statfs fills another structure there
         return 0

@@ -10,7 +10,7 @@ from sybline.storage.errors import CorruptData
 log = structlog.get_logger(__name__)
 
 
-class Damage:
+class DamageRegistry:
     """The registry of known damage. Any component may report to it, and repairs clear it."""
 
     def __init__(self, found: Iterable[CorruptData] = ()) -> None:
@@ -41,7 +41,7 @@ class Damage:
             self.reports += 1
             log.error("file_damaged", file=str(error.path), reason=reason)
 
-    def report_hole(self, index: int, around: range) -> None:
+    def report_missing_entry(self, index: int, around: range) -> None:
         """Record that a message body in entry `index` is missing. The repair must check the entries in `around`."""
         if not any(index in each for each in self.holes):
             self.holes.append(around)

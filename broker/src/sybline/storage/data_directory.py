@@ -20,7 +20,7 @@ from pathlib import Path
 import msgspec
 
 from sybline.membership.configuration import NO_MEMBERS, Configuration
-from sybline.storage.checkpoints.checkpoint import checkpoint_name, load_root
+from sybline.storage.checkpoints.checkpoint import checkpoint_name, load_root_file
 from sybline.storage.checkpoints.checkpoint_store import LoadState, stale_files
 from sybline.storage.errors import CorruptData
 from sybline.storage.files import (
@@ -52,7 +52,7 @@ NOT_EMPTY_ADVICE = "Give the member an empty directory of its own (member.data_d
 
 
 @dataclass(frozen=True, slots=True)
-class Current:
+class CurrentGeneration:
     """The number of the generation in use, and the newest segment that is known to exist in it."""
 
     generation: int
@@ -85,9 +85,9 @@ class DataDirectory:
         with contextlib.ExitStack() as undo:
             lock = files.lock(root / "LOCK")
             undo.callback(lock.close)
-            identity = _identify(files, root, expected)
+            identity = _load_or_generate_identity(files, root, expected)
             directory = cls(files, root, identity, lock)
-            directory._prepare(expected.first, segment_bytes)
+            directory._initialise_if_new(expected.first, segment_bytes)
             undo.pop_all()
         return directory
 
@@ -106,7 +106,7 @@ class DataDirectory:
             lock = files.lock(root / "LOCK")
             undo.callback(lock.close)
             directory = cls(files, root, read_identity(files, path), lock)
-            directory._check_complete()
+            directory._check_vote_file_exists()
             undo.pop_all()
         return directory
 
@@ -148,7 +148,7 @@ class DataDirectory:
         _save_configuration(self.files, self.group / "MEMBERS", configuration)
 
     def load_peers(self) -> Configuration:
-        """Return what `save_peers` has stored, or no members if that copy is missing or damaged."""
+        """Return the saved copy of the committed configuration, or NO_MEMBERS if it is missing or damaged."""
         try:
             return self._load_configuration(self.group / "PEERS")
         except CorruptData:
@@ -170,7 +170,7 @@ class DataDirectory:
         except msgspec.DecodeError as error:
             raise CorruptData(path, 0, f"invalid membership configuration ({error})") from error
 
-    def load_current(self) -> Current:
+    def load_current(self) -> CurrentGeneration:
         """Return which generation is in use.
 
         Raises:
@@ -183,7 +183,7 @@ class DataDirectory:
             )
         return current
 
-    def read_current(self, name: str = "CURRENT") -> Current:
+    def read_current(self, name: str = "CURRENT") -> CurrentGeneration:
         """Return the content of `CURRENT` or `NEXT`.
 
         Raises:
@@ -194,13 +194,13 @@ class DataDirectory:
         generation, last_segment = fields.get("generation"), fields.get("last_segment")
         if not isinstance(generation, int) or not isinstance(last_segment, int):
             raise CorruptData(path, 0, "the file does not name a generation and a segment")
-        return Current(generation, last_segment)
+        return CurrentGeneration(generation, last_segment)
 
-    def save_current(self, current: Current) -> None:
+    def save_current(self, current: CurrentGeneration) -> None:
         """Persist which generation is in use. This is the commit point of a snapshot installation."""
         _save_current(self.files, self.group / "CURRENT", current)
 
-    def prepare_current(self, current: Current) -> None:
+    def prepare_current(self, current: CurrentGeneration) -> None:
         """Write the next `CURRENT` under another name, so that `commit_current` needs no disk space."""
         _save_current(self.files, self.group / "NEXT", current)
 
@@ -217,7 +217,7 @@ class DataDirectory:
             elif name == "NEXT" or name.endswith(".tmp"):
                 self.files.remove(self.group / name)
 
-    def _prepare(self, first: Configuration, segment_bytes: int) -> None:
+    def _initialise_if_new(self, first: Configuration, segment_bytes: int) -> None:
         identity_path = self.root / "IDENTITY"
         unfinished = self.group.with_name(self.group.name + ".new")
         if not self.files.exists(identity_path):
@@ -233,9 +233,9 @@ class DataDirectory:
         # After a kill, names may be visible that are not durable yet.
         self.files.sync_directory(self.root)
         self.files.sync_directory(self.group)
-        self._check_complete()
+        self._check_vote_file_exists()
 
-    def _check_complete(self) -> None:
+    def _check_vote_file_exists(self) -> None:
         if not self.files.exists(self.vote_path):
             raise CorruptData(self.vote_path, 0, "the file is missing")
 
@@ -272,12 +272,12 @@ class DataDirectory:
         segment = Segment(generation / segment_name(1), header, 0, 1)
         create_segment(self.files, segment, segment_bytes).close()
         self.files.sync_directory(generation)
-        create_group_files(self.files, group, self.identity, first, Current(1, 1))
+        create_group_files(self.files, group, self.identity, first, CurrentGeneration(1, 1))
         self.files.sync_directory(self.root)
 
 
 def create_group_files(
-    files: Files, group: Path, identity: Identity, first: Configuration, current: Current, *, term: int = 0
+    files: Files, group: Path, identity: Identity, first: Configuration, current: CurrentGeneration, *, term: int = 0
 ) -> None:
     """Write VOTE, MEMBERS and CURRENT of a member that has never voted."""
     VoteFile.create(files, group / "VOTE", identity, first.cluster_uid, term)
@@ -290,7 +290,7 @@ def is_initialised(root: Path) -> bool:
     return (root / "IDENTITY").exists()
 
 
-def _identify(files: Files, root: Path, expected: ExpectedOwner) -> Identity:
+def _load_or_generate_identity(files: Files, root: Path, expected: ExpectedOwner) -> Identity:
     """Return the owner of the directory. A new directory gets the configured member id, or a random one."""
     path = root / "IDENTITY"
     if files.exists(path):
@@ -313,23 +313,23 @@ def _save_configuration(files: Files, path: Path, configuration: Configuration) 
     )  # so that people can read it
 
 
-def _save_current(files: Files, path: Path, current: Current) -> None:
+def _save_current(files: Files, path: Path, current: CurrentGeneration) -> None:
     fields = {"generation": current.generation, "last_segment": current.last_segment}
     save_fields(files, path, fields)
 
 
 @dataclass(frozen=True, slots=True)
-class Contents:
+class VerifiedContents:
     """A verified data directory. Nothing was changed in it."""
 
     vote: TermAndVote
-    current: Current
+    current: CurrentGeneration
     recovered: RecoveredGeneration
     first: Configuration  # effective until the log or a checkpoint has a configuration
 
 
-def verify_contents(place: DataDirectory, load_state: LoadState | None = None) -> Contents:
-    """Verify everything that a start needs, and that the files fit together.
+def verify_contents(place: DataDirectory, load_state: LoadState | None = None) -> VerifiedContents:
+    """Verify all files that startup needs, and that they are consistent with each other.
 
     Raises:
         CorruptData: a file is damaged or missing, or `VOTE` is older than the log.
@@ -342,27 +342,27 @@ def verify_contents(place: DataDirectory, load_state: LoadState | None = None) -
     )
     vote = load_vote(place.files, place.vote_path, place.identity)
     check_vote(place, vote, recovered.terms.term(recovered.terms.last))
-    return Contents(vote, current, recovered, place.load_first_configuration())
+    return VerifiedContents(vote, current, recovered, place.load_first_configuration())
 
 
 def check_vote(place: DataDirectory, vote: TermAndVote, last_term: int) -> None:
-    """Raise CorruptData if the log shows that the member has forgotten a term."""
+    """Raise CorruptData if the term in the vote file is older than the log's last term."""
     if last_term > vote.term:
         raise CorruptData(place.vote_path, 0, f"term {vote.term} is older than the log's last term, {last_term}")
 
 
-def load_state_root(place: DataDirectory, contents: Contents) -> bytes:
+def load_state_root(place: DataDirectory, contents: VerifiedContents) -> bytes:
     """Return the root of the state in the newest checkpoint; there must be one.
 
     Raises:
         CorruptData, OSError: it cannot be read any more.
     """
     path = place.generation(contents.current.generation) / checkpoint_name(contents.recovered.checkpoint.index)
-    _, root = load_root(place.files, path, place.identity.file_owner)
+    _, root = load_root_file(place.files, path, place.identity.file_owner)
     return root
 
 
-def prepare_for_writing(place: DataDirectory, contents: Contents) -> File:
+def prepare_for_writing(place: DataDirectory, contents: VerifiedContents) -> File:
     """Remove unfinished and unneeded files, and return the newest segment, ready for writing.
 
     Raises:
@@ -379,5 +379,5 @@ def prepare_for_writing(place: DataDirectory, contents: Contents) -> File:
     place.files.sync_directory(path)
     segment = recovered.index.tail
     if segment.header.sequence != current.last_segment:
-        place.save_current(Current(current.generation, segment.header.sequence))
+        place.save_current(CurrentGeneration(current.generation, segment.header.sequence))
     return repair_tail(place.files, segment, recovered.tail_durable)

@@ -34,7 +34,7 @@ class ForeignData(CorruptData):
 
 
 @contextlib.contextmanager
-def reading(path: Path) -> Iterator[None]:
+def read_errors_as_corruption(path: Path) -> Iterator[None]:
     """Turn the errors of an unreadable or missing file into CorruptData."""
     try:
         yield
@@ -45,7 +45,7 @@ def reading(path: Path) -> Iterator[None]:
 
 
 def check_format_version(path: Path, offset: int, version: object, *, known: int) -> None:
-    """Reject a file with a format version that this version does not know.
+    """Reject a file with a format version that this release does not support.
 
     Raises:
         CorruptData: it has another version.
@@ -60,7 +60,7 @@ class DirectoryInUse(Exception):
 
 
 class LogRangeError(Exception):
-    """The log does not have this index or term, or must not get it. This is a bug in the calling code."""
+    """An index or term is outside the log, or would violate its invariants. This is a bug in the calling code."""
 
 
 class BadSnapshot(Exception):

@@ -7,11 +7,11 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from sybline import limits
-from sybline.storage.checkpoints.checkpoint import CheckpointInfo, load_root, parse_checkpoint_name
+from sybline.storage.checkpoints.checkpoint import CheckpointInfo, load_root_file, parse_checkpoint_name
 from sybline.storage.checkpoints.page_files import PageFile, page_file_name
 from sybline.storage.cold.cold_file import (
     ColdName,
-    load_seed,
+    load_checksum_seed,
     parse_record_file_name,
 )
 from sybline.storage.errors import CorruptData
@@ -52,7 +52,7 @@ def check_in_steps(
         page_file.close()
         yield from _check_pages(files, page_file)
     elif parse_checkpoint_name(path.name) is not None:
-        load_root(files, path, owner)
+        load_root_file(files, path, owner)
     elif (name := parse_record_file_name(path.name)) is not None:
         yield from _check_records(files, path, length, owner, name)
 
@@ -71,7 +71,7 @@ def _check_records(
     files: ReadableFiles, path: Path, length: int, owner: FileOwner, name: ColdName
 ) -> Iterator[FileCheckStep]:
     with contextlib.closing(files.open(path)) as file:
-        seed = load_seed(file, path, owner, name)
+        seed = load_checksum_seed(file, path, owner, name)
     at, records = name.first_record, 0
 
     def count(*_record: int) -> None:

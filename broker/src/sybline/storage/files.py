@@ -179,7 +179,7 @@ class RealFile:
             os.close(descriptor)
 
     def _with_filename(self, error: OSError) -> OSError:
-        """Return the error with the file's name added. For an open file the system gives none."""
+        """Return the error with the file's name added. The OS omits it for operations on a descriptor."""
         try:
             name = str(Path(f"/proc/self/fd/{self._descriptor}").readlink())
         except OSError:
@@ -261,7 +261,7 @@ class _UncachedFiles(RealFiles):
 
 
 def replace_file(files: Files, path: Path, parts: Sequence[bytes]) -> None:
-    """Replace a file durably. After a crash the name leads to the complete old or the complete new file."""
+    """Replace a file durably. After a crash it has either its complete old or its complete new content."""
     temporary = path.with_name(path.name + ".tmp")
     with contextlib.closing(files.create(temporary)) as file:
         file.write_at(0, parts)
@@ -317,7 +317,9 @@ def load_fields(files: ReadableFiles, path: Path) -> dict[str, int | str]:
         fields = json.loads(data.decode())
         crc = fields.pop("crc32")
     except (ValueError, AttributeError, KeyError, TypeError) as error:
-        raise CorruptData(path, 0, f"unreadable ({error})") from error
+        raise CorruptData(
+            path, 0, f"the file is unreadable: expected a JSON object with a checksum ({error})"
+        ) from error
     if crc != _checksum(fields) or not all(isinstance(v, int | str) for v in fields.values()):
         raise CorruptData(path, 0, "the checksum does not match")
     check_format_version(path, 0, fields["format"], known=FORMAT_VERSION)

@@ -1,7 +1,7 @@
 """Verifies a generation without changing it. A generation is a log with its checkpoint and cold files.
 
-Startup verifies the generation in use, and the receiver of a snapshot the one that it has written. The newest segment
-may end with a torn write, if no later record promises that it was durable. Damage that a running member can repair is
+Startup verifies the generation in use, and a follower verifies each snapshot that it receives. The newest segment
+may end with a torn write, unless a later record marks it as fsynced. Damage that a running member can repair is
 listed in the result. Everything else that is damaged, missing or unknown is `CorruptData`. Files that the newest
 checkpoint does not need may exist or not, because removed names may come back after a power loss.
 """
@@ -26,10 +26,10 @@ from sybline.storage.cold.cold_file import (
     load_cold_header,
     parse_cold_name,
     parse_sidecar_name,
-    scan_rewritten,
+    scan_compacted_file,
     verify_records,
 )
-from sybline.storage.cold.opening import choose_cold_files, open_cold_file, open_tier, truncate_replaced
+from sybline.storage.cold.opening import choose_cold_files, open_cold_file, open_cold_files, truncate_replaced
 from sybline.storage.errors import CorruptData, ForeignData
 from sybline.storage.files import ReadableFile, ReadableFiles
 from sybline.storage.identity import FileOwner
@@ -129,7 +129,7 @@ def recover_generation(
     complete: bool = False,
     load_state: LoadState | None = None,
 ) -> RecoveredGeneration:
-    """Verify a generation and return where everything is.
+    """Verify a generation and return its log index, checkpoint and cold files.
 
     `last_segment` is the newest segment that is known to exist. `complete` is set for a received snapshot, in which a
     torn write is corruption and the last segment has no reserved space. For `load_state`, see `usable_checkpoint`.
@@ -148,8 +148,8 @@ def recover_generation(
     recovered = replace(replay.finish(), checkpoint=checkpoint)
     _check_consistency(path, recovered)
     chosen, missing = choose_cold_files(path, older, checkpoint.needed)
-    rebuild = partial(_rebuild, files, path, owner, complete)
-    cold, damage = open_tier(files, path, owner, chosen, rebuild, checkpoint)
+    rebuild = partial(_rebuild_segment_index, files, path, owner, complete)
+    cold, damage = open_cold_files(files, path, owner, chosen, rebuild, checkpoint)
     truncate_replaced(cold, recovered.index.first)
     stale = [str(name) for name in older if name not in chosen]
     stale += [f"{name}{SIDECAR_SUFFIX}" for name in names.sidecars if name not in chosen]
@@ -186,20 +186,22 @@ def verify_single_file(files: ReadableFiles, path: Path, owner: FileOwner, name:
         return
     place = path / str(name)
     with contextlib.closing(files.open(place)) as file:
-        scan_rewritten(file, place, name, load_cold_header(file, place, owner, name))
+        scan_compacted_file(file, place, name, load_cold_header(file, place, owner, name))
 
 
-def verify_cold(files: ReadableFiles, path: Path, owner: FileOwner, name: ColdName) -> None:
+def verify_cold_file(files: ReadableFiles, path: Path, owner: FileOwner, name: ColdName) -> None:
     """Verify a cold file of a snapshot, with every record that its sidecar describes.
 
     Raises:
         CorruptData: the file is damaged, or does not match its name.
     """
-    cold = open_cold_file(files, path, owner, name, partial(_rebuild, files, path, owner, True))
+    cold = open_cold_file(files, path, owner, name, partial(_rebuild_segment_index, files, path, owner, True))
     verify_records(files, cold)
 
 
-def _rebuild(files: ReadableFiles, path: Path, owner: FileOwner, complete: bool, sequence: int) -> ColdFile:
+def _rebuild_segment_index(
+    files: ReadableFiles, path: Path, owner: FileOwner, complete: bool, sequence: int
+) -> ColdFile:
     """Verify a cold segment that was not rewritten, and find its records."""
     replay = _Replay(files, path, owner, complete)
     segment = replay.load_segment(sequence)
@@ -225,7 +227,7 @@ def _check_length(segment: Segment, after: SegmentHeader) -> None:
 
 
 def _check_consistency(path: Path, recovered: RecoveredGeneration) -> None:
-    """Check that checkpoint and log fit together and lead to the last entry without a gap."""
+    """Check that checkpoint and log are consistent, and cover all entries without a gap."""
     checkpoint, first = recovered.checkpoint, recovered.index.first
     last = recovered.terms.last
     if checkpoint.index < first - 1:
@@ -298,7 +300,7 @@ class _Replay:
 
         def visit(kind: int, entry_kind: int, index: int, term: int, offset: int) -> None:
             if kind == ENTRY:
-                self._add(segment, index, term, offset)
+                self._add_entry(segment, index, term, offset)
                 if entry_kind == CONFIGURATION:
                     self._configurations.append(index)
             elif kind == TRUNC:
@@ -317,7 +319,7 @@ class _Replay:
             raise CorruptData(segment.path, end, f"a record is damaged, although {promise} bytes were fsynced")
         self._tail_end = size
 
-    def _add(self, segment: Segment, index: int, term: int, offset: int) -> None:
+    def _add_entry(self, segment: Segment, index: int, term: int, offset: int) -> None:
         if index != segment.next_index or term < self._term:
             raise CorruptData(
                 segment.path,

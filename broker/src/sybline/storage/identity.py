@@ -43,7 +43,7 @@ class Identity:
 
 @dataclass(frozen=True, slots=True)
 class ExpectedOwner:
-    """The member that wants to use a data directory, and the first configuration of a new one."""
+    """The member that wants to use a data directory, and the initial configuration for a new directory."""
 
     cluster_id: str
     member: int | None  # if None, accept the directory's member, or pick an id for a new one

@@ -16,7 +16,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from sybline.storage.checkpoints.checkpoint import checkpoint_name, load_root, write_root
+from sybline.storage.checkpoints.checkpoint import checkpoint_name, load_root_file, write_root_file
 from sybline.storage.cold.cold_file import (
     COLD_HEADER_BYTES,
     ColdFile,
@@ -48,7 +48,7 @@ def complete_generation(
     root = path / checkpoint_name(header.index)
     if not files.exists(root):
         raise BadSnapshot("the snapshot has no checkpoint")
-    checkpoint, state = load_root(files, root, owner)
+    checkpoint, state = load_root_file(files, root, owner)
     # No segment gets this number, because recovery expects consecutive segments to come from one log.
     seam = own[-1].name.last + 1
     listed = list_generation(files, path)
@@ -57,14 +57,14 @@ def complete_generation(
     names = [_renumber(files, path, owner, name, shift) for name in reversed(received)]  # so each new name is free
     if files.exists(path / PARTIAL_NAME):
         names.append(ColdName(seam, seam, 1))
-        _rewrite_partial(files, path, owner, names[-1], header.partial_seed)
+        _convert_partial_to_cold_file(files, path, owner, names[-1], header.partial_seed)
     for file in reversed(own):
         _link(files, path, owner, file)
         names.append(file.name)
     first_of_log = checkpoint.needed[-1][0] + shift
     needed = needed_ranges((name for name in reversed(names) if name.first < first_of_log), first_of_log)
     files.remove(root)
-    write_root(files, root, owner, replace(checkpoint, needed=needed), state)
+    write_root_file(files, root, owner, replace(checkpoint, needed=needed), state)
 
 
 def _renumber(files: Files, path: Path, owner: FileOwner, name: ColdName, shift: int) -> ColdName:
@@ -83,13 +83,13 @@ def _renumber(files: Files, path: Path, owner: FileOwner, name: ColdName, shift:
     return shifted
 
 
-def _rewrite_partial(files: Files, path: Path, owner: FileOwner, name: ColdName, seed: int) -> None:
+def _convert_partial_to_cold_file(files: Files, path: Path, owner: FileOwner, name: ColdName, seed: int) -> None:
     """Turn the records of the partial file into a cold file, which may contain only entries."""
     place = path / PARTIAL_NAME
     with contextlib.closing(files.open(place)) as source, contextlib.closing(files.create(path / str(name))) as target:
         target.write_at(0, [encode_cold_header(owner, name, seed)])
         at = COLD_HEADER_BYTES
-        for batch in _batches(source, _entry_offsets(source, place, seed)):
+        for batch in _read_record_batches(source, _entry_offsets(source, place, seed)):
             target.write_at(at, [batch])
             at += len(batch)
     files.remove(place)
@@ -112,7 +112,7 @@ def _entry_offsets(file: ReadableFile, path: Path, seed: int) -> "array[int]":
     return offsets
 
 
-def _batches(file: ReadableFile, offsets: Sequence[int]) -> Iterator[bytes]:
+def _read_record_batches(file: ReadableFile, offsets: Sequence[int]) -> Iterator[bytes]:
     """Yield the records at these offsets, many at a time, because each read makes the thread wait for the GIL."""
     first = 0
     while first < len(offsets):

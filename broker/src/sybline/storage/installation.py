@@ -17,10 +17,10 @@ from typing import Protocol
 
 from sybline.storage.checkpoints.checkpoint import SavedState
 from sybline.storage.cold.cold_file import ColdFile, ColdName, parse_sidecar_name
-from sybline.storage.cold.cold_store import Work
+from sybline.storage.cold.cold_store import FileJob
 from sybline.storage.errors import BadSnapshot, CorruptData, LogRangeError
 from sybline.storage.files import NO_SPACE, File, Files
-from sybline.storage.generation import is_snapshot_file_name, verify_cold
+from sybline.storage.generation import is_snapshot_file_name, verify_cold_file
 from sybline.storage.identity import FileOwner
 from sybline.storage.incremental import complete_generation
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
@@ -31,7 +31,7 @@ from sybline.storage.snapshot import (
     VerifiedGeneration,
     decode_header,
     header_bytes,
-    verify_received,
+    verify_received_snapshot,
 )
 
 
@@ -66,7 +66,7 @@ class Installation:
         own_files: Callable[[EntryId], Sequence[ColdFile]],
         ended: Callable[["Installation"], None],
     ) -> None:
-        """`own_files` returns this member's files up to an entry, or none if it cannot build on that entry."""
+        """`own_files` returns this member's files up to an entry, or none if that entry is unusable as a base."""
         self.index = announced.index
         self.term = announced.term
         self.total_bytes = announced.total_bytes
@@ -103,7 +103,7 @@ class Installation:
     def write(self, offset: int, data: bytes) -> None:
         """Write the next bytes of the stream. They are durable after `run_verify`.
 
-        From the last bytes until then, no file of the generation in use may be removed.
+        Between the last write and the end of `run_verify`, no file of the current generation may be removed.
 
         Raises:
             LogRangeError: the offset is not `received`, or there are more bytes than announced.
@@ -114,7 +114,7 @@ class Installation:
             raise LogRangeError(
                 f"unexpected chunk of {len(data)} bytes at offset {offset}, after {self.received} received bytes"
             )
-        self._check_space()
+        self._raise_if_out_of_space()
         self.received += len(data)
         rest = data
         if self._header is None:
@@ -139,12 +139,12 @@ class Installation:
         if (header.index, header.term) != (self.index, self.term):
             raise BadSnapshot(f"the snapshot has the unexpected index {header.index}, term {header.term}")
         if size + header.content_bytes != self.total_bytes:
-            raise BadSnapshot("the sizes in the snapshot do not add up")
-        self._plan(header)
+            raise BadSnapshot("the file sizes in the snapshot's header do not add up to its announced size")
+        self._prepare_file_list(header)
         self._header = header
         return rest
 
-    def _plan(self, header: SnapshotHeader) -> None:
+    def _prepare_file_list(self, header: SnapshotHeader) -> None:
         foreign = [name for name, _ in header.files if not is_snapshot_file_name(name) and name != PARTIAL_NAME]
         if foreign:
             raise BadSnapshot(f"the snapshot has an unexpected file, {foreign[0]!r}")
@@ -172,12 +172,12 @@ class Installation:
         self._left -= len(part)
         return data[len(part) :]
 
-    def next_work(self) -> Work | None:
+    def next_work(self) -> FileJob | None:
         """Return the job for the next complete file, unless one is running. It must end before `run_verify` begins."""
         if self._is_working or len(self._begun) <= 1:
             return None
         self._is_working = True
-        return Work(partial(self._sync_and_verify, self._begun.popleft()), self._end_work)
+        return FileJob(partial(self._sync_and_verify, self._begun.popleft()), self._end_work)
 
     def _sync_and_verify(self, path: Path) -> None:
         if not self._is_open or self.received == self.total_bytes:  # `run_verify` does the rest
@@ -188,7 +188,7 @@ class Installation:
             # A sidecar follows its cold file. The files of an incremental snapshot get other names later.
             if self.base == NO_ENTRY and (name := parse_sidecar_name(path.name)) is not None:
                 with contextlib.suppress(CorruptData):  # `run_verify` then reads the file again, and reports it
-                    verify_cold(self._files, self.path, self._owner, name)
+                    verify_cold_file(self._files, self.path, self._owner, name)
                     self._verified_cold.add(name)
         except OSError as error:
             if error.errno not in NO_SPACE:
@@ -198,7 +198,7 @@ class Installation:
     def _end_work(self) -> None:
         self._is_working = False
 
-    def _check_space(self) -> None:
+    def _raise_if_out_of_space(self) -> None:
         if self._no_space_error is not None:
             raise self._no_space_error
 
@@ -211,7 +211,7 @@ class Installation:
         """
         if self._header is None or self.received != self.total_bytes or self._left or self._parts:
             raise BadSnapshot(f"the snapshot is incomplete: {self.received} of {self.total_bytes} bytes were received")
-        self._check_space()
+        self._raise_if_out_of_space()
         if self._file is not None:
             self._file.close()
             self._file = None
@@ -222,7 +222,7 @@ class Installation:
                 raise BadSnapshot(
                     f"this member cannot apply an incremental snapshot based on entry {self.base.log_index}"
                 )
-            self._verified = verify_received(
+            self._verified = verify_received_snapshot(
                 self._files,
                 self.path,
                 self._owner,

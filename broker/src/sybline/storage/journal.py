@@ -16,9 +16,9 @@ from sybline.membership.configuration import NO_MEMBERS, Configuration
 from sybline.storage.checkpointed_log import CheckpointedLog
 from sybline.storage.checkpoints.checkpoint_store import CheckpointJob, LoadState
 from sybline.storage.cold.cold_file import ColdFile
-from sybline.storage.damage import Damage
+from sybline.storage.damage import DamageRegistry
 from sybline.storage.data_directory import (
-    Current,
+    CurrentGeneration,
     DataDirectory,
     load_state_root,
     prepare_for_writing,
@@ -81,7 +81,7 @@ class Journal(CheckpointedLog):
         `check_state` gets the root of the state in the newest checkpoint before anything changes on disk. It raises an
         error if this version cannot read the state.
 
-        `on_damage` may allow to set a damaged log or checkpoint aside in `salvage`, from which a Raft node recovers.
+        `on_damage` decides whether a damaged log or checkpoint is quarantined in `salvage` for recovery.
         A checkpoint with damaged pages stays in use if `load_state` does not need them.
 
         Raises:
@@ -142,17 +142,21 @@ class Journal(CheckpointedLog):
         """Return the sequence number of the log's first segment."""
         return self._index.segments[0].header.sequence
 
-    def report_hole(self, index: int) -> None:
+    def report_missing_entry(self, index: int) -> None:
         """Report a missing message body in a cold entry.
 
         Entries still in the log are already reported as file damage.
         """
         if index < self.first:
-            self.damage.report_hole(index, self.cold.tier.region(index, self.first)[1])
+            self.damage.report_missing_entry(index, self.cold.tier.file_and_range_at(index, self.first)[1])
 
     def cache_last_entry(self) -> None:
         """Cache the last entry at startup, so that an idle member can replace its segment if that is damaged."""
-        if not self._recent.bytes and self.last >= self.first and (entry := self.stored(self.last)) is not None:
+        if (
+            not self._recent.bytes
+            and self.last >= self.first
+            and (entry := self.read_stored_entry(self.last)) is not None
+        ):
             self._recent.add([entry])
 
     def roll_segment(self, entries: Sequence[Entry]) -> None:
@@ -172,11 +176,13 @@ class Journal(CheckpointedLog):
 
     def _rewrite_current(self) -> None:
         self.sync()  # A write in progress may be starting a segment.
-        self._directory.save_current(Current(self._generation, self._index.tail.header.sequence))
+        self._directory.save_current(CurrentGeneration(self._generation, self._index.tail.header.sequence))
 
-    def uses(self, path: Path) -> bool:
+    def needs_file(self, path: Path) -> bool:
         """Return whether a file of the generation is still needed."""
-        return path in self.hot_files() or any(path in (file.path, file.sidecar_path) for file in self.cold.tier)
+        return path in self.log_and_checkpoint_files() or any(
+            path in (file.path, file.sidecar_path) for file in self.cold.tier
+        )
 
     # ------------------------------------------------------------------ snapshots
 
@@ -193,17 +199,17 @@ class Journal(CheckpointedLog):
         if not checkpoint.index:
             raise LogRangeError("cannot open a snapshot: there is no checkpoint")
         segments = self._segments_up_to(checkpoint.index)
-        base = base if self._can_build_on(base) else NO_ENTRY
+        base = base if self._is_usable_incremental_base(base) else NO_ENTRY
         header, partial = describe_snapshot(checkpoint, self.cold.tier, segments, base)
         number = self._files.random32() << 32 | self._files.random32()
         unpin = self.checkpoints.pin()
 
-        def closed(snapshot: Snapshot) -> None:
+        def on_closed(snapshot: Snapshot) -> None:
             self._snapshots.discard(snapshot)
             unpin()
 
         snapshot = Snapshot(
-            self._files, header, self._owner, self._path, snapshot_id=number, closed=closed, partial=partial
+            self._files, header, self._owner, self._path, snapshot_id=number, closed=on_closed, partial=partial
         )
         self._snapshots.add(snapshot)
         return snapshot
@@ -216,7 +222,7 @@ class Journal(CheckpointedLog):
             self.damage.report(error)
             return None
 
-    def _can_build_on(self, base: EntryId) -> bool:
+    def _is_usable_incremental_base(self, base: EntryId) -> bool:
         """Return whether an incremental snapshot can start at `base`: it is in this history, after some cold files.
 
         After disks were restored, even a committed entry may belong to another history (ADR-0014).
@@ -243,7 +249,7 @@ class Journal(CheckpointedLog):
             self._directory.generation(self._newest_generation),
             self._owner,
             SnapshotAnnouncement(index, term, total_bytes, snapshot_id),
-            adopt=self._adopt,
+            adopt=self._adopt_generation,
             own_files=self._files_up_to,
             ended=self._install_ended,
         )
@@ -281,7 +287,7 @@ class Journal(CheckpointedLog):
         ]
         return [*self.cold.tier, *(ColdFile.of_segment(segment) for segment in log if segment.offsets)]
 
-    def _adopt(self, installation: Installation, verified: VerifiedGeneration) -> bool:
+    def _adopt_generation(self, installation: Installation, verified: VerifiedGeneration) -> bool:
         """Switch to a received generation and return True.
 
         Return False if the log already has the snapshot's last entry, unless the installation is forced.
@@ -302,7 +308,7 @@ class Journal(CheckpointedLog):
 
     def _switch_generation(self, verified: VerifiedGeneration) -> None:
         sequence = verified.recovered.index.tail.header.sequence
-        self._directory.save_current(Current(self._newest_generation, sequence))
+        self._directory.save_current(CurrentGeneration(self._newest_generation, sequence))
         if self._batch is not None:
             self._batch.cancelled = True
         self._drop_checkpoint_job()
@@ -311,7 +317,7 @@ class Journal(CheckpointedLog):
         self._reader.close()
         self._leftovers.add(self._path)
         self._generation = self._newest_generation
-        self.damage = Damage(verified.recovered.damage)
+        self.damage = DamageRegistry(verified.recovered.damage)
         self.checkpoints = self._open_checkpoint_store(verified.recovered)
         self.cold = self._open_cold_store(verified.recovered)
         path = self._directory.generation(self._generation)
@@ -320,7 +326,7 @@ class Journal(CheckpointedLog):
         self.configuration_indexes = recovered.configurations
         self._free_space_for_reserve()
 
-    def discard(self) -> None:
+    def delete_log_and_state(self) -> None:
         """Delete the log, the checkpoint and the cold files. Term and vote stay, and the member must stop.
 
         The next startup treats the result as a damaged log, even if a crash interrupts the deletion.
@@ -337,6 +343,6 @@ class Journal(CheckpointedLog):
     def _free_space_for_reserve(self) -> None:
         """Remove replaced files until the next segment can be allocated, because a member without one must stop."""
         while self.is_full and self.is_removing_files:
-            self._leftovers.remove_some()
-            self._leftovers.removed()
+            self._leftovers.remove_next_file()
+            self._leftovers.advance_if_removed()
             self._writer.prepare_reserve(self._path)

@@ -15,12 +15,12 @@ from typing import Final
 from zlib_ng.zlib_ng import crc32
 
 from sybline.membership.configuration import NO_MEMBERS
-from sybline.storage.checkpoints.checkpoint import checkpoint_name, load_root, write_root
+from sybline.storage.checkpoints.checkpoint import checkpoint_name, load_root_file, write_root_file
 from sybline.storage.checkpoints.page_files import change_page_file_owner, page_file_name
 from sybline.storage.cold.cold_file import COLD_HEADER_BYTES, parse_cold_name, parse_sidecar_name
 from sybline.storage.data_directory import (
     STAGING_NAME,
-    Current,
+    CurrentGeneration,
     create_directory_durably,
     create_group_files,
     generation_name,
@@ -30,7 +30,7 @@ from sybline.storage.files import Files
 from sybline.storage.generation import is_snapshot_file_name, recover_generation
 from sybline.storage.identity import FileOwner, Identity, save_identity
 from sybline.storage.log.segment import HEADER_BYTES, parse_segment_name
-from sybline.storage.snapshot import verify_received
+from sybline.storage.snapshot import verify_received_snapshot
 
 _GROUP: Final = "group-0"
 _CLUSTER_AT: Final = 10  # Segments, cold files and sidecars have the cluster's hash after magic and version.
@@ -42,7 +42,7 @@ class DirectoryNotEmpty(Exception):
 
 
 class StagedRestore:
-    """A data directory that is being assembled. `root` is a complete one after `assemble`."""
+    """A data directory that is being assembled. After `assemble`, `root` is a complete data directory."""
 
     def __init__(self, files: Files, target: Path) -> None:
         self._files = files
@@ -86,10 +86,10 @@ class StagedRestore:
                 if not cold.has_sidecar and files.exists(cold.sidecar_path):
                     files.remove(cold.sidecar_path)
             _change_owner(files, path, source, identity.file_owner, recovered.checkpoint.index)
-        verified = verify_received(files, path, identity.file_owner, index=index, term=term)
+        verified = verify_received_snapshot(files, path, identity.file_owner, index=index, term=term)
         verified.state.close()
         verified.tail.close()
-        current = Current(1, verified.recovered.index.tail.header.sequence)
+        current = CurrentGeneration(1, verified.recovered.index.tail.header.sequence)
         create_group_files(files, path.parent, identity, NO_MEMBERS, current, term=term)
         save_identity(files, self.root / "IDENTITY", identity)
 
@@ -101,7 +101,7 @@ class StagedRestore:
 
 
 @contextlib.contextmanager
-def staging(files: Files, target: Path, reusable: Collection[str] = ()) -> Iterator[StagedRestore]:
+def stage_restore(files: Files, target: Path, reusable: Collection[str] = ()) -> Iterator[StagedRestore]:
     """Lock an empty data directory for a restore.
 
     What an interrupted restore has left is removed, except the snapshot's files that are named in `reusable`.
@@ -141,9 +141,9 @@ def _change_owner(files: Files, path: Path, source: FileOwner, owner: FileOwner,
     root = path / checkpoint_name(index)
     if not files.exists(root):
         raise CorruptData(root, 0, "the checkpoint is missing")
-    info, state = load_root(files, root, source)
+    info, state = load_root_file(files, root, source)
     pages = [change_page_file_owner(files, path / page_file_name(each.number), owner, each) for each in info.files]
-    write_root(files, root, owner, replace(info, files=tuple(pages)), state)
+    write_root_file(files, root, owner, replace(info, files=tuple(pages)), state)
 
 
 def _change_header(files: Files, path: Path, owner: FileOwner, size: int | None) -> None:

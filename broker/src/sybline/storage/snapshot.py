@@ -22,7 +22,7 @@ from zlib_ng.zlib_ng import crc32
 from sybline.storage.checkpoints.checkpoint import CheckpointInfo, SavedState
 from sybline.storage.checkpoints.checkpoint_store import load_saved_state
 from sybline.storage.cold.cold_file import ColdFile, ColdName, verify_records
-from sybline.storage.errors import BadSnapshot, CorruptData, LogRangeError, reading
+from sybline.storage.errors import BadSnapshot, CorruptData, LogRangeError, read_errors_as_corruption
 from sybline.storage.files import File, Files, ReadableFiles
 from sybline.storage.generation import RecoveredGeneration, recover_generation
 from sybline.storage.identity import FileOwner
@@ -160,7 +160,7 @@ class Snapshot:
             if start >= offset + size:
                 break
             if begin < end:
-                with reading(part.path):
+                with read_errors_as_corruption(part.path):
                     parts.append(self._open_file(part.path).read_at(at := part.start + begin - start, end - begin))
                 if len(parts[-1]) != end - begin:
                     raise CorruptData(part.path, at + len(parts[-1]), "the file is truncated")
@@ -227,7 +227,7 @@ class VerifiedGeneration:
         self.state = state
 
 
-def recover_snapshot(
+def verify_snapshot_files(
     files: ReadableFiles, path: Path, owner: FileOwner, *, index: int, term: int, own: Container[str] = ()
 ) -> RecoveredGeneration:
     """Verify the files of a snapshot, except the records in cold files, and change nothing.
@@ -250,7 +250,7 @@ def recover_snapshot(
     return recovered
 
 
-def verify_received(
+def verify_received_snapshot(
     files: Files,
     path: Path,
     owner: FileOwner,
@@ -262,7 +262,7 @@ def verify_received(
 ) -> VerifiedGeneration:
     """Make the files of a snapshot durable, verify every record, and open them as a generation.
 
-    `verified` names the files that have passed `verify_cold`. For `own`, see `recover_snapshot`.
+    `verified` names the files that have passed `verify_cold_file`. For `own`, see `verify_snapshot_files`.
 
     Raises:
         CorruptData, BadSnapshot: they are damaged, or are not a snapshot as of this entry.
@@ -272,11 +272,11 @@ def verify_received(
             file.sync()
     files.sync_directory(path)
     files.sync_directory(path.parent)
-    recovered = recover_snapshot(files, path, owner, index=index, term=term, own=own)
+    recovered = verify_snapshot_files(files, path, owner, index=index, term=term, own=own)
     for cold in recovered.cold:
         if cold.has_sidecar and cold.name not in verified:  # those without one were just read to find their records
             try:
-                with reading(cold.path):
+                with read_errors_as_corruption(cold.path):
                     verify_records(files, cold)
             except CorruptData as error:
                 if cold.path.name not in own:

@@ -14,7 +14,7 @@ _PREFIX: Final = "mismatch-"
 
 
 class StateEvidence:
-    """The files in a member's group directory. One thread at a time may use it."""
+    """The saved state mismatches and the DIVERGED marker of a member. Only one thread at a time may use this."""
 
     def __init__(self, files: Files, directory: Path) -> None:
         self._files = files
@@ -22,17 +22,17 @@ class StateEvidence:
         self._marker = directory / "DIVERGED"
 
     @property
-    def is_marked(self) -> bool:
+    def is_marked_diverged(self) -> bool:
         """Return whether this member's state has diverged, and was not replaced since."""
         return self._files.exists(self._marker)
 
-    def mark(self) -> None:
+    def mark_diverged(self) -> None:
         """Record durably that the state has diverged."""
         replace_file(self._files, self._marker, [b"See docs/operations/state-checks.md\n"])
 
-    def unmark(self) -> None:
+    def clear_diverged_mark(self) -> None:
         """Record durably that the state was replaced."""
-        if self.is_marked:
+        if self.is_marked_diverged:
             self._files.remove(self._marker)
             self._files.sync_directory(self._directory)
 

@@ -20,7 +20,7 @@ from sybline import limits
 from sybline.clock import Clock
 from sybline.errors import FailStop
 from sybline.storage.journal import Journal
-from sybline.storage.log.segment_reader import Span, cost_bytes
+from sybline.storage.log.segment_reader import Span, read_cost_bytes
 from sybline.util.fail_stop import FailStopEdge
 
 QUICK_S: Final = 0.001  # how long the loop blocks for a fast disk
@@ -39,7 +39,7 @@ class _Work:
         self.has_run.acquire()
         self.is_over = False  # whether the loop has completed it
         self.seconds = 0.0  # how long it took
-        self.error: BaseException | None = None  # `Worker._end` raises it again
+        self.error: BaseException | None = None  # `Worker._complete_job` raises it again
 
     def __enter__(self) -> None:
         return None
@@ -62,7 +62,7 @@ class Worker:
         self._idle = asyncio.Event()
         self.seconds_taken = 0.0  # duration of the latest job
         self._started: SimpleQueue[_Work | None] = SimpleQueue()
-        threading.Thread(target=self._serve, name=name, daemon=True).start()
+        threading.Thread(target=self._run_jobs, name=name, daemon=True).start()
 
     @property
     def is_busy(self) -> bool:
@@ -81,10 +81,10 @@ class Worker:
             has_run = work.has_run.acquire(timeout=QUICK_S)
             work.is_awaited = False
             if has_run or work.has_run.acquire(blocking=False):  # it may have ended just before the line above
-                self._end(work)
+                self._complete_job(work)
 
     async def wait_until_idle(self) -> None:
-        """Return when no work is left. The caller limits the time."""
+        """Return when no work is left. The caller sets the timeout."""
         if self._jobs_running:
             self._idle.clear()
             await self._idle.wait()
@@ -93,7 +93,7 @@ class Worker:
         """Accept no more work. The thread finishes what was started."""
         self._started.put(None)
 
-    def _serve(self) -> None:
+    def _run_jobs(self) -> None:
         while (work := self._started.get()) is not None:
             began_s = self._clock.monotonic_s()
             with work:
@@ -101,17 +101,17 @@ class Worker:
             work.seconds = self._clock.monotonic_s() - began_s
             work.has_run.release()
             if not work.is_awaited:
-                self._report(work)
+                self._schedule_completion(work)
             del work  # otherwise the thread would keep the written data alive until the next job
 
-    def _report(self, work: _Work) -> None:
+    def _schedule_completion(self, work: _Work) -> None:
         try:
-            self._loop.call_soon_threadsafe(self._end, work)
+            self._loop.call_soon_threadsafe(self._complete_job, work)
         except RuntimeError:
             if not self._loop.is_closed():  # it is closed if the member could not start: nothing waits for the work
                 raise
 
-    def _end(self, work: _Work) -> None:
+    def _complete_job(self, work: _Work) -> None:
         if work.is_over:
             return
         work.is_over = True
@@ -135,10 +135,10 @@ class LoopWatchdog:
         self._pool = ThreadPoolExecutor(1, "loop-watch")
 
     @contextlib.contextmanager
-    def limit(self) -> Iterator[None]:
+    def enforce_timeout(self) -> Iterator[None]:
         """Apply the watchdog's timeout to a `with` block that syncs to disk on the event loop."""
         is_done = threading.Event()
-        self._pool.submit(self._wait, is_done)
+        self._pool.submit(self._stop_member_on_timeout, is_done)
         try:
             yield
         finally:
@@ -148,7 +148,7 @@ class LoopWatchdog:
         """End the thread."""
         self._pool.shutdown(wait=False)
 
-    def _wait(self, is_done: threading.Event) -> None:
+    def _stop_member_on_timeout(self, is_done: threading.Event) -> None:
         for _ in range(LOOP_WAITS_S):  # count seconds, so that a process that was paused gets the rest of the time
             if is_done.wait(1.0):
                 return
@@ -172,20 +172,20 @@ class StorageThreads:
         synced: Callable[[], None],
         written: Callable[[], None],
     ) -> None:
-        """`synced` and `written` run on the loop, each after a job of its thread."""
+        """`synced` runs on the loop after each log sync, and `written` after each job of the file thread."""
         self._journal = journal
         self._edge = edge
         self.syncs = Worker("log-sync", edge=edge, clock=clock, then=synced)
         self.files = Worker("checkpoint", edge=edge, clock=clock, then=written)
         self._readers = ThreadPoolExecutor(limits.READ_AHEAD_THREADS, "read-ahead")
         self._loop_watchdog = LoopWatchdog(edge)
-        journal.limit_sync = self._loop_watchdog.limit
+        journal.limit_sync = self._loop_watchdog.enforce_timeout
 
     def is_full(self) -> bool:
         """Return whether the next segment cannot be allocated. Each call retries the allocation."""
         is_full = self._journal.is_full
         if is_full and not self.files.is_busy:
-            self.files.start(self._journal.retry_reserve, lambda: None)
+            self.files.start(self._journal.retry_preallocation, lambda: None)
         return is_full
 
     async def read_ahead(self, indexes: Sequence[int]) -> int:
@@ -193,9 +193,9 @@ class StorageThreads:
         spans: list[Span] = []
         ready = size = 0
         for index in indexes:
-            span = self._journal.span(index)
+            span = self._journal.disk_range_of(index)
             if span is not None:
-                size += cost_bytes(span, after=spans[-1] if spans else None)
+                size += read_cost_bytes(span, after=spans[-1] if spans else None)
                 if spans and size > limits.READ_AHEAD_BYTES:
                     break
                 spans.append(span)

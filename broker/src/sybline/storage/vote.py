@@ -58,7 +58,7 @@ class VoteFile:
         with contextlib.ExitStack() as undo:
             undo.callback(file.close)
             slots = [_load_slot(file, path, identity, number) for number in (0, 1)]
-            number, vote = _newest(slots, path)
+            number, vote = _newest_valid_slot(slots, path)
             opened = cls(file, path, identity, number, vote)
             # After a failed sync the newest slot may be in the page cache only. So write it again first, while the
             # other slot is still durable. If one slot is damaged, write that one first, because the other one is the
@@ -105,7 +105,7 @@ def load_vote(files: Files, path: Path, identity: Identity) -> TermAndVote:
     """
     with contextlib.closing(files.open(path)) as file:
         slots = [_load_slot(file, path, identity, number) for number in (0, 1)]
-    return _newest(slots, path)[1]
+    return _newest_valid_slot(slots, path)[1]
 
 
 def verify_vote(files: ReadableFiles, path: Path, identity: Identity) -> None:
@@ -116,7 +116,7 @@ def verify_vote(files: ReadableFiles, path: Path, identity: Identity) -> None:
                 raise CorruptData(path, slot * SLOT_BYTES, "one copy of the term and vote is damaged")
 
 
-def _newest(slots: list[tuple[int, TermAndVote] | None], path: Path) -> tuple[int, TermAndVote]:
+def _newest_valid_slot(slots: list[tuple[int, TermAndVote] | None], path: Path) -> tuple[int, TermAndVote]:
     sound = [slot for slot in slots if slot is not None]
     if not sound:
         raise CorruptData(path, 0, "both copies of the term and vote are damaged")

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from sybline.telemetry.exposition import Family, label_text, write_family
+from sybline.telemetry.exposition import Family, label_text, render_family
 
 _CONNECTIONS: Final = Family("sybline_amqp_connections", "gauge", "Open AMQP connections. Only with the AMQP listener.")
 _CHANNELS: Final = Family("sybline_amqp_channels", "gauge", "Open AMQP channels.")
@@ -24,8 +24,10 @@ class AmqpCounts(NamedTuple):
     errors: Mapping[int, int]  # By reply code.
 
 
-def write_amqp(counts: AmqpCounts) -> str:
+def render_amqp_metrics(counts: AmqpCounts) -> str:
     """Return the metrics in the Prometheus text format."""
     errors = [(label_text(code=str(int(code))), number) for code, number in sorted(counts.errors.items())]
     totals = ((_CONNECTIONS, counts.connections), (_CHANNELS, counts.channels), (_UNROUTABLE, counts.unroutable))
-    return "".join([*(write_family(family, [("", value)]) for family, value in totals), write_family(_ERRORS, errors)])
+    return "".join(
+        [*(render_family(family, [("", value)]) for family, value in totals), render_family(_ERRORS, errors)]
+    )

@@ -7,7 +7,7 @@ and labels are formatted at scrape time. Rejected calls are counted like all oth
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from sybline.telemetry.exposition import Durations, Family, label_text, write_family, write_histograms
+from sybline.telemetry.exposition import DurationHistogram, Family, label_text, render_family, render_histograms
 
 _CALL_BOUNDS_S: Final = (
     *(0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05),
@@ -40,7 +40,7 @@ class _Method:
         self.labels = labels
         self.started = 0
         self.handled: dict[str, int] = {}  # by name of the status code
-        self.durations = Durations(_CALL_BOUNDS_S)
+        self.durations = DurationHistogram(_CALL_BOUNDS_S)
 
 
 class GrpcCalls:
@@ -66,23 +66,23 @@ class GrpcCalls:
         found.handled[code] = found.handled.get(code, 0) + 1
         found.durations.observe(seconds)
 
-    def panicked(self) -> None:
+    def count_internal_error(self) -> None:
         """Count a call that hit a bug. `handled` also counts it, with the code INTERNAL."""
         self._panics += 1
 
-    def write(self) -> str:
+    def render(self) -> str:
         """Return these metrics in the text format."""
         methods = self._methods.values()
         started = [(each.labels, each.started) for each in methods]
         unary = [each for each in methods if 'grpc_type="unary"' in each.labels]
         return "".join(
             (
-                write_family(_STARTED, started),
-                write_family(_HANDLED, self._handled_samples()),
-                write_family(_RECEIVED, ((m.labels, m.started) for m in unary)),
-                write_family(_SENT, ((m.labels, m.handled.get("OK", 0)) for m in unary)),
-                write_histograms(_HANDLING, ((each.labels, each.durations) for each in methods)),
-                write_family(_PANICS, [("", self._panics)]),
+                render_family(_STARTED, started),
+                render_family(_HANDLED, self._handled_samples()),
+                render_family(_RECEIVED, ((m.labels, m.started) for m in unary)),
+                render_family(_SENT, ((m.labels, m.handled.get("OK", 0)) for m in unary)),
+                render_histograms(_HANDLING, ((each.labels, each.durations) for each in methods)),
+                render_family(_PANICS, [("", self._panics)]),
             )
         )
 
@@ -106,7 +106,7 @@ class HttpRequests:
     """Requests to the HTTP listener."""
 
     def __init__(self) -> None:
-        self._ended: dict[tuple[int, str, str], Durations] = {}  # by status, method, path
+        self._ended: dict[tuple[int, str, str], DurationHistogram] = {}  # by status, method, path
         self._in_progress: dict[str, int] = {}
 
     def started(self, method: str) -> None:
@@ -120,10 +120,10 @@ class HttpRequests:
         self._in_progress[known] -= 1
         key = (status, known, path)
         if key not in self._ended:
-            self._ended[key] = Durations(_REQUEST_BOUNDS_S)
+            self._ended[key] = DurationHistogram(_REQUEST_BOUNDS_S)
         self._ended[key].observe(seconds)
 
-    def write(self) -> str:
+    def render(self) -> str:
         """Return these metrics in the text format."""
         rows = [
             (label_text(service=_SERVICE, status_code=status, method=method, path=path), durations)
@@ -134,9 +134,9 @@ class HttpRequests:
         ]
         return "".join(
             (
-                write_family(_REQUESTS, ((labels, each.count) for labels, each in rows)),
-                write_histograms(_REQUEST_TIME, rows),
-                write_family(_IN_PROGRESS, in_progress),
+                render_family(_REQUESTS, ((labels, each.count) for labels, each in rows)),
+                render_histograms(_REQUEST_TIME, rows),
+                render_family(_IN_PROGRESS, in_progress),
             )
         )
 

@@ -27,18 +27,18 @@ def label_text(**values: str | int) -> str:
     return ",".join(f'{name}="{str(value).translate(_ESCAPES)}"' for name, value in values.items())
 
 
-def write_family(family: Family, samples: Iterable[tuple[str, float]]) -> str:
-    """Return the lines of a counter or gauge; a sample is its labels' text ("": none) and its value."""
+def render_family(family: Family, samples: Iterable[tuple[str, float]]) -> str:
+    """Return the lines of a counter or gauge. Each sample is (formatted labels or "", value)."""
     name = family.name
     lines = [f"{name}{{{labels}}} {value!r}\n" if labels else f"{name} {value!r}\n" for labels, value in samples]
-    return _head(family) + "".join(lines)
+    return _help_and_type_lines(family) + "".join(lines)
 
 
-def _head(family: Family) -> str:
+def _help_and_type_lines(family: Family) -> str:
     return f"# HELP {family.name} {family.help}\n# TYPE {family.name} {family.kind}\n"
 
 
-class Durations:
+class DurationHistogram:
     """A histogram of seconds: an observation costs two additions."""
 
     __slots__ = ("_bounds", "_counts", "_total_s")
@@ -70,7 +70,7 @@ class Durations:
         yield f"{name}_count{braces} {total}\n"
 
 
-def write_histograms(family: Family, rows: Iterable[tuple[str, Durations]]) -> str:
-    """Return the lines of a histogram family; a row is its labels' text and its durations."""
+def render_histograms(family: Family, rows: Iterable[tuple[str, DurationHistogram]]) -> str:
+    """Return the lines of a histogram family. Each row is (formatted labels, histogram)."""
     lines = [line for labels, each in rows for line in each.lines(family.name, labels)]
-    return _head(family) + "".join(lines)
+    return _help_and_type_lines(family) + "".join(lines)

@@ -46,7 +46,7 @@ def configure_logging(*, level: str, member: int | None, stream: TextIO) -> None
                 structlog.stdlib.ProcessorFormatter.remove_processors_meta,
                 redact_secrets,
                 _order_fields,
-                structlog.processors.JSONRenderer(default=_describe),
+                structlog.processors.JSONRenderer(default=_format_unserializable),
             ],
         )
     )
@@ -112,8 +112,8 @@ def _is_secret(name: str) -> bool:
     return not _SECRET_WORDS.isdisjoint(lowered.split("_"))
 
 
-def _describe(value: object) -> str:
-    """Return a text for a value that JSON cannot show. It never has the content of an object, which may be secret."""
+def _format_unserializable(value: object) -> str:
+    """Format a value that JSON cannot encode. Except for paths and errors, the content is omitted: it may be secret."""
     match value:
         case Path() | BaseException():
             return str(value)

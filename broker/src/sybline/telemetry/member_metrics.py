@@ -12,10 +12,10 @@ from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.reads.state import QueueStats
 from sybline.state_machine.reads.vhost import VhostReads
 from sybline.state_machine.streams.reads import StreamView
-from sybline.telemetry.exposition import Family, label_text, write_family
+from sybline.telemetry.exposition import Family, label_text, render_family
 
 
-class MachineReads(Protocol):
+class StateMachineView(Protocol):
     """The parts of the replicated state that the metrics read."""
 
     def queue_stats(self) -> Iterator[QueueStats]:
@@ -59,7 +59,7 @@ class MetricsSource(Protocol):
         """Totals since the start of the process."""
 
     @property
-    def machine(self) -> MachineReads:
+    def machine(self) -> StateMachineView:
         """The current state."""
 
     @property
@@ -79,7 +79,7 @@ class MetricsSource(Protocol):
         """The part of `log_bytes` that is bodies of messages in queues."""
 
     def now_ms(self) -> int:
-        """Return the log time, which also advances while nothing is applied."""
+        """Return the current time of the replicated log's clock, which also advances between entries."""
 
     def status(self) -> ReplicationStatus:
         """The member's own view of Raft."""
@@ -313,28 +313,28 @@ _SUSPENDED: Final = Family(
 _DELETED: Final = Family("sybline_messages_deleted_total", "counter", "Messages deleted with their queues.")
 
 
-def write_member(member: MetricsSource) -> str:
+def render_member_metrics(member: MetricsSource) -> str:
     """Return the replication and disk metrics in the text format."""
     status = member.status()
     peers = [(label_text(peer=peer.member), peer) for peer in status.peers]
-    parts = [write_family(family, [("", read(status))]) for family, read in _OF_STATUS]
+    parts = [render_family(family, [("", read(status))]) for family, read in _OF_STATUS]
     for peer_family, read_peer in _OF_PEERS:
-        parts.append(write_family(peer_family, [(labels, read_peer(p)) for labels, p in peers]))
+        parts.append(render_family(peer_family, [(labels, read_peer(p)) for labels, p in peers]))
     membership = member.membership()
-    parts.append(write_family(_MEMBERS, _count_members(membership)))
+    parts.append(render_family(_MEMBERS, _count_members(membership)))
     own = (each.integrity for each in membership.members if each.info.id == membership.member)
-    parts.append(write_family(_DISPUTED, [("", int(any(each and each.state_disputed for each in own)))]))
-    parts.append(write_family(_CLOCK_SKEW, _clock_skews(membership)))
-    parts += [write_family(family, [("", read(member.counters))]) for family, read in _OF_COUNTERS]
-    parts += [write_family(family, [("", read(member))]) for family, read in _OF_MEMBER]
+    parts.append(render_family(_DISPUTED, [("", int(any(each and each.state_disputed for each in own)))]))
+    parts.append(render_family(_CLOCK_SKEW, _clock_skews(membership)))
+    parts += [render_family(family, [("", read(member.counters))]) for family, read in _OF_COUNTERS]
+    parts += [render_family(family, [("", read(member))]) for family, read in _OF_MEMBER]
     stored = member.storage
-    parts += [write_family(family, [("", read(stored))]) for family, read in _OF_STORAGE]
+    parts += [render_family(family, [("", read(stored))]) for family, read in _OF_STORAGE]
     use = member.resources
-    parts += [write_family(family, [("", read(use))]) for family, read in _OF_RESOURCES]
+    parts += [render_family(family, [("", read(use))]) for family, read in _OF_RESOURCES]
     short = ((label_text(resource=name), int(name in use.alarms)) for name in _RESOURCES)
-    parts.append(write_family(_SHORT, short))
+    parts.append(render_family(_SHORT, short))
     problems = ((label_text(problem=each.value), int(each in status.problems)) for each in HealthProblem)
-    parts.append(write_family(_UNHEALTHY, problems))
+    parts.append(render_family(_UNHEALTHY, problems))
     return "".join(parts)
 
 
@@ -351,7 +351,7 @@ def _clock_skews(membership: Membership) -> Iterator[tuple[str, float]]:
             yield label_text(peer=each.info.id), each.clock_skew_ms / 1000
 
 
-def write_clients(machine: MachineReads, queues: list[QueueStats]) -> str:
+def render_cluster_totals(machine: StateMachineView, queues: list[QueueStats]) -> str:
     """Return the metrics on sessions, exchanges, and messages deleted with their queues, in the text format."""
     values = (
         (_SESSIONS, machine.session_count()),
@@ -361,4 +361,4 @@ def write_clients(machine: MachineReads, queues: list[QueueStats]) -> str:
         (_SUSPENDED, int(machine.is_expiry_suspended)),
         (_DELETED, machine.deleted_messages),
     )
-    return "".join(write_family(family, [("", value)]) for family, value in values)
+    return "".join(render_family(family, [("", value)]) for family, value in values)

@@ -16,15 +16,15 @@ from prometheus_client.process_collector import ProcessCollector
 
 from sybline.clock import Clock, SystemClock
 from sybline.state_machine.vhosts.names import QueueKey
-from sybline.telemetry.amqp_metrics import AmqpCounts, write_amqp
+from sybline.telemetry.amqp_metrics import AmqpCounts, render_amqp_metrics
 from sybline.telemetry.calls import GrpcCalls, HttpRequests
-from sybline.telemetry.exposition import Durations, Family, label_text, write_family, write_histograms
-from sybline.telemetry.member_metrics import MetricsSource, write_clients, write_member
-from sybline.telemetry.queue_metrics import QueueTable
-from sybline.telemetry.settings_metrics import SettingsSource, write_settings
-from sybline.telemetry.stream_metrics import ReadCounts, write_streams
-from sybline.telemetry.tls_metrics import TlsSource, write_tls
-from sybline.telemetry.vhost_metrics import write_vhosts
+from sybline.telemetry.exposition import DurationHistogram, Family, label_text, render_family, render_histograms
+from sybline.telemetry.member_metrics import MetricsSource, render_cluster_totals, render_member_metrics
+from sybline.telemetry.queue_metrics import QueueMetrics
+from sybline.telemetry.settings_metrics import SettingsSource, render_settings_metrics
+from sybline.telemetry.stream_metrics import ReadCounts, render_stream_metrics
+from sybline.telemetry.tls_metrics import TlsSource, render_tls_metrics
+from sybline.telemetry.vhost_metrics import render_vhost_metrics
 from sybline.v1 import (
     accounts_pb2,
     admin_pb2,
@@ -73,9 +73,9 @@ class Metrics:
         self._clock = clock or SystemClock()
         self._calls = GrpcCalls(_list_methods())
         self._http = HttpRequests()
-        self._fsyncs = Durations(_FSYNC_BOUNDS_S)
-        self._proposals = Durations(_PROPOSAL_BOUNDS_S)
-        self._checkpoints = Durations(_CHECKPOINT_BOUNDS_S)
+        self._fsyncs = DurationHistogram(_FSYNC_BOUNDS_S)
+        self._proposals = DurationHistogram(_PROPOSAL_BOUNDS_S)
+        self._checkpoints = DurationHistogram(_CHECKPOINT_BOUNDS_S)
         self._login_failures = 0
         self.scrapes = 0
         self._count_resumes: Callable[[], int] = int
@@ -89,7 +89,7 @@ class Metrics:
         self._session_store_is_up: Callable[[], bool] | None = None
         self._count_amqp: Callable[[], AmqpCounts] | None = None
         self._read_counts = ReadCounts({}, {}, {})
-        self._queues = QueueTable()
+        self._queues = QueueMetrics()
         self._process = _build_process_registry()
 
     # --- calls ---
@@ -103,7 +103,7 @@ class Metrics:
 
     def grpc_panicked(self) -> None:
         """Count a call that hit a bug. `grpc_handled` also counts it."""
-        self._calls.panicked()
+        self._calls.count_internal_error()
 
     def login_failed(self) -> None:
         """Count a login with a wrong user or password."""
@@ -132,7 +132,7 @@ class Metrics:
         self._checkpoints.observe(seconds)
 
     # --- scrapes ---
-    def scraped(self) -> None:
+    def count_scrape(self) -> None:
         """Count a scrape by Prometheus."""
         self.scrapes += 1
         self._scraped_s = self._clock.monotonic_s()
@@ -142,7 +142,7 @@ class Metrics:
         """Return the time since the last scrape, or 0 if there was none."""
         return self._clock.monotonic_s() - self._scraped_s if self.scrapes else 0.0
 
-    def watch(self, member: MetricsSource) -> None:
+    def watch_member(self, member: MetricsSource) -> None:
         """Include this member's state in every scrape."""
         self._member = member
 
@@ -186,42 +186,42 @@ class Metrics:
         """Return all metrics in the Prometheus text format."""
         issuers = [(label_text(issuer=name), int(is_up)) for name, is_up in self._issuers().items()]
         parts = [
-            write_family(_BUILD, [(self._build, 1)]),
-            self._calls.write(),
-            self._http.write(),
-            write_family(_LOGIN_FAILURES, [("", self._login_failures)]),
-            write_family(_RESUMES, [("", self._count_resumes())]),
-            write_family(_ISSUER_UP, issuers) if issuers else "",
-            write_histograms(_FSYNC, [("", self._fsyncs)]),
-            write_histograms(_PROPOSAL, [("", self._proposals)]),
-            write_histograms(_CHECKPOINT, [("", self._checkpoints)]),
+            render_family(_BUILD, [(self._build, 1)]),
+            self._calls.render(),
+            self._http.render(),
+            render_family(_LOGIN_FAILURES, [("", self._login_failures)]),
+            render_family(_RESUMES, [("", self._count_resumes())]),
+            render_family(_ISSUER_UP, issuers) if issuers else "",
+            render_histograms(_FSYNC, [("", self._fsyncs)]),
+            render_histograms(_PROPOSAL, [("", self._proposals)]),
+            render_histograms(_CHECKPOINT, [("", self._checkpoints)]),
         ]
         if self._member is not None:
-            parts += self._write_member(self._member)
+            parts += self._render_member_and_queues(self._member)
         if self._grpc_engine:
-            parts.append(write_family(_GRPC_ENGINE, [(self._grpc_engine, 1)]))
+            parts.append(render_family(_GRPC_ENGINE, [(self._grpc_engine, 1)]))
         if self._tls:
-            parts.append(write_tls(self._tls))
+            parts.append(render_tls_metrics(self._tls))
         if self._settings is not None:
-            parts.append(write_settings(self._settings))
+            parts.append(render_settings_metrics(self._settings))
         if self._session_store_is_up is not None:
-            parts.append(write_family(_SESSION_STORE, [("", int(self._session_store_is_up()))]))
+            parts.append(render_family(_SESSION_STORE, [("", int(self._session_store_is_up()))]))
         if self._count_amqp is not None:
-            parts.append(write_amqp(self._count_amqp()))
+            parts.append(render_amqp_metrics(self._count_amqp()))
         return "".join(parts).encode() + generate_latest(self._process)
 
-    def _write_member(self, member: MetricsSource) -> list[str]:
+    def _render_member_and_queues(self, member: MetricsSource) -> list[str]:
         if not member.status().has_caught_up:
             # The state is older than the last scrape of the previous process. Its counters would fall and rise again.
-            return [write_member(member)]
+            return [render_member_metrics(member)]
         machine = member.machine
         queues, vhosts = list(machine.queue_stats()), machine.vhost_names()
         return [
-            write_member(member),
-            write_clients(machine, queues),
-            self._queues.write(queues, now_ms=member.now_ms(), deleted=machine.take_deleted_queues(), vhosts=vhosts),
-            write_streams(machine, queues, self._read_counts, member.now_ms()),
-            write_vhosts(map(machine.vhost, vhosts)),
+            render_member_metrics(member),
+            render_cluster_totals(machine, queues),
+            self._queues.render(queues, now_ms=member.now_ms(), deleted=machine.take_deleted_queues(), vhosts=vhosts),
+            render_stream_metrics(machine, queues, self._read_counts, member.now_ms()),
+            render_vhost_metrics(map(machine.vhost, vhosts)),
         ]
 
 

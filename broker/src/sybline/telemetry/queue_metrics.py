@@ -25,7 +25,7 @@ from sybline.state_machine.reads.flow import HOLDING_OPTIONS, count_backlog, fin
 from sybline.state_machine.reads.state import QueueStats
 from sybline.state_machine.replies import Reason
 from sybline.state_machine.vhosts.names import QueueKey, queue_key
-from sybline.telemetry.exposition import Family, label_text, write_family
+from sybline.telemetry.exposition import Family, label_text, render_family
 from sybline.telemetry.vhost_metrics import vhost_label
 
 OTHER: Final = "_other"
@@ -134,7 +134,7 @@ _BY_REASON: Final[tuple[tuple[Family, _ByReason], ...]] = (
 )
 
 
-class QueueTable:
+class QueueMetrics:
     """Renders the queue metrics, and keeps the counters of `_other` between scrapes."""
 
     def __init__(self) -> None:
@@ -143,7 +143,7 @@ class QueueTable:
         self._labels: dict[int, str] = {}  # Of the queues that had series at the last scrape, by number.
         self._deleted: dict[str, tuple[int, dict[str, int]]] = {}  # By labels: until when to show its removals.
 
-    def write(
+    def render(
         self,
         queues: Iterable[QueueStats],
         *,
@@ -173,22 +173,22 @@ class QueueTable:
             backlogs.append((_OTHER_LABELS, sum(map(count_backlog, others))))
             held += _throttled_samples(_OTHER_LABELS, others, now_ms)
             consumers.append((_OTHER_LABELS, sum(map(self._consumers_of, others))))
-            rows.append((_OTHER_LABELS, _sum(others, counters)))
+            rows.append((_OTHER_LABELS, _aggregate_as_other(others, counters)))
             fills += _fill_ratio_samples(_OTHER_LABELS, others)
-        parts = [write_family(_MESSAGES, _state_samples(rows)), write_family(_PUSH_CONSUMERS, consumers)]
-        parts += [write_family(_BACKLOG, backlogs), write_family(_HELD, held)]
+        parts = [render_family(_MESSAGES, _state_samples(rows)), render_family(_PUSH_CONSUMERS, consumers)]
+        parts += [render_family(_BACKLOG, backlogs), render_family(_HELD, held)]
         for family, value_of in _PLAIN:
-            parts.append(write_family(family, [(labels, value_of(queue)) for labels, queue in rows]))
+            parts.append(render_family(family, [(labels, value_of(queue)) for labels, queue in rows]))
         ages = [(labels, _age_s(queue.oldest_ms, now_ms)) for labels, queue in rows]
-        parts.append(write_family(_AGE, ages))
+        parts.append(render_family(_AGE, ages))
         unacked_ages = [(labels, _age_s(queue.oldest_unacked_ms, now_ms)) for labels, queue in rows]
-        parts += [write_family(_UNACKED_AGE, unacked_ages), write_family(_FILL, fills)]
+        parts += [render_family(_UNACKED_AGE, unacked_ages), render_family(_FILL, fills)]
         for family, reasons_of in _BY_REASON:
-            parts.append(write_family(family, _reason_samples(rows, reasons_of)))
+            parts.append(render_family(family, _reason_samples(rows, reasons_of)))
         samples = (
             (f"{labels},{label_text(reason=why)}", n) for labels, each in removed.items() for why, n in each.items()
         )
-        return "".join([*parts, write_family(_REMOVED, samples)])
+        return "".join([*parts, render_family(_REMOVED, samples)])
 
     def _consumers_of(self, queue: QueueStats) -> int:
         return self.count_consumers(queue_key(queue.vhost, queue.name))
@@ -292,7 +292,7 @@ def _split_by_series_limit(
     return [listed[at] for at in sorted(shown)], [queue for at, queue in enumerate(listed) if at not in shown]
 
 
-def _sum(queues: list[QueueStats], counters: QueueCounters) -> QueueStats:
+def _aggregate_as_other(queues: list[QueueStats], counters: QueueCounters) -> QueueStats:
     oldest = [queue.oldest_ms for queue in queues if queue.oldest_ms is not None]
     unacked = [queue.oldest_unacked_ms for queue in queues if queue.oldest_unacked_ms is not None]
     return QueueStats(

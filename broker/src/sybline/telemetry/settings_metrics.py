@@ -3,11 +3,11 @@
 from collections.abc import Sequence
 from typing import Final, Protocol
 
-from sybline.telemetry.exposition import Family, write_family
+from sybline.telemetry.exposition import Family, render_family
 
 
 class SettingsSource(Protocol):
-    """The effective settings."""
+    """The configuration reload status that the metrics read."""
 
     @property
     def reloads(self) -> int:
@@ -31,12 +31,12 @@ _REFUSED: Final = Family(
 _PENDING: Final = Family("sybline_settings_pending", "gauge", "Changed settings that need a restart to take effect.")
 
 
-def write_settings(source: SettingsSource) -> str:
+def render_settings_metrics(source: SettingsSource) -> str:
     """Return the reload metrics in the text format."""
     return "".join(
         (
-            write_family(_RELOADS, [("", source.reloads)]),
-            write_family(_REFUSED, [("", source.refusals)]),
-            write_family(_PENDING, [("", len(source.pending))]),
+            render_family(_RELOADS, [("", source.reloads)]),
+            render_family(_REFUSED, [("", source.refusals)]),
+            render_family(_PENDING, [("", len(source.pending))]),
         )
     )

@@ -6,8 +6,8 @@ from typing import Final, NamedTuple
 
 from sybline import limits
 from sybline.state_machine.reads.state import QueueStats
-from sybline.telemetry.exposition import Family, label_text, write_family
-from sybline.telemetry.member_metrics import MachineReads
+from sybline.telemetry.exposition import Family, label_text, render_family
+from sybline.telemetry.member_metrics import StateMachineView
 from sybline.telemetry.queue_metrics import queue_labels
 
 _READER_SERIES_MAX: Final = 5_000  # Streams take turns, so one with many readers leaves the others their series.
@@ -57,7 +57,9 @@ class ReadCounts(NamedTuple):
     skipped: Mapping[int, int]
 
 
-def write_streams(machine: MachineReads, queues: Iterable[QueueStats], counts: ReadCounts, now_ms: int) -> str:
+def render_stream_metrics(
+    machine: StateMachineView, queues: Iterable[QueueStats], counts: ReadCounts, now_ms: int
+) -> str:
     """Return the metrics in the text format. `now_ms` is the log time."""
     vhosts, rows, lags = machine.vhost_names(), [], []
     streams = (each for each in queues if each.stream is not None and each.vhost in vhosts)
@@ -75,10 +77,10 @@ def write_streams(machine: MachineReads, queues: Iterable[QueueStats], counts: R
         (f"{labels},{label_text(reader=each.name)}", (each.lag, each.missed, round(share, 3)))
         for labels, each, share in shown
     ]
-    return _write(_FAMILIES, rows) + _write(_READER_FAMILIES, samples)
+    return _render_families(_FAMILIES, rows) + _render_families(_READER_FAMILIES, samples)
 
 
-def _write(families: Iterable[Family], rows: Sequence[tuple[str, Sequence[float]]]) -> str:
+def _render_families(families: Iterable[Family], rows: Sequence[tuple[str, Sequence[float]]]) -> str:
     return "".join(
-        write_family(family, [(labels, values[at]) for labels, values in rows]) for at, family in enumerate(families)
+        render_family(family, [(labels, values[at]) for labels, values in rows]) for at, family in enumerate(families)
     )

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Final, Protocol
 
 from sybline import limits
-from sybline.telemetry.exposition import Family, label_text, write_family
+from sybline.telemetry.exposition import Family, label_text, render_family
 
 
 class Certificate(Protocol):
@@ -69,19 +69,19 @@ _REFUSED: Final = Family(
 )
 
 
-def write_tls(sources: Sequence[TlsSource]) -> str:
+def render_tls_metrics(sources: Sequence[TlsSource]) -> str:
     """Return the certificate metrics in the text format."""
     shown = [(each.name, each.material.certificate) for each in sources]
     trusted = [(each.name, ca) for each in sources for ca in each.material.trusted[: limits.TLS_CA_SERIES_MAX]]
     return "".join(
         (
-            write_family(_CERTIFICATE, [_sample(*row) for row in shown]),
-            write_family(_TRUSTED, dict(_sample(*row) for row in trusted).items()),
-            write_family(_REPLACED, [(label_text(usage=s.name), s.replaced) for s in sources]),
-            write_family(_REFUSED, [(label_text(usage=s.name), s.refused) for s in sources]),
+            render_family(_CERTIFICATE, [_expiry_sample(*row) for row in shown]),
+            render_family(_TRUSTED, dict(_expiry_sample(*row) for row in trusted).items()),
+            render_family(_REPLACED, [(label_text(usage=s.name), s.replaced) for s in sources]),
+            render_family(_REFUSED, [(label_text(usage=s.name), s.refused) for s in sources]),
         )
     )
 
 
-def _sample(usage: str, certificate: Certificate) -> tuple[str, float]:
+def _expiry_sample(usage: str, certificate: Certificate) -> tuple[str, float]:
     return label_text(usage=usage, serial=certificate.serial), certificate.not_after_s

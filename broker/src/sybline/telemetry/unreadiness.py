@@ -13,14 +13,14 @@ AGAIN_S: Final = 60.0  # Interval at which the same reason is logged again.
 
 
 class UnreadinessLog:
-    """Logs at most one line per `LASTS_S`. Call `note` regularly."""
+    """Logs at most one line per `LASTS_S`. Call `log_if_due` regularly."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._reason = ""
         self._due_s = 0.0
 
-    def note(self, reason: str) -> None:
+    def log_if_due(self, reason: str) -> None:
         """Log the reason if it is due. An empty reason means that the member is ready."""
         now_s = self._clock.monotonic_s()
         if reason != self._reason:

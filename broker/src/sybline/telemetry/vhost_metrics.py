@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from sybline.state_machine.reads.vhost import VhostReads
-from sybline.telemetry.exposition import Family, label_text, write_family
+from sybline.telemetry.exposition import Family, label_text, render_family
 
 # By the attribute of VhostUsage, and by the name of the limit.
 _USAGE: Final = {
@@ -31,13 +31,13 @@ def vhost_label(name: str) -> str:
     return label_text(vhost=name) if name else ""
 
 
-def write_vhosts(vhosts: Iterable[VhostReads]) -> str:
+def render_vhost_metrics(vhosts: Iterable[VhostReads]) -> str:
     """Return the metrics of virtual hosts in the text format."""
     rows = [(vhost_label(each.name), each.usage(), each.limits()) for each in vhosts]
     parts = [
-        write_family(family, [(labels, getattr(usage, name)) for labels, usage, _ in rows])
+        render_family(family, [(labels, getattr(usage, name)) for labels, usage, _ in rows])
         for name, family in _USAGE.items()
     ]
     for name, family in _LIMITS.items():
-        parts.append(write_family(family, [(labels, limits[name]) for labels, _, limits in rows if name in limits]))
+        parts.append(render_family(family, [(labels, limits[name]) for labels, _, limits in rows if name in limits]))
     return "".join(parts)

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from sybline.definitions.claims import ClaimNoun, build_claim
 from sybline.queue_options import count_messages
-from sybline.role_names import own_role
+from sybline.role_names import per_user_role_name
 from sybline.v1 import accounts_pb2, queues_pb2
 from sybline_operator.crash_points import reach_crash_point
 from sybline_operator.resource.claimed import BINDING_KIND, POLICY_KIND, VHOST_KIND
@@ -150,7 +150,7 @@ def _delete_unowned_user(topology: Topology, name: str) -> None:
     """Delete a manually recreated user, and its per-user role unless that is assigned to another user."""
     topology.broker.call("Accounts.DeleteUser", accounts_pb2.DeleteUserRequest(username=name))
     try:
-        topology.broker.call("Accounts.DeleteRole", accounts_pb2.DeleteRoleRequest(name=own_role(name)))
+        topology.broker.call("Accounts.DeleteRole", accounts_pb2.DeleteRoleRequest(name=per_user_role_name(name)))
     except Rejected as error:
         if error.broker_reason not in ("ROLE_NOT_FOUND", "ROLE_ASSIGNED"):
             raise

@@ -7,7 +7,7 @@ Until a resource is applied, the user's owner keeps the UID of the old cluster, 
 import json
 from typing import Final
 
-from sybline.role_names import own_role
+from sybline.role_names import per_user_role_name
 from sybline.v1 import accounts_pb2 as pb
 from sybline_operator.topology.brokers import Rejected
 from sybline_operator.topology.observed import HELD_IN, Topology, read_owner_data
@@ -25,7 +25,9 @@ def disable_restored_user(topology: Topology, user: pb.User) -> bool:
         return False
     strip_privileges(topology, user)
     # ApplyUser assigns the user's own role, so the call must be made in the virtual host that has it already.
-    vhost = next((each for each in user.vhosts if each in topology.vhosts and own_role(name) not in user.roles), "")
+    vhost = next(
+        (each for each in user.vhosts if each in topology.vhosts and per_user_role_name(name) not in user.roles), ""
+    )
     roles = list((topology.find_user(name, vhost) or user).roles)
     data |= {HELD_IN: cluster_uid, _DISABLED_HERE: DISABLED not in roles or data.get(_DISABLED_HERE, False)}
     data |= {_DISABLED_IN: vhost} if vhost else {}
@@ -33,8 +35,10 @@ def disable_restored_user(topology: Topology, user: pb.User) -> bool:
         username=name,
         owner=pb.Owner(name=user.owner.name, data=json.dumps(data, ensure_ascii=False)),
         expected_owner=user.owner.name,
-        rights=topology.roles.get(own_role(name), pb.Role()).rights if own_role(name) in roles else (),
-        roles=[*(role for role in roles if role != own_role(name)), DISABLED],
+        rights=topology.roles.get(per_user_role_name(name), pb.Role()).rights
+        if per_user_role_name(name) in roles
+        else (),
+        roles=[*(role for role in roles if role != per_user_role_name(name)), DISABLED],
     )
     topology.broker.call("Accounts.ApplyUser", request, vhost=vhost)
     user.owner.CopyFrom(request.owner)

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final
 
 from sybline.identities import KUBERNETES, service_account_subject
-from sybline.role_names import own_role
+from sybline.role_names import per_user_role_name
 from sybline.v1 import accounts_pb2 as pb
 from sybline_operator import limits
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
@@ -248,13 +248,13 @@ def _permissions_in_spec(resource: Resource) -> Allowed:
 
 
 def _permissions_in_role(topology: Topology, username: str) -> Allowed:
-    role = topology.roles.get(own_role(username), pb.Role())
+    role = topology.roles.get(per_user_role_name(username), pb.Role())
     return {right.action: frozenset(right.allow) for right in role.rights}
 
 
 def _read_roles(user: pb.User) -> set[str]:
     """Return the user's roles that `spec.roles` manages: all except its per-user role and DENY."""
-    return set(user.roles) - {own_role(user.name), DISABLED}
+    return set(user.roles) - {per_user_role_name(user.name), DISABLED}
 
 
 def _find_drift(topology: Topology, user: pb.User | None, resource: Resource, *, has_secret: bool) -> Iterator[str]:
@@ -272,15 +272,15 @@ def _find_drift(topology: Topology, user: pb.User | None, resource: Resource, *,
 
 def _describe_permission_drift(topology: Topology, user: pb.User, resource: Resource) -> Iterator[str]:
     name = user.name
-    role = topology.roles.get(own_role(name), pb.Role())
+    role = topology.roles.get(per_user_role_name(name), pb.Role())
     if _permissions_in_role(topology, name) != _permissions_in_spec(resource) or any(
         right.deny for right in role.rights
     ):
         yield f"user {name} had other permissions"
     if list(user.identities) != _list_identities(resource):
         yield f"user {name} had the identities [{', '.join(each.subject for each in user.identities)}]"
-    if _read_roles(user) != set(resource.spec.get("roles", ())) - {own_role(name), DISABLED} or (
-        own_role(name) not in user.roles
+    if _read_roles(user) != set(resource.spec.get("roles", ())) - {per_user_role_name(name), DISABLED} or (
+        per_user_role_name(name) not in user.roles
     ):
         yield f"user {name} had the roles [{', '.join(user.roles)}]"
 

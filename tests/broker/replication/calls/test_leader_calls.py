@@ -79,7 +79,7 @@ class Bench:
     def _to_two(self, _peer: int, kind: int, body: bytes) -> bool:
         call = decode(kind, body)
         assert isinstance(call, LeaderCall)
-        asked = self.two.asked(1, call)
+        asked = self.two.accept_request(1, call)
         if asked is not None:
             self.asked.append(asked)
         return True
@@ -94,14 +94,14 @@ class Bench:
 @pytest.mark.parametrize("call", CALLS, ids=repr)
 async def test_request_round_trips(call: AnyCall) -> None:
     bench = Bench()
-    assert bench.one.ask(2, call) is not None
+    assert bench.one.send_request(2, call) is not None
     assert [each for each, _ in bench.asked] == [call]
 
 
 @pytest.mark.parametrize("answer", ANSWERS, ids=lambda answer: type(answer).__name__)
 async def test_response_round_trips(answer: AnyResponse) -> None:
     bench = Bench()
-    future = bench.one.ask(2, ViewCall())
+    future = bench.one.send_request(2, ViewCall())
     assert future is not None
     bench.asked[0][1](answer)
     assert await future == answer
@@ -109,7 +109,7 @@ async def test_response_round_trips(answer: AnyResponse) -> None:
 
 async def test_responses_match_their_requests_in_any_order() -> None:
     bench = Bench()
-    futures = [bench.one.ask(2, ViewCall()) for _ in range(3)]
+    futures = [bench.one.send_request(2, ViewCall()) for _ in range(3)]
     for number in (2, 0, 1):
         bench.asked[number][1](TransferBegun(number == 1))
     assert [await f for f in futures if f] == [TransferBegun(n == 1) for n in range(3)]
@@ -118,17 +118,17 @@ async def test_responses_match_their_requests_in_any_order() -> None:
 async def test_no_request_is_sent_without_a_connection() -> None:
     bench = Bench()
     bench.connected = False
-    assert bench.one.ask(2, ViewCall()) is None
+    assert bench.one.send_request(2, ViewCall()) is None
     assert bench.asked == []
 
 
 async def test_pending_requests_fail_when_the_connection_is_lost() -> None:
     bench = Bench()
-    future = bench.one.ask(2, ViewCall())
+    future = bench.one.send_request(2, ViewCall())
     assert future is not None
-    bench.one.disconnected(3)
+    bench.one.on_disconnected(3)
     assert not future.done()
-    bench.one.disconnected(2)
+    bench.one.on_disconnected(2)
     with pytest.raises(CallLost):
         await future
     bench.asked[0][1](NotLeading())  # it comes too late and has no effect
@@ -136,7 +136,7 @@ async def test_pending_requests_fail_when_the_connection_is_lost() -> None:
 
 async def test_response_from_another_member_is_ignored() -> None:
     bench = Bench()
-    future = bench.one.ask(2, ViewCall())
+    future = bench.one.send_request(2, ViewCall())
     assert future is not None
     _, body = encode(LeaderResponse(100, b""))
     good = LeaderResponse(100, b"\x81\xa4type\xabnot leading")
@@ -149,18 +149,18 @@ async def test_response_from_another_member_is_ignored() -> None:
 
 async def test_pending_requests_per_member_are_bounded() -> None:
     bench = Bench()
-    futures = [bench.one.ask(2, ViewCall()) for _ in range(limits.LEADER_CALLS_PER_PEER_MAX + 1)]
+    futures = [bench.one.send_request(2, ViewCall()) for _ in range(limits.LEADER_CALLS_PER_PEER_MAX + 1)]
     assert len(bench.asked) == limits.LEADER_CALLS_PER_PEER_MAX
     assert futures[-1] is not None
     assert await futures[-1] == NotLeading()
     bench.asked[0][1](LeaderView(VIEW))
-    assert bench.one.ask(2, ViewCall()) is not None
+    assert bench.one.send_request(2, ViewCall()) is not None
     assert len(bench.asked) == limits.LEADER_CALLS_PER_PEER_MAX + 1
 
 
 async def test_stop_fails_all_pending_requests() -> None:
     bench = Bench()
-    future = bench.one.ask(2, ViewCall())
+    future = bench.one.send_request(2, ViewCall())
     assert future is not None
     bench.one.stop()
     async with asyncio.timeout(60):
@@ -172,7 +172,7 @@ async def test_stop_fails_all_pending_requests() -> None:
 async def test_garbage_is_rejected_as_a_bad_frame(body: bytes) -> None:
     bench = Bench()
     with pytest.raises(BadFrame):
-        bench.two.asked(1, LeaderCall(1, body))
+        bench.two.accept_request(1, LeaderCall(1, body))
     with pytest.raises(BadFrame):
         bench.one.on_response(2, LeaderResponse(100, body))
 
@@ -190,4 +190,4 @@ async def test_change_with_out_of_range_fields_is_rejected(change: object) -> No
     bench = Bench()
     call = ChangeCall(change, 1, False)
     with pytest.raises(BadFrame):
-        bench.one.ask(2, call)
+        bench.one.send_request(2, call)

@@ -16,7 +16,7 @@ from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.calls.peer_clocks import REPORT_INTERVAL_S, PeerClocks, describe_skew
 from sybline.replication.counters import Counters
 from sybline.replication.interface import Membership, MemberView
-from sybline.replication.raft.messages import ClockReport, Obstacle, decode, encode
+from sybline.replication.raft.messages import ClockReport, ProposalRejection, decode, encode
 from sybline.state_machine.commands import AdoptSettings, RaiseVersion, SetClock, Tick
 from sybline.state_machine.machine import StateMachine
 
@@ -32,7 +32,7 @@ class Leader:
     def __init__(self, *, version: int = 3) -> None:
         self.uptime_ms, self.wall = 50_000, 1_700_000_000_000
         self.term, self.is_ready_leader = 1, True
-        self.obstacle: Obstacle | None = None
+        self.obstacle: ProposalRejection | None = None
         self.upgrade_target: int | None = None
         self.queued: list[bytes] = []
         self.state = MachineState(factory=StateMachine, replied=lambda *_: None, counters=Counters())
@@ -66,7 +66,7 @@ class Leader:
     def is_quorum(self, members: Iterable[int]) -> bool:
         return len({1, 2, 3}.intersection(members)) >= 2
 
-    def propose(self, payload: bytes, rejected: Callable[[Obstacle], None]) -> None:
+    def propose(self, payload: bytes, rejected: Callable[[ProposalRejection], None]) -> None:
         if self.obstacle is None:
             self.queued.append(payload)
         else:
@@ -134,12 +134,12 @@ def test_new_leader_corrects_the_clock_before_the_first_command(
     leader: Leader, lost_ms: int, is_forwarded: bool
 ) -> None:
     leader.wait(lost_ms)
-    leader.log_time.follow(leader.state.machine.now_ms)
+    leader.log_time.resync(leader.state.machine.now_ms)
     leader.term += 1
     for sequence in (1, 2):
         payload = encode_request(7, sequence, 0, OF_A_CLIENT)
         if is_forwarded:
-            leader.intake.forwarded(2, payload)
+            leader.intake.on_forwarded(2, payload)
         else:
             leader.intake.propose(payload, Mock())
     assert leader.commit() == [SetClock, AdoptSettings, AdoptSettings]
@@ -156,7 +156,7 @@ def test_clock_correction_lost_in_a_term_change_is_proposed_again(leader: Leader
 
 def test_rejected_clock_correction_is_proposed_again(leader: Leader) -> None:
     leader.step_all_clocks(HOUR_MS)
-    leader.obstacle = Obstacle.DISK_FULL
+    leader.obstacle = ProposalRejection.DISK_FULL
     assert leader.turn() == []
     leader.obstacle = None
     assert leader.turn() == [SetClock]
@@ -166,7 +166,7 @@ def test_clock_is_set_directly_after_the_version_upgrade_and_not_before() -> Non
     leader = Leader(version=1)
     leader.upgrade_target = 2
     assert leader.turn() == [RaiseVersion]
-    leader.upgrade_target, leader.obstacle = 3, Obstacle.TOO_MANY
+    leader.upgrade_target, leader.obstacle = 3, ProposalRejection.TOO_MANY
     assert leader.turn() == []
     leader.upgrade_target = leader.obstacle = None
     assert leader.turn() == []
@@ -219,7 +219,7 @@ def test_tick_rejected_during_leadership_transfer_is_retried_soon(
 ) -> None:
     monkeypatch.setattr(StateMachine, "next_due_ms", lambda _self: 1)
     leader.wait(1_000)
-    leader.obstacle = Obstacle.NOT_LEADING
+    leader.obstacle = ProposalRejection.NOT_LEADING
     assert leader.turn() == []
     leader.obstacle = None
     leader.wait(round(TICK_INTERVAL_S * 1000) + 1)

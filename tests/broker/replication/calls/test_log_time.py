@@ -43,14 +43,14 @@ def test_wall_clock_jumps_do_not_move_log_time() -> None:
 def test_new_leader_continues_from_the_last_applied_timestamp() -> None:
     clock = ManualClock(wall_ms=5)
     log_time = LogTime(clock)
-    log_time.follow(1_000_000)
+    log_time.resync(1_000_000)
     assert log_time.stamp_ms() == 1_000_000
 
 
 def test_new_leader_adds_the_idle_time_since_the_last_timestamp() -> None:
     clock = ManualClock()
     log_time = LogTime(clock)
-    log_time.follow(1_000_000)
+    log_time.resync(1_000_000)
     clock.monotonic += 60
     assert log_time.stamp_ms() == 1_060_000
 
@@ -58,9 +58,9 @@ def test_new_leader_adds_the_idle_time_since_the_last_timestamp() -> None:
 def test_follower_adopts_the_leaders_time_even_if_it_is_earlier() -> None:
     clock = ManualClock()
     log_time = LogTime(clock)
-    log_time.follow(1_000)
+    log_time.resync(1_000)
     clock.monotonic += 1
-    log_time.follow(1_500)
+    log_time.resync(1_500)
     assert log_time.now_ms() == 1_500
     clock.monotonic += 0.25
     assert log_time.stamp_ms() == 1_750
@@ -71,11 +71,11 @@ def test_leader_changes_never_shorten_a_lease() -> None:
     clock = ManualClock()
     first, slow, quick = LogTime(clock), LogTime(clock), LogTime(clock)
     stamp = first.stamp_ms()
-    quick.follow(stamp)
+    quick.resync(stamp)
     clock.monotonic += 0.1
-    slow.follow(stamp)
+    slow.resync(stamp)
     granted, granted_s = slow.stamp_ms(), clock.monotonic  # now the slow one leads
-    quick.follow(granted)
+    quick.resync(granted)
     clock.monotonic = granted_s + 4.999
     assert quick.stamp_ms() < granted + 5_000
     clock.monotonic = granted_s + 5.0

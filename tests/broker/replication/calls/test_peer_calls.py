@@ -15,7 +15,7 @@ from sybline.replication.calls.peer_calls import PeerCalls
 from sybline.replication.calls.proposals import Proposals
 from sybline.replication.calls.reads import Reads
 from sybline.replication.counters import Counters, NoObserver
-from sybline.replication.pressure import Pressure, Resource, ResourceAlarm
+from sybline.replication.pressure import ClusterAlarms, Resource, ResourceAlarm
 from sybline.replication.raft.group_commit import GroupCommit
 from sybline.replication.raft.messages import (
     NOTE_BYTES_MAX,
@@ -24,7 +24,7 @@ from sybline.replication.raft.messages import (
     BadFrame,
     FlushRequest,
     Message,
-    Obstacle,
+    ProposalRejection,
     Propose,
     ProposeRejected,
     ReadIndexReply,
@@ -52,7 +52,7 @@ class FakeNode:
 
     def __init__(self) -> None:
         self.received: list[tuple[int, Message]] = []
-        self.appended: list[tuple[bytes, Callable[[Obstacle], None]]] = []
+        self.appended: list[tuple[bytes, Callable[[ProposalRejection], None]]] = []
         self.reads: list[Callable[[int | None], None]] = []
         self.links: list[tuple[str, int]] = []
         self.error: BaseException | None = None
@@ -66,7 +66,7 @@ class FakeNode:
         self.received.append((peer, message))
         return self.is_news
 
-    def propose(self, payload: bytes, refused: Callable[[Obstacle], None]) -> None:
+    def propose(self, payload: bytes, refused: Callable[[ProposalRejection], None]) -> None:
         self.appended.append((payload, refused))
 
     def on_caller_waiting(self, _peer: int) -> None: ...
@@ -128,7 +128,7 @@ class Bench:
             observer=NoObserver(),
         )
         self.reads = Reads(node=self.node, route=self.route, clock=self, first_request=100)
-        self.pressure = Pressure(frozenset({1, 2, 3}))
+        self.pressure = ClusterAlarms(frozenset({1, 2, 3}))
         self.calls = PeerCalls(
             node=self.node,
             wire=self.wire,
@@ -177,7 +177,7 @@ class Bench:
         """Apply the given number of the oldest commands locally."""
         for _ in range(commands):
             self.answered += 1
-            self.proposals.applied(self.answered, Done())
+            self.proposals.on_applied(self.answered, Done())
 
     def read(self, note: bytes = b"") -> Recorder:
         answer = Recorder()
@@ -262,7 +262,7 @@ def test_leader_appends_its_own_proposal_without_forwarding_it(bench: Bench) -> 
     bench.lead(MEMBER)
     answer = bench.propose()
     ((_, refused),) = bench.node.appended
-    refused(Obstacle.TOO_MANY)
+    refused(ProposalRejection.TOO_MANY)
     assert answer.done()
     assert bench.counters.proposals_rejected == 1
     assert bench.wire.sent == []
@@ -273,9 +273,9 @@ def test_follower_forwards_a_command_and_receives_its_rejection(bench: Bench) ->
     answer = bench.propose()
     ((peer, message),) = bench.wire.sent
     assert (peer, type(message)) == (PEER, Propose)
-    bench.frame(ProposeRejected(ORIGIN + 1, 1, Obstacle.TOO_MANY))
+    bench.frame(ProposeRejected(ORIGIN + 1, 1, ProposalRejection.TOO_MANY))
     assert not answer.done()  # it was meant for an earlier process of this member
-    bench.frame(ProposeRejected(ORIGIN, 1, Obstacle.TOO_MANY))
+    bench.frame(ProposeRejected(ORIGIN, 1, ProposalRejection.TOO_MANY))
     assert answer.done()
 
 
@@ -348,15 +348,15 @@ def test_caller_is_notified_that_the_leaders_disk_is_full(bench: Bench, leader: 
     answer = bench.propose()
     if leader == MEMBER:
         ((_, refused),) = bench.node.appended
-        refused(Obstacle.DISK_FULL)
+        refused(ProposalRejection.DISK_FULL)
     else:
-        bench.frame(ProposeRejected(ORIGIN, 1, Obstacle.DISK_FULL))
+        bench.frame(ProposeRejected(ORIGIN, 1, ProposalRejection.DISK_FULL))
     assert isinstance(answer.outcome, DiskFull)
     assert answer.outcome.member == leader
 
 
 def test_rejection_reasons_are_compatible_across_versions(bench: Bench) -> None:
-    _, body = encode(ProposeRejected(ORIGIN, 1, Obstacle.DISK_FULL))
+    _, body = encode(ProposeRejected(ORIGIN, 1, ProposalRejection.DISK_FULL))
     assert struct.unpack("<QQ?", body) == (ORIGIN, 1, True), "an older one reads overload"
     bench.lead(PEER)
     answer = bench.propose()
@@ -367,8 +367,8 @@ def test_rejection_reasons_are_compatible_across_versions(bench: Bench) -> None:
 def test_peer_gets_a_rejection_for_a_command_that_was_not_appended(bench: Bench) -> None:
     bench.frame(Propose(encode_request(8, 5, 0, Tick())), peer=3)
     ((_, refused),) = bench.node.appended
-    refused(Obstacle.NOT_LEADING)
-    assert bench.wire.sent == [(3, ProposeRejected(8, 5, Obstacle.NOT_LEADING))]
+    refused(ProposalRejection.NOT_LEADING)
+    assert bench.wire.sent == [(3, ProposeRejected(8, 5, ProposalRejection.NOT_LEADING))]
 
 
 def test_pending_commands_are_resent_after_reconnecting_to_the_leader(bench: Bench) -> None:
@@ -454,5 +454,5 @@ def test_follower_waits_until_it_has_applied_the_read_index(bench: Bench) -> Non
     bench.turn(after_s=1)
     bench.frame(ReadIndexReply(100, 11, b"known"))
     assert not answer.done()
-    bench.reads.applied(11)
+    bench.reads.on_applied(11)
     assert answer.outcome == b"known"

@@ -62,7 +62,7 @@ def test_reply_is_matched_to_its_caller_by_sequence_number(bench: Bench) -> None
     bench.open_route()
     added = [bench.add() for _ in range(5)]
     for sequence, _ in reversed(added):
-        bench.proposals.applied(sequence, Enqueued(sequence))
+        bench.proposals.on_applied(sequence, Enqueued(sequence))
     assert [answer.outcome for _, answer in added] == [Enqueued(s) for s, _ in added]
     assert len(bench.proposals) == 0
     assert bench.proposals.pending_bytes == 0
@@ -71,13 +71,13 @@ def test_reply_is_matched_to_its_caller_by_sequence_number(bench: Bench) -> None
 def test_each_command_carries_the_lowest_pending_sequence_number(bench: Bench) -> None:
     bench.open_route()
     first, second, third = (bench.add()[0] for _ in range(3))
-    bench.proposals.applied(second, Done())
-    bench.proposals.applied(first, Done())
+    bench.proposals.on_applied(second, Done())
+    bench.proposals.on_applied(first, Done())
     bench.add()
     bench.proposals.drop(third)
     last, _ = bench.add()
-    bench.proposals.applied(last - 1, Done())
-    bench.proposals.applied(last, Done())
+    bench.proposals.on_applied(last - 1, Done())
+    bench.proposals.on_applied(last, Done())
     alone, _ = bench.add()
     headers = [decode_header(payload) for _, payload in bench.sent]
     assert [h.sequence for h in headers] == [1, 2, 3, 4, 5, 6]
@@ -107,7 +107,7 @@ def test_rejected_command_fails_before_the_deadline(bench: Bench) -> None:
     bench.open_route()
     sequence, answer = bench.add(deadline_s=4)
     bench.pass_time(2)
-    bench.proposals.rejected(sequence, None)
+    bench.proposals.on_rejected(sequence, None)
     bench.close_route()
     bench.pass_time(1.7)
     assert isinstance(answer.outcome, NoLeader)
@@ -128,8 +128,8 @@ def test_proposals_are_resent_unchanged_after_a_leader_change(bench: Bench) -> N
     bench.open_route()
     assert bench.sequences_sent() == [sequence, sequence]
     assert bench.sent[0] == bench.sent[1]
-    bench.proposals.applied(sequence, Done())
-    bench.proposals.applied(sequence, Done())  # the log contains the repeat too
+    bench.proposals.on_applied(sequence, Done())
+    bench.proposals.on_applied(sequence, Done())  # the log contains the repeat too
     assert answer.outcome == Done()
 
 
@@ -146,10 +146,10 @@ def test_sent_proposal_has_an_unknown_outcome_at_the_deadline(bench: Bench) -> N
 def test_rejected_proposal_is_retried_and_may_succeed(bench: Bench) -> None:
     bench.open_route()
     sequence, answer = bench.add()
-    bench.proposals.rejected(sequence, None)
+    bench.proposals.on_rejected(sequence, None)
     bench.pass_time(limits.REJECTED_RETRY_S + 0.001)
     assert bench.sequences_sent() == [sequence, sequence]
-    bench.proposals.applied(sequence, Done())
+    bench.proposals.on_applied(sequence, Done())
     assert answer.outcome == Done()
 
 
@@ -159,11 +159,11 @@ def test_proposal_that_was_always_rejected_is_definitely_not_applied(bench: Benc
     for _ in range(400):
         if answer.done():
             break
-        bench.proposals.rejected(sequence, None)
+        bench.proposals.on_rejected(sequence, None)
         bench.pass_time(limits.REJECTED_RETRY_S + 0.001)
         if not answer.done() and bench.sequences_sent()[-1] == sequence:
             continue
-    bench.proposals.rejected(sequence, None)
+    bench.proposals.on_rejected(sequence, None)
     bench.pass_time(limits.LEADER_WAIT_S)
     assert isinstance(answer.outcome, NoLeader)
 
@@ -173,7 +173,7 @@ def test_rejection_of_a_resent_proposal_leaves_its_outcome_unknown(bench: Bench)
     sequence, answer = bench.add(deadline_s=10)
     bench.close_route()
     bench.open_route()  # the second hand-over; the first may be in the old leader's log
-    bench.proposals.rejected(sequence, Overloaded("too many"))
+    bench.proposals.on_rejected(sequence, Overloaded("too many"))
     assert answer.outcome is None
     bench.close_route()
     bench.pass_time(10.1)
@@ -183,7 +183,7 @@ def test_rejection_of_a_resent_proposal_leaves_its_outcome_unknown(bench: Bench)
 def test_an_overloaded_leader_is_reported_at_once(bench: Bench) -> None:
     bench.open_route()
     sequence, answer = bench.add()
-    bench.proposals.rejected(sequence, Overloaded("too many"))
+    bench.proposals.on_rejected(sequence, Overloaded("too many"))
     assert isinstance(answer.outcome, Overloaded)
     assert len(bench.proposals) == 0
 
@@ -210,7 +210,7 @@ def test_cancelled_caller_leaks_no_state(bench: Bench) -> None:
     bench.open_route()
     sequence, answer = bench.add()
     bench.proposals.drop(sequence)
-    bench.proposals.applied(sequence, Done())
+    bench.proposals.on_applied(sequence, Done())
     bench.pass_time(60)
     assert answer.outcome is None
     assert (len(bench.proposals), bench.proposals.pending_bytes) == (0, 0)
@@ -220,17 +220,17 @@ def test_replies_in_a_snapshot_reach_their_callers(bench: Bench) -> None:
     bench.open_route()
     (applied, answered), (other, waiting) = bench.add(), bench.add()
     replies: dict[int, dict[int, AnyReply]] = {ORIGIN: {applied: Enqueued(9)}}
-    bench.proposals.restored(replies.__getitem__)
+    bench.proposals.on_snapshot_installed(replies.__getitem__)
     assert answered.outcome == Enqueued(9)
     assert waiting.outcome is None
-    bench.proposals.applied(other, Done())
+    bench.proposals.on_applied(other, Done())
     assert waiting.outcome == Done()
 
 
 def test_replies_in_a_snapshot_are_delivered_in_log_order(bench: Bench) -> None:
     bench.open_route()
     (retried, late), (overtaking, early) = bench.add(), bench.add()
-    bench.proposals.restored(lambda _origin: {overtaking: Enqueued(8), retried: Enqueued(9)})
+    bench.proposals.on_snapshot_installed(lambda _origin: {overtaking: Enqueued(8), retried: Enqueued(9)})
     assert bench.replied == [early, late]
 
 
@@ -259,12 +259,12 @@ def test_stop_gives_commands_in_flight_an_unknown_outcome(bench: Bench) -> None:
 
 def test_removed_member_fails_unsent_proposals_with_no_leader_and_sent_ones_with_unknown_outcome(bench: Bench) -> None:
     _, unsent = bench.add()
-    bench.proposals.exclude("this member was removed from the cluster")
+    bench.proposals.set_rejection_reason("this member was removed from the cluster")
     assert isinstance(unsent.outcome, NoLeader)
-    bench.proposals.exclude("")
+    bench.proposals.set_rejection_reason("")
     bench.open_route()
     _, sent = bench.add()
-    bench.proposals.exclude("this member was removed from the cluster")
+    bench.proposals.set_rejection_reason("this member was removed from the cluster")
     assert isinstance(sent.outcome, OutcomeUnknown)
 
 
@@ -274,5 +274,5 @@ def test_poll_returns_the_time_of_the_next_deadline_or_retry(bench: Bench) -> No
     bench.add(deadline_s=7)
     assert bench.proposals.poll(bench.now_s) == bench.now_s + 7
     sequence, _ = bench.add(deadline_s=20)
-    bench.proposals.rejected(sequence, None)
+    bench.proposals.on_rejected(sequence, None)
     assert bench.proposals.poll(bench.now_s) == bench.now_s + limits.REJECTED_RETRY_S

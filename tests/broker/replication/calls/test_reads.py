@@ -19,7 +19,7 @@ class Bench:
     def monotonic_s(self) -> float:
         return self.now_s
 
-    def ask(self, number: int, note: bytes, _answered: object) -> bool:
+    def request_read_index(self, number: int, note: bytes, _answered: object) -> bool:
         """Accept a request in place of the real route to the leader."""
         self.asked.append((number, note))
         return True
@@ -31,7 +31,7 @@ class Bench:
 
     def apply(self, index: int) -> None:
         self.applied_index = index
-        self.reads.applied(index)
+        self.reads.on_applied(index)
 
     def pass_time(self, seconds: float) -> None:
         self.now_s += seconds

@@ -11,10 +11,10 @@ from sybline.replication.peers.handshake import (
     Frames,
     Handshake,
     HandshakeKind,
+    HandshakeParameters,
     HandshakeRejected,
     Judge,
     RejectedByPeer,
-    Side,
 )
 from sybline.storage.identity import Identity
 
@@ -42,7 +42,7 @@ def side(
     known_state_version: int = 1,
     earlier_secret: bytes = b"",
 ) -> Handshake:
-    own = Side(
+    own = HandshakeParameters(
         Identity(cluster, member, group),
         Introduction(member, f"name-{member}", 7, 3, member == 3, known_state_version),
         secret,
@@ -69,7 +69,7 @@ def carry(frames: Frames, to: Handshake, passed: list[HandshakeKind]) -> Frames:
     answers: Frames = []
     for kind, body in frames:
         passed.append(kind)
-        answers += to.received(kind, body)
+        answers += to.on_frame(kind, body)
     return answers
 
 
@@ -97,14 +97,14 @@ def test_handshake_exchanges_supported_state_versions(known: int) -> None:
 def test_rejection_reason_is_sent_after_authentication() -> None:
     dialer, acceptor = side(3, dials=1), side(1, judge=nobody)
     (hello,) = dialer.first_frames()
-    (answer,) = acceptor.received(*hello)
-    (proof,) = dialer.received(*answer)
+    (answer,) = acceptor.on_frame(*hello)
+    (proof,) = dialer.on_frame(*answer)
     with pytest.raises(HandshakeRejected, match="no member any more") as refused:
-        acceptor.received(*proof)
+        acceptor.on_frame(*proof)
     own_proof, refusal = refused.value.frames
-    dialer.received(*own_proof)
+    dialer.on_frame(*own_proof)
     with pytest.raises(RejectedByPeer) as told:
-        dialer.received(*refusal)
+        dialer.on_frame(*refusal)
     assert (told.value.member, told.value.rejection) == (1, STRANGE)
     assert (dialer.is_done, acceptor.is_done) == (False, False)
 
@@ -112,13 +112,13 @@ def test_rejection_reason_is_sent_after_authentication() -> None:
 def test_dialer_can_reject_the_listener_with_its_own_admission_check() -> None:
     dialer, acceptor = side(3, dials=1, judge=nobody), side(1)
     (hello,) = dialer.first_frames()
-    (answer,) = acceptor.received(*hello)
-    (proof,) = dialer.received(*answer)
-    own_proof, _welcome = acceptor.received(*proof)
+    (answer,) = acceptor.on_frame(*hello)
+    (proof,) = dialer.on_frame(*answer)
+    own_proof, _welcome = acceptor.on_frame(*proof)
     with pytest.raises(HandshakeRejected) as refused:
-        dialer.received(*own_proof)
+        dialer.on_frame(*own_proof)
     with pytest.raises(RejectedByPeer) as told:
-        acceptor.received(*refused.value.frames[0])
+        acceptor.on_frame(*refused.value.frames[0])
     assert told.value.rejection == STRANGE
     assert (dialer.is_done, acceptor.is_done) == (False, False)
 
@@ -126,20 +126,20 @@ def test_dialer_can_reject_the_listener_with_its_own_admission_check() -> None:
 def test_rejection_before_authentication_is_not_trusted() -> None:
     dialer, acceptor = side(3, dials=1), side(1)
     (hello,) = dialer.first_frames()
-    (answer,) = acceptor.received(*hello)
-    dialer.received(*answer)
+    (answer,) = acceptor.on_frame(*hello)
+    dialer.on_frame(*answer)
     with pytest.raises(HandshakeRejected) as refused:
-        dialer.received(HandshakeKind.REFUSED, bytes([RejectionKind.LOST_DISK]) + b"go away")
+        dialer.on_frame(HandshakeKind.REFUSED, bytes([RejectionKind.LOST_DISK]) + b"go away")
     assert not isinstance(refused.value, RejectedByPeer)
 
 
 def test_welcome_before_authentication_is_a_protocol_error() -> None:
     dialer, acceptor = side(3, dials=1), side(1)
     (hello,) = dialer.first_frames()
-    (answer,) = acceptor.received(*hello)
-    dialer.received(*answer)
+    (answer,) = acceptor.on_frame(*hello)
+    dialer.on_frame(*answer)
     with pytest.raises(HandshakeRejected, match="unexpected frame"):
-        dialer.received(HandshakeKind.WELCOME, b"")
+        dialer.on_frame(HandshakeKind.WELCOME, b"")
 
 
 @pytest.mark.parametrize("number", [9, 1], ids=["another member", "a copy of its own disk"])
@@ -189,68 +189,68 @@ def test_listener_sends_no_proof_to_an_unauthenticated_peer() -> None:
     acceptor = side(1)
     stranger = side(3, dials=1, secret=b"guess")
     (hello,) = stranger.first_frames()
-    (answer,) = acceptor.received(*hello)
+    (answer,) = acceptor.on_frame(*hello)
     assert answer[0] is HandshakeKind.HELLO
-    (guess,) = stranger.received(*answer)
+    (guess,) = stranger.on_frame(*answer)
     with pytest.raises(HandshakeRejected):
-        acceptor.received(*guess)
+        acceptor.on_frame(*guess)
 
 
 def test_a_dialer_accepts_no_peer_without_the_secret() -> None:
     dialer, acceptor = side(3, dials=1), side(1)
     (hello,) = dialer.first_frames()
-    (answer,) = acceptor.received(*hello)
-    dialer.received(*answer)
+    (answer,) = acceptor.on_frame(*hello)
+    dialer.on_frame(*answer)
     with pytest.raises(HandshakeRejected, match="secret"):
-        dialer.received(HandshakeKind.PROOF, b"\0" * 32)
+        dialer.on_frame(HandshakeKind.PROOF, b"\0" * 32)
     assert not dialer.is_done
 
 
 def test_replayed_proof_is_rejected() -> None:
     recorded, acceptor = side(3, dials=1), side(1)
     (hello,) = recorded.first_frames()
-    (answer,) = acceptor.received(*hello)
-    (proof,) = recorded.received(*answer)
+    (answer,) = acceptor.on_frame(*hello)
+    (proof,) = recorded.on_frame(*answer)
     again = side(1)
-    again.received(*hello)
+    again.on_frame(*hello)
     with pytest.raises(HandshakeRejected, match="secret"):
-        again.received(*proof)
+        again.on_frame(*proof)
 
 
 def test_dialer_rejects_its_own_proof_if_it_is_echoed_back() -> None:
     dialer, acceptor = side(3, dials=1), side(1)
     (hello,) = dialer.first_frames()
-    (answer,) = acceptor.received(*hello)
-    (proof,) = dialer.received(*answer)
+    (answer,) = acceptor.on_frame(*hello)
+    (proof,) = dialer.on_frame(*answer)
     with pytest.raises(HandshakeRejected, match="secret"):
-        dialer.received(*proof)
+        dialer.on_frame(*proof)
 
 
 @pytest.mark.parametrize("body", [b"", b"x", b"\0" * 92, b"GET / HTTP/1.1\r\n" * 8])
 def test_malformed_hello_gets_no_response(body: bytes) -> None:
     with pytest.raises(HandshakeRejected) as caught:
-        side(1).received(HandshakeKind.HELLO, body)
+        side(1).on_frame(HandshakeKind.HELLO, body)
     assert caught.value.frames == []
 
 
 @pytest.mark.parametrize("kind", [0, 2, 4, 200])
 def test_out_of_order_frames_are_rejected(kind: int) -> None:
     with pytest.raises(HandshakeRejected, match="unexpected frame"):
-        side(1).received(kind, b"")
+        side(1).on_frame(kind, b"")
 
 
 def test_second_hello_is_a_protocol_error() -> None:
     acceptor = side(1)
     (hello,) = side(3, dials=1).first_frames()
-    acceptor.received(*hello)
+    acceptor.on_frame(*hello)
     with pytest.raises(HandshakeRejected, match="unexpected frame"):
-        acceptor.received(*hello)
+        acceptor.on_frame(*hello)
 
 
 def test_peers_rejection_reason_is_sanitized_for_the_log() -> None:
     kind, body = HandshakeKind.REFUSED, b"\0because\n\x1b[31m of " + b"x" * 5_000
     with pytest.raises(HandshakeRejected) as caught:
-        side(3, dials=1).received(kind, body)
+        side(3, dials=1).on_frame(kind, body)
     text = str(caught.value)
     assert "because??[31m of" in text
     assert len(text) < 400

@@ -62,7 +62,7 @@ class OpenGate:
     def introduction(self) -> Introduction:
         return Introduction(self._member, f"name-{self._member}")
 
-    def judge(self, peer: Introduction) -> Rejection | None:
+    def check_admission(self, peer: Introduction) -> Rejection | None:
         return None
 
     def rejected_by(self, member: int, refusal: Rejection) -> None:
@@ -282,7 +282,7 @@ async def test_unauthenticated_peers_cannot_suppress_rejection_logs(
     ports: dict[int, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     why = Rejection(RejectionKind.LOST_DISK, "your disk is empty")
-    monkeypatch.setattr(OpenGate, "judge", lambda gate, _: why if gate._member == 1 else None)
+    monkeypatch.setattr(OpenGate, "check_admission", lambda gate, _: why if gate._member == 1 else None)
     with capture_logs() as lines:
         async with listening(3, ports) as three:
             for number in range(rare_warnings.LINES_MAX):
@@ -303,7 +303,7 @@ async def test_errors_of_an_authenticated_peer_are_always_logged(ports: dict[int
         connection = one.transport._live[3]
         with capture_logs() as lines:
             for _ in range(times):
-                one.transport.broken(connection, "the same")
+                one.transport.on_bad_frame(connection, "the same")
     assert [line["peer"] for line in lines if line["event"] == "peer_frame_refused"] == [3] * times
 
 

@@ -8,12 +8,12 @@ import pytest
 
 from sybline import limits
 from sybline.replication.interface import ReplicatedState
-from sybline.replication.raft.checkpointing import RETENTION_POLL_S, RETRY_S, CheckpointDistance, Checkpointing
+from sybline.replication.raft.checkpointing import RETENTION_POLL_S, RETRY_S, Checkpointing, CheckpointThresholds
 from sybline.replication.raft.core import RaftCore
 from sybline.replication.raft.progress import Progress
 from sybline.replication.raft.replicator import Replicator
 from sybline.replication.raft.timing import Timing
-from sybline.replication.raft.upkeep import Upkeep
+from sybline.replication.raft.upkeep import CompactionScheduler
 from sybline.state_machine.queues.live_bodies import LiveRuns
 from sybline.storage.journal import COMMAND, Entry, JournalOptions
 from tests.simulation.disk import Faults, SimulatedDisk
@@ -24,7 +24,7 @@ from tests.support.node_table import Silent
 
 KIB = 1024
 OPTIONS = JournalOptions(segment_bytes=16 * KIB, recent_bytes=0, margin_entries=10_000, margin_bytes=32 * KIB)
-DISTANCE = CheckpointDistance(entries=100_000, log_bytes=64 * KIB)
+DISTANCE = CheckpointThresholds(entries=100_000, log_bytes=64 * KIB)
 
 
 class ConsumedState(ReplicatedState):
@@ -66,7 +66,7 @@ class Member:
         self.checkpointing = Checkpointing(
             self._core,
             replicator=followers,
-            upkeep=Upkeep(self._core, state),
+            upkeep=CompactionScheduler(self._core, state),
             state=state,
             listener=Silent(),
             distance=DISTANCE,
@@ -78,7 +78,7 @@ class Member:
         return progress
 
     def look(self) -> None:
-        self._core.start_at(self.journal.last)
+        self._core.mark_applied_up_to(self.journal.last)
         self.checkpointing.begin_if_due()
 
     def apply(self, count: int) -> int:
@@ -88,7 +88,7 @@ class Member:
             self.clock.now_s += 0.1
             self.journal.append([Entry(self.journal.last + 1, 1, COMMAND, bytes(KIB))])
             self.journal.sync()
-            self.checkpointing.applied(KIB, 0.0)
+            self.checkpointing.on_applied(KIB, 0.0)
             self.look()
             longest = max(longest, self.journal.log_bytes)
         return longest

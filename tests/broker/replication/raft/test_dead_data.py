@@ -7,7 +7,7 @@ import pytest
 
 from sybline.errors import FailStop
 from sybline.membership.integrity import Integrity
-from sybline.replication.raft.full_disk import DISCARD_AFTER_CHECKS, DeadDataWatch
+from sybline.replication.raft.full_disk import DISCARD_AFTER_CHECKS, FullDiskRecovery
 from sybline.replication.raft.messages import HealthReport
 from tests.simulation.mutation import Edit
 
@@ -25,17 +25,19 @@ def follower(own=FULL, other=SOUND, leader_bytes=GB, own_bytes=10 * GB, commit=2
         is_quorum=lambda members: len(members) >= 2,
         health=SimpleNamespace(report_of=reports.get),
         follower=SimpleNamespace(leader_commit=commit),
-        journal=SimpleNamespace(last=100, bytes_total=own_bytes, free_bytes=lambda: 0, discard=mock.Mock()),
+        journal=SimpleNamespace(
+            last=100, bytes_total=own_bytes, free_bytes=lambda: 0, delete_log_and_state=mock.Mock()
+        ),
     )
 
 
 def test_follower_with_a_full_disk_discards_its_data_and_stops_after_repeated_checks() -> None:
-    watch = DeadDataWatch(node := follower())
+    watch = FullDiskRecovery(node := follower())
     for _ in range(DISCARD_AFTER_CHECKS - 1):
         watch.check()
     with pytest.raises(FailStop, match="start it again"):
         watch.check()
-    node.journal.discard.assert_called_once()
+    node.journal.delete_log_and_state.assert_called_once()
 
 
 DOUBTS = {
@@ -52,22 +54,26 @@ DOUBTS = {
 
 @pytest.mark.parametrize("doubt", DOUBTS)
 def test_data_is_kept_unless_every_deletion_condition_holds(doubt: str) -> None:
-    watch = DeadDataWatch(node := follower(**DOUBTS[doubt]))
+    watch = FullDiskRecovery(node := follower(**DOUBTS[doubt]))
     for _ in range(2 * DISCARD_AFTER_CHECKS):
         watch.check()
-    node.journal.discard.assert_not_called()
+    node.journal.delete_log_and_state.assert_not_called()
 
 
 @pytest.mark.parametrize(
     ("function", "condition", "doubt"),
     [
-        ("check", "self._is_stuck() and", "it has room"),
-        ("check", "and self._would_fit()", "the data is live"),
-        ("_is_redundant", "are_sound and", "a voter is damaged"),
-        ("_is_redundant", "node.is_quorum(node.voting_peers) and", "the quorum needs it"),
-        ("_is_redundant", "and node.follower.leader_commit > node.journal.last", "a commit may have counted it"),
+        ("check", "self._is_disk_full() and", "it has room"),
+        ("check", "and self._would_leader_data_fit()", "the data is live"),
+        ("_is_local_data_redundant", "are_sound and", "a voter is damaged"),
+        ("_is_local_data_redundant", "node.is_quorum(node.voting_peers) and", "the quorum needs it"),
+        (
+            "_is_local_data_redundant",
+            "and node.follower.leader_commit > node.journal.last",
+            "a commit may have counted it",
+        ),
     ],
 )
 def test_mutation_test_catches_removal_of_each_deletion_guard(function: str, condition: str, doubt: str) -> None:
-    with Edit(DeadDataWatch, function, condition, "").applied(), pytest.raises(FailStop):
+    with Edit(FullDiskRecovery, function, condition, "").applied(), pytest.raises(FailStop):
         test_data_is_kept_unless_every_deletion_condition_holds(doubt)

@@ -4,7 +4,7 @@ import zlib
 
 import pytest
 
-from sybline.replication.raft.messages import Append, BadFrame, Message, Propose, decode, encode_checked
+from sybline.replication.raft.messages import Append, BadFrame, Message, Propose, decode, encode_with_checksums
 from sybline.storage.log.records import (
     COMMAND,
     NO_OP,
@@ -24,7 +24,7 @@ ALTERED = ChecksummedEntry(8, 2, COMMAND, b"pay 90", SOUND.checksum)
     [Append(3, 7, 2, 6, 1, (SOUND, Entry(9, 3, NO_OP, b""))), Append(3, 7, 2, 6, 1, ()), Propose(b"pay 10")],
 )
 def test_every_flipped_bit_of_a_frame_is_rejected(message: Message) -> None:
-    kind, *parts = encode_checked(message)
+    kind, *parts = encode_with_checksums(message)
     body = b"".join(parts)
     assert decode(kind, body) == message
     for bit in range(8 * len(body)):
@@ -33,7 +33,7 @@ def test_every_flipped_bit_of_a_frame_is_rejected(message: Message) -> None:
 
 
 def test_a_follower_rejects_a_payload_that_changed_in_the_memory_of_the_leader() -> None:
-    kind, *parts = encode_checked(Append(3, 7, 2, 6, 1, (ALTERED,)))
+    kind, *parts = encode_with_checksums(Append(3, 7, 2, 6, 1, (ALTERED,)))
     with pytest.raises(BadFrame, match="fails its checksum"):
         decode(kind, b"".join(parts))
 

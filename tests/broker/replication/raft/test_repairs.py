@@ -13,7 +13,7 @@ from sybline.backup.verify import Verifier
 from sybline.membership.configuration import ChangeRejected, Remove
 from sybline.membership.integrity import Integrity
 from sybline.replication.calls import codec
-from sybline.replication.raft.checkpointing import CheckpointDistance
+from sybline.replication.raft.checkpointing import CheckpointThresholds
 from sybline.replication.raft.messages import HealthReport
 from sybline.replication.raft.repair.peer_copies import PeerCopies
 from sybline.state_machine import commands as c
@@ -179,7 +179,7 @@ def cut_between_records(member, position):
     """Leave a hole that no checksum shows, like the one that release 0.5.0 made of a truncated file."""
     file = member.journal.cold.tier.find(position // PER_ENTRY)
     member.stop()
-    harm(member, file.path, file.offsets[file.at(position // PER_ENTRY)], "truncate")
+    harm(member, file.path, file.offsets[file.position_of(position // PER_ENTRY)], "truncate")
     harm(member, file.sidecar_path, 0, "delete")
 
 
@@ -245,7 +245,7 @@ def test_repair_needs_no_quorum_and_the_damage_count_survives_a_restart():
 
 
 def thinned(entry):
-    return Entry(entry.index, entry.term, entry.kind, codec.thin(entry.payload, [(0, 1)]))
+    return Entry(entry.index, entry.term, entry.kind, codec.compact_payload(entry.payload, [(0, 1)]))
 
 
 @pytest.mark.parametrize(
@@ -259,9 +259,9 @@ def thinned(entry):
 def test_repair_skips_an_invalid_entry_copy_from_a_peer(forge, monkeypatch):
     scene = Scene()
     damaged, first_asked = scene.followers
-    stored = first_asked.journal.stored
+    stored = first_asked.journal.read_stored_entry
     with monkeypatch.context() as patch:
-        patch.setattr(first_asked.journal, "stored", lambda index: forge(stored(index)))
+        patch.setattr(first_asked.journal, "read_stored_entry", lambda index: forge(stored(index)))
         harm(damaged, *scene.place(damaged, "segment"))
         scene.scrub()
         scene.heal()
@@ -272,7 +272,7 @@ def test_scrub_finds_a_live_body_that_compaction_removed(monkeypatch):
     scene = Scene()
     member, rewrites = scene.followers[0], scene.followers[0].journal.cold.rewrites
     with monkeypatch.context() as patch:
-        patch.setattr(member.state, "thin", lambda payload, _live: codec.thin(payload, [(0, 1)]))
+        patch.setattr(member.state, "compact_payload", lambda payload, _live: codec.compact_payload(payload, [(0, 1)]))
         scene.ack([each for at, each in enumerate(scene.queued) if at % 8 > 1])
         scene.extend(70)
         scene.until(lambda: member.journal.cold.rewrites > rewrites)
@@ -473,7 +473,7 @@ def test_members_without_a_usable_checkpoint_recover_once_a_file_is_restored():
 def test_a_checkpoint_finds_damage_in_a_page_file_that_it_reuses():
     scene = Scene()
     for member in scene.members:
-        member.node.checkpointing.distance = CheckpointDistance()
+        member.node.checkpointing.distance = CheckpointThresholds()
     scene.extend(1)
     member, before = scene.leader, scene.leader.journal.checkpoint_index
     path, at = scene.place(member, "index")
@@ -485,12 +485,12 @@ def test_a_checkpoint_finds_damage_in_a_page_file_that_it_reuses():
 
 
 def test_mutation_test_catches_skipped_verification_of_reused_page_files():
-    edit = Edit(checkpoint_store.CheckpointStore, "_finish", "self._verify_reused(kept)", "pass")
+    edit = Edit(checkpoint_store.CheckpointStore, "_finish", "self._verify_reused_files(kept)", "pass")
     with edit.applied(), pytest.raises(AssertionError):
         test_a_checkpoint_finds_damage_in_a_page_file_that_it_reuses()
 
 
 def test_mutation_test_catches_repair_accepting_an_entry_without_a_live_body(monkeypatch):
-    edit = Edit(PeerCopies, "fetch_entries", "self._state.lacking(entry.payload, needed[index])", "False")
+    edit = Edit(PeerCopies, "fetch_entries", "self._state.find_removed_ranges(entry.payload, needed[index])", "False")
     with edit.applied(), pytest.raises(AssertionError):
         test_repair_skips_an_invalid_entry_copy_from_a_peer(thinned, monkeypatch)

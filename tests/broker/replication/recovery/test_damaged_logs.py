@@ -8,7 +8,7 @@ import pytest
 from sybline.replication.recovery.forced_configuration import (
     RecoveryRefused,
     SurvivorComparison,
-    compare,
+    compare_survivors,
     make_sole_voter,
 )
 from sybline.replication.recovery.inspection import read_survivor, verify
@@ -26,28 +26,28 @@ def damaged(*lost: tuple[int, ...], voters: int = 3) -> tuple[SimulatedDisk, Sur
         for index in indexes:
             flip_entry(disk, index, root)
         survivors.append(read_survivor(disk, root))
-    return disk, compare(survivors)
+    return disk, compare_survivors(survivors)
 
 
 def test_members_that_can_repair_each_other_need_no_recovery() -> None:
-    assert damaged((3,), (4,), (10,))[1].can_start
-    assert damaged((3,), (4,))[1].can_start
+    assert damaged((3,), (4,), (10,))[1].can_start_without_recovery
+    assert damaged((3,), (4,))[1].can_start_without_recovery
 
 
 def test_damaged_majority_cannot_start_if_one_member_lost_its_last_entry() -> None:
-    assert not damaged((3,), (10,))[1].can_start
+    assert not damaged((3,), (10,))[1].can_start_without_recovery
 
 
 @pytest.mark.parametrize(("lost", "everywhere"), [([(3, 7), (4, 7, 8), (7, 9)], [7]), ([(3, 5, 6, 9)], [3, 5, 6, 9])])
 def test_only_entries_without_any_good_copy_become_no_ops(lost: list[tuple[int, ...]], everywhere: list[int]) -> None:
     disk, outlook = damaged(*lost, voters=len(lost))
-    assert not outlook.can_start
-    assert [index for gap in outlook.joined.gaps for index in range(gap.first, gap.last + 1)] == everywhere
+    assert not outlook.can_start_without_recovery
+    assert [index for gap in outlook.joined_log.gaps for index in range(gap.first, gap.last + 1)] == everywhere
     others = [each for each in outlook.survivors if each is not outlook.best]
     make_sole_voter(disk, outlook.best, others=others, options=OPTIONS)
     assert not read_survivor(disk, outlook.best.directory).damage
     journal = start(disk, outlook.best.directory)
-    assert [entry.index for entry in ENTRIES if journal.stored(entry.index) != entry] == everywhere
+    assert [entry.index for entry in ENTRIES if journal.read_stored_entry(entry.index) != entry] == everywhere
     assert {journal.entry(index).kind for index in everywhere} == {NO_OP}
     assert journal.cluster_uid != outlook.best.cluster_uid
 
@@ -56,7 +56,7 @@ def test_a_directory_without_any_state_is_not_recovered() -> None:
     disk = stored_log(voters=1)
     disk.remove(min(files_of(disk)))
     with pytest.raises(RecoveryRefused, match="restore a backup"):
-        compare([read_survivor(disk, ROOT)])
+        compare_survivors([read_survivor(disk, ROOT)])
 
 
 def test_verify_reports_a_damaged_last_write_and_an_unfinished_recovery() -> None:

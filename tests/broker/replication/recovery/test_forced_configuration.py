@@ -14,12 +14,12 @@ from sybline.membership.configuration import (
     static_configuration,
     with_cluster_uid,
     with_learner,
-    without,
+    without_member,
 )
 from sybline.replication.recovery.forced_configuration import (
     RecoveryRefused,
     check_chosen_survivor,
-    compare,
+    compare_survivors,
     confirmation_token,
     make_sole_voter,
 )
@@ -163,16 +163,16 @@ def test_directory_that_would_fail_startup_is_rejected(
 # --- which survivor goes on ---
 def test_survivors_are_ranked_by_term_before_log_length(disk: Disk) -> None:
     short, long = disk.member(1, term=5, entries=4), disk.member(2, term=4, entries=90)
-    assert compare([long, short]).best == short
+    assert compare_survivors([long, short]).best == short
     longer = disk.member(3, term=5, entries=6)
-    assert compare([short, longer, long]).best == longer
+    assert compare_survivors([short, longer, long]).best == longer
 
 
 def test_survivors_are_counted_against_the_configuration_of_the_newest_log(disk: Disk) -> None:
     grown = Configuration(9, UID, (*FORMED.members, *static_configuration((4, 5)).members))
     learner = with_learner(grown, 6, "", "")
     survivors = [disk.member(1, configuration=learner), disk.member(6, configuration=learner)]
-    outlook = compare(survivors)
+    outlook = compare_survivors(survivors)
     assert (outlook.voters, outlook.quorum, outlook.voters_here) == (5, 3, 1)
 
 
@@ -180,11 +180,11 @@ def test_survivors_are_counted_against_the_configuration_of_the_newest_log(disk:
 def test_survivors_of_two_clusters_are_not_compared(disk: Disk, other: dict[str, Any]) -> None:
     survivors = [disk.member(1), disk.member(2, **other)]
     with pytest.raises(RecoveryRefused, match="different clusters"):
-        compare(survivors)
+        compare_survivors(survivors)
 
 
 def test_survivor_without_a_stored_cluster_uid_is_accepted_as_part_of_the_same_cluster(disk: Disk) -> None:
-    compare([disk.member(1), disk.member(2, uid=0)])
+    compare_survivors([disk.member(1), disk.member(2, uid=0)])
 
 
 def test_interrupted_recovery_can_be_rerun_with_the_same_survivor(disk: Disk) -> None:
@@ -194,7 +194,7 @@ def test_interrupted_recovery_can_be_rerun_with_the_same_survivor(disk: Disk) ->
     journal = disk.journal(1)
     journal.switch_to_new_cluster(UID + 1)
     journal.close()
-    outlook = compare([disk.read_survivor(1), less])
+    outlook = compare_survivors([disk.read_survivor(1), less])
     assert outlook.best.member == 1
     check_chosen_survivor(outlook, outlook.best, confirmation_token(outlook.best))
     assert disk.recover(outlook.best).ids == (1,)
@@ -203,14 +203,14 @@ def test_interrupted_recovery_can_be_rerun_with_the_same_survivor(disk: Disk) ->
 def test_duplicate_survivor_is_detected(disk: Disk) -> None:
     found = disk.member(1)
     with pytest.raises(RecoveryRefused, match="must be a copy"):
-        compare([found, found])
+        compare_survivors([found, found])
 
 
 # --- what stands in the way ---
 def test_recovery_is_rejected_while_a_majority_survives(disk: Disk) -> None:
     survivors = [disk.member(1), disk.member(2)]
     with pytest.raises(RecoveryRefused, match="2 of 3 voters survive, a majority"):
-        check_chosen_survivor(compare(survivors), survivors[0], confirmation_token(survivors[0]))
+        check_chosen_survivor(compare_survivors(survivors), survivors[0], confirmation_token(survivors[0]))
 
 
 def test_a_survivor_with_a_shorter_log_is_rejected(disk: Disk) -> None:
@@ -218,20 +218,20 @@ def test_a_survivor_with_a_shorter_log_is_rejected(disk: Disk) -> None:
     less = disk.member(1, entries=5, configuration=five)
     more = disk.member(2, entries=6, configuration=five)
     with pytest.raises(RecoveryRefused, match="member 2 has a longer log: recover from /data/2"):
-        check_chosen_survivor(compare([less, more]), less, confirmation_token(less))
-    check_chosen_survivor(compare([less, more]), more, confirmation_token(more))
+        check_chosen_survivor(compare_survivors([less, more]), less, confirmation_token(less))
+    check_chosen_survivor(compare_survivors([less, more]), more, confirmation_token(more))
 
 
 def test_forced_recovery_from_a_removed_member_is_rejected(disk: Disk) -> None:
-    found = disk.member(3, configuration=without(FORMED, 3))
+    found = disk.member(3, configuration=without_member(FORMED, 3))
     with pytest.raises(RecoveryRefused, match="member 3 was removed from its cluster"):
-        check_chosen_survivor(compare([found]), found, confirmation_token(found))
+        check_chosen_survivor(compare_survivors([found]), found, confirmation_token(found))
 
 
 def test_dry_run_token_is_valid_until_the_directory_changes(disk: Disk) -> None:
     found = disk.member(1)
     token = confirmation_token(found)
-    check_chosen_survivor(compare([found]), found, token)
+    check_chosen_survivor(compare_survivors([found]), found, token)
     assert confirmation_token(disk.read_survivor(1)) == token
     journal = disk.journal(1)
     journal.set_vote(4, 1)
@@ -239,7 +239,7 @@ def test_dry_run_token_is_valid_until_the_directory_changes(disk: Disk) -> None:
     changed = disk.read_survivor(1)
     for wrong in (token, "", token[:-1]):
         with pytest.raises(RecoveryRefused, match="the token does not match"):
-            check_chosen_survivor(compare([changed]), changed, wrong)
+            check_chosen_survivor(compare_survivors([changed]), changed, wrong)
     with pytest.raises(RecoveryRefused, match="has changed since it was inspected"):
         disk.recover(found)
 

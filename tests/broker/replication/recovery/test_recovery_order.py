@@ -14,15 +14,15 @@ from sybline.membership.configuration import (
     encode_configuration,
     static_configuration,
     with_cluster_uid,
-    without,
+    without_member,
 )
 from sybline.replication.recovery.inspection import Survivor, read_survivor
 from sybline.replication.recovery.recovery_order import (
     InvalidRecoveryOrder,
     RecoveryOrder,
     apply_order_file,
-    execute_order,
-    load_order,
+    execute_recovery_order,
+    load_recovery_order,
 )
 from sybline.storage.errors import CorruptData
 from sybline.storage.journal import COMMAND, CONFIGURATION, Entry, Journal, JournalOptions
@@ -54,13 +54,13 @@ def open_journal(files: SimulatedDisk, member: int | None) -> Journal:
 
 
 def follow(files: SimulatedDisk, order: RecoveryOrder = ORDER) -> Survivor:
-    execute_order(order, files, DATA, options=OPTIONS)
+    execute_recovery_order(order, files, DATA, options=OPTIONS)
     return read_survivor(files, DATA)
 
 
 def reasons(files: SimulatedDisk, order: RecoveryOrder) -> list[str]:
     with capture_logs() as logs:
-        assert execute_order(order, files, DATA, options=OPTIONS) is None
+        assert execute_recovery_order(order, files, DATA, options=OPTIONS) is None
     assert [each["event"] for each in logs] == ["recovery_order_ignored"]
     return [each["reason"] for each in logs]
 
@@ -112,7 +112,7 @@ def test_recovery_file_is_ignored_on_an_empty_disk() -> None:
 
 
 def test_recovery_file_is_ignored_by_a_removed_member() -> None:
-    left = without(FORMED, 2)
+    left = without_member(FORMED, 2)
     order = structs.replace(ORDER, configuration_version=left.version)
     assert reasons(stored(configuration=left), order) == ["this member was removed from its cluster"]
 
@@ -129,7 +129,7 @@ def test_recovery_fails_if_the_vote_file_is_corrupt() -> None:
     path = DATA / "group-0" / "VOTE"
     files.poke(path, bytes(len(files.peek(path))))
     with pytest.raises(CorruptData, match="both copies of the term and vote are damaged"):
-        execute_order(ORDER, files, DATA, options=OPTIONS)
+        execute_recovery_order(ORDER, files, DATA, options=OPTIONS)
 
 
 @pytest.mark.slow
@@ -140,7 +140,7 @@ def test_interrupted_recovery_finishes_at_the_next_startup(power: bool) -> None:
         files = stored(seed=crash_at)
         files.crash_at = files.steps + crash_at
         try:
-            execute_order(ORDER, files, DATA, options=OPTIONS)
+            execute_recovery_order(ORDER, files, DATA, options=OPTIONS)
         except Crashed:
             pass
         else:
@@ -170,8 +170,8 @@ WHOLE = {"member": 2, "configuration_version": 1, "cluster_uid": UID, "last_term
 
 
 def test_recovery_file_is_parsed_from_json(tmp_path: Path) -> None:
-    assert load_order(written(tmp_path, WHOLE)) == RecoveryOrder(2, 1, UID, 3, 4, "r")
-    assert load_order(tmp_path / "none") is None
+    assert load_recovery_order(written(tmp_path, WHOLE)) == RecoveryOrder(2, 1, UID, 3, 4, "r")
+    assert load_recovery_order(tmp_path / "none") is None
 
 
 @pytest.mark.parametrize(
@@ -192,7 +192,7 @@ def test_recovery_file_is_parsed_from_json(tmp_path: Path) -> None:
 def test_invalid_recovery_file_is_logged_and_ignored(tmp_path: Path, content: Any) -> None:
     path, files = written(tmp_path, content), stored()
     with pytest.raises(InvalidRecoveryOrder, match=str(path)):
-        load_order(path)
+        load_recovery_order(path)
     steps = files.steps
     with capture_logs() as logs:
         apply_order_file(path, files, DATA, options=OPTIONS)

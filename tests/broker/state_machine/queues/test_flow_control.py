@@ -12,7 +12,7 @@ from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.queues import flow_control
 from sybline.state_machine.reads.flow import count_backlog
 from sybline.state_machine.replies import Done
-from sybline.telemetry.queue_metrics import QueueTable
+from sybline.telemetry.queue_metrics import QueueMetrics
 from tests.support.checkpoints import restarted
 from tests.support.replicas import Replicas, frame
 
@@ -123,7 +123,7 @@ def test_flow_control_options_require_state_version_6() -> None:
 def test_metrics_name_the_active_limit_and_count_only_deliverable_messages(groups, options, held_by, backlog) -> None:
     replicas = filled(groups, **options)
     replicas.fetch(replicas.root, "q", 4)
-    page = QueueTable().write([replicas.stats("q")], now_ms=replicas.now_ms, deleted={}, vhosts={0: ""}).splitlines()
+    page = QueueMetrics().render([replicas.stats("q")], now_ms=replicas.now_ms, deleted={}, vhosts={0: ""}).splitlines()
     assert f'sybline_queue_backlog{{queue="q"}} {backlog}' in page
     held = [line for line in page if line.startswith("sybline_queue_held") and line.endswith(" 1")]
     assert held == [f'sybline_queue_held{{queue="q",by="{held_by}"}} 1'] * bool(held_by)

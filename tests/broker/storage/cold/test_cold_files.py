@@ -14,7 +14,7 @@ from sybline import limits
 from sybline.errors import FailStop
 from sybline.replication.calls import codec
 from sybline.replication.calls.machine_state import MachineState
-from sybline.replication.raft.node import CheckpointDistance
+from sybline.replication.raft.node import CheckpointThresholds
 from sybline.state_machine import versions
 from sybline.state_machine.commands import DeliveryOptions, EnqueueFrame, EnqueueRun, RaiseVersion
 from sybline.state_machine.metadata.labels import Label, LabelRows
@@ -162,7 +162,7 @@ def test_corruption_is_detected_in_cold_files_and_harmless_in_their_index_files(
     finish_compaction(broker)
     name = next(name for name in cold_names(broker) if name.startswith("cold-"))
     [cold] = [file for file in broker.journal.cold.tier if file.path.name == name]
-    expected = {i: broker.journal.stored(i) for i in {position >> 20 for position in stuck}}
+    expected = {i: broker.journal.read_stored_entry(i) for i in {position >> 20 for position in stuck}}
     broker.journal.close()
     before = broker.disk.durable_copy()
     for path in (cold.path, cold.sidecar_path):
@@ -177,7 +177,7 @@ def test_corruption_is_detected_in_cold_files_and_harmless_in_their_index_files(
                 assert opened.offset <= at
             else:
                 assert isinstance(opened, Journal), (at, opened)
-                assert {index: opened.stored(index) for index in expected} == expected
+                assert {index: opened.read_stored_entry(index) for index in expected} == expected
 
 
 def test_the_check_of_a_single_file_notices_a_flipped_byte_in_every_kind_of_file() -> None:
@@ -185,7 +185,7 @@ def test_the_check_of_a_single_file_notices_a_flipped_byte_in_every_kind_of_file
     publish_and_ack_most(broker, 30, count=6)
     finish_compaction(broker)
     journal, disk = broker.journal, broker.disk
-    lengths = journal.hot_files() | {file.path: file.length for file in journal.cold.tier}
+    lengths = journal.log_and_checkpoint_files() | {file.path: file.length for file in journal.cold.tier}
     assert {path.name.partition("-")[0] for path in lengths} == {"checkpoint", "pages", "log", "cold"}
     for path, length in lengths.items():
         data, arguments = disk.peek(path), (disk, path, length, journal.identity.file_owner, journal.checkpoints.newest)
@@ -305,7 +305,7 @@ def publish_all_then_lease(broker: LoneBroker, rounds: int) -> list[int]:
 
 
 def checkpoint_only_when_wanted(broker: LoneBroker) -> None:
-    broker.node.checkpointing.distance = CheckpointDistance()
+    broker.node.checkpointing.distance = CheckpointThresholds()
 
 
 @pytest.mark.usefixtures("little_may_be_dead")
@@ -425,9 +425,9 @@ def test_a_file_whose_only_live_bodies_are_empty_is_kept_and_rewritten() -> None
     assert broker.journal.cold.rewrites
     broker.restart()
     for position in empty:
-        entry = broker.journal.stored(position // PER_ENTRY)
+        entry = broker.journal.read_stored_entry(position // PER_ENTRY)
         assert LabelRows(codec.decode_command(entry.payload)).label_of(0, 0) == Label(QUEUE, priority=7)
-    assert len(broker.journal.stored(empty[0] // PER_ENTRY).payload) < 200
+    assert len(broker.journal.read_stored_entry(empty[0] // PER_ENTRY).payload) < 200
 
 
 @pytest.mark.slow

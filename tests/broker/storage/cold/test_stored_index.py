@@ -37,13 +37,13 @@ def test_index_lookups_use_little_memory() -> None:
     for file in (cold, loaded):
         for n in (0, 1_023, 1_024, 30_000, ENTRIES - 1):
             assert span_of(file, 10 + 3 * n) == (PATH, 100 * n, 100 * n + 100)
-            assert file.at(11 + 3 * n) is None
+            assert file.position_of(11 + 3 * n) is None
         file.truncate_from(6_010)
-        assert (file.next_index, file.at(6_007), file.at(6_010)) == (6_008, 1_999, None)
+        assert (file.next_index, file.position_of(6_007), file.position_of(6_010)) == (6_008, 1_999, None)
 
 
 def test_index_damaged_after_opening_is_not_trusted() -> None:
     disk, cold = written()
     disk.poke(cold.sidecar_path, bytes(cold.sidecar_bytes))
     with pytest.raises(CorruptData, match="the index is damaged"):
-        cold.at(13)
+        cold.position_of(13)

@@ -23,7 +23,7 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.metadata.headers import join_headers
 from sybline.state_machine.metadata.labels import Label
-from sybline.storage.log.records import Packer, unpack
+from sybline.storage.log.records import PayloadCompressor, decompress
 from tests.support.replicas import batch, frame
 
 pytestmark = pytest.mark.slow
@@ -71,10 +71,10 @@ def test_live_messages_keep_their_offsets_and_bodies(
 ) -> None:
     kept = sorted(data.draw(st.sets(st.integers(0, len(messages) - 1), min_size=1)))
     whole = published(messages, by_stream=by_stream)
-    thinned = codec.thin(whole, runs_of(kept))
+    thinned = codec.compact_payload(whole, runs_of(kept))
     assert thinned is not None
     assert bodies_of(thinned, kept) == [messages[number][1] for number in kept]
-    again = codec.thin(thinned, runs_of(kept[:1]))
+    again = codec.compact_payload(thinned, runs_of(kept[:1]))
     assert again is not None
     assert bodies_of(again, kept[:1]) == [messages[kept[0]][1]]
     assert codec.decode_header(thinned) == codec.decode_header(whole)
@@ -89,7 +89,7 @@ def test_only_live_messages_keep_their_headers(headers: list[bytes], data: st.Da
     frame = EnqueueFrame(CALLER, made.routing_keys, made.runs, made.bodies, headers=columns)
     whole = codec.encode_request(3, 4, 5, frame)
     assert headers_of(whole, range(len(headers))) == headers
-    thinned = codec.thin(whole, runs_of(kept))
+    thinned = codec.compact_payload(whole, runs_of(kept))
     assert thinned is not None
     assert headers_of(thinned, kept) == [headers[number] for number in kept]
     for unneeded in {b"one", b"two"} - {headers[number] for number in kept}:
@@ -110,7 +110,7 @@ def test_reading_a_compacted_entry_never_returns_the_wrong_body_for_a_removed_me
 ) -> None:
     """A response may still be read while its messages are acked and the file is rewritten."""
     kept = sorted(data.draw(st.sets(st.integers(0, len(messages) - 1), min_size=1)))
-    thinned = codec.thin(published([("a", body) for body in messages]), runs_of(kept))
+    thinned = codec.compact_payload(published([("a", body) for body in messages]), runs_of(kept))
     assert thinned is not None
     command = codec.decode_command(thinned)
     assert isinstance(command, Enqueue)
@@ -162,42 +162,42 @@ def test_compaction_keeps_message_metadata_and_distinguishes_empty_from_removed_
     assert read_back(payload, messages) == dict(enumerate(messages))
     for _ in range(2):
         kept = sorted(data.draw(st.sets(st.sampled_from(kept), min_size=1)))
-        payload = codec.thin(payload, runs_of(kept))
+        payload = codec.compact_payload(payload, runs_of(kept))
         assert read_back(payload, messages) == {number: messages[number] for number in kept}
 
 
 @pytest.mark.parametrize(("by_stream", "version"), [(False, 1), (True, 2)])
 def test_compacted_entry_needs_no_newer_version_than_the_original(by_stream: bool, version: int) -> None:
-    thinned = codec.thin(published([("a", b"1"), ("b", b"2"), ("c", b"3")], by_stream=by_stream), [(1, 2)])
+    thinned = codec.compact_payload(published([("a", b"1"), ("b", b"2"), ("c", b"3")], by_stream=by_stream), [(1, 2)])
     assert versions.required_state_version(codec.decode_command(thinned)) <= version
 
 
 def test_compaction_leaves_an_entry_unchanged_if_all_its_messages_are_live() -> None:
     whole = published([("a", b"one"), ("b", b"two")])
-    assert codec.thin(whole, [(0, 2)]) == whole
+    assert codec.compact_payload(whole, [(0, 2)]) == whole
 
 
 def test_batch_with_one_live_message_shrinks_to_about_its_body() -> None:
     keys = [f"key-{n}" for n in range(2_000)]
     whole = published([(key, b"x" * (n % 50)) for n, key in enumerate(keys)])
-    thinned = codec.thin(whole, [(1_777, 1)])
+    thinned = codec.compact_payload(whole, [(1_777, 1)])
     assert thinned is not None
     assert len(thinned) < 150
 
 
 def test_entry_without_live_messages_is_dropped() -> None:
-    assert codec.thin(published([("a", b"one")]), []) is None
-    assert codec.thin(codec.encode_request(1, 1, 1, Tick()), [(0, 1)]) is None
+    assert codec.compact_payload(published([("a", b"one")]), []) is None
+    assert codec.compact_payload(codec.encode_request(1, 1, 1, Tick()), [(0, 1)]) is None
 
 
 @settings(deadline=None)
 @given(st.binary(max_size=3_000), st.integers(1, 20))
 def test_compression_round_trips_and_is_used_only_if_it_saves_space(data: bytes, times: int) -> None:
-    packed = Packer().pack(data * times)
-    assert packed is None or (unpack(packed) == data * times and len(packed) < len(data) * times)
+    packed = PayloadCompressor().compress(data * times)
+    assert packed is None or (decompress(packed) == data * times and len(packed) < len(data) * times)
 
 
 @settings(deadline=None)
 @given(st.binary(max_size=200))
 def test_decompression_of_random_bytes_yields_no_data(data: bytes) -> None:
-    assert unpack(data) is None or unpack(data) == b""
+    assert decompress(data) is None or decompress(data) == b""

@@ -9,7 +9,7 @@ from structlog.testing import capture_logs
 from sybline.membership.configuration import static_configuration, with_learner
 from sybline.storage.journal import COMMAND, CorruptData, Entry, Journal
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
-from sybline.storage.log.runs import EntryRun, best_log
+from sybline.storage.log.runs import EntryRun, most_up_to_date_log
 from tests.simulation.disk import Crashed, SimulatedDisk
 from tests.support.damaged_journal import ENTRIES, ROOT, files_of, flip_entry, flipped, start, stored_log
 
@@ -62,7 +62,7 @@ def test_power_loss_during_salvage_keeps_intact_entries_and_the_log_position_req
             disk.crash(power=True)
         journal = start(disk)
         assert (journal.salvage.floor, kept(journal)) == (LAST, [1, 2, *range(4, 11)]), step
-        assert [journal.stored(index) for index in (1, 2, 4, 5)] == [ENTRIES[at] for at in (0, 1, 3, 4)]
+        assert [journal.read_stored_entry(index) for index in (1, 2, 4, 5)] == [ENTRIES[at] for at in (0, 1, 3, 4)]
     assert step > 20
 
 
@@ -131,6 +131,9 @@ def test_torn_last_write_is_dropped_with_a_warning(sector: int) -> None:
 
 def test_entry_ranges_of_two_terms_join_only_if_the_previous_term_matches() -> None:
     earlier = [EntryRun(1, 1, 3, term_before=0), EntryRun(1, 4, 9)]
-    assert best_log(NO_ENTRY, [*earlier, EntryRun(3, 7, 8)]) == [EntryRun(0, 1, 0), EntryRun(1, 1, 9, 0)]
-    assert best_log(NO_ENTRY, [*earlier, EntryRun(3, 7, 8, 2)])[-1].end == (1, 9)
-    assert best_log(NO_ENTRY, [*earlier, EntryRun(3, 7, 8, 1)])[1:] == [EntryRun(1, 1, 6, 0), EntryRun(3, 7, 8, 1)]
+    assert most_up_to_date_log(NO_ENTRY, [*earlier, EntryRun(3, 7, 8)]) == [EntryRun(0, 1, 0), EntryRun(1, 1, 9, 0)]
+    assert most_up_to_date_log(NO_ENTRY, [*earlier, EntryRun(3, 7, 8, 2)])[-1].end == (1, 9)
+    assert most_up_to_date_log(NO_ENTRY, [*earlier, EntryRun(3, 7, 8, 1)])[1:] == [
+        EntryRun(1, 1, 6, 0),
+        EntryRun(3, 7, 8, 1),
+    ]

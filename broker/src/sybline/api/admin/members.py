@@ -29,7 +29,7 @@ from sybline.membership.configuration import (
     MemberChange,
     Promote,
     Remove,
-    TakeMessages,
+    StopAwaitingVoters,
     UpdateAddress,
 )
 from sybline.replication.calls.stop_verdict import may_stop
@@ -206,7 +206,7 @@ class Members:
         """Make a new cluster accept publishes before it has its initial number of voters."""
         require_expected_version(request)
         await self._gate.catch_up_and_authorize(call, PerformAction(Action.MANAGE_CLUSTER))
-        after = await self._change_membership(call, TakeMessages(), request.expected_version)
+        after = await self._change_membership(call, StopAwaitingVoters(), request.expected_version)
         return admin.TakeMessagesResponse(configuration=after).SerializeToString()
 
     async def transfer_leadership(self, call: Call, request: admin.TransferLeadershipRequest) -> bytes:
@@ -267,7 +267,7 @@ class Members:
                 change, expected_version=expected_version, force=force, deadline_s=call.remaining_s()
             )
         except ChangeRejected as error:
-            member = 0 if isinstance(change, TakeMessages) else change.id
+            member = 0 if isinstance(change, StopAwaitingVoters) else change.id
             raise membership_change_error(error, member) from error
         return configuration_to_proto(after)
 

@@ -4,7 +4,7 @@ from sybline import limits
 from sybline.api.admin.accounts import parse_role_permissions
 from sybline.api.admin.identities import read_identities
 from sybline.auth.rabbitmq_hashes import NO_PASSWORD
-from sybline.role_names import own_role
+from sybline.role_names import per_user_role_name
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.credentials import Credentials
@@ -62,7 +62,7 @@ class OwnerMethods:
         unset = NO_PASSWORD if identities else None
         permissions: tuple[Permission, ...] = ()
         if request.rights:
-            raw, document = parse_role_permissions(own_role(request.username), request.rights)
+            raw, document = parse_role_permissions(per_user_role_name(request.username), request.rights)
             permissions = document.permissions
         for action in APPLY_USER_NEEDS:
             await self._gate.authorize(call, action)

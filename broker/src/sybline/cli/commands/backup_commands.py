@@ -123,7 +123,7 @@ def _list_backups(repository: Repository, _: Namespace) -> CommandResult:
 def _verify(repository: Repository, arguments: Namespace) -> CommandResult:
     listed, source, where = repository.backups(), arguments.source_cluster, repository.store.location
     if arguments.backup != "all":
-        chosen = history.choose(listed, arguments.backup, where, cluster_id=source)
+        chosen = history.choose_backup(listed, arguments.backup, where, cluster_id=source)
         repository.cipher_of(chosen)
         listed = [each for each in listed if each.manifest is chosen]
     elif not (listed := history.backups_of_cluster(listed, source)):
@@ -170,7 +170,7 @@ def _prune(repository: Repository, arguments: Namespace) -> CommandResult:
     for uid in sorted(uids):
         pruning = Pruning(repository, uid, _print_notice)
         if arguments.dry_run:
-            results.append(replace(pruning.result, deleted=pruning.expired(policy)))
+            results.append(replace(pruning.result, deleted=pruning.find_deletable_backups(policy)))
         else:
             results.append(pruning.run(policy))
     return _describe_pruned(results, is_dry_run=arguments.dry_run)
@@ -223,7 +223,7 @@ def _choose_for_restore(repository: Repository, arguments: Namespace, own_id: st
     source = arguments.source_cluster or (own_id if may_be_empty else "")
     listed, where = repository.backups(), repository.store.location
     try:
-        manifest = history.choose(listed, arguments.backup, where, cluster_id=source, preferred=own_id)
+        manifest = history.choose_backup(listed, arguments.backup, where, cluster_id=source, preferred=own_id)
     except history.NoBackup as error:
         if not may_be_empty or (listed and source != own_id):  # The name of another cluster may be mistyped.
             raise

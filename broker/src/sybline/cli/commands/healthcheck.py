@@ -10,7 +10,7 @@ import ssl
 import sys
 from typing import TYPE_CHECKING, Any, Final
 
-from sybline.addresses import find_local_host
+from sybline.addresses import host_for_local_clients
 from sybline.cli.arguments import add_command, add_settings_arguments, load_settings_or_report, seconds
 
 if TYPE_CHECKING:  # parsing `--help` needs none of it
@@ -61,7 +61,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 def _probe(settings: "Settings", timeout_s: float) -> str:
     """Return why the member is not alive, or an empty string if it is."""
-    host, port = find_local_host(settings.listen.host), settings.listen.http_port
+    host, port = host_for_local_clients(settings.listen.host), settings.listen.http_port
     connection = (
         http.client.HTTPSConnection(host, port, timeout=timeout_s, context=_unverified_context())
         if settings.tls.enabled

@@ -68,7 +68,7 @@ def run(arguments: argparse.Namespace) -> int:
     from sybline.replication.recovery.forced_configuration import (
         RecoveryRefused,
         check_chosen_survivor,
-        compare,
+        compare_survivors,
         make_sole_voter,
     )
     from sybline.replication.recovery.inspection import read_survivor
@@ -78,7 +78,7 @@ def run(arguments: argparse.Namespace) -> int:
     files = RealFiles()
     try:
         survivors = [read_survivor(files, directory) for directory in arguments.directories]
-        outlook = compare(survivors)
+        outlook = compare_survivors(survivors)
         print(_describe_recovery_options(outlook))
         if chosen is not None:
             survivor = survivors[arguments.directories.index(chosen)]
@@ -124,7 +124,7 @@ def _describe_recovery_options(outlook: "SurvivorComparison") -> str:
         f"voters in the latest configuration: {outlook.voters}, the quorum is {outlook.quorum}, "
         f"here: {outlook.voters_here}"
     )
-    if outlook.can_start:
+    if outlook.can_start_without_recovery:
         lines.append("A majority is here, and has every committed entry: start these members, do not recover.")
         lines.append("They repair damaged files by themselves. Message bodies in cold files were not checked.")
         return "\n".join(lines)
@@ -142,7 +142,7 @@ def _describe_recovery_options(outlook: "SurvivorComparison") -> str:
 
 
 def _describe_damage(outlook: "SurvivorComparison") -> list[str]:
-    joined = outlook.joined
+    joined = outlook.joined_log
     lines = [
         "",
         f"If member {outlook.best.member} becomes the only member, with the intact entries of all directories:",

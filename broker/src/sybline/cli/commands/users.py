@@ -16,7 +16,7 @@ from sybline.cli.output import CommandResult, format_table, with_owner_column, w
 from sybline.client.listing import list_all
 from sybline.client.vhosts import USUAL_DEFAULT_VHOST
 from sybline.exchange_kinds import PREDECLARED, kind_from_proto
-from sybline.role_names import own_role
+from sybline.role_names import per_user_role_name
 from sybline.util.text import escape_controls, trim_path
 from sybline.v1 import accounts_pb2 as pb
 from sybline.v1 import admin_pb2, exchanges_pb2, mq_pb2
@@ -159,7 +159,7 @@ async def _allow_user(client: MemberClient, arguments: Namespace) -> CommandResu
         raise CommandFailed("nothing to allow: give --producer or --consumer")
     role = await _personal_role_name(client, arguments.name)
     found = await find_role(client, role)
-    if found is not None and not found.users and role != own_role(arguments.name):
+    if found is not None and not found.users and role != per_user_role_name(arguments.name):
         found = None  # A deleted virtual host of this name may have left it.
     await _grant_in_personal_role(client, arguments, role, found)
     request = pb.AssignRoleRequest(username=arguments.name, role=role)
@@ -190,7 +190,7 @@ async def _personal_role_name(client: MemberClient, user: str) -> str:
     if name == USUAL_DEFAULT_VHOST and not (await client.call("Accounts.WhoAmI", pb.WhoAmIRequest())).vhost:
         name = ""  # The member has no virtual hosts.
     vhost = await find_vhost(client, name) if name else None
-    return own_role(user, "" if vhost is not None and vhost.is_default else name)
+    return per_user_role_name(user, "" if vhost is not None and vhost.is_default else name)
 
 
 async def _grant_in_personal_role(client: MemberClient, arguments: Namespace, name: str, role: pb.Role | None) -> None:
@@ -215,10 +215,10 @@ async def _grant_in_personal_role(client: MemberClient, arguments: Namespace, na
 async def _delete_user(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Delete a user. Its personal roles are deleted too, unless other users have them."""
     response = await client.call_with_retries("Accounts.DeleteUser", pb.DeleteUserRequest(username=arguments.name))
-    own = own_role(arguments.name)
+    own = per_user_role_name(arguments.name)
     listed = await list_all(client.call, "Accounts.ListRoles", pb.ListRolesRequest(prefix=own), pb.ListRolesResponse())
     for role in listed.roles:
-        if not role.users and role.name == own_role(arguments.name, role.name.partition("/")[2]):
+        if not role.users and role.name == per_user_role_name(arguments.name, role.name.partition("/")[2]):
             await client.call_with_retries("Accounts.DeleteRole", pb.DeleteRoleRequest(name=role.name))
     return CommandResult(response, f"user {arguments.name} is deleted")
 

@@ -16,7 +16,7 @@ from msgspec import Struct
 from sybline import limits
 from sybline.errors import NoLeader, NotProposed, OutcomeUnknown
 from sybline.membership.configuration import ChangeReason, ChangeRejected, Configuration, MemberChange, Remove
-from sybline.replication.calls.leader_route import LeaderRoute, Wire, send_message
+from sybline.replication.calls.leader_route import LeaderRoute, PeerSender, send_message
 from sybline.replication.calls.leader_transfer import LeaderTransfer
 from sybline.replication.interface import Membership
 from sybline.replication.raft.messages import BadFrame, LeaderCall, LeaderResponse
@@ -93,14 +93,14 @@ class CallLost(Exception):
 class LeaderCalls:
     """Tracks the administrative requests between this member and its peers."""
 
-    def __init__(self, *, wire: Wire, first_request: int) -> None:
+    def __init__(self, *, wire: PeerSender, first_request: int) -> None:
         """`first_request` is random, so that a response to an earlier process of this member matches no request."""
         self._wire = wire
         self._next_request = first_request
         self._waiting: dict[int, tuple[int, asyncio.Future[AnyResponse]]] = {}
         self._open_requests: Counter[int] = Counter()  # open requests of each peer
 
-    def ask(self, peer: int, call: AnyCall) -> "asyncio.Future[AnyResponse] | None":
+    def send_request(self, peer: int, call: AnyCall) -> "asyncio.Future[AnyResponse] | None":
         """Send a request, or return None if not connected. The future resolves to the response or to `CallLost`."""
         request = self._next_request
         self._next_request += 1
@@ -112,7 +112,7 @@ class LeaderCalls:
         response.add_done_callback(lambda _: self._waiting.pop(request, None))
         return response
 
-    def asked(self, peer: int, message: LeaderCall) -> "tuple[AnyCall, Respond] | None":
+    def accept_request(self, peer: int, message: LeaderCall) -> "tuple[AnyCall, Respond] | None":
         """Return a peer's request and the function that responds, or None if the peer has too many open requests.
 
         Raises:
@@ -137,7 +137,7 @@ class LeaderCalls:
         if future is not None and asked == peer and not future.done():
             future.set_result(response)
 
-    def disconnected(self, peer: int) -> None:
+    def on_disconnected(self, peer: int) -> None:
         """Fail the requests that were sent over a lost connection."""
         for asked, response in list(self._waiting.values()):
             if asked == peer and not response.done():
@@ -197,7 +197,7 @@ class Administration:
         """Serve a request as the leader. This must be called under the fail-stop guard."""
         match call:
             case ChangeCall():
-                self._change(call, respond)
+                self._serve_change(call, respond)
             case ViewCall():
                 self._node.read_index(
                     lambda index: respond(NotLeading() if index is None else LeaderView(self._membership()))
@@ -209,7 +209,7 @@ class Administration:
                     respond(NotLeading())
         self._wake()
 
-    def _change(self, call: ChangeCall, respond: Respond) -> None:
+    def _serve_change(self, call: ChangeCall, respond: Respond) -> None:
         def done(configuration: Configuration | None) -> None:
             respond(ChangeUnknown() if configuration is None else ChangeMade(configuration))
 
@@ -221,15 +221,15 @@ class Administration:
             respond(NotLeading())
 
     # --- requests ---
-    async def change(
+    async def change_members(
         self, change: MemberChange, *, expected_version: int, force: bool, deadline_s: float
     ) -> Configuration:
-        """Make a change; see `ReplicatedLog.change_members`."""
+        """Change the membership; see `ReplicatedLog.change_members`."""
         ends_s = self._now_s() + deadline_s
-        if isinstance(change, Remove) and await self._leader(ends_s) == change.id:
+        if isinstance(change, Remove) and await self._wait_for_leader(ends_s) == change.id:
             # If no other member takes over, the old leader rejects the change and says why.
             await self.transfer(target=None, deadline_s=max(0.0, ends_s - self._now_s()) / 2)
-        response = await self._ask(ChangeCall(change, expected_version, force), ends_s)
+        response = await self._call_leader(ChangeCall(change, expected_version, force), ends_s)
         match response:
             case ChangeMade():
                 return response.configuration
@@ -237,10 +237,10 @@ class Administration:
                 raise ChangeRejected(response.reason, response.text)
         raise OutcomeUnknown("the leader stepped down before the change was committed")
 
-    async def view(self, *, deadline_s: float) -> Membership:
+    async def fetch_leader_view(self, *, deadline_s: float) -> Membership:
         """Return the leader's view; see `ReplicatedLog.ask_leader_membership`."""
         asked_s = self._now_s()
-        response = await self._ask(ViewCall(), asked_s + deadline_s)
+        response = await self._call_leader(ViewCall(), asked_s + deadline_s)
         assert isinstance(response, LeaderView)
         view = response.membership
         age_s = view.view_age_s + self._now_s() - asked_s  # an upper bound, because the response took time
@@ -267,11 +267,11 @@ class Administration:
 
     async def _begin_transfer(self, leader: int, target: int | None, ends_s: float) -> bool:
         """Ask the leader to start a transfer. Return False if no other member can become the leader."""
-        response = await self._ask_once(leader, TransferCall(target), ends_s)
+        response = await self._call_leader_once(leader, TransferCall(target), ends_s)
         return not (isinstance(response, TransferBegun) and not response.begun)
 
     # --- the route to the leader ---
-    async def _ask(self, call: AnyCall, ends_s: float) -> AnyResponse:
+    async def _call_leader(self, call: AnyCall, ends_s: float) -> AnyResponse:
         """Return the leader's response, retrying across leader changes until the deadline.
 
         Raises:
@@ -279,15 +279,15 @@ class Administration:
             OutcomeUnknown: the change may have been made.
         """
         while True:
-            leader = await self._leader(ends_s)
-            response = await self._ask_once(leader, call, ends_s)
+            leader = await self._wait_for_leader(ends_s)
+            response = await self._call_leader_once(leader, call, ends_s)
             if response is not None and not isinstance(response, NotLeading):
                 return response
             if response is None and isinstance(call, ChangeCall):
                 raise OutcomeUnknown("the leader did not respond to the membership change")
             await asyncio.sleep(min(RETRY_S, max(0.0, ends_s - self._now_s())))
 
-    async def _leader(self, ends_s: float) -> int:
+    async def _wait_for_leader(self, ends_s: float) -> int:
         """Return the leader. Wait for one if necessary.
 
         Raises:
@@ -303,12 +303,12 @@ class Administration:
             await self._route.wait_for_leader_change(left_s)
         raise NotProposed("this member is shutting down")
 
-    async def _ask_once(self, leader: int, call: AnyCall, ends_s: float) -> AnyResponse | None:
+    async def _call_leader_once(self, leader: int, call: AnyCall, ends_s: float) -> AnyResponse | None:
         """Return the presumed leader's response, or None if none arrived; it may still have received the request."""
         if leader == self._node.member:
-            response = self._ask_locally(call)
+            response = self._serve_locally(call)
         else:
-            sent = self._calls.ask(leader, call)
+            sent = self._calls.send_request(leader, call)
             if sent is None:
                 return NotLeading()  # without a connection, the request was not sent
             response = sent
@@ -318,7 +318,7 @@ class Administration:
         except (TimeoutError, CallLost):
             return None
 
-    def _ask_locally(self, call: AnyCall) -> "asyncio.Future[AnyResponse]":
+    def _serve_locally(self, call: AnyCall) -> "asyncio.Future[AnyResponse]":
         response: asyncio.Future[AnyResponse] = asyncio.get_running_loop().create_future()
 
         def on_response(found: AnyResponse) -> None:

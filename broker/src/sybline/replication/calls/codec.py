@@ -61,7 +61,7 @@ def encode_request(origin: int, sequence: int, answered_below: int, command: Any
 
 
 def stamp(payload: bytes, now_ms: int) -> bytes:
-    """Return the payload with the leader's log time. It is copied only if it has another one."""
+    """Return the payload with the leader's log time. The payload is copied only if its timestamp differs."""
     head = _STAMP.pack(FORMAT_VERSION, now_ms)
     return payload if payload.startswith(head) else b"".join((head, memoryview(payload)[_STAMP.size :]))
 
@@ -99,7 +99,7 @@ def _is_command(data: memoryview) -> bool:
     return isinstance(parts, list) and bool(parts) and isinstance(parts[0], int)
 
 
-def thin(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
+def compact_payload(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
     """Return a compacted publish payload without its dead messages, or None if all are dead.
 
     `live` has the number of the first message and the count of each needed run, in order. These keep their numbers,
@@ -128,7 +128,7 @@ def thin(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
         covered = number + count
     if not runs:
         return None
-    if _count_present(runs) == _count_present(command.runs):
+    if _count_retained_messages(runs) == _count_retained_messages(command.runs):
         return payload
     keys, exchanges = split_destinations(destinations)
     kept = Enqueue(command.caller, keys, tuple(runs), memoryview(b"".join(bodies)))
@@ -145,7 +145,7 @@ def thin(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
     return payload[: _HEADER.size] + _encoder.encode(without_trailing_defaults(kept))
 
 
-def lacking(payload: bytes, live: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
+def find_removed_ranges(payload: bytes, live: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
     """Return the (first, count) message ranges in `live` that compaction has removed from a payload."""
     command = messages_of(decode_command(payload))
     gaps, end = [], 0
@@ -159,7 +159,7 @@ def lacking(payload: bytes, live: Iterable[tuple[int, int]]) -> list[tuple[int, 
     ]
 
 
-def _count_present(runs: Iterable[EnqueueRun]) -> int:
+def _count_retained_messages(runs: Iterable[EnqueueRun]) -> int:
     return sum(run.count for run in runs if run.key_number != REMOVED)
 
 

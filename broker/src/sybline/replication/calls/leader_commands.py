@@ -15,7 +15,7 @@ from sybline.replication.calls.log_time import LogTime, TickSource
 from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.calls.peer_clocks import PeerClocks, is_skew_tolerable
 from sybline.replication.counters import Counters
-from sybline.replication.raft.messages import Obstacle
+from sybline.replication.raft.messages import ProposalRejection
 from sybline.replication.raft.node import RaftNode
 from sybline.state_machine.commands import AnyCommand, RaiseVersion, SetClock, Tick
 
@@ -30,7 +30,7 @@ _READINGS_MAX: Final = 3
 
 
 class LeaderCommands:
-    """Decides on the leader's own commands, and passes them to the node."""
+    """Proposes `Tick`, `RaiseVersion` and `SetClock` to the Raft node when they are due."""
 
     def __init__(
         self,
@@ -64,14 +64,14 @@ class LeaderCommands:
         self.correct_clock()
         if self.ticks.is_due(now_s, self._log_time.now_ms()):
             self._counters.ticks_proposed += 1
-            self._propose(Tick(), self._tick_rejected)
+            self._propose(Tick(), self._on_tick_rejected)
         if (version := self._version_to_raise(now_s)) is not None:
             self._version = version
             self._propose(RaiseVersion(version), self._forget_proposed)
             self.correct_clock()
 
     def correct_clock(self) -> None:
-        """Propose `SetClock` if the state's clock is off, and a majority of the voters confirms the leader's."""
+        """Propose `SetClock` if the replicated clock has drifted and a majority agrees with the leader's wall clock."""
         node, machine = self._node, self._state.machine
         current_ms = machine.calendar.offset_ms if self._offset_ms is None else self._offset_ms
         if node.term == self._agreed_term and current_ms is not None:  # The usual case needs no exact reading.
@@ -96,7 +96,7 @@ class LeaderCommands:
         wanted_ms = self._measure_offset_ms()
         if current_ms is not None and abs(wanted_ms - current_ms) <= self._tolerance_ms:
             self._tolerance_ms, self._has_warned, self._agreed_term = CLOCK_DRIFT_MS_MAX, False, node.term
-        elif self._is_confirmed():
+        elif self._majority_agrees_with_clock():
             self._set_clock(wanted_ms, by_ms=wanted_ms - (current_ms or 0))
 
     def _measure_offset_ms(self) -> int:
@@ -107,7 +107,7 @@ class LeaderCommands:
                 break
         return wall_ms - after_ms - CLOCK_LAG_MS
 
-    def _is_confirmed(self) -> bool:
+    def _majority_agrees_with_clock(self) -> bool:
         """Return whether a majority of the voters agrees with this member's wall clock. Warn once if others do not."""
         node, skews_ms = self._node, self._peer_clocks.skews_ms()
         if node.is_quorum([node.member, *(peer for peer, skew_ms in skews_ms.items() if is_skew_tolerable(skew_ms))]):
@@ -130,13 +130,13 @@ class LeaderCommands:
             self._tolerance_ms, self._has_warned = CLOCK_DRIFT_MS_MAX, False
             log.info("clock_corrected", by_ms=by_ms)
 
-    def _forget_proposed(self, _obstacle: Obstacle | None = None) -> None:
+    def _forget_proposed(self, _obstacle: ProposalRejection | None = None) -> None:
         """Forget the pending proposals, which may never reach the log, and rely on the applied state again."""
         self._version, self._offset_ms = 0, None
 
-    def _tick_rejected(self, obstacle: Obstacle) -> None:
-        if obstacle is Obstacle.NOT_LEADING:  # This passes quickly, unlike a full disk.
+    def _on_tick_rejected(self, obstacle: ProposalRejection) -> None:
+        if obstacle is ProposalRejection.NOT_LEADING:  # This passes quickly, unlike a full disk.
             self.ticks.on_tick_done(self._clock.monotonic_s())
 
-    def _propose(self, command: AnyCommand, rejected: Callable[[Obstacle], None]) -> None:
+    def _propose(self, command: AnyCommand, rejected: Callable[[ProposalRejection], None]) -> None:
         self._node.propose(encode_request(LEADER_ORIGIN, 0, 0, command, self._log_time.stamp_ms()), rejected)

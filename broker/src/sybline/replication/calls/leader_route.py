@@ -22,19 +22,19 @@ from sybline.replication.raft.messages import (
     CHECKED_MESSAGES,
     FlushRequest,
     Message,
-    Obstacle,
+    ProposalRejection,
     Propose,
     ProposeRejected,
     ReadIndexRequest,
-    encode_checked,
     encode_parts,
+    encode_with_checksums,
 )
 from sybline.replication.raft.node import RaftNode
 from sybline.state_machine.commands import AnyCommand
 from sybline.state_machine.versions import FLUSH_REQUESTS, INTEGRITY_CHECKS
 
 
-class Wire(Protocol):
+class PeerSender(Protocol):
     """The sending half of `PeerTransport`."""
 
     def send(self, peer: int, kind: int, *parts: bytes) -> bool: ...
@@ -46,18 +46,18 @@ class Wire(Protocol):
     def known_state_version(self, peer: int) -> int: ...
 
 
-def send_message(wire: Wire, peer: int, message: Message) -> bool:
+def send_message(wire: PeerSender, peer: int, message: Message) -> bool:
     """Queue a message for a peer and return whether there is a connection to take it."""
     if type(message) in CHECKED_MESSAGES and wire.known_state_version(peer) >= INTEGRITY_CHECKS:
-        return wire.send(peer, *encode_checked(message))
+        return wire.send(peer, *encode_with_checksums(message))
     return wire.is_connected(peer) and wire.send(peer, *encode_parts(message))
 
 
 def overload_error_for(leader: int, obstacle: int) -> Overloaded | None:
     """Return the error for the caller of a rejected command, or None if the leader may accept a retry soon."""
-    if obstacle == Obstacle.DISK_FULL:
+    if obstacle == ProposalRejection.DISK_FULL:
         return DiskFull(leader)
-    if obstacle == Obstacle.UNKNOWN_COMMAND:
+    if obstacle == ProposalRejection.UNKNOWN_COMMAND:
         return UnknownToLeader(leader)
     return Overloaded("the leader's queue of proposals") if obstacle else None
 
@@ -70,14 +70,14 @@ class ProposalAdmission:
         *,
         node: RaftNode,
         log_time: LogTime,
-        wire: Wire,
+        wire: PeerSender,
         counters: Counters,
         taken: Callable[[AnyCommand], None] = lambda _command: None,
         before_stamp: Callable[[], None] = lambda: None,
     ) -> None:
         """`taken` is called with each forwarded command that was passed to the node.
 
-        `before_stamp` is called before each command gets its log time, and may put one of the leader's ahead of it.
+        `before_stamp` is called before each command gets its log time, and may propose a `SetClock` first.
         """
         self._before_stamp = before_stamp
         self._taken = taken
@@ -89,16 +89,16 @@ class ProposalAdmission:
         self._count: dict[int, int] = {}  # commands in flight of each peer
         self._bytes = 0
 
-    def propose(self, payload: bytes, rejected: Callable[[Obstacle], None]) -> None:
+    def propose(self, payload: bytes, rejected: Callable[[ProposalRejection], None]) -> None:
         """Append a command; `rejected` is called if, and only if, it is definitely not appended."""
         self._before_stamp()
         self._node.propose(stamp(payload, self._log_time.stamp_ms()), rejected)
 
-    def forwarded(self, peer: int, payload: bytes) -> None:
-        """Append a command of another member.
+    def on_forwarded(self, peer: int, payload: bytes) -> None:
+        """Append a command that a follower has forwarded.
 
         A command that this version does not know would stop every member if it got into the log. During an upgrade it
-        is rejected until a member leads that knows it.
+        is rejected until the leader supports it.
 
         Raises:
             UnknownFormat: the payload is not a command of any version.
@@ -108,17 +108,17 @@ class ProposalAdmission:
         try:
             command = decode_command(payload)
         except UnknownCommand:
-            self._send_rejection(peer, number, Obstacle.UNKNOWN_COMMAND)
+            self._send_rejection(peer, number, ProposalRejection.UNKNOWN_COMMAND)
             return
         self._counters.forwarded_in += 1
         if not self._has_room(peer, len(payload)):
-            self._send_rejection(peer, number, Obstacle.TOO_MANY)
+            self._send_rejection(peer, number, ProposalRejection.TOO_MANY)
             return
         self._track(number, peer, len(payload))
-        self.propose(payload, partial(self._rejected, peer, number))
+        self.propose(payload, partial(self._on_rejected, peer, number))
         self._taken(command)
 
-    def applied(self, origin: int, sequence: int) -> None:
+    def on_applied(self, origin: int, sequence: int) -> None:
         """An entry was applied here, so its command is no longer in flight."""
         if self._in_flight:
             self._untrack((origin, sequence))
@@ -152,11 +152,11 @@ class ProposalAdmission:
             self._count[peer] -= 1
             self._bytes -= size_bytes
 
-    def _rejected(self, peer: int, number: tuple[int, int], obstacle: Obstacle) -> None:
+    def _on_rejected(self, peer: int, number: tuple[int, int], obstacle: ProposalRejection) -> None:
         self._untrack(number)
         self._send_rejection(peer, number, obstacle)
 
-    def _send_rejection(self, peer: int, number: tuple[int, int], obstacle: Obstacle) -> None:
+    def _send_rejection(self, peer: int, number: tuple[int, int], obstacle: ProposalRejection) -> None:
         self._counters.proposals_rejected += 1
         send_message(self._wire, peer, ProposeRejected(*number, obstacle))
 
@@ -168,14 +168,14 @@ class LeaderRoute:
         self,
         *,
         node: RaftNode,
-        wire: Wire,
+        wire: PeerSender,
         intake: ProposalAdmission,
         counters: Counters,
         serve_note: NoteHook,
         group_commit: GroupCommit,
         before_forward: Callable[[], None] = lambda: None,
     ) -> None:
-        """`serve_note` is called on the leader, for the notes that are sent with a read.
+        """`serve_note` is called on the leader with each payload that is piggybacked on a read.
 
         `group_commit` decides when commands are forwarded. `before_forward` is called then, and may add commands.
         """
@@ -192,7 +192,7 @@ class LeaderRoute:
         self.is_stopping = False
         self._leader_moved = asyncio.Event()  # set at the next change of leader, and replaced by a new one
 
-    def follow(self, leader: int | None) -> None:
+    def set_leader(self, leader: int | None) -> None:
         """Route commands and reads to `leader` from now on. It is None if there is no leader."""
         self.leader = leader
         self._wake_waiting()
@@ -267,7 +267,7 @@ class LeaderRoute:
         if not self._group_commit.waiting:
             return
         pending, is_urgent = self._pending, self._group_commit.is_urgent
-        self.forget_commands()
+        self.drop_pending_commands()
         if pending and self.leader is not None:
             for payload in pending:
                 send_message(self._wire, self.leader, Propose(payload))
@@ -275,12 +275,12 @@ class LeaderRoute:
                 send_message(self._wire, self.leader, FlushRequest())
             self._group_commit.on_flush(proposed, now_s, in_flight=max(0, callers - proposed))
 
-    def forget_commands(self) -> None:
+    def drop_pending_commands(self) -> None:
         """Drop the lingering commands, because the leader or the connection changed. All are submitted again."""
         self._pending, self._pending_bytes = [], 0
-        self._group_commit.end()
+        self._group_commit.clear_pending()
 
-    def _on_local_rejection(self, rejected: Callable[[Overloaded | None], None], obstacle: Obstacle) -> None:
+    def _on_local_rejection(self, rejected: Callable[[Overloaded | None], None], obstacle: ProposalRejection) -> None:
         self._counters.proposals_rejected += 1
         rejected(overload_error_for(self._node.member, obstacle))
 
@@ -289,7 +289,9 @@ class LeaderRoute:
         unsent_bytes = self._wire.unsent_bytes(leader) + self._pending_bytes
         return unsent_bytes > 0 and unsent_bytes + size_bytes > limits.FORWARD_BUFFER_BYTES_MAX
 
-    def ask(self, request: int, note: bytes, on_response: Callable[[int, int | None, bytes], None]) -> bool:
+    def request_read_index(
+        self, request: int, note: bytes, on_response: Callable[[int, int | None, bytes], None]
+    ) -> bool:
         """Ask the leader for a read index. Return False if there is no connection to it.
 
         If this member is the leader, `on_response(request, index, response to the note)` is called. The response of

@@ -10,9 +10,9 @@ from collections.abc import Callable
 import structlog
 
 from sybline import limits
-from sybline.replication.calls.leader_route import Wire
+from sybline.replication.calls.leader_route import PeerSender
 from sybline.replication.interface import PeerStatus
-from sybline.replication.pressure import Pressure
+from sybline.replication.pressure import ClusterAlarms
 from sybline.replication.raft.node import RaftNode
 
 log = structlog.get_logger(__name__)
@@ -21,8 +21,8 @@ log = structlog.get_logger(__name__)
 class LeaderTransfer:
     """Chooses the next leader, and starts the transfer."""
 
-    def __init__(self, *, node: RaftNode, wire: Wire, pressure: Pressure, wake: Callable[[], None]) -> None:
-        """`pressure` knows which members have a resource alarm. `wake` schedules a turn."""
+    def __init__(self, *, node: RaftNode, wire: PeerSender, pressure: ClusterAlarms, wake: Callable[[], None]) -> None:
+        """`pressure` knows which members have a resource alarm. `wake` schedules an engine run."""
         self._node = node
         self._wire = wire
         self._pressure = pressure

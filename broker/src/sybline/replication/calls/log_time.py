@@ -27,24 +27,24 @@ class LogTime:
         self._base_ms = 0  # 0 before the first stamp
         self._since_s = 0.0
 
-    def follow(self, stamped_ms: Milliseconds) -> None:
+    def resync(self, stamped_ms: Milliseconds) -> None:
         """Resynchronize log time to the timestamp of a just-applied entry, even if it is behind the estimate.
 
         A leader must not call this. Its own stamps come back later than it made them, so its clock would run slow.
         """
-        self._start(stamped_ms)
+        self._set_base_time(stamped_ms)
 
     def now_ms(self) -> Milliseconds:
         """Return the estimate, or 0 before the first stamp."""
         return self._base_ms and self._base_ms + int((self._clock.monotonic_s() - self._since_s) * 1000)
 
     def stamp_ms(self) -> Milliseconds:
-        """Return the time for the next entry. The first one of a cluster is the time of the wall clock."""
+        """Return the time for the next entry. A cluster's first timestamp comes from the wall clock."""
         if not self._base_ms:
-            self._start(max(1, self._clock.wall_ms()))
+            self._set_base_time(max(1, self._clock.wall_ms()))
         return self.now_ms()
 
-    def _start(self, base_ms: Milliseconds) -> None:
+    def _set_base_time(self, base_ms: Milliseconds) -> None:
         self._base_ms = base_ms
         self._since_s = self._clock.monotonic_s()
 

@@ -8,7 +8,13 @@ from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import contextmanager
 
 from sybline.errors import DataDamaged, FailStop
-from sybline.replication.calls.codec import UnknownFormat, decode_command, decode_header, lacking, thin
+from sybline.replication.calls.codec import (
+    UnknownFormat,
+    compact_payload,
+    decode_command,
+    decode_header,
+    find_removed_ranges,
+)
 from sybline.replication.counters import Counters
 from sybline.replication.interface import BodyRuns, ReplicatedState
 from sybline.state_machine import versions
@@ -35,7 +41,7 @@ def _stop_on_unknown_format() -> Iterator[None]:
 
 
 def check_stored_state(root: bytes) -> None:
-    """Check the root of a stored state, to see whether this version can read it.
+    """Check that this release can read a checkpoint, given its root record.
 
     Raises:
         FailStop: a later version of Sybline has written it.
@@ -85,7 +91,7 @@ class MachineState(ReplicatedState):
             self.apply_slice(index, term, payload)
 
     def apply_slice(self, index: int, term: int, payload: bytes) -> None:
-        """Apply one committed entry and pass on its reply. A large one takes further calls, while `is_mid_entry`.
+        """Apply one committed entry and pass on its reply. For a large entry, call again while `is_mid_entry` is set.
 
         Raises:
             FailStop: this version does not know the format of the entry.
@@ -134,7 +140,7 @@ class MachineState(ReplicatedState):
         return self.machine.version > self._saved_version
 
     def begin_checkpoint(self, first_page: int) -> StateCapture:
-        """Return the state as of the last applied entry, as a capture for a checkpoint."""
+        """Start an incremental checkpoint at the last applied entry. New pages are numbered from `first_page`."""
         self._saved_version = self.machine.version
         stored, self._stored_pages = self._stored_pages, None
         return self.machine.begin_checkpoint(first_page, self._read_page, stored)
@@ -160,14 +166,14 @@ class MachineState(ReplicatedState):
         return self.machine.needs_body(start, end)
 
     @staticmethod
-    def thin(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
-        """Return an entry's payload with the bodies of these messages only, as `codec.thin` does."""
-        return thin(payload, live)
+    def compact_payload(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
+        """Return an entry's payload with the bodies of these messages only, as `codec.compact_payload` does."""
+        return compact_payload(payload, live)
 
-    def lacking(self, payload: bytes, live: BodyRuns) -> BodyRuns:
-        return lacking(payload, live)
+    def find_removed_ranges(self, payload: bytes, live: BodyRuns) -> BodyRuns:
+        return find_removed_ranges(payload, live)
 
-    def forget_pages(self, *, but: Container[int]) -> None:
+    def invalidate_saved_pages(self, *, but: Container[int]) -> None:
         self._stored_pages = but
 
     def missing_pages(self, stored: Container[int]) -> list[IndexPage]:

@@ -13,15 +13,15 @@ from sybline.replication.calls.administration import Administration, LeaderCalls
 from sybline.replication.calls.codec import UnknownFormat
 from sybline.replication.calls.leader_route import (
     LeaderRoute,
+    PeerSender,
     ProposalAdmission,
-    Wire,
     overload_error_for,
     send_message,
 )
 from sybline.replication.calls.peer_clocks import PeerClocks
 from sybline.replication.calls.proposals import Proposals
 from sybline.replication.calls.reads import Reads
-from sybline.replication.pressure import Pressure, Resource
+from sybline.replication.pressure import ClusterAlarms, Resource
 from sybline.replication.raft.messages import (
     AlarmReport,
     Append,
@@ -57,12 +57,12 @@ class PeerCalls:
         self,
         *,
         node: RaftNode,
-        wire: Wire,
+        wire: PeerSender,
         intake: ProposalAdmission,
         route: LeaderRoute,
         proposals: Proposals,
         reads: Reads,
-        pressure: Pressure,
+        pressure: ClusterAlarms,
         peer_clocks: PeerClocks,
         leader_calls: LeaderCalls,
         administration: Administration,
@@ -70,7 +70,7 @@ class PeerCalls:
         wake: Callable[[], None],
         on_digest: Callable[[int, DigestRequest | DigestReport], None] = lambda _peer, _message: None,
     ) -> None:
-        """`wake` schedules a turn, which must call `begin_turn` before the node's tick."""
+        """`wake` schedules an engine run (a turn), which must call `begin_turn` before the node's tick."""
         self._node = node
         self._wire = wire
         self._intake = intake
@@ -90,14 +90,14 @@ class PeerCalls:
     # --- the route to the leader ---
     def leader_changed(self, leader: int | None) -> None:
         """Record a new leader, or None if there is none. The next turn acts on it."""
-        self._route.follow(leader)
+        self._route.set_leader(leader)
         self._update_leader_route()
 
     def begin_turn(self, now_s: float) -> None:
         """Submit all due commands and reads, so that they are part of this turn's tick."""
         if self._route_moved:
             self._route_moved = False
-            self._route.forget_commands()
+            self._route.drop_pending_commands()
             is_open = self._route.is_open
             self._proposals.route_changed(is_open=is_open)
             self._reads.route_changed(is_open=is_open)
@@ -124,7 +124,7 @@ class PeerCalls:
         """The connection to a peer is lost. Messages that were sent on it get no response."""
         with self._edge:
             self._node.peer_disconnected(peer)
-            self._leader_calls.disconnected(peer)
+            self._leader_calls.on_disconnected(peer)
             self._peer_clocks.forget(peer)
             self._on_peer_connection_changed(peer)
 
@@ -161,26 +161,26 @@ class PeerCalls:
                 return self._node.receive(peer, message)
             case Propose():
                 self._node.on_caller_waiting(peer)
-                self._intake.forwarded(peer, message.payload)
+                self._intake.on_forwarded(peer, message.payload)
                 return not self._node.is_lingering
             case FlushRequest():
                 self._node.group_commit.end_linger()
             case ProposeRejected():
                 if message.origin == self._proposals.origin:
-                    self._proposals.rejected(message.sequence, overload_error_for(peer, message.obstacle))
+                    self._proposals.on_rejected(message.sequence, overload_error_for(peer, message.obstacle))
             case ReadIndexRequest():
                 self._confirm_peer_read(peer, message)
             case ReadIndexReply():
                 self._reads.on_response(message.request, message.index or None, message.response)
             case LeaderCall():
-                asked = self._leader_calls.asked(peer, message)
+                asked = self._leader_calls.accept_request(peer, message)
                 if asked is not None:
                     self._administration.serve(*asked)
             case LeaderResponse():
                 self._leader_calls.on_response(peer, message)
                 return False
             case AlarmReport():
-                self._pressure.reported(peer, _read_alarms(message))
+                self._pressure.record_alarms(peer, _read_alarms(message))
             case HeadroomReport():
                 self._pressure.record_headroom(peer, message.disk)
                 return False

@@ -38,7 +38,7 @@ class PeerClocks:
             self._send(peer, ClockReport(self._clock.wall_ms()))
 
     def report_if_due(self, now_s: float, peers: Iterable[int]) -> None:
-        """Send the periodic reports. The heartbeats cause enough turns for this, so it needs no timer."""
+        """Send the periodic reports. No timer is needed, because heartbeats wake the engine often enough."""
         if now_s >= self._next_report_s:
             self._next_report_s = now_s + REPORT_INTERVAL_S
             for peer in peers:
@@ -53,7 +53,7 @@ class PeerClocks:
         self._bases_ms.pop(peer, None)
 
     def skews_ms(self) -> dict[int, int]:
-        """Return how far each peer's wall clock is ahead of this member's, less the time that its report took."""
+        """Return how far each peer's wall clock is ahead of this member's, minus the report's network delay."""
         own_base_ms = self._clock.wall_ms() - self._monotonic_ms()
         return {peer: base_ms - own_base_ms for peer, base_ms in self._bases_ms.items()}
 
@@ -69,20 +69,20 @@ def is_skew_tolerable(skew_ms: int | None) -> bool:
 def describe_skew(view: Membership) -> str:
     """Return a warning that names the members whose clocks differ from the observer's, or "" if there are none."""
     skewed = [
-        _describe(each, each.clock_skew_ms)
+        _describe_member_skew(each, each.clock_skew_ms)
         for each in view.members
         if each.clock_skew_ms is not None and not is_skew_tolerable(each.clock_skew_ms)
     ]
     if not skewed:
         return ""
     voters = [each for each in view.members if each.info.voter]
-    is_confirmed = sum(is_skew_tolerable(each.clock_skew_ms) for each in voters) >= quorums.needed(len(voters))
+    is_confirmed = sum(is_skew_tolerable(each.clock_skew_ms) for each in voters) >= quorums.majority_of(len(voters))
     effect = (
         "" if is_confirmed or view.member != view.leader else ", so the leader does not correct the cluster's clock"
     )
     return f"compared with member {view.member}, {', '.join(skewed)}{effect}; synchronise the clocks with NTP"
 
 
-def _describe(member: MemberView, skew_ms: int) -> str:
+def _describe_member_skew(member: MemberView, skew_ms: int) -> str:
     name = f" ({member.info.name})" if member.info.name else ""
     return f"member {member.info.id}{name} is {abs(skew_ms) / 1000:,.0f} s {'ahead' if skew_ms > 0 else 'behind'}"

@@ -54,7 +54,7 @@ class _Waiter:
         self.started_s = started_s
         self.deadline_s = deadline_s
         self.give_up_s = 0.0  # when to give up, as long as the command is definitely in no log
-        self.wait_for_leader(started_s)
+        self.set_leader_timeout(started_s)
         self.sends = 0  # how often it was submitted
         self.rejections = 0  # how often it was definitely rejected; if this is less than `sends`, it may be in a log
         self.retry_s: float | None = 0.0  # when to submit it again; None if no retry is scheduled
@@ -63,7 +63,7 @@ class _Waiter:
     def may_be_appended(self) -> bool:
         return self.sends > self.rejections
 
-    def wait_for_leader(self, now_s: float) -> None:
+    def set_leader_timeout(self, now_s: float) -> None:
         """Set the timeout for finding a leader: LEADER_WAIT_S, or less to report the failure before the deadline."""
         timeout_s = (self.deadline_s - self.started_s) * limits.SHARE_OF_DEADLINE
         self.give_up_s = min(self.started_s + timeout_s, now_s + limits.LEADER_WAIT_S)
@@ -74,7 +74,7 @@ class _Waiter:
 
 
 class Proposals:
-    """The waiting commands of one process, by sequence."""
+    """This process's proposed commands that await a reply, by sequence number."""
 
     def __init__(
         self,
@@ -136,7 +136,7 @@ class Proposals:
         sequence = self._next_sequence
         payload = encode_request(self.origin, sequence, self._lowest_pending_sequence(), command, self._log_now_ms())
         waiter = _Waiter(payload, future, now_s, now_s + deadline_s)
-        self._admit(waiter)
+        self._reserve_pending_bytes(waiter)
         self._next_sequence = sequence + 1
         self._waiters[sequence] = waiter
         if self._route_open:
@@ -150,22 +150,22 @@ class Proposals:
         """Forget a command whose caller no longer waits. It may still be applied (C-4)."""
         self._remove(sequence)
 
-    def applied(self, sequence: int, reply: AnyReply) -> None:
-        """Reply to the caller of a command of this origin that was applied here."""
+    def on_applied(self, sequence: int, reply: AnyReply) -> None:
+        """Pass the reply to the caller once a command that this process proposed is applied locally."""
         waiter = self._remove(sequence)
         if waiter is None or waiter.future.done():
             return
         if type(reply) is Rejected and reply.reason is Reason.REPLY_FORGOTTEN:
-            waiter.future.set_exception(OutcomeUnknown("the first reply is no longer kept"))
+            waiter.future.set_exception(OutcomeUnknown("the reply to the first attempt is no longer cached"))
             return
         waiter.future.set_result(reply)
         self._replied(waiter.future)
         self._observer.proposal_seconds(self._clock.monotonic_s() - waiter.started_s)
 
-    def restored(self, replies_of: Callable[[int], Mapping[int, AnyReply]]) -> None:
+    def on_snapshot_installed(self, replies_of: Callable[[int], Mapping[int, AnyReply]]) -> None:
         """After a snapshot has replaced the state, complete the commands whose replies it contains."""
         for sequence, reply in replies_of(self.origin).items():
-            self.applied(sequence, reply)
+            self.on_applied(sequence, reply)
 
     def route_changed(self, *, is_open: bool) -> None:
         """Resubmit all commands without a reply, because the leader or the connection to it changed."""
@@ -177,7 +177,7 @@ class Proposals:
                 waiter.retry_s = None
             self._schedule_poll(waiter)
 
-    def rejected(self, sequence: int, overload: Overloaded | None) -> None:
+    def on_rejected(self, sequence: int, overload: Overloaded | None) -> None:
         """Record that a leader definitely did not append a command. `overload` is set if a retry would fail too."""
         waiter = self._waiters.get(sequence)
         if waiter is None:
@@ -188,7 +188,7 @@ class Proposals:
             return
         now_s = self._clock.monotonic_s()
         if waiter.rejections == 1:
-            waiter.wait_for_leader(now_s)
+            waiter.set_leader_timeout(now_s)
         waiter.retry_s = self._retry_at_s()
         self._schedule_poll(waiter)
 
@@ -206,7 +206,7 @@ class Proposals:
         self._stopped = True
         self._fail_all(NotProposed("this member is shutting down"))
 
-    def exclude(self, reason: str) -> None:
+    def set_rejection_reason(self, reason: str) -> None:
         """Fail all pending and future commands with NoLeader(`reason`). An empty `reason` accepts commands again."""
         self._excluded_because = reason
         if reason:
@@ -218,7 +218,7 @@ class Proposals:
             unknown = OutcomeUnknown(f"{error} before the outcome is known")
             self._fail(sequence, unknown if waiter.may_be_appended else error)
 
-    def _admit(self, waiter: _Waiter) -> None:
+    def _reserve_pending_bytes(self, waiter: _Waiter) -> None:
         if len(waiter.payload) > limits.ENTRY_BYTES_MAX:
             raise ValueError(
                 f"a command of {len(waiter.payload)} bytes is too large; the adapter should have rejected it"
@@ -238,7 +238,7 @@ class Proposals:
     def _submit(self, sequence: int, waiter: _Waiter) -> None:
         waiter.retry_s = None
         waiter.sends += 1  # before the call, because a rejection may come back from inside it
-        if not self._route.propose(waiter.payload, partial(self.rejected, sequence)):
+        if not self._route.propose(waiter.payload, partial(self.on_rejected, sequence)):
             waiter.sends -= 1
             waiter.retry_s = self._retry_at_s()
 

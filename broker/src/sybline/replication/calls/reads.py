@@ -1,6 +1,6 @@
 """The linearizable reads of this member (read index): waiting barriers, and their requests to the leader.
 
-Barriers without a note that are added before a request is sent share that request, so one heartbeat round confirms them
+Barriers with no piggybacked payload (note) share the next request to be sent, so one heartbeat round confirms them
 all. When the leader or the connection changes, the request is retried. That is always safe, because a read changes
 nothing.
 """
@@ -48,7 +48,7 @@ class _Request:
 
 
 class Reads:
-    """The barriers of one process, by request."""
+    """This process's pending read barriers, grouped by read index request."""
 
     def __init__(self, *, node: RaftNode, route: LeaderRoute, clock: Clock, first_request: int) -> None:
         """`first_request` is random, so that a response to an earlier process of this member matches no request."""
@@ -100,7 +100,7 @@ class Reads:
         self._waiting -= len(request.barriers) - len(kept)
         request.barriers = kept
         if not kept:
-            self._forget(number)
+            self._remove_request(number)
 
     def flush(self) -> None:
         """Send the collected requests, if the leader can be reached."""
@@ -125,8 +125,8 @@ class Reads:
         request.note_response = note_response
         self._resolve_if_applied(number, request, self._node.applied_index)
 
-    def applied(self, index: int) -> None:
-        """Entries up to `index` were applied."""
+    def on_applied(self, index: int) -> None:
+        """Resolve the barriers whose read index is at most `index`, the last applied entry."""
         if self._requests:
             for number, request in list(self._requests.items()):
                 self._resolve_if_applied(number, request, index)
@@ -152,7 +152,7 @@ class Reads:
             return self.next_event_s
         self.next_event_s = float("inf")
         for number, request in list(self._requests.items()):
-            self._expire(number, request, now_s)
+            self._expire_or_retry(number, request, now_s)
         return self.next_event_s
 
     def stop(self) -> None:
@@ -166,7 +166,7 @@ class Reads:
             for barrier in request.barriers:
                 _fail(barrier, NoLeader(why))
             self._waiting -= len(request.barriers)
-            self._forget(number)
+            self._remove_request(number)
 
     def _join_or_create_request(self, note: bytes) -> int:
         if not note and self._collecting is not None:
@@ -185,7 +185,7 @@ class Reads:
             return
         request.sent = True
         request.retry_s = None
-        if not self._route.ask(number, request.note, self.on_response):
+        if not self._route.request_read_index(number, request.note, self.on_response):
             self.on_response(number, None, b"")
 
     def _resolve_if_applied(self, number: int, request: _Request, applied_index: int) -> None:
@@ -195,9 +195,9 @@ class Reads:
             if not barrier.future.done():
                 barrier.future.set_result(request.note_response)
         self._waiting -= len(request.barriers)
-        self._forget(number)
+        self._remove_request(number)
 
-    def _expire(self, number: int, request: _Request, now_s: float) -> None:
+    def _expire_or_retry(self, number: int, request: _Request, now_s: float) -> None:
         kept = []
         for barrier in request.barriers:
             if now_s >= barrier.ends_s:
@@ -208,13 +208,13 @@ class Reads:
                 self.next_event_s = min(self.next_event_s, barrier.ends_s)
         request.barriers = kept
         if not kept:
-            self._forget(number)
+            self._remove_request(number)
         elif request.retry_s is not None and now_s >= request.retry_s and self._route_open:
             self._send(number)
         elif request.retry_s is not None and self._route_open:
             self.next_event_s = min(self.next_event_s, request.retry_s)
 
-    def _forget(self, number: int) -> None:
+    def _remove_request(self, number: int) -> None:
         del self._requests[number]
         if self._collecting == number:
             self._collecting = None

@@ -26,7 +26,7 @@ class StateVersion:
     """Tracks the effective state version, and decides when to raise it."""
 
     def __init__(self, *, clock: Clock, state: MachineState, membership: Callable[[], Membership]) -> None:
-        """`membership` returns this member's own view."""
+        """`membership` returns this member's own view of the cluster."""
         self._clock = clock
         self._state = state
         self._membership = membership
@@ -57,12 +57,14 @@ class StateVersion:
         needed = versions.required_state_version(command)
         ends_s = self._clock.monotonic_s() + min(deadline_s / 2, RAISED_S)
         while self._state.machine.version < needed:
-            if hold := _describe_upgrade_blocker(self._membership(), needed):
+            if hold := _describe_version_cap(self._membership(), needed):
                 raise MembersTooOld(hold)
             behind = [member for member in self._membership().members if member.known_state_version < needed]
             is_certain = any(member.connected for member in behind)
             if is_certain or self._clock.monotonic_s() >= ends_s:
-                raise MembersTooOld(_describe(behind) or "the leader has not raised the state version yet")
+                raise MembersTooOld(
+                    _describe_outdated_members(behind) or "the leader has not raised the state version yet"
+                )
             await asyncio.sleep(_WAIT_POLL_S)
 
 
@@ -74,16 +76,18 @@ def upgrade_blocker(view: Membership) -> str:
     # A leader of release 0.1.0 reports no version for any member, including itself.
     silent = [member for member in behind if member.info.id == view.leader and not member.known_state_version]
     return ", ".join(
-        filter(None, (_describe_upgrade_blocker(view, view.state_version + 1), _describe(silent or behind)))
+        filter(
+            None, (_describe_version_cap(view, view.state_version + 1), _describe_outdated_members(silent or behind))
+        )
     )
 
 
-def _describe_upgrade_blocker(view: Membership, needed: int) -> str:
+def _describe_version_cap(view: Membership, needed: int) -> str:
     held_at = view.max_state_version
     return f"the setting member.max_state_version is {held_at}" if held_at and held_at < needed else ""
 
 
-def _describe(members: list[MemberView]) -> str:
+def _describe_outdated_members(members: list[MemberView]) -> str:
     return ", ".join(
         f"member {member.info.id}{f' ({member.info.name})' if member.info.name else ''} "
         + ("runs an earlier version of Sybline" if member.connected else "is not connected")

@@ -29,7 +29,7 @@ class StopReason(Enum):
 
 @dataclass(frozen=True, slots=True)
 class StopEvidence:
-    """The numbers behind a verdict."""
+    """The voter counts and the suggested next leader on which a stop decision is based."""
 
     voters: int
     quorum: int  # of all voters
@@ -68,14 +68,14 @@ def may_stop(member: int, view: Membership, *, is_confirmed: bool, heard_s: floa
     - `heard_s`: One election timeout. A member that was silent for longer is unhealthy, and an older view is not used.
     """
     evidence = _collect_evidence(member, view, heard_s)
-    reason, text = _decide(member, view, is_confirmed=is_confirmed, heard_s=heard_s, evidence=evidence)
+    reason, text = _find_stop_reason(member, view, is_confirmed=is_confirmed, heard_s=heard_s, evidence=evidence)
     return Verdict(reason, text, evidence)
 
 
 def _collect_evidence(member: int, view: Membership, heard_s: float) -> StopEvidence:
     voters = [each for each in view.members if each.info.voter]
     fit = [each for each in voters if each.info.id != member and is_healthy(each, view, heard_s) and is_caught_up(each)]
-    quorum = quorums.needed(len(voters))
+    quorum = quorums.majority_of(len(voters))
     can_transfer = view.leader == member and len(fit) >= quorum
     return StopEvidence(
         voters=len(voters),
@@ -85,7 +85,7 @@ def _collect_evidence(member: int, view: Membership, heard_s: float) -> StopEvid
     )
 
 
-def _decide(
+def _find_stop_reason(
     member: int, view: Membership, *, is_confirmed: bool, heard_s: float, evidence: StopEvidence
 ) -> tuple[StopReason, str]:
     """Return the first reason against the stop. An unreliable view is reported before any problem in it."""

@@ -1,9 +1,9 @@
-"""Runs the check of `body_check.py` on files that no member is using: a stopped member's, or a backup."""
+"""Checks offline that a stopped member's files, or a backup, contain every referenced message body."""
 
 import contextlib
 from pathlib import Path
 
-from sybline.replication.body_check import count_messages, find_missing, list_cold_body_slices
+from sybline.replication.body_check import count_messages, find_missing_bodies, list_cold_body_slices
 from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.counters import Counters
 from sybline.state_machine.machine import StateMachine
@@ -39,7 +39,7 @@ def check_stored_bodies(
             reason = f"the index of {sum(each.messages for each in pages):,} messages of streams is missing"
             raise CorruptData(path, 0, reason, REPAIR_ADVICE)
         for part in list_cold_body_slices(state, tier, range(1, recovered.index.first)):
-            if missing := find_missing(state, part, reader if reads_entries else None):
+            if missing := find_missing_bodies(state, part, reader if reads_entries else None):
                 first, last, messages = first or min(missing), max(missing), messages + count_messages(missing)
     if messages:
         reason = f"the bodies of {messages:,} messages are missing, between entries {first} and {last}"

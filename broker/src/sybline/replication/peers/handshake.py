@@ -1,9 +1,9 @@
 """The handshake of two members, before the first message. No I/O.
 
-Both sides send HELLO, then both send a PROOF, the dialer first. Then each judges the other one and sends WELCOME, or
+Both sides send HELLO, then both send a PROOF, the dialer first. Each then checks admission and sends WELCOME, or
 REFUSED with a reason. If there is a cluster secret, a proof is an HMAC-SHA256 over both hellos. These contain a fresh
-nonce each, and what the member says of itself. Without a secret, a proof is empty. The dialled side sends its proof
-only after it has checked the dialer's, and a reason is believed only after the proof.
+nonce each, and the member's claimed identity. Without a secret, a proof is empty. The dialled side sends its proof
+only after it has checked the dialer's, and a rejection reason is trusted only after authentication.
 
     dialer                          acceptor
     HELLO                  ->
@@ -71,7 +71,7 @@ class RejectedByPeer(HandshakeRejected):
 
 
 @dataclass(frozen=True, slots=True)
-class Side:
+class HandshakeParameters:
     """The parameters of one side of a handshake."""
 
     identity: Identity
@@ -86,7 +86,9 @@ class Side:
 class Handshake:
     """One side of one handshake."""
 
-    def __init__(self, side: Side, *, dials: bool, expected: int | None = None, is_probe: bool = False) -> None:
+    def __init__(
+        self, side: HandshakeParameters, *, dials: bool, expected: int | None = None, is_probe: bool = False
+    ) -> None:
         """`expected` is the member that was dialled, or None to accept any.
 
         With `is_probe`, the dialer only asks which member is there.
@@ -112,7 +114,7 @@ class Handshake:
         """Return the frames to send when the connection is open."""
         return [(HandshakeKind.HELLO, self._hello)] if self.is_dialer else []
 
-    def received(self, kind: int, body: bytes) -> Frames:
+    def on_frame(self, kind: int, body: bytes) -> Frames:
         """Handle a frame and return the frames to send. Check `is_done` afterwards.
 
         Raises:
@@ -123,7 +125,7 @@ class Handshake:
         if kind == HandshakeKind.HELLO and not self._other_hello:
             self._check_hello(body)
             if self.is_dialer:
-                return [(HandshakeKind.PROOF, self._proof(self._hello, body))]
+                return [(HandshakeKind.PROOF, self._compute_proof(self._hello, body))]
             return [(HandshakeKind.HELLO, self._hello)]
         if kind == HandshakeKind.PROOF and self._other_hello and not self._is_authenticated:
             return self._check_proof(body)
@@ -165,7 +167,7 @@ class Handshake:
         magic, version, flags, cluster, group, member, uid, configuration, _ = _HELLO.unpack_from(body)
         if magic != MAGIC:
             raise HandshakeRejected("not a member of a Sybline cluster")
-        reason = self._mismatch(version, flags, cluster, group, member)
+        reason = self._describe_hello_mismatch(version, flags, cluster, group, member)
         if reason:
             raise HandshakeRejected(reason, _rejection_frame(reason))
         self._other_hello = body
@@ -174,7 +176,7 @@ class Handshake:
         known_version = (flags >> _KNOWN_VERSION_SHIFT) + 1
         self.other = Introduction(member, name, uid, configuration, bool(flags & _IS_BLANK), known_version)
 
-    def _mismatch(self, version: int, flags: int, cluster: bytes, group: int, member: int) -> str:
+    def _describe_hello_mismatch(self, version: int, flags: int, cluster: bytes, group: int, member: int) -> str:
         """Return why the other side's hello does not match this member, or "" if it matches."""
         own = self._side.identity
         if version != PROTOCOL_VERSION:
@@ -194,13 +196,13 @@ class Handshake:
 
     # --- authentication and admission ---
     def _check_proof(self, body: bytes) -> Frames:
-        if not hmac.compare_digest(body, self._proof(self._other_hello, self._hello)):
+        if not hmac.compare_digest(body, self._compute_proof(self._other_hello, self._hello)):
             reason = "the cluster secret is not the same"
             raise HandshakeRejected(reason, _rejection_frame(reason))
         self._is_authenticated = True
         own: Frames = []
         if not self.is_dialer:
-            own = [(HandshakeKind.PROOF, self._proof(self._hello, self._other_hello))]
+            own = [(HandshakeKind.PROOF, self._compute_proof(self._hello, self._other_hello))]
         if self._is_probe:
             self.is_done = True
         if self._is_probe or self._other_is_probe:
@@ -212,7 +214,7 @@ class Handshake:
         self._has_admitted = True
         return [*own, (HandshakeKind.WELCOME, b"")]
 
-    def _proof(self, speaker: bytes, listener: bytes) -> bytes:
+    def _compute_proof(self, speaker: bytes, listener: bytes) -> bytes:
         """Return the authentication proof over two hellos: the prover's (`speaker`) and the verifier's (`listener`)."""
         if not self._side.secret:
             return b""

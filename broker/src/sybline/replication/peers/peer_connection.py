@@ -47,19 +47,19 @@ _HEADER = struct.Struct("<IB")
 class ConnectionOwner(Protocol):
     """The object that a connection reports to."""
 
-    def opened(self, connection: "PeerConnection") -> None:
+    def on_opened(self, connection: "PeerConnection") -> None:
         """The handshake succeeded, and `connection.peer` is set."""
 
-    def rejected(self, connection: "PeerConnection", error: HandshakeRejected) -> None:
+    def on_rejected(self, connection: "PeerConnection", error: HandshakeRejected) -> None:
         """The handshake failed. The connection closes itself."""
 
     def frame(self, connection: "PeerConnection", kind: int, body: memoryview) -> None:
         """A frame arrived after the handshake. The view is valid during this call only. May raise BadFrame."""
 
-    def broken(self, connection: "PeerConnection", reason: str) -> None:
+    def on_bad_frame(self, connection: "PeerConnection", reason: str) -> None:
         """A frame could not be read. The connection closes itself."""
 
-    def lost(self, connection: "PeerConnection") -> None:
+    def on_closed(self, connection: "PeerConnection") -> None:
         """The connection is closed."""
 
 
@@ -97,7 +97,7 @@ class PeerConnection(asyncio.BufferedProtocol):
 
     @property
     def remote_address(self) -> str:
-        return _show(None if self._transport is None else self._transport.get_extra_info("peername"))
+        return _format_socket_address(None if self._transport is None else self._transport.get_extra_info("peername"))
 
     def queue(self, kind: int, *parts: bytes) -> None:
         """Queue a frame for the next `flush`."""
@@ -136,7 +136,7 @@ class PeerConnection(asyncio.BufferedProtocol):
     def abort(self) -> None:
         """Close the connection immediately and drop unsent bytes.
 
-        One that is being opened closes as soon as it is open.
+        If it is still connecting, it is closed once established.
         """
         self._is_aborted = True
         if self._transport is not None:
@@ -159,26 +159,26 @@ class PeerConnection(asyncio.BufferedProtocol):
         self._transport = None
         self._queued = []
         self.closed.set()
-        self._owner.lost(self)
+        self._owner.on_closed(self)
 
     def get_buffer(self, sizehint: int) -> memoryview:
         if len(self._buffer) - self._end < FREE_BYTES_MIN and self._start:
-            self._compact(len(self._buffer))
+            self._compact_buffer(len(self._buffer))
         return self._view[self._end :]
 
     def buffer_updated(self, nbytes: int) -> None:
         self._end += nbytes
         self._received_something = True
         try:
-            self._take_frames()
+            self._dispatch_frames()
         except BadFrame as error:
-            self._owner.broken(self, str(error))
+            self._owner.on_bad_frame(self, str(error))
             self.abort()
         except HandshakeRejected as error:
             self._reject(error)
 
     # --- reading ---
-    def _take_frames(self) -> None:
+    def _dispatch_frames(self) -> None:
         while (unread := self._end - self._start) >= _LENGTH.size and not self.is_closing:
             (length,) = _LENGTH.unpack_from(self._buffer, self._start)
             if not 1 <= length <= self._frame_bytes_max:
@@ -197,32 +197,32 @@ class PeerConnection(asyncio.BufferedProtocol):
             self._reset_buffer()
 
     def _continue_handshake(self, kind: int, body: memoryview) -> None:
-        self._send_handshake_frames(self.handshake.received(kind, bytes(body)))
+        self._send_handshake_frames(self.handshake.on_frame(kind, bytes(body)))
         if self.handshake.is_done:
             self.peer = self.handshake.peer
             self._frame_bytes_max = limits.FRAME_BYTES_MAX
-            self._owner.opened(self)
+            self._owner.on_opened(self)
 
     def _reset_buffer(self) -> None:
         """Rewind the buffer after every byte was consumed. An oversized buffer is replaced by a normal one."""
         self._start = self._end = 0
         if self.peer is not None and len(self._buffer) != RECEIVE_BUFFER_BYTES:
-            self._replace(RECEIVE_BUFFER_BYTES)
+            self._reallocate_buffer(RECEIVE_BUFFER_BYTES)
 
     def _make_room(self, frame_bytes: int) -> None:
         if self._start + frame_bytes > len(self._buffer):
-            self._compact(max(frame_bytes, len(self._buffer)))
+            self._compact_buffer(max(frame_bytes, len(self._buffer)))
 
-    def _compact(self, capacity: int) -> None:
+    def _compact_buffer(self, capacity: int) -> None:
         """Move the remaining bytes to the front of a buffer of `capacity` bytes."""
         unread = self._end - self._start
         if capacity == len(self._buffer):
             self._view[:unread] = self._view[self._start : self._end]
         else:
-            self._replace(capacity)
+            self._reallocate_buffer(capacity)
         self._start, self._end = 0, unread
 
-    def _replace(self, capacity: int) -> None:
+    def _reallocate_buffer(self, capacity: int) -> None:
         """Allocate a new buffer, because the old one cannot be resized while the event loop may reference it."""
         buffer = bytearray(capacity)
         view = memoryview(buffer)
@@ -244,7 +244,7 @@ class PeerConnection(asyncio.BufferedProtocol):
 
     def _reject(self, error: HandshakeRejected) -> None:
         self._send_handshake_frames(error.frames)
-        self._owner.rejected(self, error)
+        self._owner.on_rejected(self, error)
         self.close()
 
 
@@ -263,25 +263,25 @@ class Probe:
         return await self._response
 
     # --- peer_connection.ConnectionOwner ---
-    def opened(self, connection: PeerConnection) -> None:
+    def on_opened(self, connection: PeerConnection) -> None:
         """Store the peer's introduction and close the connection."""
         introduction = connection.handshake.other
         if introduction is not None and not self._response.done():
             self._response.set_result(introduction)
         connection.close()
 
-    def rejected(self, connection: PeerConnection, error: HandshakeRejected) -> None:
+    def on_rejected(self, connection: PeerConnection, error: HandshakeRejected) -> None:
         """Fail with the reason for the rejection."""
         self._fail(str(error))
 
     def frame(self, connection: PeerConnection, kind: int, body: memoryview) -> None:
         """Ignore frames, because a probe sends no request."""
 
-    def broken(self, connection: PeerConnection, reason: str) -> None:
+    def on_bad_frame(self, connection: PeerConnection, reason: str) -> None:
         """Fail, because the response is not in the peer protocol."""
         self._fail(reason)
 
-    def lost(self, connection: PeerConnection) -> None:
+    def on_closed(self, connection: PeerConnection) -> None:
         """Fail, because the connection was closed."""
         self._fail("the connection was closed")
 
@@ -293,12 +293,12 @@ class Probe:
 def remote_address(accepted: socket.socket) -> str:
     """Return the address of the other side, for the log."""
     try:
-        return _show(accepted.getpeername())
+        return _format_socket_address(accepted.getpeername())
     except OSError:  # it was closed before
-        return _show(None)
+        return _format_socket_address(None)
 
 
-def _show(name: tuple[Any, ...] | None) -> str:
+def _format_socket_address(name: tuple[Any, ...] | None) -> str:
     """Format a socket address."""
     if name is None:
         return "unknown"

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 import structlog
 
 from sybline.errors import FailStop
-from sybline.membership.admission import AdmissionContext, Introduction, Rejection, RejectionKind, judge
+from sybline.membership.admission import AdmissionContext, Introduction, Rejection, RejectionKind, check_admission
 from sybline.membership.configuration import Configuration, MemberInfo
 from sybline.replication.interface import Membership, MemberView
 from sybline.replication.peers.transport import Link
@@ -22,7 +22,7 @@ log = structlog.get_logger(__name__)
 
 
 class PeerDirectory:
-    """The peers of a running member. For the transport it is the `Admission`."""
+    """The peers of a running member. It implements the transport's `Admission` protocol."""
 
     def __init__(
         self,
@@ -57,7 +57,7 @@ class PeerDirectory:
         return max(self._node.configuration, self._node.recovery.last_known, key=lambda each: each.version)
 
     @property
-    def _known(self) -> dict[int, MemberInfo]:
+    def _known_members(self) -> dict[int, MemberInfo]:
         return self._node.known_members | {info.id: info for info in self._configuration.members}
 
     # --- transport.Admission ---
@@ -72,22 +72,22 @@ class PeerDirectory:
             known_state_version=versions.KNOWN,
         )
 
-    def judge(self, peer: Introduction) -> Rejection | None:
+    def check_admission(self, peer: Introduction) -> Rejection | None:
         """Return the reason to reject a member, or None to accept it."""
         node = self._node
         context = AdmissionContext(
             own=self.introduction(),
             configuration=self._configuration,
             committed_version=node.committed_version,
-            known=self._known.keys() | node.leaving,
+            known=self._known_members.keys() | node.leaving,
             is_authenticated=self._is_authenticated,
             state_version=self._state_version(),
         )
-        return judge(context, peer)
+        return check_admission(context, peer)
 
     def rejected_by(self, member: int, rejection: Rejection) -> None:
         """Handle a rejection by a peer: stop if this member has lost its disk, or record its removal."""
-        if not (self._is_authenticated or member in self._known):
+        if not (self._is_authenticated or member in self._known_members):
             return  # without authentication, any program could stop this member
         with self._edge:
             if rejection.kind is RejectionKind.LOST_DISK and self._journal.is_blank:
@@ -108,7 +108,7 @@ class PeerDirectory:
         """
         node, ids = self._node, self._configuration.ids
         own = ids.index(node.member) if node.member in ids else math.inf
-        known = self._known
+        known = self._known_members
         links = {peer: Link(self._addresses_of(peer, known), dials=True) for peer in node.leaving}
         for peer in known.keys() - {node.member}:
             position = ids.index(peer) if peer in ids else math.inf

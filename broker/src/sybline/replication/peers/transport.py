@@ -4,7 +4,7 @@ Of two members, one dials. The other dials only after it has had no connection f
 connections, only the newest is used, because two at once would reorder messages. The membership decides which peers to
 dial (`set_links`), but any authenticated member may connect.
 
-The transport does not know the messages: a frame is a kind and a body. It never unpickles anything, and checks the
+The transport does not parse messages: a frame is a kind and a body. It never unpickles anything, and checks the
 length of a frame before it waits for the bytes.
 
 Frame: u32 length of the rest (little endian), u8 kind, body. Kind 0 with an empty body is a keepalive.
@@ -27,7 +27,13 @@ from sybline.addresses import host_and_port
 from sybline.errors import Unreachable
 from sybline.membership.admission import Introduction, Rejection
 from sybline.replication.counters import Counters
-from sybline.replication.peers.handshake import NONCE_BYTES, Handshake, HandshakeRejected, RejectedByPeer, Side
+from sybline.replication.peers.handshake import (
+    NONCE_BYTES,
+    Handshake,
+    HandshakeParameters,
+    HandshakeRejected,
+    RejectedByPeer,
+)
 from sybline.replication.peers.peer_connection import (
     KEEPALIVE_KIND,
     PeerConnection,
@@ -71,7 +77,7 @@ class Admission(Protocol):
 
     def introduction(self) -> Introduction: ...
 
-    def judge(self, peer: Introduction) -> Rejection | None: ...
+    def check_admission(self, peer: Introduction) -> Rejection | None: ...
 
     def rejected_by(self, member: int, rejection: Rejection) -> None:
         """Handle a rejection by an authenticated member."""
@@ -94,7 +100,7 @@ class TransportSettings:
     listen_port: int  # 0 picks any free port
     secret: bytes = b""
     tls: PeerSecurity | None = None  # if None, peers use plain TCP
-    earlier_secret: bytes = b""  # the form of the secret that release 0.1.0 uses (`Side`)
+    earlier_secret: bytes = b""  # the form of the secret that release 0.1.0 uses (`HandshakeParameters`)
 
 
 class PeerTransport:
@@ -173,16 +179,16 @@ class PeerTransport:
                 self._live[peer].flush()
                 self._live[peer].close()
         for peer in sorted(links.keys() - self._dialling.keys()):
-            self._dialling[peer] = self._edge.spawn(self._dial(peer))
+            self._dialling[peer] = self._edge.spawn(self._keep_connected(peer))
 
     async def identify(self, address: str) -> Introduction:
-        """Return the member that listens at "host:port". The caller limits the time.
+        """Return the member that listens at "host:port". The caller sets the timeout.
 
         Raises:
             Unreachable: no member of this cluster listens there.
         """
         probe = Probe()
-        handshake = Handshake(self._handshake_side(), dials=True, is_probe=True)
+        handshake = Handshake(self._handshake_parameters(), dials=True, is_probe=True)
         connection = PeerConnection(probe, handshake, self._settings.tls)
         try:
             await self._open_connection(address, connection)
@@ -243,7 +249,7 @@ class PeerTransport:
             connection.flush()
 
     # --- connection events (peer_connection.ConnectionOwner) ---
-    def opened(self, connection: PeerConnection) -> None:
+    def on_opened(self, connection: PeerConnection) -> None:
         """Use this connection for its peer from now on, and close an older one."""
         self._cancel_handshake_timer(connection)
         peer = connection.peer
@@ -257,15 +263,15 @@ class PeerTransport:
         log.info("peer_connected", peer=peer, address=connection.remote_address)
         self._receiver.connected(peer)
 
-    def rejected(self, connection: PeerConnection, error: HandshakeRejected) -> None:
+    def on_rejected(self, connection: PeerConnection, error: HandshakeRejected) -> None:
         """Count and log a failed handshake. `Admission.rejected_by` decides what a rejection by a member means."""
         if isinstance(error, RejectedByPeer):
-            self._note_rejection(self._member_warnings, connection.remote_address, str(error))
+            self._log_rejection(self._member_warnings, connection.remote_address, str(error))
             self._admission.rejected_by(error.member, error.rejection)
         else:
-            self._note_rejection(self._unauthenticated_warnings, connection.remote_address, str(error))
+            self._log_rejection(self._unauthenticated_warnings, connection.remote_address, str(error))
 
-    def _note_rejection(self, warnings: RateLimitedWarnings, address: str, reason: str) -> None:
+    def _log_rejection(self, warnings: RateLimitedWarnings, address: str, reason: str) -> None:
         """Count and log a rejection."""
         self._counters.handshakes_rejected += 1
         warnings.warn("peer_refused", address=address, reason=reason)
@@ -276,7 +282,7 @@ class PeerTransport:
         if peer is not None and self._live.get(peer) is connection:
             self._receiver.frame(peer, kind, body)
 
-    def broken(self, connection: PeerConnection, reason: str) -> None:
+    def on_bad_frame(self, connection: PeerConnection, reason: str) -> None:
         """Count and log a frame that could not be read."""
         self._counters.peer_frames_rejected += 1
         peer, address = connection.peer, connection.remote_address
@@ -285,7 +291,7 @@ class PeerTransport:
         else:
             log.warning("peer_frame_refused", peer=peer, address=address, reason=reason)
 
-    def lost(self, connection: PeerConnection) -> None:
+    def on_closed(self, connection: PeerConnection) -> None:
         """Forget a lost connection."""
         self._cancel_handshake_timer(connection)
         self._unflushed.discard(connection)
@@ -303,8 +309,8 @@ class PeerTransport:
         with self._edge:
             if len(self._openings) >= OPENINGS_MAX:
                 self._close_oldest_handshake()
-            connection = self._new_connection(Handshake(self._handshake_side(), dials=False))
-            task = self._edge.spawn(self._open(accepted, connection))
+            connection = self._new_connection(Handshake(self._handshake_parameters(), dials=False))
+            task = self._edge.spawn(self._open_accepted_socket(accepted, connection))
             self._accepting[connection] = task
             task.add_done_callback(partial(self._on_open_done, accepted, connection))
 
@@ -318,7 +324,7 @@ class PeerTransport:
         if oldest in self._accepting:  # during a TLS handshake there is no transport to abort yet
             self._accepting[oldest].cancel()
 
-    async def _open(self, accepted: socket.socket, connection: PeerConnection) -> None:
+    async def _open_accepted_socket(self, accepted: socket.socket, connection: PeerConnection) -> None:
         tls = self._settings.tls
         address = remote_address(accepted)
         try:
@@ -330,7 +336,7 @@ class PeerTransport:
             )
         except OSError as error:
             accepted.close()
-            self._note_tls_failure(address, error)
+            self._log_tls_failure(address, error)
 
     def _on_open_done(self, accepted: socket.socket, connection: PeerConnection, task: asyncio.Task[None]) -> None:
         del self._accepting[connection]
@@ -343,7 +349,7 @@ class PeerTransport:
         log.warning("peer_accept_failed", error=str(error))
 
     # --- dialling ---
-    async def _dial(self, peer: int) -> None:
+    async def _keep_connected(self, peer: int) -> None:
         """Keep a connection to the peer until it is removed from the links."""
         delay_s, attempts = REDIAL_S_FIRST, 0
         while True:
@@ -373,13 +379,13 @@ class PeerTransport:
         if not addresses:
             return None
         address = addresses[attempt % len(addresses)]
-        connection = self._new_connection(Handshake(self._handshake_side(), dials=True, expected=peer))
+        connection = self._new_connection(Handshake(self._handshake_parameters(), dials=True, expected=peer))
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 await self._open_connection(address, connection)
         except (OSError, ValueError) as error:  # TimeoutError is an OSError
             log.debug("peer_unreachable", peer=peer, address=address, error=repr(error))
-            self._note_tls_failure(address, error)
+            self._log_tls_failure(address, error)
             return None
         finally:
             self._discard_unopened_connection(connection)
@@ -403,12 +409,12 @@ class PeerTransport:
         )
 
     # --- connections ---
-    def _handshake_side(self) -> Side:
-        return Side(
+    def _handshake_parameters(self) -> HandshakeParameters:
+        return HandshakeParameters(
             self._settings.identity,
             self._admission.introduction(),
             self._settings.secret,
-            self._admission.judge,
+            self._admission.check_admission,
             secrets.token_bytes(NONCE_BYTES),
             self._settings.earlier_secret,
         )
@@ -419,10 +425,10 @@ class PeerTransport:
         self._openings[connection] = loop.call_later(HANDSHAKE_TIMEOUT_S, connection.abort)
         return connection
 
-    def _note_tls_failure(self, address: str, error: Exception) -> None:
+    def _log_tls_failure(self, address: str, error: Exception) -> None:
         """Count and log an error of TLS. Other errors mean only that the connection was lost."""
         if isinstance(error, ssl.SSLError):
-            self._note_rejection(self._unauthenticated_warnings, address, f"TLS: {error.args[-1]}")
+            self._log_rejection(self._unauthenticated_warnings, address, f"TLS: {error.args[-1]}")
 
     def _discard_unopened_connection(self, connection: PeerConnection) -> None:
         """Forget a connection that never opened, which would otherwise count against OPENINGS_MAX."""

@@ -15,7 +15,7 @@ from sybline.replication.interface import ReplicatedState
 from sybline.replication.raft.core import NodeListener, RaftCore
 from sybline.replication.raft.progress import Progress
 from sybline.replication.raft.replicator import Replicator
-from sybline.replication.raft.upkeep import Upkeep
+from sybline.replication.raft.upkeep import CompactionScheduler
 from sybline.storage.journal import CheckpointJob
 
 RETRY_S: Final = 5.0  # delay after a checkpoint hit a full disk; each attempt costs a capture of the state
@@ -23,7 +23,7 @@ RETENTION_POLL_S: Final = 1.0  # how often to check that retained log is still w
 
 
 @dataclass(frozen=True, slots=True)
-class CheckpointDistance:
+class CheckpointThresholds:
     """The checkpoint thresholds: a number of entries, of log bytes, or of seconds spent applying."""
 
     entries: int = limits.CHECKPOINT_ENTRIES_DEFAULT
@@ -39,10 +39,10 @@ class Checkpointing:
         core: RaftCore,
         *,
         replicator: Replicator,
-        upkeep: Upkeep,
+        upkeep: CompactionScheduler,
         state: ReplicatedState,
         listener: NodeListener,
-        distance: CheckpointDistance,
+        distance: CheckpointThresholds,
     ) -> None:
         self._core = core
         self._replicator = replicator
@@ -76,13 +76,13 @@ class Checkpointing:
         self._log_bytes, self._work_s = 0, 0.0
         self._begun_after = (0, 0.0)  # both values at the start of the running checkpoint
 
-    def applied(self, log_bytes: int, work_s: float) -> None:
+    def on_applied(self, log_bytes: int, work_s: float) -> None:
         """Add the size of applied entries, and how long applying them took."""
         self._log_bytes += log_bytes
         self._work_s += work_s
 
     def begin_if_due(self) -> None:
-        """Begin a checkpoint if the last one is far behind, or if unneeded files wait for one."""
+        """Begin a checkpoint if a threshold is reached, one was requested, or one would free unneeded files."""
         journal, index, distance = self._core.journal, self._core.applied_index, self.distance
         now_s, newest = self._core.now_s(), journal.checkpoints.newest.index
         if now_s >= self._retention_due_s:
@@ -134,7 +134,7 @@ class Checkpointing:
         journal = self._core.journal
         self._begun += 1
         if journal.checkpoints.intact:
-            self._state.forget_pages(but=journal.checkpoints.stored_pages())
+            self._state.invalidate_saved_pages(but=journal.checkpoints.stored_pages())
         capture = self._state.begin_checkpoint(journal.checkpoints.next_page)
         configuration = self._core.configuration_at(index)
         job = self._job = journal.begin_checkpoint(
@@ -147,26 +147,26 @@ class Checkpointing:
         self._write_slice(job)
 
     def _write_slice(self, job: CheckpointJob) -> None:
-        """Write a slice of the state in the thread, then collect the next one. The loop turns in between."""
+        """Write a slice of the state in the thread, then collect the next one. The event loop runs in between."""
 
         def done() -> None:
             if job.is_done:
-                self._end(job)
+                self._finish_checkpoint(job)
             else:
                 job.collect()
                 self._write_slice(job)
 
         self._core.start_file_work(lambda: self._core.journal.run_checkpoint(job), done)
 
-    def _end(self, job: CheckpointJob) -> None:
+    def _finish_checkpoint(self, job: CheckpointJob) -> None:
         self._job = None
         if self._core.journal.end_checkpoint(job):
             self._written = self._begun
-            self._upkeep.checkpointed()
+            self._upkeep.on_checkpointed()
             self._core.configurations.drop_before(job.index)
             self._listener.checkpointed(job.index)
         else:  # nothing was written, so the last checkpoint is as far behind as before
-            self.applied(*self._begun_after)
+            self.on_applied(*self._begun_after)
             self._not_before_s = self._core.now_s() + RETRY_S
 
     def _has_live_bodies(self, first: int, end: int) -> bool:

@@ -23,7 +23,7 @@ from sybline.membership.configuration import (
 )
 from sybline.replication.raft import rules
 from sybline.replication.raft.messages import RaftMessage
-from sybline.replication.raft.quirks import LEADER, LibraryNode
+from sybline.replication.raft.quirks import LEADER, SyncObjAdapter
 from sybline.replication.raft.timing import Timing
 from sybline.storage.journal import CONFIGURATION, CorruptData, Entry, Journal, LogRangeError, SyncBatch
 from sybline.storage.threads import Worker
@@ -59,7 +59,7 @@ class NodeListener(Protocol):
         """The configuration, its commit status, or the set of removed members still to be notified has changed."""
 
 
-class RaftCore(LibraryNode):
+class RaftCore(SyncObjAdapter):
     """pysyncobj's node with our journal, the configurations of the log, and an outbox that waits for syncs."""
 
     def __init__(  # noqa: PLR0913 - everything that surrounds a node
@@ -140,14 +140,14 @@ class RaftCore(LibraryNode):
     def known_members(self) -> dict[int, MemberInfo]:
         """Return the members of the newest committed configuration and of all later ones.
 
-        Any of them may end up effective.
+        Any of those configurations may become the effective one.
         """
         since = self.configurations.since(self.commit_index)
         return {info.id: info for configuration in since for info in configuration.members}
 
     def is_quorum(self, members: Iterable[int]) -> bool:
         """Return whether those of `members` that vote in the effective configuration are a majority of its voters."""
-        return len(self.voters.intersection(members)) >= quorums.needed(len(self.voters))
+        return len(self.voters.intersection(members)) >= quorums.majority_of(len(self.voters))
 
     def reached_by_majority(self, reached: list[rules.Number], own: rules.Number) -> rules.Number:
         """Return the highest value that a majority of the voters has reached.
@@ -182,10 +182,10 @@ class RaftCore(LibraryNode):
         self.journal.append(entries)
         for entry in entries:
             if entry.kind == CONFIGURATION:
-                self.configurations.append(entry.index, _decode(entry))
+                self.configurations.append(entry.index, _decode_configuration_entry(entry))
                 self._apply_configuration()
 
-    def cut(self, index: int) -> None:
+    def truncate_log_from(self, index: int) -> None:
         """Truncate the log from `index` on. The latest configuration before it becomes effective again."""
         self.journal.truncate_from(index)
         if self.configurations.index >= index:
@@ -197,7 +197,7 @@ class RaftCore(LibraryNode):
         super().set_commit(index)
         self.journal.note_committed(index)
 
-    def start_at(self, index: int) -> None:
+    def mark_applied_up_to(self, index: int) -> None:
         """Note that the state was loaded from a checkpoint of `index`, so everything up to there is applied."""
         self.set_applied(index)
         self.set_commit(index)
@@ -220,7 +220,7 @@ class RaftCore(LibraryNode):
 
     @property
     def can_sync(self) -> bool:
-        """Return whether `flush` would do something now."""
+        """Return whether entries or messages await a sync, and none is in progress."""
         return self._syncing is None and (self.journal.pending_bytes > 0 or bool(self._outbox))
 
     def send_when_synced(self, peer: int, message: RaftMessage) -> None:
@@ -235,21 +235,21 @@ class RaftCore(LibraryNode):
         except OSError as error:
             raise FailStop(f"term and vote cannot be stored: {error}") from error
         self._outbox, self._awaiting_sync = [], []
-        self._note_vote_write(self.now_s() - began_s)
+        self._record_vote_write_latency(self.now_s() - began_s)
 
     def store_cluster_uid(self, uid: int) -> None:
         """Persist the cluster UID, which is stored beside term and vote."""
         began_s = self.now_s()
         self.journal.set_cluster_uid(uid)
-        self._note_vote_write(self.now_s() - began_s)
+        self._record_vote_write_latency(self.now_s() - began_s)
 
-    def _note_vote_write(self, taken_s: float) -> None:
+    def _record_vote_write_latency(self, taken_s: float) -> None:
         """Track the disk latency. A single slow write is an outlier, and must not delay the next election."""
         self.disk_allowance_s = self.timing.allowance_s(min(taken_s, self._vote_write_s))
         self._vote_write_s = taken_s
 
     def flush(self, *, probe: bool = False) -> None:
-        """Begin one sync for everything that was appended since the last one began; with `probe`, even for nothing."""
+        """Start one sync for all entries appended since the last sync began. `probe` syncs even if there are none."""
         if self._syncing is not None:
             return  # the next batch accumulates meanwhile
         if not (self.journal.pending_bytes or self._outbox or probe):
@@ -257,7 +257,7 @@ class RaftCore(LibraryNode):
         messages, self._outbox = self._outbox, []
         batch = self.journal.begin_sync() or (self.journal.begin_probe() if probe else None)
         if batch is None:
-            self._release(messages)
+            self._send_held_messages(messages)
             return
         self._syncing, self._awaiting_sync = batch, messages
         if self._sync_thread is None:
@@ -287,9 +287,9 @@ class RaftCore(LibraryNode):
         self._syncing = None
         self.syncs_ended += 1
         messages, self._awaiting_sync = self._awaiting_sync, []
-        self._release(messages)
+        self._send_held_messages(messages)
 
-    def _release(self, messages: list[tuple[int, RaftMessage]]) -> None:
+    def _send_held_messages(self, messages: list[tuple[int, RaftMessage]]) -> None:
         for peer, message in messages:
             self.post(peer, message)
 
@@ -313,19 +313,19 @@ def _load_configurations(journal: Journal) -> ConfigurationHistory:
     """Return the configurations of a journal that was just opened, or replaced by a snapshot."""
     base, base_index = journal.first_configuration, journal.checkpoint_index
     if base_index:
-        base = _decode_bytes(journal.checkpoint_configuration, f"the checkpoint at {base_index}")
+        base = _decode_configuration_or_stop(journal.checkpoint_configuration, f"the checkpoint at {base_index}")
     configurations = ConfigurationHistory(base, base_index)
     for index in journal.configuration_indexes:
         if index > base_index:
-            configurations.append(index, _decode(journal.entry(index)))
+            configurations.append(index, _decode_configuration_entry(journal.entry(index)))
     return configurations
 
 
-def _decode(entry: Entry) -> Configuration:
-    return _decode_bytes(entry.payload, f"entry {entry.index}")
+def _decode_configuration_entry(entry: Entry) -> Configuration:
+    return _decode_configuration_or_stop(entry.payload, f"entry {entry.index}")
 
 
-def _decode_bytes(data: bytes, where: str) -> Configuration:
+def _decode_configuration_or_stop(data: bytes, where: str) -> Configuration:
     try:
         return decode_configuration(data)
     except UnknownConfiguration as error:

@@ -37,7 +37,10 @@ def check_append(journal: Journal, leader: int, message: Append) -> None:
             raise Diverged(leader, entry.index)
         # A leader whose VM was restored together with its memory continues its term, and reuses indexes.
         is_known = entry.index >= journal.first and journal.term(entry.index) == entry.term
-        if is_known and journal.stored(entry.index) not in (entry, None):  # None: damaged, and reported for repair
+        if is_known and journal.read_stored_entry(entry.index) not in (
+            entry,
+            None,
+        ):  # None: damaged, and reported for repair
             raise Diverged(leader, entry.index)
 
 

@@ -49,7 +49,7 @@ class Elections:
     def is_participating(self) -> bool:
         """Return whether this member participates in Raft.
 
-        A member with an empty disk does not until it has met enough peers, because the disk may have been wiped.
+        A member with an empty disk first waits until enough peers accept it, because the disk may have been wiped.
         """
         return len(self._met) >= self._must_meet
 
@@ -122,7 +122,7 @@ class Elections:
         self._timeout_s = self._core.election_timeout_s()
         self.deadline_s = now_s + self._timeout_s
 
-    def _plan_retry(self, now_s: float) -> None:
+    def _schedule_next_campaign(self, now_s: float) -> None:
         """Set the time for the next campaign, in case this one fails."""
         if now_s < self._fast_retry_until_s:
             self.deadline_s = now_s + self._core.rng.uniform(*self._core.timing.fast_retry_s)
@@ -158,7 +158,7 @@ class Elections:
         self.deadline_s = min(self.deadline_s, now_s + jitter_s)
 
     # --- roles ---
-    def follow(self, term: int, leader: int | None, *, vote: int | None = None) -> None:
+    def become_follower(self, term: int, leader: int | None, *, vote: int | None = None) -> None:
         """Become or remain a follower in `term`, of `leader` if known. `vote` is stored together with a newer term."""
         core = self._core
         was = core.role_number
@@ -179,7 +179,7 @@ class Elections:
         if core.role_number == LEADER or core.leader not in (None, peer):
             raise FailStop(f"two leaders in term {core.term}: {core.leader} and {peer}")
         if core.role_number != FOLLOWER:
-            self.follow(core.term, peer)
+            self.become_follower(core.term, peer)
         if core.leader is None:
             core.set_leader(peer)
         self._prevotes = None
@@ -189,7 +189,7 @@ class Elections:
         self.deadline_s = now_s + self._timeout_s
 
     # --- campaign ---
-    def time_out(self, now_s: float, *, is_withdrawn: bool = False) -> None:
+    def on_election_timeout(self, now_s: float, *, is_withdrawn: bool = False) -> None:
         """Handle an election timeout: start a pre-vote or a campaign, if this member is eligible."""
         core = self._core
         if now_s - self._leader_heard_s >= core.timing.election_s:
@@ -202,9 +202,9 @@ class Elections:
             self.campaign(now_s, transfer=False)
 
     def ask_for_prevotes(self, now_s: float) -> None:
-        """Find out whether this member could win a campaign. This changes nothing at any member."""
+        """Start a pre-vote, which tests whether this member could win an election without changing any term."""
         core = self._core
-        self._plan_retry(now_s)
+        self._schedule_next_campaign(now_s)
         self._prevotes = {core.member}
         last, last_term = core.last_entry()
         for peer in core.voting_peers:
@@ -216,7 +216,7 @@ class Elections:
         self._prevotes = None
         core.set_leader(None)
         core.store_term(self._next_term(), core.member)
-        self._plan_retry(core.now_s())
+        self._schedule_next_campaign(core.now_s())
         self._extend_for_slow_disk()
         core.set_role(CANDIDATE)
         self._votes = {core.member}
@@ -252,7 +252,7 @@ class Elections:
         """Campaign once a majority would vote for this member."""
         core = self._core
         if message.current > core.term:
-            self.follow(message.current, None)
+            self.become_follower(message.current, None)
         elif (
             self._prevotes is not None
             and message.granted
@@ -270,7 +270,7 @@ class Elections:
             return  # leader stickiness: do not even adopt the term
         is_complete = self._is_log_up_to_date(message, now_s)
         if message.term > core.term:  # one write for the term and the vote
-            self.follow(message.term, None, vote=peer if is_complete else None)
+            self.become_follower(message.term, None, vote=peer if is_complete else None)
         granted = (
             message.term == core.term
             and core.role_number == FOLLOWER
@@ -288,7 +288,7 @@ class Elections:
         """Count a vote for this member."""
         core = self._core
         if message.term > core.term:
-            self.follow(message.term, None)
+            self.become_follower(message.term, None)
         elif message.term == core.term and core.role_number == CANDIDATE and message.granted:
             self._votes.add(peer)
             self._count_votes(now_s)

@@ -92,7 +92,7 @@ class Follower:
 
     def _record_leader_contact(self, peer: int, term: int, now_s: float) -> None:
         if term > self._core.term:
-            self._elections.follow(term, None)
+            self._elections.become_follower(term, None)
         self._elections.record_leader_contact(peer, now_s)
 
     def _reject_old_term(self, peer: int, round_: int) -> None:
@@ -136,7 +136,7 @@ class Follower:
             if entry.index > last:
                 return entries[at:]
             if journal.term(entry.index) != entry.term:
-                core.cut(entry.index)
+                core.truncate_log_from(entry.index)
                 return entries[at:]
         return ()
 
@@ -157,7 +157,7 @@ class Follower:
         core.send_when_synced(peer, BaseReply(core.term, term, index, round_))
 
     def on_chunk(self, peer: int, message: SnapshotChunk, now_s: float) -> ReceivedSnapshot | None:
-        """Store a snapshot chunk. Return the snapshot once it is complete; verify it, then call `end_snapshot`."""
+        """Store a snapshot chunk. Return the snapshot once complete; verify it, then call `finish_snapshot_install`."""
         core = self._core
         if message.term < core.term:
             self._reject_old_term(peer, message.round)
@@ -186,7 +186,7 @@ class Follower:
         """Return whether this member has requested a snapshot, and one at `index` covers all acknowledged entries."""
         return self._core.wants_snapshot and index >= self._core.journal.last
 
-    def end_snapshot(self, snapshot: ReceivedSnapshot) -> bool:
+    def finish_snapshot_install(self, snapshot: ReceivedSnapshot) -> bool:
         """Install a verified snapshot, and return whether it has replaced the state."""
         self.is_verifying = False
         if isinstance(snapshot.error, OSError):
@@ -297,7 +297,7 @@ class Follower:
         if is_forced:
             core.wants_snapshot = core.is_state_diverged = False
         self.last_installed = installation.total_bytes, installation.base
-        core.start_at(index)
+        core.mark_applied_up_to(index)
         if core.journal.checkpoint_index == index:  # otherwise the log had this index already, and stays
             core.reload_configurations()
         return True

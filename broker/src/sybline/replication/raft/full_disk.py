@@ -1,6 +1,6 @@
 """Recovers a follower whose disk is full of messages that the cluster has already deleted (ADR-0037).
 
-It cannot store the entries that would tell it so, nor a snapshot beside its own files. So it deletes those files and
+It has no space for the entries that delete them, or for a snapshot beside its files. So it deletes those files and
 exits. The next start recovers as from a lost log, which keeps elections safe (ADR-0035).
 """
 
@@ -16,38 +16,42 @@ DISCARD_AFTER_CHECKS: Final = 20  # Other ways to get room come first, such as i
 GROWTH_FACTOR: Final = 1.25  # The leader's data may grow during the transfer.
 
 
-class DeadDataWatch:
-    """Decides when a full follower deletes its data."""
+class FullDiskRecovery:
+    """Decides when a follower with a full disk deletes its outdated data."""
 
     def __init__(self, node: RaftNode) -> None:
         self._node = node
         self._checks = 0
 
     def check(self) -> None:
-        """Call this every HEALTH_CHECK_S.
+        """Discard the data if the disk stays full and the leader's copy would fit. Call this every HEALTH_CHECK_S.
 
         Raises:
             FailStop: the data is discarded, and the member must be started again.
         """
-        self._checks = self._checks + 1 if self._is_stuck() and self._is_redundant() and self._would_fit() else 0
+        self._checks = (
+            self._checks + 1
+            if self._is_disk_full() and self._is_local_data_redundant() and self._would_leader_data_fit()
+            else 0
+        )
         if self._checks >= DISCARD_AFTER_CHECKS:
             journal = self._node.journal
-            journal.discard()
+            journal.delete_log_and_state()
             raise FailStop(
                 f"the disk was full of outdated data, so this member has deleted {journal.bytes_total:,} bytes of it; "
                 "start it again, and it copies the leader's data"
             )
 
-    def _is_stuck(self) -> bool:
+    def _is_disk_full(self) -> bool:
         return HealthProblem.DISK_FULL in self._node.health.report_of(self._node.member).problems
 
-    def _is_redundant(self) -> bool:
+    def _is_local_data_redundant(self) -> bool:
         """Return whether all other voters are healthy, and have committed more than this member has."""
         node = self._node
         are_sound = all(_is_healthy(node.health.report_of(peer)) for peer in node.voting_peers)
         return are_sound and node.is_quorum(node.voting_peers) and node.follower.leader_commit > node.journal.last
 
-    def _would_fit(self) -> bool:
+    def _would_leader_data_fit(self) -> bool:
         node, journal = self._node, self._node.journal
         if node.leader is None or not (stored_bytes := node.health.report_of(node.leader).stored_bytes):
             return False

@@ -75,7 +75,7 @@ class GroupCommit:
             self.is_lingering = False  # all expected callers have proposed
 
     def end_linger(self) -> None:
-        """Make the pending proposals urgent, if there are any."""
+        """Stop lingering, so that any pending proposals are flushed without delay."""
         if self.waiting:
             self.is_lingering, self.is_urgent, self._ends_s = False, True, -math.inf
 
@@ -94,7 +94,7 @@ class GroupCommit:
             self._checked_s, self._worked_s, self._check_s = now_s, worked_s, now_s + limits.TIMER_S_MIN
         return self.is_lingering
 
-    def end(self) -> None:
+    def clear_pending(self) -> None:
         """Record that no proposal is pending any more."""
         self.is_lingering = self.is_urgent = False
         self.waiting = 0

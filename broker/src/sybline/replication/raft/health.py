@@ -73,10 +73,10 @@ class MemberHealth:
         self._stored_bytes = 0
         self.is_withdrawn = False
         self.integrity: Integrity | None = None  # this member's, as measured last
-        self.watch(HealthProblem.DISK_STALLED, lambda: self.disk.wait_s >= limits.DISK_STALLED_S)
+        self.add_check(HealthProblem.DISK_STALLED, lambda: self.disk.wait_s >= limits.DISK_STALLED_S)
 
-    def watch(self, problem: HealthProblem, is_present: Callable[[], bool]) -> None:
-        """Report a problem whenever `is_present` returns True. It must be quick."""
+    def add_check(self, problem: HealthProblem, is_present: Callable[[], bool]) -> None:
+        """Report a problem whenever `is_present` returns True. The function must not block."""
         self._checks[problem] = is_present
 
     # --- the view ---
@@ -95,12 +95,12 @@ class MemberHealth:
         return describe_problems(each for each in problems if not (is_usable and each == HealthProblem.DISK_STALLED))
 
     # --- peers ---
-    def connected(self, peer: int) -> None:
+    def on_connected(self, peer: int) -> None:
         """Send a health report to a new peer, before any response can make this member look healthy."""
         self._connected.add(peer)
         self._send(peer, self.report_of(self._core.member))
 
-    def disconnected(self, peer: int) -> None:
+    def on_disconnected(self, peer: int) -> None:
         """Forget a peer's report."""
         self._connected.discard(peer)
         self._reports.pop(peer, None)
@@ -126,17 +126,17 @@ class MemberHealth:
         for peer in sorted(self._connected):
             self._send(peer, report)
         self._log_change(report.problems)
-        successors = self._find_successors()
+        successors = self._find_voters_with_faster_disks()
         was_withdrawn, self.is_withdrawn = self.is_withdrawn, bool(successors)
         if successors and not was_withdrawn:
             log.warning("member_withdrawn", disk_wait_s=round(self.disk.wait_s, 1), faster_members=successors)
             if core.role_number == LEADER and self._leadership.begin_transfer(successors[0]):
                 return  # It steps down at the next check, even if the transfer fails.
         if successors:
-            self._elections.follow(core.term, None)
+            self._elections.become_follower(core.term, None)
             core.set_leader(None)
 
-    def _find_successors(self) -> list[int]:
+    def _find_voters_with_faster_disks(self) -> list[int]:
         """Return the voters with much faster disks, fastest first, if this member should withdraw in their favour."""
         core = self._core
         wait_s = self.disk.wait_s if self.is_withdrawn else self.disk.current_wait_s

@@ -83,7 +83,7 @@ class Leadership:
         return self.is_ready and self._replicator.quorum_heard_s > self._core.now_s() - self._core.timing.election_s
 
     @property
-    def confirmed_age_s(self) -> float:
+    def quorum_ack_age_s(self) -> float:
         """Return the age of the newest heartbeat round that a majority has acknowledged, or inf if there is none."""
         now_s = self._core.now_s()
         progress = self._replicator.progress
@@ -93,7 +93,7 @@ class Leadership:
 
     # --- changes of the members ---
     @property
-    def is_settled(self) -> bool:
+    def are_no_op_and_configuration_committed(self) -> bool:
         """Return whether the effective configuration and this leadership's no-op are committed."""
         return self._core.is_configuration_committed and self._core.commit_index >= self._no_op
 
@@ -121,7 +121,7 @@ class Leadership:
 
     # --- committing ---
     def on_append_reply(self, peer: int, message: AppendReply, now_s: float) -> None:
-        """Record a follower's response to an append. The next `advance` counts it."""
+        """Record a follower's response to an append. The next `advance_commit_index` counts it."""
         if self._replicator.on_append_reply(peer, message, now_s) and self._transfer is not None:
             self._send_timeout_now_if_caught_up(peer)
 
@@ -132,7 +132,7 @@ class Leadership:
             return core.commit_index
         return core.reached_by_majority([progress[peer].match for peer in core.voting_peers], core.journal.durable)
 
-    def advance(self) -> bool:
+    def advance_commit_index(self) -> bool:
         """Commit what a majority has on disk, this member included. Return whether the commit index rose."""
         core = self._core
         index, commit = self._durable_index(), core.commit_index

@@ -1,6 +1,6 @@
 """Lets members copy entries from each other without a leader, while one of them recovers its log (ADR-0035).
 
-A member that hears no leader adopts the most up-to-date log that the reported entries add up to. It may drop entries of
+A member without a leader assembles the most up-to-date log possible from the reported entries. It may drop entries of
 its own for that, because a more up-to-date log has every entry whose commit counted on this member (paper 5.4.1).
 """
 
@@ -17,7 +17,7 @@ from sybline.replication.raft.messages import EntriesReply, EntriesRequest, LogR
 from sybline.replication.raft.quirks import LEADER
 from sybline.storage.journal import CorruptData, Entry
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
-from sybline.storage.log.runs import EntryRun, best_log, merged, without
+from sybline.storage.log.runs import EntryRun, merge_runs, most_up_to_date_log, subtract_run
 from sybline.storage.salvage.store import LOST_INDEX
 
 log = structlog.get_logger(__name__)
@@ -47,9 +47,9 @@ class LogExchange:
             term=core.term,
             base=EntryId(journal.term(journal.committed), journal.committed),
             committed=max(journal.committed, self._salvage.committed),
-            runs=tuple(self._own_runs()[-RUNS_MAX:]),
+            runs=tuple(self._local_entry_ranges()[-RUNS_MAX:]),
             configuration=core.configuration,
-            leader_last=self._last if core.role_number == LEADER else NO_ENTRY,
+            leader_last=self._last_entry_id if core.role_number == LEADER else NO_ENTRY,
             has_lost_end=self._salvage.floor.log_index == LOST_INDEX,
             wants_reply=wants_reply,
         )
@@ -59,7 +59,7 @@ class LogExchange:
         if report.wants_reply:
             self._core.post(peer, self.own_report())
 
-    def forget(self, peer: int) -> None:
+    def forget_report(self, peer: int) -> None:
         """Discard a peer's log report."""
         self.reports.pop(peer, None)
         if self._asked is not None and self._asked[0] == peer:
@@ -67,34 +67,34 @@ class LogExchange:
 
     def expire(self, now_s: float) -> None:
         for peer in [peer for peer in self.reports if now_s >= self._expires_s[peer]]:
-            self.forget(peer)
+            self.forget_report(peer)
         if self._asked is not None and now_s >= self._asked[1]:
-            self.forget(self._asked[0])
+            self.forget_report(self._asked[0])
 
     @property
-    def _last(self) -> EntryId:
+    def _last_entry_id(self) -> EntryId:
         index, term = self._core.last_entry()
         return EntryId(term, index)
 
-    def _own_runs(self) -> list[EntryRun]:
-        runs = merged([*self._core.journal.runs(), *self._salvage.runs])
+    def _local_entry_ranges(self) -> list[EntryRun]:
+        runs = merge_runs([*self._core.journal.runs(), *self._salvage.runs])
         for gap in self._unreadable:
-            runs = without(runs, gap)
+            runs = subtract_run(runs, gap)
         return runs
 
-    def all_runs(self) -> list[EntryRun]:
-        """Return the runs of intact log entries that this member has or its peers have reported."""
-        return [*self._own_runs(), *(run for report in self.reports.values() for run in report.runs)]
+    def all_entry_ranges(self) -> list[EntryRun]:
+        """Return the ranges of intact log entries that this member has or its peers have reported."""
+        return [*self._local_entry_ranges(), *(run for report in self.reports.values() for run in report.runs)]
 
     # --- serving ---
     def on_request(self, peer: int, request: EntriesRequest) -> None:
-        entries = self._read(request.wanted)
+        entries = self._read_entries(request.wanted)
         self._core.post(peer, EntriesReply(self._core.term, entries))
         if not entries:
             self._core.post(peer, self.own_report())
 
-    def _read(self, wanted: EntryRun) -> tuple[Entry, ...]:
-        """Return the first entries of a run, as many as fit into one message."""
+    def _read_entries(self, wanted: EntryRun) -> tuple[Entry, ...]:
+        """Return the first entries of a range, as many as fit into one message."""
         entries: list[Entry] = []
         size = 0
         for source in (self._salvage.entries(wanted), self._read_from_log(wanted)):
@@ -105,12 +105,12 @@ class LogExchange:
                         break
                     entries.append(entry)
             except CorruptData as error:
-                if self._core.journal.uses(error.path):
+                if self._core.journal.needs_file(error.path):
                     self._core.journal.damage.report(error)
                 log.warning("entry_unreadable", index=wanted.first + len(entries), error=str(error))
             if entries:
                 return tuple(entries)
-        self._unreadable = merged([*self._unreadable, wanted._replace(last=wanted.first)])[-RUNS_MAX:]
+        self._unreadable = merge_runs([*self._unreadable, wanted._replace(last=wanted.first)])[-RUNS_MAX:]
         return ()
 
     def _read_from_log(self, wanted: EntryRun) -> Iterator[Entry]:
@@ -125,14 +125,16 @@ class LogExchange:
         self._unreadable = []
 
     # --- fetching ---
-    def wanted(self, now_s: float) -> EntryRun | None:
+    def next_range_to_fetch(self, now_s: float) -> EntryRun | None:
         """Return the next entries to fetch for a more up-to-date log, unless a leader is replicating to this member."""
         journal = self._core.journal
         if self._elections.has_recent_leader_contact(now_s) or not (journal.has_room and journal.cluster_uid):
             return None
         own = journal.runs()
-        best = best_log(EntryId(journal.term(journal.committed), journal.committed), [*own, *self.all_runs()])
-        if best[-1].end <= self._last:
+        best = most_up_to_date_log(
+            EntryId(journal.term(journal.committed), journal.committed), [*own, *self.all_entry_ranges()]
+        )
+        if best[-1].end <= self._last_entry_id:
             return None
         ends = {run.term: run.last for run in own}
         lacking = (EntryRun(run.term, max(run.first, ends.get(run.term, 0) + 1), run.last) for run in best)
@@ -140,14 +142,16 @@ class LogExchange:
 
     def fetch(self, now_s: float) -> float:
         """Copy or request the next entries, and return in how many seconds there is more to do."""
-        if self._asked is not None or (wanted := self.wanted(now_s)) is None:
+        if self._asked is not None or (wanted := self.next_range_to_fetch(now_s)) is None:
             return math.inf
         if self._core.journal.pending_bytes >= limits.APPEND_BYTES_MAX:
             return limits.COMMIT_NOTICE_DELAY_S
         first = EntryId(wanted.term, wanted.first)
-        own = next((run for run in self._own_runs() if run.term == wanted.term and run.last >= wanted.first), None)
+        own = next(
+            (run for run in self._local_entry_ranges() if run.term == wanted.term and run.last >= wanted.first), None
+        )
         if own is not None and own.has(first):
-            self._append(self._read(wanted))
+            self._append(self._read_entries(wanted))
             return 0.0
         if own is not None:  # only the gap travels
             wanted = wanted._replace(last=min(wanted.last, own.first - 1))
@@ -159,15 +163,15 @@ class LogExchange:
     def on_reply(self, peer: int, reply: EntriesReply, now_s: float) -> None:
         self._asked = None
         self.received_bytes += sum(len(entry.payload) for entry in reply.entries)
-        wanted = self.wanted(now_s)  # The log may have changed since the request.
+        wanted = self.next_range_to_fetch(now_s)  # The log may have changed since the request.
         if not reply.entries:
-            self.forget(peer)
+            self.forget_report(peer)
         elif wanted is not None and (reply.entries[0].term, reply.entries[0].index) == (wanted.term, wanted.first):
             self._append(reply.entries[: wanted.last - wanted.first + 1])
 
     def _append(self, entries: tuple[Entry, ...]) -> None:
         if entries:
             # A candidate gives up, because its votes were for another log.
-            self._elections.follow(max(self._core.term, entries[0].term), None)
-            self._core.cut(entries[0].index)
+            self._elections.become_follower(max(self._core.term, entries[0].term), None)
+            self._core.truncate_log_from(entries[0].index)
             self._core.append(entries)

@@ -1,6 +1,7 @@
 """Drives the recovery of a member with a damaged log, from startup until its votes are unrestricted (ADR-0035).
 
-`Elections` obeys the vote floor, and `LogExchange` copies entries. This module lowers the floor when reports allow it,
+The vote floor is the highest entry that this member may have acknowledged. A candidate must reach it to get its vote.
+`Elections` enforces that floor, and `LogExchange` copies entries. This module lowers the floor when reports allow it,
 lifts it when the log has reached it, and releases the damaged files.
 """
 
@@ -25,7 +26,7 @@ from sybline.replication.raft.messages import (
     SnapshotChunk,
 )
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
-from sybline.storage.log.runs import best_log
+from sybline.storage.log.runs import most_up_to_date_log
 from sybline.storage.salvage.store import UNCERTAIN_INDEX
 
 log = structlog.get_logger(__name__)
@@ -67,13 +68,13 @@ class LogRecovery:
             self._floor_expires_s = now_s + TORN_WRITE_ELECTIONS * core.timing.election_s
 
     # --- events ---
-    def connected(self, peer: int) -> None:
+    def on_connected(self, peer: int) -> None:
         self._connected.add(peer)
         self.due_s = self._report_due_s = -math.inf
 
-    def disconnected(self, peer: int) -> None:
+    def on_disconnected(self, peer: int) -> None:
         self._connected.discard(peer)
-        self.exchange.forget(peer)
+        self.exchange.forget_report(peer)
 
     def on_message(self, peer: int, message: RecoveryMessage, now_s: float) -> None:
         self.due_s = now_s
@@ -94,7 +95,7 @@ class LogRecovery:
         ):
             return False
         awaits_report = self._supports_reports(leader) and leader not in self.exchange.reports
-        return awaits_report or self.exchange.wanted(now_s) is not None
+        return awaits_report or self.exchange.next_range_to_fetch(now_s) is not None
 
     def save_peers(self) -> None:
         """Persist a backup copy of the committed configuration, for finding the peers if the log is damaged."""
@@ -114,7 +115,7 @@ class LogRecovery:
         elif not self.exchange.reports:  # no peer is recovering either
             self.exchange.retry_unreadable()
             if self._salvage.generations and self._is_ready() and self._core.journal.damage.allows_snapshots:
-                self._core.journal.release_salvage()
+                self._core.journal.release_damaged_generations()
                 log.info("damaged_files_released")
             if not self._salvage.generations:
                 self.due_s = math.inf
@@ -124,7 +125,7 @@ class LogRecovery:
     def _recover_to_vote_floor(self, now_s: float) -> None:
         core, journal, floor = self._core, self._core.journal, self._elections.floor
         if (journal.term(journal.durable), journal.durable) >= floor or now_s >= self._floor_expires_s:
-            self._finish()
+            self._finish_recovery()
             return
         if now_s >= self._report_due_s:
             self._report_due_s = now_s + core.timing.election_s
@@ -133,9 +134,9 @@ class LogRecovery:
         if self.is_recovering and now_s >= self._warning_due_s:
             self._warning_due_s = now_s + WARNING_INTERVAL_S
             log.warning("log_recovery_waiting", last_index=journal.last, waits_for=self.waits_for)
-            self._end_term_of_older_leader()
+            self._force_election_if_leader_cannot_report()
 
-    def _end_term_of_older_leader(self) -> None:
+    def _force_election_if_leader_cannot_report(self) -> None:
         """Force an election if recovery is stuck under a 0.5.0 leader, which cannot report its last log index."""
         core, floor = self._core, self._elections.floor
         is_older = (
@@ -143,9 +144,9 @@ class LogRecovery:
         )
         is_unreachable = floor.term == core.term and floor.log_index >= UNCERTAIN_INDEX
         if is_older and is_unreachable and self._is_ready() and core.is_quorum(self._connected):
-            self._elections.follow(core.term + 1, None)
+            self._elections.become_follower(core.term + 1, None)
 
-    def _finish(self) -> None:
+    def _finish_recovery(self) -> None:
         if self.is_recovering:
             self._core.journal.lift_vote_floor()
             self.recoveries += 1
@@ -163,14 +164,16 @@ class LogRecovery:
 
     def _best_reported_log_end(self) -> EntryId | None:
         """Return the end of the best log that any member can assemble, or None if confirmed data would be lost."""
-        reports, runs = [self.exchange.own_report(), *self.exchange.reports.values()], self.exchange.all_runs()
-        best = max(best_log(report.base, runs)[-1].end for report in reports)
+        reports, runs = [self.exchange.own_report(), *self.exchange.reports.values()], self.exchange.all_entry_ranges()
+        best = max(most_up_to_date_log(report.base, runs)[-1].end for report in reports)
         lacks_committed = best.log_index < max(report.committed for report in reports)
         return None if lacks_committed or best == NO_ENTRY or all(each.has_lost_end for each in reports) else best
 
     def _lower_floor_if_all_reported(self) -> None:
         # Entries that are still to be fetched may add voters.
-        if not self._recovery_peers <= self.exchange.reports.keys() or self.exchange.wanted(self._core.now_s()):
+        if not self._recovery_peers <= self.exchange.reports.keys() or self.exchange.next_range_to_fetch(
+            self._core.now_s()
+        ):
             return
         if (
             self._recovery_peers
@@ -185,7 +188,7 @@ class LogRecovery:
         """Describe what a recovering member is waiting for."""
         if not self._core.journal.has_room:
             return "free disk space"
-        if self._core.leader is not None or self.exchange.wanted(self._core.now_s()) is not None:
+        if self._core.leader is not None or self.exchange.next_range_to_fetch(self._core.now_s()) is not None:
             return "the entries or the snapshot that it is copying"
         if silent := sorted(self._recovery_peers - self.exchange.reports.keys()):
             return f"a leader, or these members, which may have the entries that it has lost: {silent}"

@@ -17,7 +17,7 @@ from sybline.membership.configuration import (
     MemberChange,
     Promote,
     Remove,
-    changed,
+    apply_change,
     with_cluster_uid,
 )
 from sybline.membership.problems import describe_problems
@@ -43,7 +43,7 @@ class MemberChanges:
         self._replicator = replicator
         self._leadership = leadership
 
-    def make(self, change: MemberChange, *, expected_version: int, force: bool, done: ChangeDone) -> None:
+    def propose_change(self, change: MemberChange, *, expected_version: int, force: bool, done: ChangeDone) -> None:
         """Append a change; a tick must follow. `done` gets the configuration once it is committed.
 
         `expected_version` is the version of the configuration that the caller has seen. With `force`, the change is
@@ -58,22 +58,22 @@ class MemberChanges:
             raise NoLeader("this member is not the leader, or cannot reach a quorum")
         if not leadership.have_all_followers_reported:
             raise NoLeader("this member has just become the leader and has not heard from all followers yet")
-        if not self._may_begin:
+        if not self._may_begin_change:
             raise ChangeRejected(
                 ChangeReason.PENDING, "another membership change or a leadership transfer is in progress"
             )
         if expected_version != before.version:
             text = f"the configuration has version {before.version}, not {expected_version}"
             raise ChangeRejected(ChangeReason.VERSION, text)
-        after = changed(before, change)
-        self._check(change, after, force=force)
+        after = apply_change(before, change)
+        self._check_change_is_safe(change, after, force=force)
         leadership.append_configuration(after, done)
 
     @property
-    def _may_begin(self) -> bool:
-        return self._leadership.is_settled and not self._leadership.is_transferring
+    def _may_begin_change(self) -> bool:
+        return self._leadership.are_no_op_and_configuration_committed and not self._leadership.is_transferring
 
-    def _check(self, change: MemberChange, after: Configuration, *, force: bool) -> None:
+    def _check_change_is_safe(self, change: MemberChange, after: Configuration, *, force: bool) -> None:
         core, heard_s = self._core, self._core.timing.election_s
         match change:
             case Promote():
@@ -120,13 +120,13 @@ class MemberChanges:
                 fit.add(peer)
         return {member for member in fit if not self._health.report_of(member).problems}
 
-    def form_cluster(self) -> None:
+    def assign_cluster_uid_if_ready(self) -> None:
         """Assign the UID of a new cluster once every voter has entries on disk.
 
         From then on, a bootstrap member with an empty disk is known to have lost its disk.
         """
         core = self._core
-        if core.configuration.cluster_uid or not self._may_begin:
+        if core.configuration.cluster_uid or not self._may_begin_change:
             return
         if all(self._replicator.progress[peer].match for peer in core.voting_peers):
             named = with_cluster_uid(core.configuration, generate_cluster_uid(core.rng))

@@ -26,7 +26,7 @@ class BadFrame(Exception):
 
 
 class PreVote(Struct, frozen=True):
-    """Asks whether the receiver would vote for the sender in `term`. It changes nothing there (thesis 9.6)."""
+    """Asks whether the receiver would vote for the sender in `term`. The receiver's state is unchanged (thesis 9.6)."""
 
     term: int  # the term asked about, one above the sender's
     last: int
@@ -75,7 +75,7 @@ COMMIT_NOTICE_CAN_WAIT: Final = 1
 
 
 class BaseRequest(Struct, frozen=True):
-    """Asks which entry a snapshot may build on (ADR-0030). Releases up to 0.4.0 cannot read it."""
+    """Asks for the base entry of an incremental snapshot (ADR-0030). Releases up to 0.4.0 cannot read it."""
 
     term: int
     commit: int
@@ -141,7 +141,7 @@ class TimeoutNow(Struct, frozen=True):
 
 
 class HealthReport(Struct, frozen=True):
-    """The sender's health (ADR-0037). It is a msgpack map, so it can grow. Release 0.5.0 cannot read it."""
+    """The sender's health (ADR-0037). As a msgpack map, it can gain fields. Release 0.5.0 cannot read it."""
 
     problems: tuple[str, ...] = ()  # values of `HealthProblem`, or those of a later release
     disk_wait_s: float = 0.0
@@ -184,7 +184,7 @@ class FlushRequest(Struct, frozen=True):
     """The commands that the sender has just forwarded are urgent, so the leader does not linger (ADR-0031)."""
 
 
-class Obstacle(IntEnum):
+class ProposalRejection(IntEnum):
     """Why a leader definitely does not append a command. Older members treat all but the first as TOO_MANY."""
 
     NOT_LEADING = 0  # or it accepts no commands right now; retry soon
@@ -298,7 +298,7 @@ ClientMessage: TypeAlias = (
     | LeaderResponse
 )
 Message: TypeAlias = RaftMessage | ClientMessage | ClockReport
-# Those for `encode_checked`, if the peer can read that.
+# Those for `encode_with_checksums`, if the peer can read that.
 CHECKED_MESSAGES: Final = frozenset((Append, Propose, DigestRequest, DigestReport, RepairRequest, RepairReply))
 
 NOTE_BYTES_MAX: Final = 4 * limits.KIB
@@ -370,10 +370,10 @@ def encode_parts(message: Message) -> tuple[int, *tuple[bytes, ...]]:
         return _APPEND_KIND, *_encode_append(message)
     if isinstance(message, SnapshotChunk):
         return _CHUNK_KIND, *_encode_chunk(message)
-    return _encode_one(message)
+    return _encode_single_part(message)
 
 
-def encode_checked(message: Message) -> tuple[int, *tuple[bytes, ...]]:
+def encode_with_checksums(message: Message) -> tuple[int, *tuple[bytes, ...]]:
     """Like `encode_parts`, with checksums. Releases up to 0.5.0 cannot read the result."""
     if type(message) is Append:
         parts = _encode_append(message)
@@ -387,7 +387,7 @@ def encode_checked(message: Message) -> tuple[int, *tuple[bytes, ...]]:
     return _CHECKED_KIND, _CHECKED.pack(crc32(body, kind), kind), body
 
 
-def _encode_one(message: Message) -> tuple[int, bytes]:
+def _encode_single_part(message: Message) -> tuple[int, bytes]:
     match message:
         case Propose():
             return _PROPOSE_KIND, message.payload
@@ -410,7 +410,7 @@ def decode(kind: int, body: bytes | memoryview) -> Message:
     """
     try:
         if kind == _CHECKED_KIND:
-            kind, body = _verify(body)
+            kind, body = _unwrap_checksummed_frame(body)
         if kind in (_CHECKED_APPEND_KIND, _APPEND_KIND):
             return _decode_append(body, is_checked=kind == _CHECKED_APPEND_KIND)
         if kind == _PROPOSE_KIND:
@@ -436,8 +436,8 @@ def decode(kind: int, body: bytes | memoryview) -> Message:
     raise BadFrame(f"unknown frame kind {kind}")
 
 
-def _verify(body: bytes | memoryview) -> tuple[int, memoryview]:
-    """Return the kind and the body of the message inside a checked frame."""
+def _unwrap_checksummed_frame(body: bytes | memoryview) -> tuple[int, memoryview]:
+    """Return the kind and the body of the message inside a frame, after verifying its checksum."""
     crc, kind = _CHECKED.unpack_from(body)
     inner = memoryview(body)[_CHECKED.size :]
     if crc32(inner, kind) != crc:

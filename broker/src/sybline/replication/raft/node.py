@@ -18,7 +18,7 @@ from sybline.clock import Clock
 from sybline.membership.configuration import MemberChange
 from sybline.membership.problems import HealthProblem
 from sybline.replication.interface import ReplicatedState
-from sybline.replication.raft.checkpointing import CheckpointDistance, Checkpointing
+from sybline.replication.raft.checkpointing import Checkpointing, CheckpointThresholds
 from sybline.replication.raft.core import STORAGE_ERRORS, NodeListener, RaftCore, storage_failure
 from sybline.replication.raft.elections import Elections
 from sybline.replication.raft.follower import Follower, ReceivedSnapshot
@@ -36,9 +36,9 @@ from sybline.replication.raft.messages import (
     EntriesRequest,
     HealthReport,
     LogReport,
-    Obstacle,
     PreVote,
     PreVoteReply,
+    ProposalRejection,
     RaftMessage,
     RepairReply,
     RepairRequest,
@@ -54,7 +54,7 @@ from sybline.replication.raft.repair.repairs import Repairs
 from sybline.replication.raft.replicator import Replicator
 from sybline.replication.raft.snapshot_demand import SnapshotDemands
 from sybline.replication.raft.timing import Timing
-from sybline.replication.raft.upkeep import Upkeep
+from sybline.replication.raft.upkeep import CompactionScheduler
 from sybline.storage.journal import COMMAND, Entry, Journal
 from sybline.storage.log.records import ChecksummedEntry
 from sybline.storage.threads import Worker
@@ -94,7 +94,7 @@ class RaftNode(RaftCore):
         listener: NodeListener,
         sync_thread: Worker | None = None,
         file_thread: Worker | None = None,
-        checkpoint: CheckpointDistance | None = None,
+        checkpoint: CheckpointThresholds | None = None,
         write_sent: Callable[[], None] = lambda: None,
         linger_s: float = 0.0,
         work_s: Callable[[], float] | None = None,
@@ -142,17 +142,17 @@ class RaftNode(RaftCore):
         self.elections = Elections(self, self.leadership)
         self.follower = Follower(self, self.elections, state, awaits_commit)
         self.health = MemberHealth(self, self.elections, self.leadership, supports_health)
-        self.health.watch(HealthProblem.DIVERGED, lambda: self.is_state_diverged)
-        self.health.watch(HealthProblem.DISK_FULL, lambda: self.is_out_of_disk_space and not self.ready)
+        self.health.add_check(HealthProblem.DIVERGED, lambda: self.is_state_diverged)
+        self.health.add_check(HealthProblem.DISK_FULL, lambda: self.is_out_of_disk_space and not self.ready)
         self.changes = MemberChanges(self, self.replicator, self.leadership, self.health)
-        self.upkeep = Upkeep(self, state)
+        self.upkeep = CompactionScheduler(self, state)
         self.checkpointing = Checkpointing(
             self,
             replicator=self.replicator,
             upkeep=self.upkeep,
             state=state,
             listener=listener,
-            distance=checkpoint or CheckpointDistance(),
+            distance=checkpoint or CheckpointThresholds(),
         )
         self._demands = SnapshotDemands(self, self.replicator, self.leadership, self.checkpointing, supports_demands)
         self.repairs = Repairs(
@@ -164,18 +164,18 @@ class RaftNode(RaftCore):
             supports_reports=supports_recovery,
             is_ready=lambda: self.ready,
         )
-        self.health.watch(HealthProblem.RECOVERING, lambda: self.recovery.is_recovering)
+        self.health.add_check(HealthProblem.RECOVERING, lambda: self.recovery.is_recovering)
         self.group_commit = GroupCommit(linger_s, work_s or self.now_s, cpu_s)
         self._watched_index = 0
         self._on_watched_index: Callable[[], None] = lambda: None
         self._notified_leader: tuple[int | None, int] = (None, 0)
         self._notified_membership: tuple[object, ...] = ()
-        self._steady: tuple[int, int | None, int] | None = None  # see `_is_steady`
+        self._steady: tuple[int, int | None, int] | None = None  # see `_is_leader_and_membership_stable`
         saved = journal.load_checkpoint()
         if saved is not None:
             state.restore(saved)
             saved.close()
-        self.start_at(journal.checkpoint_index)
+        self.mark_applied_up_to(journal.checkpoint_index)
 
     # --- driving ---
     def tick(self) -> float:
@@ -207,37 +207,37 @@ class RaftNode(RaftCore):
         is_commit = self.commit_index != commit
         if type(message) is AppendReply and self.role_number == LEADER:
             # Once a commit is applied, the rest can wait for a tick that is planned anyway.
-            is_routine = not is_commit or (is_tick_planned and self._is_steady())
+            is_routine = not is_commit or (is_tick_planned and self._is_leader_and_membership_stable())
         elif type(message) is Append and message.entries:
-            is_routine = not is_commit and self._is_steady()
+            is_routine = not is_commit and self._is_leader_and_membership_stable()
         else:
             return True
         return not is_routine or self.has_work()
 
-    def _is_steady(self) -> bool:
+    def _is_leader_and_membership_stable(self) -> bool:
         """Return whether the listener is up to date on leader and membership, and no change is in progress."""
         return self._steady == (self.term, self.leader, self.configurations.index)
 
     def has_work(self) -> bool:
-        """Return whether a tick would do anything now. After many syncs and responses it would not."""
+        """Return whether a tick would do anything now. Many syncs and responses need no tick."""
         if self.can_sync or self.applied_index < self.commit_index:
             return True
         return self.role_number == LEADER and self.leadership.has_work()
 
     def peer_connected(self, peer: int) -> None:
         """A connection to a peer opened; a tick must follow."""
-        self.health.connected(peer)
+        self.health.on_connected(peer)
         self.elections.on_peer_connected(peer)
-        self.replicator.connected(peer)
+        self.replicator.on_connected(peer)
         self.repairs.copies.connected.add(peer)
-        self.recovery.connected(peer)
+        self.recovery.on_connected(peer)
 
     def peer_disconnected(self, peer: int) -> None:
         """A peer's connection closed; the messages in flight are lost."""
-        self.health.disconnected(peer)
-        self.replicator.disconnected(peer)
+        self.health.on_disconnected(peer)
+        self.replicator.on_disconnected(peer)
         self.repairs.copies.connected.discard(peer)
-        self.recovery.disconnected(peer)
+        self.recovery.on_disconnected(peer)
         if self.role_number == FOLLOWER and peer == self.leader:
             self.elections.leader_disconnected()
 
@@ -249,21 +249,21 @@ class RaftNode(RaftCore):
         if self.role_number == LEADER:
             self._check_leadership(now_s)
         elif now_s >= self.elections.deadline_s:
-            self.elections.time_out(now_s, is_withdrawn=self.health.is_withdrawn)
+            self.elections.on_election_timeout(now_s, is_withdrawn=self.health.is_withdrawn)
         if self.role_number == LEADER:
             # Commit first: the next entries then carry the new commit index, and a commit ends lingering.
-            self.leadership.advance()
+            self.leadership.advance_commit_index()
         self._append_proposals(now_s)
         if self.role_number == LEADER:
             self.replicator.replicate(now_s)
         durable = self.journal.durable
         self.flush()
-        if self.role_number == LEADER and self.journal.durable != durable and self.leadership.advance():
+        if self.role_number == LEADER and self.journal.durable != durable and self.leadership.advance_commit_index():
             self.replicator.replicate(now_s)
-        if not (is_steady := self._is_steady()):
+        if not (is_steady := self._is_leader_and_membership_stable()):
             self._handle_committed_changes()
         if self.applied_index < self.commit_index:
-            self._apply()
+            self._apply_committed()
         self.leadership.serve_reads()
         if now_s >= self._demands.due_s:
             self._demands.step(now_s)
@@ -281,16 +281,16 @@ class RaftNode(RaftCore):
         if self.replicator.quorum_heard_s > now_s - self.timing.election_max_s - self.disk_allowance_s:
             self.leadership.abort_overdue_transfer(now_s)
         else:
-            self.elections.follow(self.term, None)
+            self.elections.become_follower(self.term, None)
 
     def _handle_committed_changes(self) -> None:
         """After a commit, complete a membership change, store the cluster UID, form the cluster, or step down."""
         self.leadership.complete_change()
         self.elections.store_cluster_uid_if_committed()
         if self.role_number == LEADER:
-            self.changes.form_cluster()
-            if not self.is_voter and self.leadership.is_settled:
-                self.elections.follow(self.term, None)
+            self.changes.assign_cluster_uid_if_ready()
+            if not self.is_voter and self.leadership.are_no_op_and_configuration_committed:
+                self.elections.become_follower(self.term, None)
 
     def on_message(self, peer: int, message: RaftMessage) -> None:
         """Dispatch a message to the part that handles it."""
@@ -305,11 +305,11 @@ class RaftNode(RaftCore):
                 if message.entries:
                     self.flush()  # the leader waits for this response, and for nothing else that a tick does
             case AppendReply() | BaseReply() | SnapshotReply() if message.term > self.term:
-                self.elections.follow(message.term, None)
+                self.elections.become_follower(message.term, None)
             case AppendReply():
                 self.leadership.on_append_reply(peer, message, now_s)
                 is_news = self.role_number == LEADER and message.match > self.commit_index
-                if is_news and self.leadership.advance() and not self.group_commit.waiting:
+                if is_news and self.leadership.advance_commit_index() and not self.group_commit.waiting:
                     self._reply_to_callers(now_s)
             case PreVote():
                 self.elections.on_pre_vote(peer, message, now_s)
@@ -353,11 +353,11 @@ class RaftNode(RaftCore):
         if self.replicator.has_work():
             self.replicator.replicate(now_s)  # callers at followers wait, too
             self._write_sent()
-        self._apply()
+        self._apply_committed()
 
     def _install_snapshot(self, snapshot: ReceivedSnapshot) -> None:
         """Install a verified snapshot, and continue from it."""
-        if self.follower.end_snapshot(snapshot):
+        if self.follower.finish_snapshot_install(snapshot):
             self._steady = None
             self.checkpointing.reset()
             self.upkeep.reset()
@@ -365,7 +365,7 @@ class RaftNode(RaftCore):
         self.run_tick()
 
     # --- proposals ---
-    def propose(self, payload: bytes, rejected: Callable[[Obstacle], None]) -> None:
+    def propose(self, payload: bytes, rejected: Callable[[ProposalRejection], None]) -> None:
         """Append a command with the next tick; `rejected` is called if, and only if, it is definitely not appended.
 
         A leader that has lost contact with its quorum rejects proposals even before it steps down, because their
@@ -374,11 +374,11 @@ class RaftNode(RaftCore):
         """
         leadership, journal = self.leadership, self.journal
         if not (leadership.quorum_confirmed and journal.cluster_uid) or leadership.is_transferring:
-            rejected(Obstacle.NOT_LEADING)
+            rejected(ProposalRejection.NOT_LEADING)
         elif not journal.has_room:
-            rejected(Obstacle.DISK_FULL)
+            rejected(ProposalRejection.DISK_FULL)
         elif journal.pending_bytes >= limits.UNSYNCED_BYTES_MAX:
-            rejected(Obstacle.TOO_MANY)
+            rejected(ProposalRejection.TOO_MANY)
         else:
             self.expect_proposal()
             self.queue_command(payload, lambda _result, error: rejected(_rejection_reason(error)))
@@ -403,7 +403,7 @@ class RaftNode(RaftCore):
             self._before_append()
         if not self.group_commit.waiting:
             return
-        self.group_commit.end()
+        self.group_commit.clear_pending()
         entries: list[Entry] = []
         first, term = self.journal.last + 1, self.term
         for payload, rejected in self.take_commands():
@@ -416,7 +416,7 @@ class RaftNode(RaftCore):
             self.group_commit.on_flush(expected, now_s, in_flight=in_flight)
 
     # --- applying ---
-    def _apply(self) -> None:
+    def _apply_committed(self) -> None:
         """Apply committed entries, up to the limits for one tick."""
         last = min(self.commit_index, self.applied_index + APPLY_ENTRIES_PER_TICK)
         if self.applied_index >= last:
@@ -437,7 +437,7 @@ class RaftNode(RaftCore):
             took_s = self.now_s() - began_s
             if applied_bytes >= APPLY_BYTES_PER_TICK or took_s >= APPLY_S_PER_TICK:
                 break
-        self.checkpointing.applied(applied_bytes, took_s)
+        self.checkpointing.on_applied(applied_bytes, took_s)
         self._listener.applied(self.applied_index)
 
     def call_at_index(self, index: int, call: Callable[[], None]) -> None:
@@ -474,8 +474,8 @@ class RaftNode(RaftCore):
     def change_members(
         self, change: MemberChange, *, expected_version: int, force: bool = False, done: ChangeDone
     ) -> None:
-        """Change the membership; see `MemberChanges.make`."""
-        self.changes.make(change, expected_version=expected_version, force=force, done=done)
+        """Change the membership; see `MemberChanges.propose_change`."""
+        self.changes.propose_change(change, expected_version=expected_version, force=force, done=done)
 
     def transfer_leadership(self, target: int | None = None) -> bool:
         """Reject new proposals, bring the target up to date, and make it campaign.
@@ -485,9 +485,9 @@ class RaftNode(RaftCore):
         return self.leadership.begin_transfer(target)
 
     def demand_snapshot(self, reason: str, *, is_state_diverged: bool = False) -> None:
-        """Have the state and all files replaced by the leader's; `wants_snapshot` is true until then.
+        """Request a leader snapshot that replaces the state and all files; `wants_snapshot` is true until then.
 
-        A leader transfers leadership first. A diverged state is sent to no other member. A restart ends the demand.
+        A leader transfers leadership first. A diverged state is sent to no other member. A restart cancels this.
         """
         if not self.wants_snapshot:
             log.warning("snapshot_demanded", reason=reason)
@@ -541,7 +541,7 @@ class RaftNode(RaftCore):
     def view_age_s(self) -> float:
         """Return how long ago this member's view of the leadership was last confirmed, or inf if it never was."""
         if self.role_number == LEADER:
-            return self.leadership.confirmed_age_s
+            return self.leadership.quorum_ack_age_s
         return self.elections.leader_heard_age_s
 
     @property
@@ -563,6 +563,6 @@ class RaftNode(RaftCore):
         )
 
 
-def _rejection_reason(error: int) -> Obstacle:
+def _rejection_reason(error: int) -> ProposalRejection:
     """Convert an error of pysyncobj's proposal queue to a rejection reason."""
-    return Obstacle.TOO_MANY if error == QUEUE_FULL else Obstacle.NOT_LEADING
+    return ProposalRejection.TOO_MANY if error == QUEUE_FULL else ProposalRejection.NOT_LEADING

@@ -88,17 +88,17 @@ class Progress:
 
     @property
     def snapshot_sent_bytes(self) -> int:
-        """Return how many bytes of that snapshot the follower has."""
+        """Return how many bytes of the snapshot in transfer the follower has."""
         return 0 if self.transfer is None else self.transfer.acked
 
     @property
     def first_needed(self) -> int:
-        """Return the first entry that it will need from the log. This is a guess until it has responded."""
+        """Return the first entry that the follower needs from the log. This is a guess until its first response."""
         if self.transfer is not None:
             return self.transfer.snapshot.index + 1
         return self.match + 1 if self.match else self.next
 
-    def sent(self, last: int, size_bytes: int, now_s: float) -> None:
+    def record_sent(self, last: int, size_bytes: int, now_s: float) -> None:
         """Note that a message with entries up to `last` was sent."""
         if self.is_idle:
             self.sent_s = now_s
@@ -106,7 +106,7 @@ class Progress:
         self.in_flight.append((last, size_bytes))
         self.in_flight_bytes += size_bytes
 
-    def matched(self, index: int, now_s: float) -> None:
+    def record_match(self, index: int, now_s: float) -> None:
         """Note that the follower has the leader's log up to `index` on its disk."""
         if index > self.match:
             self.match = index
@@ -118,7 +118,7 @@ class Progress:
         """Estimate when a large entry will have arrived. Earlier retransmissions would congest the connection."""
         self.large_until_s = now_s + size_bytes / limits.LARGE_ENTRY_BYTES_PER_S
 
-    def probe(self, now_s: float, *, at: int | None = None) -> None:
+    def enter_probe_mode(self, now_s: float, *, at: int | None = None) -> None:
         """Switch to probe mode (one message in flight), starting at `at` or after the match index."""
         self.close_snapshot()
         self.large_until_s = 0.0
@@ -133,9 +133,9 @@ class Progress:
         """Resume sending entries, because the snapshot that the follower requested cannot be installed now."""
         log.warning("demanded_snapshot_failed", reason=reason)
         self.demand_served_s = now_s
-        self.probe(now_s)
+        self.enter_probe_mode(now_s)
 
-    def replicate(self, now_s: float) -> None:
+    def enter_replicate_mode(self, now_s: float) -> None:
         """Switch to replicate mode, in which several messages may be in flight."""
         self.mode = Mode.REPLICATE
         self.next = self.match + 1
@@ -143,7 +143,7 @@ class Progress:
         self.in_flight.clear()
         self.in_flight_bytes = 0
 
-    def install(self, transfer: SnapshotTransfer | None, now_s: float) -> None:
+    def enter_snapshot_mode(self, transfer: SnapshotTransfer | None, now_s: float) -> None:
         """Start a snapshot transfer. With None, first ask the follower for the base of an incremental one."""
         if self.mode is Mode.INSTALL and self.transfer is transfer:
             return  # The next heartbeat asks again.

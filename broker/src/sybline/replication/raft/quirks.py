@@ -1,7 +1,7 @@
 """Every private name of pysyncobj that we use or replace, and a check that the installed release is the reviewed one.
 
-`LibraryNode` is `pysyncobj.SyncObj` with its private names translated to ours. The library keeps term, vote, role,
-leader, commit index and the queue of proposals; its Node and Journal seams are used. The unsafe parts of
+`SyncObjAdapter` is `pysyncobj.SyncObj` with its private names translated to ours. The library keeps term, vote, role,
+leader, commit index and the queue of proposals; we plug in our own Node and Journal. The unsafe parts of
 0.3.17 are overridden here or in `node.py` (ADR-0001). Another release of the library could call around an override
 without any error. Therefore `check_library` compares its digest.
 
@@ -63,7 +63,7 @@ class MemberNode(Node):
 
 
 class _TransportAdapter(Transport):
-    """The library's transport seam. Messages bypass it, because the library handles none of them."""
+    """A no-op pysyncobj transport. Messages bypass it, because the library handles none of them."""
 
     def addNode(self, node: Node) -> None:
         """Do nothing: membership changes go through the log."""
@@ -109,7 +109,7 @@ def _alias_property(private_name: str) -> Any:
     return property(attrgetter(private_name))
 
 
-class LibraryNode(SyncObj):
+class SyncObjAdapter(SyncObj):
     """pysyncobj's object, with our names for its private state."""
 
     def __init__(
@@ -152,7 +152,7 @@ class LibraryNode(SyncObj):
         self.run_tick()
 
     def run_tick(self) -> None:
-        """Do what is due. `RaftNode` overrides this."""
+        """Run one Raft tick. `RaftNode` overrides this."""
 
     def election_timeout_s(self) -> float:
         """Return the next randomised election timeout. `RaftCore` overrides this."""

@@ -39,7 +39,7 @@ ROUNDS_REMEMBERED = 4 * ROUNDS_PER_TIMEOUT
 
 @dataclass(slots=True)
 class _Removal:
-    """A removed member that does not know it yet. It still gets the removal entry and its commit index."""
+    """A removed member that has not learned of its removal. It still gets the removal entry and its commit index."""
 
     index: int  # of the entry that removes it
     until_s: float
@@ -69,7 +69,7 @@ class Replicator:
         self._has_deferred_notice = False  # whether a commit notification is deferred for any follower
 
     def begin(self, now_s: float) -> None:
-        """Begin with a probe of each follower. The next `replicate` begins a heartbeat round."""
+        """Start replicating, with each follower in probe mode. The next `replicate` begins a heartbeat round."""
         next_index = self._core.journal.last + 1
         self.progress = {peer: Progress(next_index, now_s) for peer in self._core.others}
         self.heartbeat_due_s = now_s
@@ -88,7 +88,7 @@ class Replicator:
         self.notice_due_s = math.inf
 
     # --- connections ---
-    def connected(self, peer: int) -> None:
+    def on_connected(self, peer: int) -> None:
         """A connection to a peer opened: the next tick sends what the peer lacks."""
         self._connected.add(peer)
         progress = self.progress.get(peer)
@@ -96,9 +96,9 @@ class Replicator:
             progress.due_s = 0.0
             is_full_transfer = progress.transfer is not None and progress.transfer.snapshot.base == NO_ENTRY
             if progress.mode is Mode.INSTALL and not is_full_transfer and not self._supports_incremental(peer):
-                progress.probe(0.0)  # it was downgraded
+                progress.enter_probe_mode(0.0)  # it was downgraded
 
-    def disconnected(self, peer: int) -> None:
+    def on_disconnected(self, peer: int) -> None:
         """A peer's connection closed, so the messages in flight to it are lost."""
         self._connected.discard(peer)
         progress = self.progress.get(peer)
@@ -107,7 +107,7 @@ class Replicator:
             self._update_quorum_heard()
             progress.resume_until_s = self._core.now_s() + limits.INSTALL_RESUME_S
             if progress.match and progress.transfer is None:
-                progress.probe(self._core.now_s())
+                progress.enter_probe_mode(self._core.now_s())
 
     def on_caller_waiting(self, peer: int) -> None:
         """Record that a caller at this follower now waits for a commit."""
@@ -134,7 +134,7 @@ class Replicator:
             self._removals[peer] = _Removal(core.configuration_index, now_s + limits.NOTIFY_REMOVED_S)
         self._update_quorum_heard()
 
-    def _end_removals(self, now_s: float) -> None:
+    def _drop_removed_followers(self, now_s: float) -> None:
         """Stop replicating to removed members that know of their removal, or whose grace period has expired."""
         for peer, removal in list(self._removals.items()):
             progress = self.progress[peer]
@@ -155,10 +155,10 @@ class Replicator:
         if is_round:
             self.wants_round = False
             self.round += 1
-            self._remember_round(now_s)
+            self._record_round_start(now_s)
             self.heartbeat_due_s = now_s + self._core.timing.heartbeat_s
         if self._removals:
-            self._end_removals(now_s)
+            self._drop_removed_followers(now_s)
         self._has_deferred_notice = False
         last, commit = self._core.journal.last, self._core.commit_index
         for peer, progress in self.progress.items():
@@ -172,14 +172,14 @@ class Replicator:
             if peer in self._connected:
                 self._send_due(peer, progress, now_s, is_round=is_round)
             elif progress.transfer is not None and (now_s >= progress.resume_until_s or self._core.journal.is_full):
-                progress.probe(now_s)  # an open snapshot keeps old files on the disk
+                progress.enter_probe_mode(now_s)  # an open snapshot keeps old files on the disk
         self._read = ()
         if not self._has_deferred_notice:
             self.notice_due_s = math.inf
         elif self.notice_due_s == math.inf:
             self.notice_due_s = now_s + limits.COMMIT_NOTICE_DELAY_S
 
-    def _remember_round(self, now_s: float) -> None:
+    def _record_round_start(self, now_s: float) -> None:
         known = self._round_began_s
         if not known or now_s - known[-1][1] >= self._core.timing.election_s / ROUNDS_PER_TIMEOUT:
             known.append((self.round, now_s))
@@ -190,9 +190,9 @@ class Replicator:
         if is_round and progress.mode is Mode.REPLICATE and not progress.is_idle:
             timeout_s = timing.retry_s + progress.in_flight_bytes / limits.LARGE_ENTRY_BYTES_PER_S
             if now_s - max(progress.acked_s, progress.sent_s) > timeout_s:
-                progress.probe(now_s)  # a message was lost
+                progress.enter_probe_mode(now_s)  # a message was lost
         if progress.mode is not Mode.INSTALL and progress.next < journal.first:
-            progress.install(None, now_s)
+            progress.enter_snapshot_mode(None, now_s)
         if progress.mode is Mode.REPLICATE:
             self._fill_window(peer, progress, now_s, is_round=is_round)
         elif progress.mode is Mode.INSTALL:
@@ -238,11 +238,11 @@ class Replicator:
                 entries = self._read = tuple(journal.slice(first, last, limits.APPEND_BYTES_MAX))
             except CorruptData as error:  # The repair takes the segment out of the log, and then a snapshot follows.
                 journal.damage.report(error)
-                entries = (entry,) if (entry := journal.stored(first)) else ()
+                entries = (entry,) if (entry := journal.read_stored_entry(first)) else ()
                 if not entries and first > self._core.applied_index:
                     raise  # This member cannot apply the entry either. Its next start recovers the log.
                 if not entries:
-                    progress.probe(now_s + self._core.timing.retry_s, at=first)
+                    progress.enter_probe_mode(now_s + self._core.timing.retry_s, at=first)
         self._send_append(peer, progress, entries, commit=commit)
         if not entries:
             return
@@ -250,7 +250,7 @@ class Replicator:
         if size_bytes > limits.APPEND_BYTES_MAX:
             progress.record_large_send(size_bytes, now_s)
         if progress.mode is Mode.REPLICATE:
-            progress.sent(entries[-1].index, size_bytes, now_s)
+            progress.record_sent(entries[-1].index, size_bytes, now_s)
 
     def _send_append(
         self, peer: int, progress: Progress, entries: tuple[Entry, ...], *, commit: int, is_silent: bool = False
@@ -269,7 +269,7 @@ class Replicator:
         """Send the chunks that fit into the window, or else a heartbeat if one is due."""
         core, journal = self._core, self._core.journal
         if progress.transfer is not None and (journal.damage.count or not progress.transfer.snapshot.is_open):
-            progress.install(None, now_s)
+            progress.enter_snapshot_mode(None, now_s)
         can_ask = progress.demanded_index or self._supports_incremental(peer)
         if progress.transfer is None and not can_ask:
             progress.transfer = self._open_transfer(NO_ENTRY)
@@ -307,52 +307,52 @@ class Replicator:
     # --- responses; `RaftNode.on_message` handles those of a newer term ---
     def on_append_reply(self, peer: int, message: AppendReply, now_s: float) -> bool:
         """Note what a follower has on disk, and what to send next. Return whether it accepted the entries."""
-        progress = self._progress_of(peer, message.term, message.round, message.match)
+        progress = self._record_response(peer, message.term, message.round, message.match)
         if progress is None:
             return False
         journal = self._core.journal
         if message.ok:
-            progress.matched(message.match, now_s)
+            progress.record_match(message.match, now_s)
             progress.notice_can_wait = message.hint == COMMIT_NOTICE_CAN_WAIT
             if progress.mode is Mode.INSTALL and progress.match + 1 >= journal.first and not progress.demanded_index:
-                progress.probe(now_s)
+                progress.enter_probe_mode(now_s)
             # A response that confirms no new entries does not open the window.
             if progress.mode is Mode.PROBE and progress.match >= min(progress.next, journal.last):
-                progress.replicate(now_s)
+                progress.enter_replicate_mode(now_s)
             progress.next = max(progress.next, progress.match + 1)
         elif progress.mode is Mode.REPLICATE:
             if message.prev >= progress.match:
-                progress.probe(now_s)
+                progress.enter_probe_mode(now_s)
         elif progress.mode is Mode.PROBE and message.prev == progress.next - 1:
             if message.prev <= progress.match and progress.match:  # it rejects an entry that it has acknowledged
                 log.warning("follower_rolled_back", member=peer, acknowledged=progress.match)
                 progress.match = 0
             next_index = rules.next_probe(hint=message.hint, prev=message.prev, match=progress.match)
-            progress.probe(now_s, at=next_index)
+            progress.enter_probe_mode(now_s, at=next_index)
         return message.ok
 
     def on_base_reply(self, peer: int, message: BaseReply, now_s: float) -> None:
         """Start an incremental snapshot from the follower's base, or restart one whose base was withdrawn."""
-        progress = self._progress_of(peer, message.term, message.round, 0)
+        progress = self._record_response(peer, message.term, message.round, 0)
         if progress is None or progress.mode is not Mode.INSTALL:
             return
         base = EntryId(message.base_term, message.base_index)
         if progress.demanded_index:
             if base != NO_ENTRY:  # the demand was outdated
-                progress.probe(now_s)
+                progress.enter_probe_mode(now_s)
             elif progress.transfer is None and self._core.journal.checkpoint_index >= progress.demanded_index:
-                progress.install(self._open_transfer(NO_ENTRY), now_s)
+                progress.enter_snapshot_mode(self._open_transfer(NO_ENTRY), now_s)
         elif self._core.journal.has_entry(base.log_index, base.term):  # it has more than it had acknowledged
-            progress.probe(now_s, at=base.log_index + 1)
+            progress.enter_probe_mode(now_s, at=base.log_index + 1)
         elif progress.transfer is None or progress.transfer.snapshot.base not in (NO_ENTRY, base):
-            progress.install(self._open_transfer(base), now_s)
+            progress.enter_snapshot_mode(self._open_transfer(base), now_s)
 
     def on_chunk_reply(self, peer: int, message: SnapshotReply, now_s: float) -> None:
         """Note how much of the snapshot a follower has. The next tick sends more."""
-        progress = self._progress_of(peer, message.term, message.round, message.match)
+        progress = self._record_response(peer, message.term, message.round, message.match)
         if progress is None:
             return
-        progress.matched(message.match, now_s)
+        progress.record_match(message.match, now_s)
         journal, transfer = self._core.journal, progress.transfer
         if transfer is None:
             return
@@ -365,21 +365,21 @@ class Replicator:
             journal.damage.is_suspected = True
         if progress.demanded_index:
             if message.match >= transfer.snapshot.index:
-                progress.probe(now_s)
+                progress.enter_probe_mode(now_s)
             elif message.pause_ms or transfer.acked < acked:
                 progress.abort_snapshot_request(
                     now_s, f"member {peer} has no room for the snapshot, or has discarded it"
                 )
         elif progress.match >= transfer.snapshot.index or progress.match + 1 >= journal.first:
-            progress.probe(now_s)
+            progress.enter_probe_mode(now_s)
         elif is_rejected:
-            progress.install(None, now_s)
+            progress.enter_snapshot_mode(None, now_s)
         elif message.pause_ms:
             progress.paused_until_s = now_s + message.pause_ms / 1000
             if transfer.snapshot.index < journal.checkpoint_index:  # an older snapshot pins unneeded files
-                progress.install(self._open_transfer(transfer.snapshot.base), progress.paused_until_s)
+                progress.enter_snapshot_mode(self._open_transfer(transfer.snapshot.base), progress.paused_until_s)
 
-    def _progress_of(self, peer: int, term: int, round_: int, match: int) -> Progress | None:
+    def _record_response(self, peer: int, term: int, round_: int, match: int) -> Progress | None:
         """Record a response's heartbeat round and return the follower's progress, or None if it must be ignored."""
         if self._core.role_number != LEADER or term != self._core.term:
             return None

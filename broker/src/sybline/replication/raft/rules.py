@@ -23,12 +23,12 @@ def term_after_restart(term: int, *, wall_ms: int) -> int:
 
 
 def reached_by_majority(reached: Iterable[Number], voters: int) -> Number:
-    """Return the highest value that a majority has reached; `reached` has that of each voter that may count."""
-    return sorted(reached, reverse=True)[quorums.needed(voters) - 1]
+    """Return the highest value that a majority has reached; `reached` has one value per counted voter."""
+    return sorted(reached, reverse=True)[quorums.majority_of(voters) - 1]
 
 
 def may_commit(index: int, *, commit: int, index_term: int, term: int) -> bool:
-    """Return whether a leader may commit by counting: only entries of its own term (paper 5.4.2, figure 8)."""
+    """Return whether a leader may commit a majority-replicated entry: only one of its own term (paper 5.4.2)."""
     return index > commit and index_term == term
 
 

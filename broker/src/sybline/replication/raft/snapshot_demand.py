@@ -1,4 +1,4 @@
-"""Replaces the state and all files of a running member by the leader's, although its log is current (ADR-0036).
+"""Replaces the state and all files of a running member by the leader's, even if its log is current (ADR-0036).
 
 The member keeps voting and acknowledging entries, and repeats its demand. The leader then sends it no further entries,
 writes a checkpoint that covers all that it has sent, and transfers it as a full snapshot. So the snapshot contains
@@ -89,13 +89,13 @@ class SnapshotDemands:
             return
         if core.is_state_diverged or not self._leadership.is_ready or self._leadership.is_transferring:
             return
-        if not core.journal.damage.count and self._has_quorum_without(peer, now_s):
+        if not core.journal.damage.count and self._may_pause_replication_to(peer, now_s):
             log.warning("demanded_snapshot_begun", member=peer)
-            progress.install(None, now_s)
+            progress.enter_snapshot_mode(None, now_s)
             progress.demanded_index, progress.demand_served_s = progress.next - 1, now_s
             self.due_s = now_s
 
-    def _has_quorum_without(self, peer: int, now_s: float) -> bool:
+    def _may_pause_replication_to(self, peer: int, now_s: float) -> bool:
         core = self._core
         if core.journal.bytes_total <= BLOCKING_BYTES_MAX or not core.is_quorum(core.voters - {peer}):
             return True  # With two voters, no better moment comes.

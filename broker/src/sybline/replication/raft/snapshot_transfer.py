@@ -38,7 +38,7 @@ class SnapshotTransfer:
         )
 
     def on_reply(self, reply: SnapshotReply) -> None:
-        """Move the window. Go back if chunks were lost, or if the follower has started over."""
+        """Advance the send window. Rewind it if chunks were lost, or if the follower has started over."""
         if reply.snapshot_id != self.snapshot.snapshot_id or reply.offset > self.snapshot.total_bytes:
             return
         if reply.round > self._sent_round or not self.acked <= reply.offset <= self._sent:

@@ -41,7 +41,7 @@ class _FileScan:
         self.is_over = False
 
 
-class Upkeep:
+class CompactionScheduler:
     """The part of a Raft node that reclaims the disk space of message bodies that no queue needs."""
 
     def __init__(self, core: RaftCore, state: ReplicatedState) -> None:
@@ -64,14 +64,14 @@ class Upkeep:
         self._work_due_s = -math.inf
         self.wants_checkpoint = False  # whether dead files alone justify a checkpoint
 
-    def checkpointed(self) -> None:
+    def on_checkpointed(self) -> None:
         """Handle a durable checkpoint: schedule a new scan for live bodies, and recheck the reclaimable space."""
         self._survey_again_s = -math.inf
         self.wants_checkpoint = False
         self._check_dead_bytes()
 
     def _check_dead_bytes(self) -> None:
-        """Decide whether dead files justify a checkpoint. This is slow, because it checks every file.
+        """Request a checkpoint if it would free enough cold data. This is slow, because it checks every file.
 
         No checkpoint is requested in the middle of a round. Files that the round finds dead afterwards, as of the same
         entry, would have to wait for a checkpoint of a later entry.
@@ -131,7 +131,7 @@ class Upkeep:
         self._check_dead_bytes()
 
     def _select_next_scan(self, now_s: float) -> bool:
-        """Choose the next file unless one is being surveyed. Return False if there is nothing to do now."""
+        """Choose the next file to scan, unless a scan is running. Return False if there is nothing to do now."""
         files = self._store.tier.files
         while self._survey is None or self._survey.file not in files:
             if not self._to_survey and not self._begin_round(now_s):
@@ -148,7 +148,7 @@ class Upkeep:
         if (
             now_s < self._survey_again_s
             or applied == self._surveyed_index
-            or store.has_rewrites(self._core.journal.checkpoint_index)
+            or store.is_compaction_due(self._core.journal.checkpoint_index)
         ):
             return False
         self._surveyed_index, self._survey_again_s = applied, now_s + SURVEY_AGAIN_S
@@ -193,7 +193,7 @@ class Upkeep:
     def _start_next_job(self, now_s: float) -> None:
         """Start the next file job, if there is one."""
         store = self._store
-        work = store.next_work(self._core.journal.checkpoint_index, self._state.thin)
+        work = store.next_work(self._core.journal.checkpoint_index, self._state.compact_payload)
         if work is None:
             self._work_due_s = now_s + WORK_POLL_S
             return
@@ -206,4 +206,4 @@ class Upkeep:
                 done()
                 self._check_dead_bytes()
 
-        self._core.start_file_work(lambda: self._core.journal.run_upkeep(store, run), finished)
+        self._core.start_file_work(lambda: self._core.journal.run_cold_file_job(store, run), finished)

@@ -15,7 +15,7 @@ from sybline.replication.recovery.inspection import Survivor
 from sybline.storage.data_directory import DataDirectory
 from sybline.storage.files import Files
 from sybline.storage.journal import NO_OP, Entry, Journal
-from sybline.storage.log.runs import EntryRun, best_log, merged
+from sybline.storage.log.runs import EntryRun, merge_runs, most_up_to_date_log
 from sybline.storage.salvage.remains import SalvagedGeneration
 from sybline.storage.salvage.startup import read_salvageable_generation
 from sybline.storage.salvage.store import Salvage
@@ -31,16 +31,16 @@ class JoinedLog:
 
 def join_logs(chosen: Survivor, survivors: Sequence[Survivor]) -> JoinedLog:
     """Merge the survivors' entries into the longest possible log, and record the gaps to fill with no-ops."""
-    runs, gaps = merged(run for each in survivors for run in each.runs), []
+    runs, gaps = merge_runs(run for each in survivors for run in each.runs), []
     while True:
-        log = best_log(chosen.checkpoint, runs)
+        log = most_up_to_date_log(chosen.checkpoint, runs)
         end = log[-1].end
         following = next((run for run in runs if run.end > end and run.first > chosen.checkpoint_index), None)
         if following is None:
             break
         before = next((run for run in log if run.last >= following.first - 1), log[-1])
         gaps.append(EntryRun(before.term, min(before.last + 1, following.first), following.first - 1))
-        runs = merged(
+        runs = merge_runs(
             [*(run for run in runs if run != following), gaps[-1], following._replace(term_before=before.term)]
         )
     if end.log_index < (committed := max(each.committed for each in survivors)):
@@ -56,7 +56,7 @@ def write_joined_log(files: Files, journal: Journal, chosen: Survivor, survivors
             place = locks.enter_context(contextlib.closing(DataDirectory.open_to_read(files, other.directory)))
             sources += (read_salvageable_generation(place)[1], *Salvage(place).generations.values())
         for run in join_logs(chosen, survivors).runs:
-            for entry in _entries(run, sources):
+            for entry in _read_entries_or_no_ops(run, sources):
                 if not journal.has_entry(entry.index, entry.term):
                     journal.truncate_from(entry.index)
                     journal.append([entry])
@@ -64,7 +64,7 @@ def write_joined_log(files: Files, journal: Journal, chosen: Survivor, survivors
                     journal.sync()
 
 
-def _entries(run: EntryRun, sources: Sequence[SalvagedGeneration]) -> Iterator[Entry]:
+def _read_entries_or_no_ops(run: EntryRun, sources: Sequence[SalvagedGeneration]) -> Iterator[Entry]:
     """Yield each entry of a run from the first source that has it, or else as a no-op."""
     no_ops = (Entry(index, run.term, NO_OP, b"") for index in range(run.first, run.last + 1))
     copies = merge(*(source.entries(run) for source in sources), no_ops, key=lambda entry: entry.index)

@@ -40,30 +40,30 @@ class SurvivorComparison:
     @property
     def quorum(self) -> int:
         """Return how many voters make a majority."""
-        return quorums.needed(self.voters)
+        return quorums.majority_of(self.voters)
 
     @property
     def is_damaged(self) -> bool:
         return any(each.damage for each in self.survivors)
 
     @property
-    def joined(self) -> JoinedLog:
+    def joined_log(self) -> JoinedLog:
         """Return the merged log that the best survivor receives if any survivor's log is damaged."""
         return join_logs(self.best, self.survivors)
 
     @property
-    def can_start(self) -> bool:
+    def can_start_without_recovery(self) -> bool:
         """Return whether these members would elect a leader that has every committed entry."""
         if not self.is_damaged:
             return self.voters_here >= self.quorum
-        joined = self.joined
+        joined = self.joined_log
         voters = [each for each in self.survivors if each.member in self.best.configuration.voters]
         can_vote = sum(each.floor <= joined.runs[-1].end for each in voters) >= self.quorum
         can_lower_floors = 1 < self.voters == len(voters) and any(each.floor.log_index != LOST_INDEX for each in voters)
         return not joined.gaps and (can_vote or can_lower_floors)
 
 
-def compare(survivors: Sequence[Survivor]) -> SurvivorComparison:
+def compare_survivors(survivors: Sequence[Survivor]) -> SurvivorComparison:
     """Compare the directories and choose the best survivor.
 
     Raises:
@@ -97,7 +97,7 @@ def check_chosen_survivor(outlook: SurvivorComparison, chosen: Survivor, token: 
     Raises:
         RecoveryRefused: the recovery would be wrong, or the token does not match.
     """
-    if outlook.can_start:
+    if outlook.can_start_without_recovery:
         raise RecoveryRefused(
             f"no recovery is needed: {outlook.voters_here} of {outlook.voters} voters survive, "
             "a majority with all entries: start them"
@@ -120,7 +120,7 @@ def make_sole_voter(
 ) -> Configuration:
     """Make a member the only one of a new cluster, durably, and return the new configuration.
 
-    If it or one of the `others` is damaged, it first gets the intact entries of all.
+    If it or one of the `others` is damaged, the intact entries of all survivors are first merged into its log.
 
     If this is interrupted, the directory may have the new cluster UID but still the old configuration. The member then
     cannot win an election, and the dry run prints a new token.

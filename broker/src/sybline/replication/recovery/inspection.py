@@ -17,13 +17,19 @@ from sybline.membership.configuration import Configuration, MemberInfo, UnknownC
 from sybline.replication.calls.machine_state import load_stored_state
 from sybline.replication.calls.stored_bodies import check_stored_bodies
 from sybline.storage.cold.cold_file import ColdFile, ColdName, verify_records
-from sybline.storage.data_directory import GENERATION_PREFIX, Contents, DataDirectory, check_vote, verify_contents
+from sybline.storage.data_directory import (
+    GENERATION_PREFIX,
+    DataDirectory,
+    VerifiedContents,
+    check_vote,
+    verify_contents,
+)
 from sybline.storage.errors import REJOIN_ADVICE, REPAIR_ADVICE, CorruptData, ForeignData
 from sybline.storage.files import Files
 from sybline.storage.generation import list_generation, verify_single_file
 from sybline.storage.identity import Identity
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
-from sybline.storage.log.runs import EntryRun, best_log, merged, runs_of
+from sybline.storage.log.runs import EntryRun, merge_runs, most_up_to_date_log, runs_by_term
 from sybline.storage.log.segment import Segment
 from sybline.storage.log.segment_reader import SegmentReader
 from sybline.storage.salvage.last_write import LastWrite, classify_tail
@@ -34,7 +40,7 @@ from sybline.storage.vote import load_vote
 
 @dataclass(frozen=True, slots=True)
 class Survivor:
-    """The data directory of a stopped member, as far as recovery needs it."""
+    """A summary of a stopped member's data directory, used for recovery from quorum loss."""
 
     directory: Path
     identity: Identity
@@ -97,7 +103,7 @@ def read_survivor(files: Files, directory: Path) -> Survivor:
         checkpoint_index=found.recovered.checkpoint.index,
         configuration=configuration,
         checkpoint_term=found.recovered.checkpoint.term,
-        runs=tuple(merged([*runs_of(terms, found.recovered.index.first), *salvage.runs])),
+        runs=tuple(merge_runs([*runs_by_term(terms, found.recovered.index.first), *salvage.runs])),
         committed=max(found.recovered.committed, found.recovered.checkpoint.index),
     )
 
@@ -109,8 +115,8 @@ def _damaged_survivor(place: DataDirectory, salvage: Salvage, damage: str) -> Su
         read_salvageable_generation(place, load_stored_state),
     )
     check_vote(place, vote, remains.highest.term)
-    checkpoint, runs = remains.checkpoint, merged([*remains.runs, *salvage.runs])
-    last = best_log(EntryId(checkpoint.term, checkpoint.index), runs)[-1]
+    checkpoint, runs = remains.checkpoint, merge_runs([*remains.runs, *salvage.runs])
+    last = most_up_to_date_log(EntryId(checkpoint.term, checkpoint.index), runs)[-1]
     return Survivor(
         directory=place.root,
         identity=place.identity,
@@ -128,7 +134,7 @@ def _damaged_survivor(place: DataDirectory, salvage: Salvage, damage: str) -> Su
     )
 
 
-def _find_configuration(place: DataDirectory, found: Contents) -> Configuration:
+def _find_configuration(place: DataDirectory, found: VerifiedContents) -> Configuration:
     """Return the latest configuration in the log, otherwise the one in the checkpoint, otherwise the first one."""
     recovered = found.recovered
     behind = [index for index in recovered.configurations if index > recovered.checkpoint.index]
@@ -168,7 +174,7 @@ class CheckpointMember(Struct, frozen=True):
 
 
 class DirectoryInfo(Struct, frozen=True):
-    """The content of a data directory."""
+    """A summary of a data directory: identity, vote, checkpoint, log range and files."""
 
     directory: str
     cluster: str
@@ -196,7 +202,7 @@ class Finding(Struct, frozen=True):
     advice: str
 
     @classmethod
-    def of(cls, error: CorruptData) -> "Finding":
+    def from_error(cls, error: CorruptData) -> "Finding":
         # Replacing the member would throw away its intact records, which others may need.
         is_in_generation = any(part.startswith(GENERATION_PREFIX) for part in error.path.parts[-2:])
         can_heal = (
@@ -208,7 +214,7 @@ class Finding(Struct, frozen=True):
 
 
 def inspect(files: Files, root: Path) -> DirectoryInfo:
-    """Return the content of a data directory. Everything is verified, except bodies in cold files.
+    """Return a summary of a data directory. Everything is verified, except bodies in cold files.
 
     Raises:
         DirectoryInUse: the member runs.
@@ -219,7 +225,7 @@ def inspect(files: Files, root: Path) -> DirectoryInfo:
         return _directory_info(place, verify_contents(place))
 
 
-def _directory_info(place: DataDirectory, found: Contents) -> DirectoryInfo:
+def _directory_info(place: DataDirectory, found: VerifiedContents) -> DirectoryInfo:
     vote, recovered = found.vote, found.recovered
     checkpoint, last = recovered.checkpoint, recovered.terms.last
     members: tuple[MemberInfo, ...] = ()
@@ -268,24 +274,24 @@ def verify(files: Files, root: Path) -> list[Finding]:
     try:
         place = DataDirectory.open_to_read(files, root)
     except CorruptData as error:
-        return [Finding.of(error)]
+        return [Finding.from_error(error)]
     with contextlib.closing(place):
         checks = list(_startup_checks(files, place))
         # If the files cannot be listed, the checks before have found the reason.
         with contextlib.suppress(CorruptData):
             checks += _file_checks(files, place)
-        found = [finding for check in checks if (finding := _run(check)) is not None]
+        found = [finding for check in checks if (finding := _run_check(check)) is not None]
     return list(dict.fromkeys(found))  # two checks may find the same fault
 
 
 _Check = Callable[[], Any]
 
 
-def _run(check: _Check) -> Finding | None:
+def _run_check(check: _Check) -> Finding | None:
     try:
         check()
     except CorruptData as error:
-        return Finding.of(error)
+        return Finding.from_error(error)
     return None
 
 

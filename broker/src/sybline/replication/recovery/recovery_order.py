@@ -43,7 +43,7 @@ class RecoveryOrder(Struct, frozen=True, forbid_unknown_fields=True):
     request: Annotated[str, Meta(max_length=limits.RECOVERY_REQUEST_CHARACTERS_MAX)] = ""
 
 
-def load_order(path: Path) -> RecoveryOrder | None:
+def load_recovery_order(path: Path) -> RecoveryOrder | None:
     """Return the recovery request in a JSON file, or None if the file does not exist.
 
     Raises:
@@ -73,15 +73,15 @@ def apply_order_file(path: Path, files: Files, directory: Path, *, options: Jour
         CorruptData, DirectoryInUse, OSError: the order is for this member, but its disk cannot be used.
     """
     try:
-        order = load_order(path)
+        order = load_recovery_order(path)
     except InvalidRecoveryOrder as error:
         log.warning("recovery_order_unreadable", reason=str(error))
         return
     if order is not None:
-        execute_order(order, files, directory, options=options)
+        execute_recovery_order(order, files, directory, options=options)
 
 
-def execute_order(
+def execute_recovery_order(
     order: RecoveryOrder, files: Files, directory: Path, *, options: JournalOptions
 ) -> Configuration | None:
     """Make a member the only one of a new cluster. Return None if the request is for another disk or state.
@@ -91,16 +91,16 @@ def execute_order(
     """
     identity = directory / "IDENTITY"
     if not files.exists(identity):
-        _ignore(order, "this disk is empty")
+        _log_ignored_order(order, "this disk is empty")
         return None
     member = read_identity(files, identity).member
     if member != order.member:
-        _ignore(order, f"it is for member {order.member}, this is member {member}")
+        _log_ignored_order(order, f"it is for member {order.member}, this is member {member}")
         return None
     found = read_survivor(files, directory)
     objection = _find_mismatch(order, found)
     if objection:
-        _ignore(order, objection)
+        _log_ignored_order(order, objection)
         return None
     made = make_sole_voter(files, found, options=options)
     log.warning(
@@ -126,7 +126,7 @@ def _find_mismatch(order: RecoveryOrder, found: Survivor) -> str:
     here = (configuration.cluster_uid, configuration.version, *found.position)
     if here != ordered:
         return (
-            f"it is for {_show_state(*ordered)}; this disk has {_show_state(*here)}: it has been carried out, "
+            f"it is for {_format_state(*ordered)}; this disk has {_format_state(*here)}: it has been carried out, "
             "or was not meant for this state"
         )
     if configuration.get(found.member) is None:
@@ -136,9 +136,9 @@ def _find_mismatch(order: RecoveryOrder, found: Survivor) -> str:
     return ""
 
 
-def _show_state(cluster_uid: int, version: int, term: int, index: int) -> str:
+def _format_state(cluster_uid: int, version: int, term: int, index: int) -> str:
     return f"configuration {version} of cluster {cluster_uid}, a log up to entry {index} of term {term}"
 
 
-def _ignore(order: RecoveryOrder, reason: str) -> None:
+def _log_ignored_order(order: RecoveryOrder, reason: str) -> None:
     log.warning("recovery_order_ignored", request=order.request, reason=reason)

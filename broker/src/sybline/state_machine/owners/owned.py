@@ -6,7 +6,7 @@ Each names the owner that the controller expects, so of two controllers only one
 from msgspec import structs
 
 from sybline import limits
-from sybline.role_names import ROLE_PREFIX, own_role
+from sybline.role_names import ROLE_PREFIX, per_user_role_name
 from sybline.state_machine.accounts import admin as accounts
 from sybline.state_machine.accounts import identity_login, login, roles
 from sybline.state_machine.accounts.roles import Role
@@ -101,7 +101,7 @@ def decide_apply_user(state: State, meta: Meta, command: ApplyUser) -> Decision:
     if rejected is not None:
         return rejected
     roles.check_permissions(command.permissions, state.version)
-    own = Role(own_role(command.username), command.raw, command.permissions)
+    own = Role(per_user_role_name(command.username), command.raw, command.permissions)
 
     def change() -> AnyReply:
         user = state.accounts.user(command.username)
@@ -144,7 +144,7 @@ def _check_apply_user(state: State, command: ApplyUser) -> Rejected | None:
 
 
 def _check_roles(state: State, command: ApplyUser) -> Rejected | None:
-    own_name = own_role(command.username)
+    own_name = per_user_role_name(command.username)
     for name in command.roles:
         if state.accounts.role(name) is None:
             return Rejected(Reason.ROLE_NOT_FOUND, name)
@@ -250,7 +250,7 @@ def _decide_deletion(state: State, meta: Meta, caller: Caller, username: str) ->
 
     def change() -> AnyReply:
         delete()
-        role = state.accounts.role(own_role(username))
+        role = state.accounts.role(per_user_role_name(username))
         if role is not None and not role.user_count:
             state.accounts.remove_role(role)
             remove_from_access_lists(state, ROLE_PREFIX + role.name)

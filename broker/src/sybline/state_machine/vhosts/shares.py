@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from sybline import limits
-from sybline.role_names import own_role
+from sybline.role_names import per_user_role_name
 from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.replies import Reason, Rejected
@@ -63,7 +63,7 @@ class SharedLimit(NamedTuple):
 def _count_owned_roles(state: State, vhost: Vhost) -> int:
     """Count the roles of managed users. A controller gives each of its users a role (M-3)."""
     users = filter(None, map(state.accounts.user, state.ownership.users))
-    return sum([own_role(user.name) in user.roles_in(vhost.number) for user in users])
+    return sum([per_user_role_name(user.name) in user.roles_in(vhost.number) for user in users])
 
 
 QUEUES: Final = SharedLimit(

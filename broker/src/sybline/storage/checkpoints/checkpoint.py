@@ -31,7 +31,7 @@ __all__ = ["PAGE_NUMBERS", "Page", "SavedState", "StateCapture"]
 
 
 class StateCapture(Protocol):
-    """The state as of one log entry. Its pages are collected in slices while the state goes on changing. Loop only."""
+    """The state as of one log entry. Only the event loop collects its pages, in slices, while the state changes."""
 
     def collect(self, bytes_max: int) -> list[Page]:
         """Return the next pages that are not stored yet, `bytes_max` or a little more."""
@@ -41,7 +41,7 @@ class StateCapture(Protocol):
         """Return whether all new pages were collected."""
 
     def root(self) -> bytes:
-        """Return the root, which leads to all pages. Call it when `is_whole`."""
+        """Return the encoded root record, which references all pages. Call it when `is_whole`."""
 
     def pages(self) -> "array[int]":
         """Return the numbers of all pages that the state needs, old and new, in any order. Call it when `is_whole`."""
@@ -66,13 +66,13 @@ class SavedState:
     ) -> None:
         """`page` returns a page by its number, or raises CorruptData. It is None if the state has no pages."""
         self.root = root
-        self.page = page or _no_page
+        self.page = page or _raise_missing_page
         self.pages = pages  # the numbers that the page files have
         self.close = close or _do_nothing
         self.is_kept = True  # the pages stay on disk, so the next capture may refer to their numbers
 
 
-def _no_page(number: int) -> bytes:
+def _raise_missing_page(number: int) -> bytes:
     raise KeyError(number)
 
 
@@ -142,7 +142,7 @@ def parse_checkpoint_name(name: str) -> int | None:
     return parse_number_in_name(name, PREFIX, checkpoint_name)
 
 
-def write_root(files: Files, path: Path, owner: FileOwner, info: CheckpointInfo, state: bytes) -> CheckpointInfo:
+def write_root_file(files: Files, path: Path, owner: FileOwner, info: CheckpointInfo, state: bytes) -> CheckpointInfo:
     """Write a root file, read it back, and rename it durably. Return its metadata with the file's size.
 
     The names of the page files must be durable first, because names may reach the disk in any order.
@@ -173,13 +173,13 @@ def write_root(files: Files, path: Path, owner: FileOwner, info: CheckpointInfo,
     with contextlib.closing(files.create(temporary)) as file:
         file.write_at(0, [head, state])
         file.sync()
-    found, _ = load_root(files, temporary, owner)
+    found, _ = load_root_file(files, temporary, owner)
     files.rename(temporary, path)
     files.sync_directory(path.parent)
     return found
 
 
-def load_root(files: ReadableFiles, path: Path, owner: FileOwner) -> tuple[CheckpointInfo, bytes]:
+def load_root_file(files: ReadableFiles, path: Path, owner: FileOwner) -> tuple[CheckpointInfo, bytes]:
     """Read and verify a root file. Return its content and the root of the state.
 
     Raises:

@@ -23,9 +23,9 @@ from sybline.storage.checkpoints.checkpoint import (
     SavedState,
     StateCapture,
     checkpoint_name,
-    load_root,
+    load_root_file,
     parse_checkpoint_name,
-    write_root,
+    write_root_file,
 )
 from sybline.storage.checkpoints.page_files import (
     PageFile,
@@ -36,7 +36,7 @@ from sybline.storage.checkpoints.page_files import (
     page_file_name,
     parse_page_file_name,
 )
-from sybline.storage.damage import Damage
+from sybline.storage.damage import DamageRegistry
 from sybline.storage.errors import CorruptData
 from sybline.storage.files import NO_SPACE, Files, ReadableFiles
 from sybline.storage.identity import FileOwner
@@ -67,13 +67,13 @@ def usable_checkpoint(
 ) -> tuple[CheckpointInfo, list[CorruptData]]:
     """Like `newest_checkpoint`, but also return the damage to pages that `load_state` does not read.
 
-    A running member repairs those: they are dead, or old pages of stream indexes.
+    Such pages are unreferenced, or old pages of stream indexes, so a running member can repair them.
     """
     found = [index for name in names if (index := parse_checkpoint_name(name)) is not None]
     if not found:
         return NO_CHECKPOINT, []
     root = path / checkpoint_name(max(found))
-    info, _ = load_root(files, root, owner)
+    info, _ = load_root_file(files, root, owner)
     if info.index != max(found):
         raise CorruptData(root, 0, f"the checkpoint has the unexpected index {info.index}")
     damage = []
@@ -107,8 +107,8 @@ def load_saved_state(files: ReadableFiles, path: Path, owner: FileOwner, index: 
         CorruptData: the checkpoint is damaged.
     """
     root_path = path / checkpoint_name(index)
-    info, root = load_root(files, root_path, owner)
-    opened = _open_all(files, path, owner, info)
+    info, root = load_root_file(files, root_path, owner)
+    opened = _open_page_files(files, path, owner, info)
     file_of = {page: file for file in opened for page, _ in file.sizes()}
 
     def page(number: int) -> bytes:
@@ -123,7 +123,7 @@ def load_saved_state(files: ReadableFiles, path: Path, owner: FileOwner, index: 
     return SavedState(root, page, close, file_of)
 
 
-def _open_all(files: ReadableFiles, path: Path, owner: FileOwner, info: CheckpointInfo) -> list[PageFile]:
+def _open_page_files(files: ReadableFiles, path: Path, owner: FileOwner, info: CheckpointInfo) -> list[PageFile]:
     """Open the page files. The pages of one that cannot be opened are missing when they are asked for."""
     with contextlib.ExitStack() as undo:
         opened = []
@@ -168,7 +168,7 @@ class CheckpointJob:
 
 
 class CheckpointStore:
-    """The newest checkpoint of a generation, and the writing of the next one."""
+    """Reads the newest checkpoint of a storage generation, and writes the next one."""
 
     def __init__(
         self,
@@ -178,9 +178,9 @@ class CheckpointStore:
         newest: CheckpointInfo,
         *,
         file_bytes: int,
-        damage: Damage | None = None,
+        damage: DamageRegistry | None = None,
     ) -> None:
-        """`path` is the directory of the generation. `newest` is the checkpoint that the start found in it.
+        """`path` is the directory of the generation. `newest` is the checkpoint found there at startup.
 
         `file_bytes`: a page file of this size gets no more pages.
         """
@@ -191,8 +191,8 @@ class CheckpointStore:
         self.newest = newest
         self.next_page = newest.next_page  # for new pages of the next capture
         self._next_file = 1 + max((file.number for file in newest.files), default=0)
-        self._verified_file = 0  # the last one that `_verify_reused` has read
-        self._damage = damage or Damage()
+        self._verified_file = 0  # the last one that `_verify_reused_files` has read
+        self._damage = damage or DamageRegistry()
         self._indexed: dict[int, PageFile] = {}  # the page files whose index was read, closed
         self.intact: dict[int, set[int]] = {}  # What is left of each damaged page file. A checkpoint replaces these.
         self._pins: list[frozenset[str]] = []  # names of files that an open snapshot needs
@@ -212,13 +212,13 @@ class CheckpointStore:
         """Return a page of the newest checkpoint.
 
         Raises:
-            DataDamaged: the page waits for its repair.
+            DataDamaged: the page is damaged or missing, and not repaired yet.
         """
         is_missing = True
         for info in self.newest.files:
             try:
-                if number in self._index_of(info):
-                    with contextlib.closing(self._index_of(info).reopened(self._files)) as file:
+                if number in self._load_page_index(info):
+                    with contextlib.closing(self._load_page_index(info).reopened(self._files)) as file:
                         return file.read(number)
             except CorruptData as error:
                 self._damage.report(error)
@@ -227,7 +227,7 @@ class CheckpointStore:
             self._damage.report_missing_page()
         raise DataDamaged("a page of the stream's index is damaged")
 
-    def _index_of(self, info: PageFileInfo) -> PageFile:
+    def _load_page_index(self, info: PageFileInfo) -> PageFile:
         if (file := self._indexed.get(info.number)) is None:
             file = PageFile(self._files, self._path / page_file_name(info.number), self._owner, info)
             file.close()
@@ -240,10 +240,13 @@ class CheckpointStore:
         """Return the page files of the newest checkpoint that wait for a repair."""
         return [info for info in self.newest.files if self._path / page_file_name(info.number) in self._damage.files]
 
-    def find_intact(self, info: PageFileInfo) -> set[int]:
+    def find_intact_pages(self, info: PageFileInfo) -> set[int]:
         """Return the pages of a damaged file that can be read. Any thread may call this."""
         found: set[int] = set()
-        with contextlib.suppress(CorruptData), contextlib.closing(self._index_of(info).reopened(self._files)) as file:
+        with (
+            contextlib.suppress(CorruptData),
+            contextlib.closing(self._load_page_index(info).reopened(self._files)) as file,
+        ):
             for number, _ in file.sizes():
                 with contextlib.suppress(CorruptData):
                     file.read(number)
@@ -255,7 +258,7 @@ class CheckpointStore:
         found: set[int] = set()
         for info in self.newest.files:
             try:
-                found.update(self._sizes_of(info, self.intact))
+                found.update(self._usable_page_sizes(info, self.intact))
             except CorruptData as error:
                 self._damage.report(error)
         return found
@@ -323,7 +326,7 @@ class CheckpointStore:
 
     def _finish(self, job: CheckpointJob) -> None:
         kept = self._compact_sparse_files(job)
-        self._verify_reused(kept)
+        self._verify_reused_files(kept)
         self._finish_file(job)
         if job.written:
             # Names may reach the disk in any order. The root's name must not be there before those of its page files.
@@ -333,9 +336,9 @@ class CheckpointStore:
             job.index, job.term, 0, job.configuration, job.needed, (*kept, *job.written), next_page, job.term_ends
         )
         path = self._path / checkpoint_name(job.index)
-        job.info = write_root(self._files, path, self._owner, info, job.capture.root())
+        job.info = write_root_file(self._files, path, self._owner, info, job.capture.root())
 
-    def _verify_reused(self, kept: list[PageFileInfo]) -> None:
+    def _verify_reused_files(self, kept: list[PageFileInfo]) -> None:
         """Read reused page files from the device, because the log that could rebuild them is about to be compacted.
 
         For a large state, each checkpoint verifies only some files, in rotation, to bound its cost.
@@ -357,7 +360,7 @@ class CheckpointStore:
             PageFileUse(
                 file.number,
                 file.total_bytes,
-                sum(size for page, size in self._sizes_of(file, job.intact).items() if page in live),
+                sum(size for page, size in self._usable_page_sizes(file, job.intact).items() if page in live),
             )
             for file in before.values()
         ]
@@ -368,19 +371,19 @@ class CheckpointStore:
         )
         chosen += [use.number for use in uses if use.live_bytes and use.number in job.intact.keys() - chosen]
         for number in chosen:
-            self._copy(job, before[number], live)
+            self._copy_live_pages(job, before[number], live)
         return [before[use.number] for use in uses if use.live_bytes and use.number not in chosen]
 
-    def _sizes_of(self, info: PageFileInfo, intact: dict[int, set[int]]) -> dict[int, int]:
+    def _usable_page_sizes(self, info: PageFileInfo, intact: dict[int, set[int]]) -> dict[int, int]:
         """Return the size of each usable page of a file."""
         left = intact.get(info.number)
         if left is not None and not left:
             return {}
-        return {page: size for page, size in self._index_of(info).sizes() if left is None or page in left}
+        return {page: size for page, size in self._load_page_index(info).sizes() if left is None or page in left}
 
-    def _copy(self, job: CheckpointJob, info: PageFileInfo, live: set[int]) -> None:
-        with contextlib.closing(self._index_of(info).reopened(self._files)) as file:
-            for number in self._sizes_of(info, job.intact):
+    def _copy_live_pages(self, job: CheckpointJob, info: PageFileInfo, live: set[int]) -> None:
+        with contextlib.closing(self._load_page_index(info).reopened(self._files)) as file:
+            for number in self._usable_page_sizes(info, job.intact):
                 if number in live:
                     self._write(job, [Page(number, file.read(number))])
 

@@ -17,7 +17,7 @@ from zlib_ng.zlib_ng import crc32
 
 from sybline import limits
 from sybline.state_machine.checkpoints.pages import Page
-from sybline.storage.errors import CorruptData, reading
+from sybline.storage.errors import CorruptData, read_errors_as_corruption
 from sybline.storage.files import Files, ReadableFile, ReadableFiles, parse_number_in_name
 from sybline.storage.identity import FileOwner
 
@@ -124,7 +124,7 @@ class PageFile:
             raise CorruptData(path, 0, "the file is missing, and the checkpoint needs it")
         self._file = files.open(path)
         try:
-            with reading(path):
+            with read_errors_as_corruption(path):
                 self._load_index(self._file, owner)
         except CorruptData:
             self._file.close()
@@ -182,10 +182,10 @@ class PageFile:
             CorruptData: the page was damaged since it was written.
         """
         row = self._row_of[page]
-        with reading(self.path):
-            return self._read_verified(page, self._file.read_at(self._offsets[row], self._sizes[row]))
+        with read_errors_as_corruption(self.path):
+            return self._verify_page_checksum(page, self._file.read_at(self._offsets[row], self._sizes[row]))
 
-    def _read_verified(self, page: int, data: bytes) -> bytes:
+    def _verify_page_checksum(self, page: int, data: bytes) -> bytes:
         row = self._row_of[page]
         if len(data) != self._sizes[row] or crc32(data) != self._sums[row]:
             raise CorruptData(self.path, self._offsets[row], f"page {page} fails its checksum")
@@ -194,7 +194,7 @@ class PageFile:
     def reopened(self, files: ReadableFiles) -> "PageFile":
         """Return an open copy of a closed file, without reading its index again."""
         opened = copy.copy(self)
-        with reading(self.path):
+        with read_errors_as_corruption(self.path):
             opened._file = files.open(self.path)
         return opened
 
@@ -205,12 +205,12 @@ class PageFile:
             CorruptData: a page was damaged since it was written.
         """
         window, start = b"", 0  # A read for each small page would be slow without the page cache.
-        with reading(self.path):
+        with read_errors_as_corruption(self.path):
             for page, row in self._row_of.items():
                 offset, size = self._offsets[row], self._sizes[row]
                 if offset + size > start + len(window):
                     window, start = self._file.read_at(offset, max(size, limits.SCRUB_STEP_BYTES)), offset
-                self._read_verified(page, window[offset - start : offset - start + size])
+                self._verify_page_checksum(page, window[offset - start : offset - start + size])
 
     def close(self) -> None:
         """Close the file; may be called again."""
@@ -234,7 +234,7 @@ SMALL_FILES_MAX: Final = 32  # files below half of the usual size
 
 @dataclass(frozen=True, slots=True)
 class PageFileUse:
-    """How much of a page file the newest state needs."""
+    """The total and the live bytes of a page file, as of the newest state."""
 
     number: int
     total_bytes: int

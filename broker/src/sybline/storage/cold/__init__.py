@@ -1,1 +1,1 @@
-"""Older parts of the log that queues still need: their files (`cold_file`), and how these shrink (`cold_store`)."""
+"""Older parts of the log that queues still need: their files (`cold_file`), and their compaction (`cold_store`)."""

@@ -1,8 +1,8 @@
 """Cold files: older parts of the log that are kept only because queues still need message bodies in them.
 
 A cold file is either a segment as it was written, or a rewritten file `cold-<first>-<last>-<number>`, which has the
-needed records of the segments `first` to `last`. A sidecar beside it has the places of its records, so that a start
-need not read the bodies. A missing sidecar is made again from its file.
+needed records of the segments `first` to `last`. An index file (sidecar) has its record offsets, so that startup
+need not read the bodies. A missing sidecar is rebuilt from its file.
 """
 
 import contextlib
@@ -71,7 +71,7 @@ def parse_sidecar_name(name: str) -> ColdName | None:
 
 
 def parse_record_file_name(name: str) -> ColdName | None:
-    """Like `parse_cold_name`, for a segment too."""
+    """Parse the name of a log segment or a rewritten cold file, or return None if it is neither."""
     sequence = parse_segment_name(name)
     return ColdName(sequence, sequence) if sequence is not None else parse_cold_name(name)
 
@@ -127,7 +127,7 @@ class ColdFile:
             return self.base
         return self.base + (self.indexes[-1] + 1 if self.indexes is not None else len(self.offsets))
 
-    def at(self, index: int) -> int | None:
+    def position_of(self, index: int) -> int | None:
         """Return an entry's position in `offsets`, or None if this file does not contain the entry."""
         number = index - self.base
         if self.indexes is not None:
@@ -212,8 +212,8 @@ def load_cold_header(file: ReadableFile, path: Path, owner: FileOwner, name: Col
     return int(seed)
 
 
-def load_seed(file: ReadableFile, path: Path, owner: FileOwner, name: ColdName) -> int:
-    """Like `load_cold_header`, for a segment too."""
+def load_checksum_seed(file: ReadableFile, path: Path, owner: FileOwner, name: ColdName) -> int:
+    """Check the header of a log segment or a rewritten cold file, and return the seed of its checksums."""
     if name.number:
         return load_cold_header(file, path, owner, name)
     header = load_header(file, path, cluster=owner.cluster, group=owner.group)
@@ -222,7 +222,7 @@ def load_seed(file: ReadableFile, path: Path, owner: FileOwner, name: ColdName) 
     return header.seed
 
 
-def scan_rewritten(file: ReadableFile, path: Path, name: ColdName, seed: int) -> ColdFile:
+def scan_compacted_file(file: ReadableFile, path: Path, name: ColdName, seed: int) -> ColdFile:
     """Verify every record of a rewritten file and return where they are.
 
     Raises:

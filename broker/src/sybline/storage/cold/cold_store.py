@@ -17,7 +17,7 @@ import structlog
 
 from sybline.storage.cold.cold_file import SIDECAR_SUFFIX, ColdFile, ColdName, LiveMessages, parse_record_file_name
 from sybline.storage.cold.rewrite import Rewrite, Thin, write_cold_file, write_sidecar_if_room
-from sybline.storage.damage import Damage
+from sybline.storage.damage import DamageRegistry
 from sybline.storage.files import Files
 from sybline.storage.identity import FileOwner
 from sybline.storage.log.records import Entry
@@ -61,11 +61,11 @@ class ColdTier:
     def find(self, index: int) -> ColdFile | None:
         """Return the file that has an entry, or None if no queue needs its bodies."""
         at = bisect_right(self.files, index, key=lambda file: file.base) - 1
-        if at < 0 or self.files[at].at(index) is None:
+        if at < 0 or self.files[at].position_of(index) is None:
             return None
         return self.files[at]
 
-    def region(self, index: int, first_of_log: int) -> tuple[ColdFile | None, range]:
+    def file_and_range_at(self, index: int, first_of_log: int) -> tuple[ColdFile | None, range]:
         """Return the cold file at or before `index` (or None), and the index range from its start to the next file."""
         at = bisect_right(self.files, index, key=lambda file: file.base)
         end = self.files[at].base if at < len(self.files) else first_of_log
@@ -86,11 +86,11 @@ class ColdTier:
         insort(self.files, by, key=lambda file: file.name.first)
 
 
-class Leftovers:
+class ObsoleteDirectories:
     """Directories to remove: replaced generations, and snapshots that were abandoned.
 
     They are removed one file at a time, because removing all at once would take seconds. The next start removes what is
-    left. `remove_some` runs in a thread, the other methods on the loop.
+    left. `remove_next_file` runs in a thread, the other methods on the loop.
     """
 
     def __init__(self, files: Files) -> None:
@@ -107,18 +107,18 @@ class Leftovers:
         """Remove this directory later. It has only files, and its name must not be used again."""
         self._paths.append(path)
 
-    def remove_some(self) -> None:
+    def remove_next_file(self) -> None:
         """Remove one file, or the directory if it is empty."""
         path = self._paths[0]
         if not self._files.exists(path):
-            return  # it was removed already, but a switch of generation dropped the call of `removed`
+            return  # it was removed already, but a switch of generation dropped the call of `advance_if_removed`
         self._names = self._names or self._files.names(path)
         if self._names:
             self._files.remove(path / self._names.pop())
         else:
             self._files.remove_directory(path)
 
-    def removed(self) -> None:
+    def advance_if_removed(self) -> None:
         """Advance to the next directory if the first one has been removed."""
         if not self._files.exists(self._paths[0]):
             del self._paths[0]
@@ -135,7 +135,7 @@ HasLive = Callable[[int, int], bool]
 
 
 @dataclass(frozen=True, slots=True)
-class Work:
+class FileJob:
     """A job on files. Call `run` in a thread, then `done` on the loop."""
 
     run: Callable[[], None]
@@ -153,7 +153,7 @@ class TierPlan:
 
 
 class ColdStore:
-    """The cold files of a generation, and the work on them."""
+    """Tracks the cold files of a generation, and creates the jobs that index, compact and remove them."""
 
     def __init__(  # noqa: PLR0913 - what it needs of the journal around it
         self,
@@ -166,8 +166,8 @@ class ColdStore:
         compress: bool,
         is_pinned: Callable[[str], bool],
         forget: Callable[[Path], None],
-        leftovers: Leftovers,
-        damage: Damage,
+        leftovers: ObsoleteDirectories,
+        damage: DamageRegistry,
     ) -> None:
         """`is_pinned` says whether an open snapshot needs a file. `forget` closes a file that is about to be removed.
 
@@ -227,21 +227,21 @@ class ColdStore:
 
     # ------------------------------------------------------------------ work for a thread
 
-    def next_work(self, checkpoint_index: int, thin: Thin) -> Work | None:
+    def next_work(self, checkpoint_index: int, thin: Thin) -> FileJob | None:
         """Return the next job, or None if there is nothing to do now.
 
-        `checkpoint_index` is that of the newest checkpoint. `thin` removes unneeded bodies, as `codec.thin` does.
+        `checkpoint_index` is that of the newest checkpoint. `thin` removes unneeded bodies (`codec.compact_payload`).
         """
         if not self._leftovers.is_empty:
-            return Work(self._leftovers.remove_some, self._leftovers.removed)
-        return self._removal_job() or self._sidecar_job() or self._rewrite(checkpoint_index, thin)
+            return FileJob(self._leftovers.remove_next_file, self._leftovers.advance_if_removed)
+        return self._removal_job() or self._sidecar_job() or self._compaction_job(checkpoint_index, thin)
 
-    def _removal_job(self) -> Work | None:
+    def _removal_job(self) -> FileJob | None:
         paths = [path for path in self._to_remove if not self._is_pinned(path.name)]
         if not paths:
             return None
         self._to_remove = [path for path in self._to_remove if self._is_pinned(path.name)]
-        return Work(lambda: self._remove(paths), _do_nothing)
+        return FileJob(lambda: self._remove(paths), _do_nothing)
 
     def _remove(self, paths: list[Path]) -> None:
         for path in paths:
@@ -249,7 +249,7 @@ class ColdStore:
                 if self._files.exists(each):
                     self._files.remove(each)
 
-    def _sidecar_job(self) -> Work | None:
+    def _sidecar_job(self) -> FileJob | None:
         missing = next((file for file in self.tier if not file.has_sidecar and not self.is_damaged(file)), None)
         if missing is None or self._is_full:
             return None
@@ -259,19 +259,19 @@ class ColdStore:
             if self._is_full:
                 log.warning("compaction_postponed", reason="the disk is full")
 
-        return Work(lambda: write_sidecar_if_room(self._files, self._owner, missing), done)
+        return FileJob(lambda: write_sidecar_if_room(self._files, self._owner, missing), done)
 
-    def _rewrite(self, checkpoint_index: int, thin: Thin) -> Work | None:
-        if not self.has_rewrites(checkpoint_index):
+    def _compaction_job(self, checkpoint_index: int, thin: Thin) -> FileJob | None:
+        if not self.is_compaction_due(checkpoint_index):
             return None
         group = next(self._compaction_groups(checkpoint_index))
         name = ColdName(group[0].name.first, group[-1].name.last, self._next_number)
         self._next_number += 1
         sources = [(file, needs) for file in group if (needs := file.needs) is not None]
         rewrite = Rewrite(name, self._files.random32(), sources, thin, self._compress)
-        return Work(lambda: rewrite.run(self._files, self._path, self._owner), lambda: self._on_rewritten(rewrite))
+        return FileJob(lambda: rewrite.run(self._files, self._path, self._owner), lambda: self._on_rewritten(rewrite))
 
-    def has_rewrites(self, checkpoint_index: int) -> bool:
+    def is_compaction_due(self, checkpoint_index: int) -> bool:
         """Return whether files should be rewritten now."""
         return (
             not (self._is_full or self.is_repairing)
@@ -282,7 +282,7 @@ class ColdStore:
         """Yield adjacent files that are worth rewriting as one."""
         group: list[ColdFile] = []
         for file in self.tier:
-            if group and not (self._may_compact(file, checkpoint_index) and self._fits(group, file)):
+            if group and not (self._may_compact(file, checkpoint_index) and self._fits_in_group(group, file)):
                 if self._is_worth_rewriting(group):
                     yield group
                 group = []
@@ -303,7 +303,7 @@ class ColdStore:
             and not any(each.start <= file.base <= each.stop for each in self._damage.holes)
         )
 
-    def _fits(self, group: list[ColdFile], file: ColdFile) -> bool:
+    def _fits_in_group(self, group: list[ColdFile], file: ColdFile) -> bool:
         together = sum(needs.record_bytes for each in (*group, file) if (needs := each.needs))
         span = file.next_index - group[0].base
         return together <= self.segment_bytes and span < INDEX_SPAN_MAX
@@ -369,7 +369,7 @@ class ColdStore:
             self._is_full or all(file.has_sidecar or self.is_damaged(file) for file in self.tier)
         )
 
-    def choose_target(self, index: int, first_segment_of_log: int) -> ColdFile | ColdName:
+    def choose_repair_target(self, index: int, first_segment_of_log: int) -> ColdFile | ColdName:
         """Return the cold file in which to store an entry fetched from a peer, or the name of a new file."""
         files = self.tier.files
         at = bisect_right(files, index, key=lambda file: file.base)

@@ -6,10 +6,10 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from sybline.storage.checkpoints.checkpoint import CheckpointInfo
-from sybline.storage.cold.cold_file import ColdFile, ColdName, load_seed, load_sidecar, scan_rewritten
+from sybline.storage.cold.cold_file import ColdFile, ColdName, load_checksum_seed, load_sidecar, scan_compacted_file
 from sybline.storage.cold.cold_store import SegmentRanges
-from sybline.storage.cold.salvage import find_intact
-from sybline.storage.errors import CorruptData, ForeignData, reading
+from sybline.storage.cold.salvage import index_intact_records
+from sybline.storage.errors import CorruptData, ForeignData, read_errors_as_corruption
 from sybline.storage.files import ReadableFiles
 from sybline.storage.identity import FileOwner
 from sybline.storage.log.segment import segment_name
@@ -46,7 +46,7 @@ def choose_cold_files(
     return chosen, [CorruptData(path / segment_name(each), 0, reason.format(each)) for each in gaps]
 
 
-def open_tier(
+def open_cold_files(
     files: ReadableFiles,
     path: Path,
     owner: FileOwner,
@@ -54,7 +54,7 @@ def open_tier(
     rebuild: Rebuild,
     checkpoint: CheckpointInfo,
 ) -> tuple[list[ColdFile], list[CorruptData]]:
-    """Return the cold files, including the damaged ones, and the damage.
+    """Return the cold files, including the damaged ones, and an error for each damaged file.
 
     Raises:
         ForeignData: a file belongs to another cluster, or has a newer format.
@@ -62,7 +62,7 @@ def open_tier(
     cold, damage = [], []
     for name in names:
         try:
-            with reading(path / str(name)):
+            with read_errors_as_corruption(path / str(name)):
                 cold.append(open_cold_file(files, path, owner, name, rebuild))
         except ForeignData:
             raise
@@ -92,10 +92,10 @@ def open_cold_file(files: ReadableFiles, path: Path, owner: FileOwner, name: Col
     """
     place = path / str(name)
     with contextlib.closing(files.open(place)) as file:
-        seed, size = load_seed(file, place, owner, name), file.size()
+        seed, size = load_checksum_seed(file, place, owner, name), file.size()
         found = load_sidecar(files, place, owner, name, seed=seed, size=size)
         if found is None:
-            return scan_rewritten(file, place, name, seed) if name.number else rebuild(name.first)
+            return scan_compacted_file(file, place, name, seed) if name.number else rebuild(name.first)
     if size < found.length:
         raise CorruptData(place, size, f"the file is truncated, it had {found.length} bytes")
     return found
@@ -106,13 +106,13 @@ def _open_damaged(
 ) -> ColdFile:
     with contextlib.closing(files.open(path)) as file:
         size = file.size()
-        with contextlib.suppress(CorruptData), reading(path):  # The scan below needs no sidecar.
+        with contextlib.suppress(CorruptData), read_errors_as_corruption(path):  # The scan below needs no sidecar.
             if (found := load_sidecar(files, path, owner, name, seed=None, size=size)) is not None:
                 return found
         # Both kinds of header end with the seed and a checksum. The records show whether that seed is right.
         seed = int.from_bytes(file.read_at(name.first_record - 8, 4), "little")
     unread = ColdFile(path, name, seed, size, 0, array(NUMBERS), None, has_sidecar=False, allocated=size, weight=size)
-    return find_intact(files, unread, range(checkpoint.index + 1), checkpoint)
+    return index_intact_records(files, unread, range(checkpoint.index + 1), checkpoint)
 
 
 def truncate_replaced(cold: Sequence[ColdFile], first_of_log: int) -> None:

@@ -1,6 +1,6 @@
 """Writes a new cold file: adjacent files with only their needed messages, or a repaired file.
 
-This runs in a thread. It removes nothing, so after a crash the old files are unchanged, until the new file has its name
+This runs in a thread. It removes nothing, so after a crash the old files are unchanged, until the new file is renamed
 durably. The needed messages are passed in, because the loop may change `ColdFile.needs` meanwhile.
 """
 
@@ -18,13 +18,13 @@ from sybline.storage.cold.cold_file import (
     ColdName,
     LiveMessages,
     encode_cold_header,
-    scan_rewritten,
+    scan_compacted_file,
     write_sidecar,
 )
 from sybline.storage.errors import CorruptData
 from sybline.storage.files import NO_SPACE, File, Files
 from sybline.storage.identity import FileOwner
-from sybline.storage.log.records import Entry, Packer, encode_entry
+from sybline.storage.log.records import Entry, PayloadCompressor, encode_entry
 from sybline.storage.log.segment_reader import SegmentReader
 
 WRITE_BYTES: Final = 1 * limits.MIB  # written at once
@@ -53,7 +53,7 @@ class Rewrite:
         """
         try:
             written = write_cold_file(
-                files, path, owner, self.name, self.seed, self._entries(files), compress=self.compress
+                files, path, owner, self.name, self.seed, self._live_entries(files), compress=self.compress
             )
         except CorruptData as error:
             if error.is_failed_write:
@@ -67,12 +67,12 @@ class Rewrite:
             write_sidecar_if_room(files, owner, written)
             self.result = written
 
-    def _entries(self, files: Files) -> Iterator[Entry]:
+    def _live_entries(self, files: Files) -> Iterator[Entry]:
         """Yield the needed entries with their needed bodies."""
         with contextlib.closing(SegmentReader(files)) as reader:
             for source, needs in self.sources:
                 for index, runs in live_runs_by_entry(needs.positions, needs.counts):
-                    if source.at(index) is None:
+                    if source.position_of(index) is None:
                         raise CorruptData(source.path, 0, f"entry {index} is missing, but a queue still references it")
                     entry = reader.entry(source, index)
                     payload = self.thin(entry.payload, runs)
@@ -86,7 +86,7 @@ class Rewrite:
 def write_cold_file(
     files: Files, path: Path, owner: FileOwner, name: ColdName, seed: int, entries: Iterable[Entry], *, compress: bool
 ) -> ColdFile:
-    """Write a cold file into the directory `path`, read it back, and give it its name durably.
+    """Write a cold file into the directory `path`, read it back, and durably rename it into place.
 
     Raises:
         CorruptData, OSError: the file could not be written or renamed.
@@ -95,9 +95,9 @@ def write_cold_file(
     try:
         with contextlib.closing(files.create(temporary)) as file:
             file.write_at(0, [encode_cold_header(owner, name, seed)])
-            _write_entries(file, seed, entries, Packer() if compress else None)
+            _write_entries(file, seed, entries, PayloadCompressor() if compress else None)
             file.sync()
-            written = scan_rewritten(file, temporary, name, seed)
+            written = scan_compacted_file(file, temporary, name, seed)
     except (CorruptData, OSError):
         if files.exists(temporary):
             files.remove(temporary)
@@ -108,11 +108,11 @@ def write_cold_file(
     return written
 
 
-def _write_entries(file: File, seed: int, entries: Iterable[Entry], packer: Packer | None) -> None:
+def _write_entries(file: File, seed: int, entries: Iterable[Entry], packer: PayloadCompressor | None) -> None:
     parts: list[bytes] = []
     at = size = COLD_HEADER_BYTES
     for entry in entries:
-        record = encode_entry(seed, entry, packer.pack(entry.payload) if packer is not None else None)
+        record = encode_entry(seed, entry, packer.compress(entry.payload) if packer is not None else None)
         parts += record
         size += sum(map(len, record))
         if size - at >= WRITE_BYTES:
@@ -136,7 +136,7 @@ def _flush(file: File, at: int, parts: list[bytes]) -> int:
 
 
 def write_sidecar_if_room(files: Files, owner: FileOwner, cold: ColdFile) -> None:
-    """Write a sidecar. On a full disk there is none, and the next start reads the whole file instead.
+    """Write a sidecar. On a full disk this is skipped, and the next start reads the whole file instead.
 
     Raises:
         OSError: the disk failed for another reason than missing space.

@@ -19,16 +19,16 @@ from sybline.util.binary import KEYS, NUMBERS
 _BLOCK_BYTES: Final = 4096
 
 
-def find_intact(files: ReadableFiles, cold: ColdFile, within: range, checkpoint: CheckpointInfo) -> ColdFile:
+def index_intact_records(files: ReadableFiles, cold: ColdFile, within: range, checkpoint: CheckpointInfo) -> ColdFile:
     """Return a file with only its intact entries. This works even if the header or index of `cold` is damaged."""
     offsets, indexes = array(NUMBERS), array(KEYS)
 
-    def belongs(index: int, term: int) -> bool:
+    def is_valid_entry(index: int, term: int) -> bool:
         # A segment also has entries that a later leader replaced, and the record that says so may be damaged.
         return index in within and checkpoint.has_in_history(index, term) is not False
 
     def visit(kind: int, _entry_kind: int, index: int, term: int, offset: int) -> None:
-        if kind in (ENTRY, PACKED) and belongs(index, term):
+        if kind in (ENTRY, PACKED) and is_valid_entry(index, term):
             kept = bisect_left(indexes, index)
             del offsets[kept:], indexes[kept:]
             offsets.append(offset)

@@ -11,7 +11,7 @@ from typing import Final
 
 from zlib_ng.zlib_ng import crc32
 
-from sybline.storage.errors import CorruptData, reading
+from sybline.storage.errors import CorruptData, read_errors_as_corruption
 from sybline.storage.files import ReadableFiles
 from sybline.util.binary import NUMBERS, column_bytes, column_from_bytes
 
@@ -55,7 +55,7 @@ class StoredColumn:
         """Read and verify one block."""
         first = number * BLOCK_NUMBERS
         offset = self._offset + first * NUMBER_BYTES
-        with reading(self._path), contextlib.closing(self._files.open(self._path)) as file:
+        with read_errors_as_corruption(self._path), contextlib.closing(self._files.open(self._path)) as file:
             data = file.read_at(offset, min(BLOCK_NUMBERS, self._stored - first) * NUMBER_BYTES)
         if crc32(data) != self._checksums[number]:
             raise CorruptData(self._path, offset, "the index is damaged")

@@ -64,8 +64,8 @@ class TermRuns:
             raise LogRangeError(f"no term for index {index}, the known range is {self._starts[0]} to {self.last}")
         return self._terms[bisect_right(self._starts, index) - 1]
 
-    def ends(self, last: int) -> list[EntryId]:
-        """Return the last entry of each term, in the log up to `last`."""
+    def last_entries_of_terms(self, last: int) -> list[EntryId]:
+        """Return the last entry of each term, up to the index `last`."""
         indexes = [start - 1 for start in self._starts[1:] if start <= last]
         return [EntryId(self.term(index), index) for index in (*indexes, last) if index]
 
@@ -120,7 +120,7 @@ class LogIndex:
             raise LogRangeError(f"entry {index} is not in the log, which begins at {self.first}")
         return self.segments[at]
 
-    def droppable(self, floor: int) -> int:
+    def count_segments_below(self, floor: int) -> int:
         """Return how many leading segments contain only entries below `floor`, not counting the active segment."""
         count = 0
         while count + 1 < len(self.segments) and self.segments[count + 1].base <= floor:

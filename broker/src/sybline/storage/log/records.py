@@ -32,13 +32,13 @@ PACKED_BYTES_MIN: Final = 256  # smaller payloads do not compress well
 GAIN_MIN: Final = 0.1  # of the payload; a smaller gain is not worth the unpacking at every read
 
 
-class Packer:
+class PayloadCompressor:
     """Compresses payloads. Each thread needs its own."""
 
     def __init__(self) -> None:
         self._compressor = zstandard.ZstdCompressor(level=LEVEL)
 
-    def pack(self, payload: bytes) -> bytes | None:
+    def compress(self, payload: bytes) -> bytes | None:
         """Return the payload compressed, or None if that would save too little."""
         if len(payload) < PACKED_BYTES_MIN:
             return None
@@ -46,8 +46,8 @@ class Packer:
         return packed if len(packed) <= len(payload) * (1 - GAIN_MIN) else None
 
 
-def unpack(packed: bytes) -> bytes | None:
-    """Return the payload that `pack` compressed, or None if it is damaged."""
+def decompress(packed: bytes) -> bytes | None:
+    """Return the payload that `compress` compressed, or None if it is damaged."""
     try:
         size = zstandard.frame_content_size(packed)
         if not 0 <= size <= limits.ENTRY_BYTES_MAX:
@@ -122,7 +122,7 @@ def record_bytes(record: Record) -> int:
 
 
 def encode_batch_mark(seed: int, durable: int, committed: int) -> bytes:
-    """Return the record at the beginning of each write: the durable length of the file then, and the commit index."""
+    """Return the BATCH record that starts each write. It holds the file's synced length and the commit index."""
     return _encode_head(seed, BATCH, 0, durable, committed, b"")
 
 
@@ -161,7 +161,7 @@ def decode_entry(data: bytes, at: int, seed: int) -> Entry | None:
         return None
     payload: bytes | None = data[at + RECORD_BYTES : end]
     if kind == PACKED:
-        payload = unpack(payload or b"")
+        payload = decompress(payload or b"")
     if kind not in (ENTRY, PACKED) or payload is None:
         return None
     return Entry(index, term, entry_kind, payload)
@@ -182,13 +182,13 @@ def scan_records(file: ReadableFile, *, seed: int, start: int, end: int, visit: 
     while position + RECORD_BYTES <= end:
         at = position - base
         if at + RECORD_BYTES > len(window):
-            window, base, at = _load(file, position, end, SCAN_BYTES), position, 0
+            window, base, at = _read_window(file, position, end, SCAN_BYTES), position, 0
             if len(window) < RECORD_BYTES:
                 break
         crc, size, kind, entry_kind, index, term = RECORD.unpack_from(window, at)
         stop = at + RECORD_BYTES + size
         if stop > len(window):
-            window, base, at = _load(file, position, end, max(SCAN_BYTES, stop - at)), position, 0
+            window, base, at = _read_window(file, position, end, max(SCAN_BYTES, stop - at)), position, 0
             stop = RECORD_BYTES + size
             if len(window) < stop:
                 break
@@ -199,12 +199,12 @@ def scan_records(file: ReadableFile, *, seed: int, start: int, end: int, visit: 
     return position
 
 
-def _load(file: ReadableFile, position: int, end: int, size: int) -> memoryview:
+def _read_window(file: ReadableFile, position: int, end: int, size: int) -> memoryview:
     return memoryview(file.read_at(position, min(size, end - position)))
 
 
 def find_record(file: ReadableFile, *, seed: int, start: int, end: int) -> int | None:
-    """Return the offset of the first valid record between two offsets, which need not be those of records."""
+    """Return the offset of the first valid record between two offsets, which need not be record boundaries."""
     for position in range(start, end, SCAN_BYTES):
         window = file.read_at(position, min(SCAN_BYTES + RECORD_BYTES, end - position))
         if window.count(0) == len(window):

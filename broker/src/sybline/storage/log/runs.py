@@ -22,17 +22,17 @@ class EntryRun(NamedTuple):
         return EntryId(self.term, self.last)
 
 
-def runs_of(terms: TermRuns, first: int) -> list[EntryRun]:
+def runs_by_term(terms: TermRuns, first: int) -> list[EntryRun]:
     """Return a valid log that begins with the index `first`, as one run for each term."""
     found = []
-    for term, last in terms.ends(terms.last):
+    for term, last in terms.last_entries_of_terms(terms.last):
         if last >= first:
             found.append(EntryRun(term, first, last, terms.term(first - 1)))
             first = last + 1
     return found
 
 
-def merged(runs: Iterable[EntryRun]) -> list[EntryRun]:
+def merge_runs(runs: Iterable[EntryRun]) -> list[EntryRun]:
     """Return the same entries in as few runs as possible, ordered by term and index."""
     found: list[EntryRun] = []
     for run in sorted(runs, key=lambda run: (run.term, run.first, run.term_before is None)):
@@ -43,7 +43,7 @@ def merged(runs: Iterable[EntryRun]) -> list[EntryRun]:
     return found
 
 
-def without(runs: Iterable[EntryRun], gap: EntryRun) -> list[EntryRun]:
+def subtract_run(runs: Iterable[EntryRun], gap: EntryRun) -> list[EntryRun]:
     """Return the runs without the entries of `gap`."""
     found: list[EntryRun] = []
     for run in runs:
@@ -54,14 +54,14 @@ def without(runs: Iterable[EntryRun], gap: EntryRun) -> list[EntryRun]:
     return [run for run in found if run.first <= run.last]
 
 
-def best_log(base: EntryId, runs: Iterable[EntryRun]) -> list[EntryRun]:
+def most_up_to_date_log(base: EntryId, runs: Iterable[EntryRun]) -> list[EntryRun]:
     """Return the most up-to-date log after `base` that consists of these entries, as one run for each term.
 
     The first run has the term of `base`, and may be empty. Consecutive indexes alone do not join two terms, because the
     earlier entry may be one that the later leader has replaced.
     """
     reached = {base.term: EntryRun(base.term, base.log_index + 1, base.log_index)}
-    for run in merged(runs):
+    for run in merge_runs(runs):
         if (known := reached.get(run.term)) is not None:
             if run.first <= known.last + 1:
                 reached[run.term] = known._replace(last=max(known.last, run.last))

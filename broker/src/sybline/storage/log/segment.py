@@ -1,4 +1,4 @@
-"""One file of the log: the header on disk, and the places of its entries in memory.
+"""One file of the log: the header on disk, and the offsets of its entries in memory.
 
 A segment contains no term or vote of a member, so it can be copied to another member of the same cluster.
 """
@@ -54,7 +54,7 @@ class SegmentHeader:
 
 @dataclass(slots=True)
 class Segment:
-    """A segment, and where its entries are. Live entries are those that were not removed from the log again."""
+    """A segment, and where its entries are. Live entries are those that were not truncated from the log."""
 
     path: Path
     header: SegmentHeader
@@ -72,7 +72,7 @@ class Segment:
         """Return the seed for the checksums of its records."""
         return self.header.seed
 
-    def at(self, index: int) -> int | None:
+    def position_of(self, index: int) -> int | None:
         """Return an entry's position in `offsets`, or None if this segment does not contain the entry."""
         number = index - self.base
         return number if 0 <= number < len(self.offsets) else None

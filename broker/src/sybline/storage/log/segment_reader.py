@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
-from sybline.storage.errors import CorruptData, LogRangeError, reading
+from sybline.storage.errors import CorruptData, LogRangeError, read_errors_as_corruption
 from sybline.storage.files import Files, ReadableFile, ReadableFiles
 from sybline.storage.log.records import RECORD_BYTES, Entry, decode_entry, payload_bytes_at
 from sybline.storage.log.segment import Segment
@@ -29,13 +29,13 @@ class Span(NamedTuple):
     end: int
 
 
-def cost_bytes(span: Span, *, after: Span | None) -> int:
+def read_cost_bytes(span: Span, *, after: Span | None) -> int:
     """Return how many bytes are read for a part of a file, including a small gap after the previous part."""
     gap = span.start - after.end if after is not None and after.path == span.path else 0
     return span.end - span.start + (gap if 0 < gap <= GAP_BYTES else 0)
 
 
-def joined(spans: Iterable[Span]) -> list[Span]:
+def coalesce_spans(spans: Iterable[Span]) -> list[Span]:
     """Sort file ranges in disk order, and merge those separated by small gaps."""
     found: list[Span] = []
     for span in sorted(spans):
@@ -50,9 +50,9 @@ def joined(spans: Iterable[Span]) -> list[Span]:
 def warm_page_cache(files: Files, spans: Iterable[Span]) -> None:
     """Read parts of files and discard the bytes.
 
-    Any thread: it opens the files itself, so no other thread closes them.
+    Any thread may call this, because it uses its own file descriptors.
     """
-    for path, start, end in joined(spans):
+    for path, start, end in coalesce_spans(spans):
         with contextlib.suppress(OSError), contextlib.closing(files.open(path)) as file:
             for offset in range(start, end, READ_BYTES):
                 file.read_at(offset, min(READ_BYTES, end - offset))
@@ -86,13 +86,13 @@ class RecordFile(Protocol):
     @property
     def offsets(self) -> Offsets: ...
 
-    def at(self, index: int) -> int | None:
+    def position_of(self, index: int) -> int | None:
         """Return an entry's position in `offsets`, or None if this file does not contain the entry."""
 
 
 def span_of(segment: RecordFile, index: int) -> Span:
     """Return where the record of an entry is. The file must have the entry."""
-    at = segment.at(index)
+    at = segment.position_of(index)
     if at is None:
         raise LogRangeError(f"entry {index} is not in {segment.path.name}")
     end = segment.offsets[at + 1] if at + 1 < len(segment.offsets) else segment.length
@@ -152,7 +152,9 @@ class SegmentReader:
         try:
             return self._file(path).read_at(offset, size)
         except OSError:
-            with reading(path):  # It is not around the read, where it would cost time for each message.
+            with read_errors_as_corruption(
+                path
+            ):  # It is not around the read, where it would cost time for each message.
                 raise
 
     def _file(self, path: Path) -> ReadableFile:
@@ -164,7 +166,7 @@ class SegmentReader:
         self._open.move_to_end(path)
         return file
 
-    def forget(self, path: Path) -> None:
+    def close_file(self, path: Path) -> None:
         """Close a file, because it is about to be removed."""
         file = self._open.pop(path, None)
         if file is not None:

@@ -158,9 +158,9 @@ def repair_tail(files: Files, segment: Segment, durable: int) -> File:
     with contextlib.ExitStack() as undo:
         file = files.open(segment.path, writable=True)
         undo.callback(file.close)
-        for offset, size in _windows(durable, segment.length):
+        for offset, size in _chunk_ranges(durable, segment.length):
             file.write_at(offset, [file.read_at(offset, size)])
-        for offset, size in _windows(segment.length, file.size()):
+        for offset, size in _chunk_ranges(segment.length, file.size()):
             file.write_at(offset, [bytes(size)])
         file.sync()
         _verify_again(file, segment, durable)
@@ -208,7 +208,7 @@ def _verify_again(file: File, segment: Segment, start: int) -> None:
         raise CorruptData(segment.path, end, "a record changed while the log was opened")
 
 
-def _windows(start: int, end: int) -> Iterator[tuple[int, int]]:
+def _chunk_ranges(start: int, end: int) -> Iterator[tuple[int, int]]:
     """Yield the offset and size of consecutive chunks of a range."""
     for offset in range(start, end, SCAN_BYTES):
         yield offset, min(SCAN_BYTES, end - offset)

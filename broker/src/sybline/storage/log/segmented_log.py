@@ -18,7 +18,7 @@ from sybline.storage.files import File, Files
 from sybline.storage.identity import FileOwner
 from sybline.storage.log.log_index import LogIndex, RecentEntries, TermRuns
 from sybline.storage.log.records import RECORD_BYTES, Entry, Record, Truncation, encode_records, record_bytes
-from sybline.storage.log.runs import EntryRun, runs_of
+from sybline.storage.log.runs import EntryRun, runs_by_term
 from sybline.storage.log.segment import HEADER_BYTES, Segment, SegmentHeader, segment_name
 from sybline.storage.log.segment_reader import SegmentReader
 from sybline.storage.log.segment_writer import SegmentWriter
@@ -209,7 +209,7 @@ class SegmentedLog(ABC):
 
     def runs(self) -> list[EntryRun]:
         """Return the entries of the log as one run for each term."""
-        return runs_of(self._terms, self.first)
+        return runs_by_term(self._terms, self.first)
 
     def start_of_term(self, index: int) -> int:
         """Return the first known index of the consecutive entries with the same term, as a hint after a conflict.
@@ -219,7 +219,7 @@ class SegmentedLog(ABC):
         """
         return self._terms.start_of_run(index)
 
-    def recent(self, index: int) -> Entry | None:
+    def cached_entry(self, index: int) -> Entry | None:
         """Return an entry if it is still in memory, which it may be even after it has left the log."""
         return self._recent.get(index)
 
@@ -324,7 +324,7 @@ class SegmentedLog(ABC):
     def begin_sync(self, *, starts: bool = False) -> SyncBatch | None:
         """Return the next batch to write, or None if nothing is pending or another write is in progress.
 
-        With `starts`, it starts a segment even if the tail has room.
+        With `starts`, the batch begins a new segment even if the active one has room.
         """
         if self._batch is not None or not self._pending:
             return None
@@ -372,7 +372,7 @@ class SegmentedLog(ABC):
         return segment
 
     def run_sync(self, batch: SyncBatch) -> None:
-        """Write a batch and sync it. Any thread, one batch at a time.
+        """Write a batch and sync it. Any thread may call this, with one batch at a time.
 
         Raises:
             OSError: an unknown part of the batch is on disk. The member must stop, because this is never retried.
@@ -399,7 +399,7 @@ class SegmentedLog(ABC):
             self._writer.append(batch.offset, parts, allocated=batch.segment.header.allocated)
         self._writer.prepare_reserve(self._path)
 
-    def retry_reserve(self) -> bool:
+    def retry_preallocation(self) -> bool:
         """Retry preallocating the spare segment, and return whether it exists. Thread-safe.
 
         `run_sync` retries too; this is for a member that has stopped writing because its disk is full.
@@ -448,7 +448,7 @@ class SegmentedLog(ABC):
 
     def _segments_before(self, floor: int) -> list[Segment]:
         """Return the leading segments that contain only entries below `floor`, never including the active one."""
-        return self._index.segments[: self._index.droppable(floor)]
+        return self._index.segments[: self._index.count_segments_below(floor)]
 
     def _drop_first_segments(self, leading: Sequence[Segment]) -> None:
         """Remove segments from the beginning of the log. Their files stay."""

@@ -1,7 +1,7 @@
 """Distinguishes a torn last write from a damaged one.
 
 The space after the log is zeroed, and a disk writes whole sectors. A torn record therefore overlaps a sector of zeros,
-or the end of the file. Damage can look like that too, but a power loss leaves nothing else.
+or the end of the file. Corruption can look the same, but a power loss cannot cause any other kind of bad record.
 """
 
 import contextlib

@@ -6,14 +6,14 @@ from dataclasses import replace
 from itertools import chain
 from pathlib import Path
 
-from sybline.storage.checkpoints.checkpoint import checkpoint_name, load_root, write_root
+from sybline.storage.checkpoints.checkpoint import checkpoint_name, load_root_file, write_root_file
 from sybline.storage.cold.cold_file import COLD_HEADER_BYTES, SIDECAR_SUFFIX, ColdName, encode_cold_header
 from sybline.storage.cold.cold_store import needed_ranges
 from sybline.storage.files import Files
 from sybline.storage.generation import RECOVERING_NAME
 from sybline.storage.identity import FileOwner
 from sybline.storage.log.records import Entry, encode_entry
-from sybline.storage.log.runs import EntryRun, merged
+from sybline.storage.log.runs import EntryRun, merge_runs
 from sybline.storage.log.segment import Segment, SegmentHeader, segment_name
 from sybline.storage.log.segment_writer import create_segment
 from sybline.storage.salvage.remains import SalvagedGeneration
@@ -33,8 +33,8 @@ def rebuild_generation(
         sequence = remains.first_segment + len(written) + 1
         needed = (*checkpoint.needed[:-1], *needed_ranges(written, sequence))
         name = checkpoint_name(checkpoint.index)
-        _, state = load_root(files, remains.path / name, owner)
-        write_root(files, path / name, owner, replace(checkpoint, needed=needed), state)
+        _, state = load_root_file(files, remains.path / name, owner)
+        write_root_file(files, path / name, owner, replace(checkpoint, needed=needed), state)
     first = checkpoint.index + 1
     header = SegmentHeader(
         owner.cluster,
@@ -64,7 +64,7 @@ def _shared_names(remains: SalvagedGeneration) -> Iterator[str]:
 
 def _committed_runs(remains: SalvagedGeneration) -> list[EntryRun]:
     """Return the salvaged entry runs that are known to be in the checkpoint's committed history, in order."""
-    checkpoint, runs = remains.checkpoint, merged(remains.runs)
+    checkpoint, runs = remains.checkpoint, merge_runs(remains.runs)
     ends = {**dict(checkpoint.term_ends), checkpoint.term: checkpoint.index}
     for run in reversed(runs):  # Checkpoints of releases up to 0.4.0 have no `term_ends`.
         if run.term in ends and run.term_before is not None:

@@ -15,12 +15,12 @@ from sybline.storage.checkpoints.checkpoint import (
     NO_CHECKPOINT,
     CheckpointInfo,
     checkpoint_name,
-    load_root,
+    load_root_file,
     parse_checkpoint_name,
 )
 from sybline.storage.checkpoints.checkpoint_store import LoadState, usable_checkpoint
 from sybline.storage.cold.cold_file import ColdFile
-from sybline.storage.cold.opening import open_tier
+from sybline.storage.cold.opening import open_cold_files
 from sybline.storage.cold.salvage import TolerantFiles
 from sybline.storage.errors import CorruptData, ForeignData
 from sybline.storage.files import Files, ReadableFile, ReadableFiles
@@ -45,7 +45,7 @@ from sybline.storage.salvage.last_write import LastWrite, classify_last_write
 _ANY_HISTORY = CheckpointInfo(index=1 << 62, term=1 << 62, root_bytes=0)  # Rewritten files have only committed entries.
 
 
-def _no_rebuild(_sequence: int) -> ColdFile:
+def _fail_on_index_rebuild(_sequence: int) -> ColdFile:
     raise AssertionError("unexpected index rebuild: the file is not a log segment")
 
 
@@ -74,7 +74,7 @@ class StoredRun:
     def run(self) -> EntryRun:
         return EntryRun(self.term, self.first, self.first + len(self.offsets) - 1, self.term_before)
 
-    def at(self, index: int) -> int | None:
+    def position_of(self, index: int) -> int | None:
         return index - self.first if 0 <= index - self.first < len(self.offsets) else None
 
 
@@ -124,7 +124,7 @@ class SalvagedGeneration:
         return [each.run for each in self.stored]
 
     def entries(self, wanted: EntryRun) -> Iterator[Entry]:
-        """Yield those entries of a run that are here, in order.
+        """Yield the entries of `wanted` that are intact in this generation, in order.
 
         Raises:
             CorruptData, OSError: a record was damaged after it was found.
@@ -138,13 +138,13 @@ class SalvagedGeneration:
                     yield reader.entry(stored, index)
                     following = index + 1
 
-    def copies(self, index: int) -> Iterator[Entry]:
+    def copies_of_entry(self, index: int) -> Iterator[Entry]:
         """Yield the intact entries with this index, the last one written first. They may lack dead bodies."""
         with contextlib.closing(SegmentReader(self._source)) as reader:
             files: list[StoredRun | ColdFile] = [*self._cold, *reversed(self.stored)]
             for file in files:
                 with contextlib.suppress(CorruptData):  # That is no copy, and nothing here is ever repaired.
-                    if file.at(index) is not None:
+                    if file.position_of(index) is not None:
                         yield reader.entry(file, index)
 
     def _open_cold(self) -> list[ColdFile]:
@@ -154,7 +154,7 @@ class SalvagedGeneration:
             if self.checkpoint.index
             else [each for each in self.names.cold if self._files.exists(self.path / str(each))]
         )
-        return open_tier(self._files, self.path, self._owner, names, _no_rebuild, _ANY_HISTORY)[0]
+        return open_cold_files(self._files, self.path, self._owner, names, _fail_on_index_rebuild, _ANY_HISTORY)[0]
 
     def rename(self, path: Path) -> None:
         """Rename the directory, durably."""
@@ -170,7 +170,7 @@ class SalvagedGeneration:
         if not self.committed:
             return
         try:
-            self.root, _ = load_root(self.readable, self.path / checkpoint_name(self.committed), self._owner)
+            self.root, _ = load_root_file(self.readable, self.path / checkpoint_name(self.committed), self._owner)
         except ForeignData:
             raise
         except CorruptData:

@@ -15,14 +15,20 @@ from typing import Final
 import structlog
 
 from sybline.membership.configuration import decode_configuration
-from sybline.storage.checkpoints.checkpoint import checkpoint_name, load_root
+from sybline.storage.checkpoints.checkpoint import checkpoint_name, load_root_file
 from sybline.storage.checkpoints.checkpoint_store import LoadState
-from sybline.storage.data_directory import Contents, Current, DataDirectory, check_vote, verify_contents
+from sybline.storage.data_directory import (
+    CurrentGeneration,
+    DataDirectory,
+    VerifiedContents,
+    check_vote,
+    verify_contents,
+)
 from sybline.storage.errors import DAMAGE_ERRORS, CorruptData, ForeignData
 from sybline.storage.files import remove_tree
 from sybline.storage.generation import list_generation, recover_generation
 from sybline.storage.log.log_index import EntryId
-from sybline.storage.log.runs import best_log
+from sybline.storage.log.runs import most_up_to_date_log
 from sybline.storage.salvage.last_write import LastWrite, classify_tail
 from sybline.storage.salvage.rebuild import rebuild_generation
 from sybline.storage.salvage.remains import LogEnd, SalvagedGeneration
@@ -48,7 +54,7 @@ class OnDamage(Enum):
 
 def read_salvageable_generation(
     place: DataDirectory, load_state: LoadState | None = None
-) -> tuple[Current, SalvagedGeneration]:
+) -> tuple[CurrentGeneration, SalvagedGeneration]:
     """Return the generation in use, and what is intact in it. See `SalvagedGeneration`."""
     current = _find_generation(place)
     path = place.generation(current.generation)
@@ -57,11 +63,11 @@ def read_salvageable_generation(
     )
 
 
-def _find_generation(place: DataDirectory) -> Current:
+def _find_generation(place: DataDirectory) -> CurrentGeneration:
     """Return the generation in use, even if `CURRENT` is damaged.
 
     Raises:
-        CorruptData: several generations may be the one in use, or `CURRENT` is from another moment than they are.
+        CorruptData: several generations may be the one in use, or `CURRENT` names none of the existing ones.
     """
     numbers = place.generation_numbers()
     try:
@@ -73,8 +79,8 @@ def _find_generation(place: DataDirectory) -> Current:
             raise
         with contextlib.suppress(CorruptData):
             if (announced := place.read_current("NEXT")).generation == numbers[0]:
-                return Current(numbers[0], announced.last_segment - 1)
-        return Current(numbers[0], UNKNOWN_SEGMENT)
+                return CurrentGeneration(numbers[0], announced.last_segment - 1)
+        return CurrentGeneration(numbers[0], UNKNOWN_SEGMENT)
     if numbers and current.generation not in numbers:
         raise CorruptData(
             place.generation(current.generation), 0, "the directory of the current log generation is missing"
@@ -104,7 +110,7 @@ class Startup:
         self._load_state = load_state
         self._segment_bytes = segment_bytes
 
-    def verify_or_rebuild(self) -> Contents:
+    def verify_or_rebuild(self) -> VerifiedContents:
         """Return the verified contents of the directory. A damaged generation is set aside and replaced first.
 
         Raises:
@@ -114,7 +120,7 @@ class Startup:
         if self._on_damage is OnDamage.REJECT:
             return verify_contents(self._place, self._load_state)
         self._salvage.is_enabled = True
-        self._finish_switch()
+        self._finish_interrupted_rebuild()
         try:
             contents = verify_contents(self._place, self._load_state)
         except ForeignData:
@@ -135,18 +141,18 @@ class Startup:
             return verify_contents(self._place, self._load_state)
         return self._reuse_restored_checkpoint(self._check_last_write(contents))
 
-    def _reuse_restored_checkpoint(self, contents: Contents) -> Contents:
+    def _reuse_restored_checkpoint(self, contents: VerifiedContents) -> VerifiedContents:
         """Reuse a quarantined checkpoint that is intact again because its files were restored. The vote floor stays."""
         remains = max(self._salvage.generations.values(), key=lambda each: each.checkpoint.index, default=None)
         recovered, number = contents.recovered, contents.current.generation
         if remains is None or recovered.checkpoint.index or remains.checkpoint.index <= recovered.terms.last:
             return contents
         self._place.remove_leftovers(number)
-        self._place.save_current(Current(number + 1, self._build(number + 1, remains)))
+        self._place.save_current(CurrentGeneration(number + 1, self._build_generation(number + 1, remains)))
         log.info("checkpoint_taken_back", index=remains.checkpoint.index, path=str(remains.path))
         return verify_contents(self._place, self._load_state)
 
-    def _finish_switch(self) -> None:
+    def _finish_interrupted_rebuild(self) -> None:
         """Finish the switch to a rebuilt generation if a crash interrupted an earlier startup."""
         with contextlib.suppress(CorruptData):  # `verify_contents` reports it
             if (
@@ -154,14 +160,14 @@ class Startup:
                 and (number := self._place.read_current().generation) in self._salvage.generations
             ):
                 segments = list_generation(self._files, self._place.generation(number + 1)).segments
-                self._place.save_current(Current(number + 1, segments[-1]))
+                self._place.save_current(CurrentGeneration(number + 1, segments[-1]))
 
-    def _check_last_write(self, contents: Contents) -> Contents:
+    def _check_last_write(self, contents: VerifiedContents) -> VerifiedContents:
         tail = contents.recovered.index.tail
         found = classify_tail(self._files, tail)
         if found is LastWrite.DAMAGED and self._vote.cluster_uid:
             current, remains = read_salvageable_generation(self._place, self._load_state)
-            if self._may_lack_entries(remains):
+            if self._can_tolerate_lost_entries(remains):
                 self._rebuild(CorruptData(tail.path, tail.length, "the last write is damaged"), current, remains)
                 return verify_contents(self._place, self._load_state)
         if found is not LastWrite.COMPLETE:
@@ -176,28 +182,30 @@ class Startup:
             )
         return contents
 
-    def _may_lack_entries(self, remains: SalvagedGeneration) -> bool:
+    def _can_tolerate_lost_entries(self, remains: SalvagedGeneration) -> bool:
         """Return whether peers or a forced recovery can make up for lost entries."""
         configuration = newest_configuration(self._place, [*self._salvage.generations.values(), remains])
         return self._on_damage is OnDamage.FORCE or configuration.ids != (self._place.identity.member,)
 
-    def _rebuild(self, error: CorruptData, current: Current, remains: SalvagedGeneration) -> None:
+    def _rebuild(self, error: CorruptData, current: CurrentGeneration, remains: SalvagedGeneration) -> None:
         place, number, checkpoint = self._place, current.generation, remains.checkpoint
         check_vote(place, self._vote, remains.highest.term)
         if checkpoint.index:
-            self._check_state(load_root(self._files, remains.path / checkpoint_name(checkpoint.index), self._owner)[1])
+            self._check_state(
+                load_root_file(self._files, remains.path / checkpoint_name(checkpoint.index), self._owner)[1]
+            )
         floor = (
             vote_floor_of(remains, self._vote.term)
-            if self._may_lack_entries(remains)
+            if self._can_tolerate_lost_entries(remains)
             else self._floor_without_peers(error, remains)
         )
         self._restore_first_configuration(remains)
         place.save_current(current)  # If it is damaged, it could not tell the two generations apart after a crash.
         place.remove_leftovers(number)
-        sequence = self._build(number + 1, remains)
+        sequence = self._build_generation(number + 1, remains)
         self._files.make_directory(remains.path)  # Even a generation that is gone needs a floor.
-        self._salvage.set_aside(number, remains, floor)
-        place.save_current(Current(number + 1, sequence))
+        self._salvage.quarantine(number, remains, floor)
+        place.save_current(CurrentGeneration(number + 1, sequence))
         log.error(
             "damage_found_at_start",
             path=str(error.path),
@@ -211,7 +219,7 @@ class Startup:
     def _floor_without_peers(self, error: CorruptData, remains: SalvagedGeneration) -> EntryId:
         """Return the vote floor of a member without peers, whose own log must be complete after its checkpoint."""
         base = EntryId(remains.checkpoint.term, remains.checkpoint.index)
-        reached = best_log(base, [*remains.runs, *self._salvage.runs])[-1].end
+        reached = most_up_to_date_log(base, [*remains.runs, *self._salvage.runs])[-1].end
         if remains.end in (LogEnd.DAMAGED, LogEnd.LOST) or reached < remains.highest:
             raise CorruptData(error.path, error.offset, error.reason, ALONE_ADVICE) from error
         return reached
@@ -225,7 +233,7 @@ class Startup:
                 raise
             self._place.save_first_configuration(decode_configuration(remains.checkpoint.configuration))
 
-    def _build(self, number: int, remains: SalvagedGeneration) -> int:
+    def _build_generation(self, number: int, remains: SalvagedGeneration) -> int:
         path = self._place.generation(number)
         sequence = rebuild_generation(self._files, path, self._owner, remains, segment_bytes=self._segment_bytes)
         try:

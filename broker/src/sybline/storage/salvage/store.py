@@ -16,7 +16,7 @@ from sybline.storage.errors import CorruptData
 from sybline.storage.generation import RECOVERING_NAME
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
 from sybline.storage.log.records import Entry
-from sybline.storage.log.runs import EntryRun, merged
+from sybline.storage.log.runs import EntryRun, merge_runs
 from sybline.storage.salvage.remains import LogEnd, SalvagedGeneration
 
 # The indexes of floors that lie above all entries of their term.
@@ -65,7 +65,7 @@ class Salvage:
 
     @property
     def runs(self) -> list[EntryRun]:
-        return merged(run for remains in self.generations.values() for run in remains.runs)
+        return merge_runs(run for remains in self.generations.values() for run in remains.runs)
 
     @property
     def committed(self) -> int:
@@ -73,27 +73,27 @@ class Salvage:
         return max((remains.committed for remains in self.generations.values()), default=0)
 
     def entries(self, wanted: EntryRun) -> Iterator[Entry]:
-        """Yield consecutive entries from the beginning of a run, perhaps not all. See `SalvagedGeneration.entries`."""
+        """Yield an intact prefix of the `wanted` entries, which may be empty. See `SalvagedGeneration.entries`."""
         for remains in self.generations.values():
             for run in remains.runs:
                 if run.has(EntryId(wanted.term, wanted.first)):
                     return remains.entries(wanted._replace(last=min(wanted.last, run.last)))
         return iter(())
 
-    def copies(self, index: int) -> Iterator[Entry]:
+    def copies_of_entry(self, index: int) -> Iterator[Entry]:
         """Yield the intact entries with this index, for their message bodies. Some may have been replaced later."""
         for remains in reversed(self.generations.values()):
-            yield from remains.copies(index)
+            yield from remains.copies_of_entry(index)
 
     def configuration(self) -> Configuration:
         """Return the newest membership configuration that can be found without the current generation."""
         return newest_configuration(self._place, self.generations.values())
 
     def save_peers(self, configuration: Configuration) -> None:
-        """See `DataDirectory.save_peers`."""
+        """Store a copy of a committed configuration; see `DataDirectory.save_peers`."""
         self._place.save_peers(configuration)
 
-    def set_aside(self, number: int, remains: SalvagedGeneration, floor: EntryId) -> None:
+    def quarantine(self, number: int, remains: SalvagedGeneration, floor: EntryId) -> None:
         """Quarantine a damaged generation, and persist its vote floor."""
         remains.rename(self._place.group / f"damaged-{number:010d}-{floor.term}-{floor.log_index}")
         self.generations[number] = remains
@@ -102,7 +102,7 @@ class Salvage:
     def lift_floor(self, in_use: Path) -> None:
         """Durably remove the vote floor, because the log again has every entry that this member must have."""
         for number, remains in self.generations.items():
-            self.set_aside(number, remains, NO_ENTRY)
+            self.quarantine(number, remains, NO_ENTRY)
         self.floor = NO_ENTRY
         if self._place.files.exists(in_use / RECOVERING_NAME):
             self._place.files.remove(in_use / RECOVERING_NAME)

@@ -8,12 +8,12 @@ from functools import partial
 from typing import Final
 
 from sybline import limits
-from sybline.replication.body_check import PER_ENTRY, Bodies, Slice, find_missing, list_live_body_slices
+from sybline.replication.body_check import PER_ENTRY, Bodies, BodySlice, find_missing_bodies, list_live_body_slices
 from sybline.replication.interface import ReplicatedState
 from sybline.replication.raft.repair.peer_copies import PeerCopies
 from sybline.replication.raft.repair.routine import Steps, in_thread
 from sybline.storage.cold.cold_file import ColdFile
-from sybline.storage.cold.salvage import TolerantFiles, find_intact, merge_entries
+from sybline.storage.cold.salvage import TolerantFiles, index_intact_records, merge_entries
 from sybline.storage.journal import Entry, Journal
 from sybline.storage.log.log_index import ENTRY_COST_BYTES
 from sybline.storage.log.segment_reader import SegmentReader
@@ -41,19 +41,21 @@ class HoleFiller:
         """
         journal, first, failures = self._journal, hole.start, self._failures
         while first < hole.stop:
-            file, region = journal.cold.tier.region(first, journal.first)
-            intact = None if file is None else (yield from self._find_intact(file))
+            file, region = journal.cold.tier.file_and_range_at(first, journal.first)
+            intact = None if file is None else (yield from self._index_intact_records(file))
             fetched, first = yield from self._fetch_missing(intact, range(first, min(region.stop, hole.stop)))
             if fetched:
-                yield from self._store(fetched, intact)
+                yield from self._store_fetched_entries(fetched, intact)
             # A damaged file is kept as evidence while nothing can replace its bad records.
-            if file and self._failures == failures and journal.cold.is_damaged(file) and journal.uses(file.path):
-                yield from self._rewrite(file, intact, {})
+            if file and self._failures == failures and journal.cold.is_damaged(file) and journal.needs_file(file.path):
+                yield from self._rewrite_cold_file(file, intact, {})
         return self._failures == failures
 
-    def _find_intact(self, file: ColdFile) -> Steps[ColdFile]:
+    def _index_intact_records(self, file: ColdFile) -> Steps[ColdFile]:
         journal, within = self._journal, range(file.base, file.next_index)
-        intact = yield from in_thread(partial(find_intact, self._files, file, within, journal.checkpoints.newest))
+        intact = yield from in_thread(
+            partial(index_intact_records, self._files, file, within, journal.checkpoints.newest)
+        )
         file.needs = None  # A survey from before the damage would make compaction look for the missing bodies.
         if (
             file.sidecar_path in journal.damage.files and intact.offsets
@@ -67,7 +69,9 @@ class HoleFiller:
         size, size_max = 0, min(FETCHED_BYTES_MAX, self._journal.cold.segment_bytes)
         for needed in list_live_body_slices(self._state, entries):
             with contextlib.closing(SegmentReader(self._files)) as reader:
-                missing = yield from in_thread(partial(find_missing, self._state, Slice(intact, needed), reader))
+                missing = yield from in_thread(
+                    partial(find_missing_bodies, self._state, BodySlice(intact, needed), reader)
+                )
             wanted = {index: needed[index] for index in missing}
             while wanted and size < size_max:
                 for index, entry in (yield from self._copies.fetch_entries(wanted)).items():
@@ -96,18 +100,18 @@ class HoleFiller:
                 continues = is_whole
             continues = is_whole
 
-    def _store(self, fetched: dict[int, Entry], intact: ColdFile | None) -> Steps[None]:
+    def _store_fetched_entries(self, fetched: dict[int, Entry], intact: ColdFile | None) -> Steps[None]:
         store = self._journal.cold
-        target = store.choose_target(min(fetched), self._journal.first_segment)
+        target = store.choose_repair_target(min(fetched), self._journal.first_segment)
         if isinstance(target, ColdFile):
             if intact is None or intact.path != target.path:
-                intact = yield from self._find_intact(target)
-            yield from self._rewrite(target, intact, fetched)
+                intact = yield from self._index_intact_records(target)
+            yield from self._rewrite_cold_file(target, intact, fetched)
         else:
             write = store.prepare_repaired(target, merge_entries(self._files, None, fetched))
             store.use_repaired((yield from in_thread(write)), None)
 
-    def _rewrite(self, file: ColdFile, intact: ColdFile | None, fetched: dict[int, Entry]) -> Steps[None]:
+    def _rewrite_cold_file(self, file: ColdFile, intact: ColdFile | None, fetched: dict[int, Entry]) -> Steps[None]:
         store = self._journal.cold
         write = store.prepare_repaired(file.name, merge_entries(self._files, intact, fetched))
         store.use_repaired((yield from in_thread(write)), file)

@@ -1,4 +1,4 @@
-"""Fetches entries and pages of stream indexes from the peers, and serves theirs. It needs no leader."""
+"""Fetches entries and pages of stream indexes from the peers, and serves their requests. It needs no leader."""
 
 from collections.abc import Callable, Iterator
 from typing import Final
@@ -44,17 +44,17 @@ class PeerCopies:
         """
         found: dict[int, Entry | None] = dict.fromkeys(list(needed)[:ENTRIES_PER_REQUEST])
         for index in found:
-            own = (self._core.journal.recent(index), *self._quarantined_copies(index))
+            own = (self._core.journal.cached_entry(index), *self._quarantined_copies(index))
             found[index] = next((each for each in own if each and self._is_usable_copy(each, needed)), None)
         for peer in self._peers():
             wanted = tuple(index for index, entry in found.items() if entry is None)
-            if wanted and (reply := (yield from self._ask(peer, indexes=wanted))) is not None:
+            if wanted and (reply := (yield from self._request_copies(peer, indexes=wanted))) is not None:
                 for index, copy in zip(wanted, reply.entries, strict=False):
                     entry = None if copy is None else Entry(index, copy[0], COMMAND, copy[1])
                     if (
                         entry
                         and self._is_in_history(entry, reply)
-                        and not self._state.lacking(entry.payload, needed[index])
+                        and not self._state.find_removed_ranges(entry.payload, needed[index])
                     ):
                         found[index] = entry
                 for index in wanted[max(1, len(reply.entries)) :]:  # They did not fit into the response.
@@ -63,23 +63,23 @@ class PeerCopies:
 
     def _is_usable_copy(self, entry: Entry, needed: Bodies) -> bool:
         is_known = self._core.journal.checkpoints.newest.has_in_history(entry.index, entry.term)
-        return bool(is_known) and not self._state.lacking(entry.payload, needed[entry.index])
+        return bool(is_known) and not self._state.find_removed_ranges(entry.payload, needed[entry.index])
 
     def _quarantined_copies(self, index: int) -> Iterator[Entry]:
         """Yield the copies in generations that were quarantined at startup, except entries known to be overwritten."""
         journal = self._core.journal
-        for entry in journal.salvage.copies(index):
+        for entry in journal.salvage.copies_of_entry(index):
             is_replaced = journal.checkpoints.newest.has_in_history(index, entry.term) is False
             if index > journal.checkpoint_index or not is_replaced:
                 yield entry
 
     def _own_copy(self, index: int) -> Entry | None:
-        return self._core.journal.stored(index) or next(self._quarantined_copies(index), None)
+        return self._core.journal.read_stored_entry(index) or next(self._quarantined_copies(index), None)
 
     def _is_in_history(self, entry: Entry, reply: RepairReply) -> bool:
         """Return whether an entry matches this member's history.
 
-        A peer may still have one that a later leader replaced.
+        A peer may still have an entry that a later leader replaced.
         """
         is_known = self._core.journal.checkpoints.newest.has_in_history(entry.index, entry.term)
         return entry.index <= reply.committed if is_known is None else is_known
@@ -87,7 +87,7 @@ class PeerCopies:
     def fetch_page(self, page: IndexPage) -> Steps[bytes]:
         """Return a page of a stream's index, or b"" if no peer has it."""
         for peer in self._peers():
-            if (reply := (yield from self._ask(peer, page=page))) is not None and reply.page:
+            if (reply := (yield from self._request_copies(peer, page=page))) is not None and reply.page:
                 return reply.page
         self.unsent_pages.add(page)
         return b""
@@ -96,7 +96,7 @@ class PeerCopies:
         """Return the other members, the leader last because it has the most work."""
         return sorted(self._core.others, key=lambda peer: peer == self._core.leader)
 
-    def _ask(
+    def _request_copies(
         self, peer: int, *, indexes: tuple[int, ...] = (), page: IndexPage | None = None
     ) -> Steps[RepairReply | None]:
         core = self._core

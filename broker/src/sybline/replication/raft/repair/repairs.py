@@ -1,7 +1,7 @@
 """Repairs what `Journal.damage` lists, in rounds, until nothing is left.
 
 A round first rewrites damaged files from memory, which leaves only missing entries (holes). Then it fetches those from
-the peers. Each step keeps what it has achieved, so a later round only needs to do the rest.
+the peers. Progress is kept, so a later round repairs only what remains.
 """
 
 import contextlib
@@ -14,14 +14,14 @@ import structlog
 
 from sybline import limits
 from sybline.errors import DataDamaged, FailStop
-from sybline.replication.body_check import find_missing, list_cold_body_slices
+from sybline.replication.body_check import find_missing_bodies, list_cold_body_slices
 from sybline.replication.interface import LostData, ReplicatedState
 from sybline.replication.raft.checkpointing import Checkpointing
 from sybline.replication.raft.core import RaftCore
 from sybline.replication.raft.messages import RepairReply, RepairRequest
 from sybline.replication.raft.repair.holes import HoleFiller
 from sybline.replication.raft.repair.peer_copies import PeerCopies
-from sybline.replication.raft.repair.routine import Routine, Steps, in_thread, next_turn, wait
+from sybline.replication.raft.repair.routine import BackgroundRoutine, Steps, in_thread, wait, yield_to_loop
 from sybline.replication.raft.repair.scrubber import Scrubber
 from sybline.state_machine.streams.segments import IndexPage
 from sybline.storage.checkpoints.checkpoint import checkpoint_name
@@ -59,7 +59,7 @@ class Repairs:
         self._checkpointing = checkpointing
         self.copies = PeerCopies(core, state, supports_repairs)
         self.scrubber = Scrubber(core, state, scrub_interval_s)
-        self._routines = [Routine(core, each, self._wake) for each in (self._run, self.scrubber.run)]
+        self._routines = [BackgroundRoutine(core, each, self._wake) for each in (self._run, self.scrubber.run)]
         self.due_s = -math.inf  # `step` has nothing to do before this time.
         self.completed = 0
         self.lost = LostData()
@@ -83,22 +83,22 @@ class Repairs:
         damage, store, pause_s = self._journal.damage, self._journal.cold, RETRY_S_MIN
         self.lost = LostData()
         self._journal.cache_last_entry()
-        with self._attempt():
-            yield from self._audit()
+        with self._defer_on_failure():
+            yield from self._scan_indexes_for_missing_data()
         while True:
             while not damage.count and damage.is_audited:
                 pause_s = RETRY_S_MIN
                 yield None
             reports, peers, store.is_repairing = damage.reports, set(self.copies.connected), True
-            yield from self.scrubber.save()  # This also waits for a compaction that has begun.
+            yield from self.scrubber.save_progress()  # This also waits for a compaction that has begun.
             yield from self._run_round()
             damage.examined, store.is_repairing = reports, False
-            yield from self.scrubber.save()
+            yield from self.scrubber.save_progress()
             if damage.count or not damage.is_audited:
-                yield from self._pause(pause_s, reports, peers)
+                yield from self._wait_before_retry(pause_s, reports, peers)
                 pause_s = min(2 * pause_s, RETRY_S_MAX)
 
-    def _pause(self, seconds: float, reports: int, peers: set[int]) -> Steps[None]:
+    def _wait_before_retry(self, seconds: float, reports: int, peers: set[int]) -> Steps[None]:
         """Wait until another repair round could make progress."""
         damage, core = self._journal.damage, self._core
         log.warning(
@@ -120,12 +120,12 @@ class Repairs:
         bodies, pages, *_ = self._unfilled
         if pages:
             return len(self._missing_pages()) < len(pages)
-        with self._attempt():
+        with self._defer_on_failure():
             return bool(bodies) and not self._state.live_bodies(*bodies[0], 1).positions
         return False
 
     @contextlib.contextmanager
-    def _attempt(self) -> Iterator[None]:
+    def _defer_on_failure(self) -> Iterator[None]:
         """Run a repair step. If it hits further damage or a full disk, defer it to the next round."""
         try:
             yield
@@ -138,15 +138,15 @@ class Repairs:
                 raise
             log.warning("repair_step_failed", reason=str(error))
 
-    def _audit(self) -> Steps[None]:
+    def _scan_indexes_for_missing_data(self) -> Steps[None]:
         """Find missing entries from the indexes alone, without reading bodies. This runs once per generation."""
         journal = self._journal
         if self._missing_pages():
             journal.damage.report_missing_page()
         for part in list_cold_body_slices(self._state, journal.cold.tier, range(1, journal.first)):
-            if missing := find_missing(self._state, part):
-                journal.report_hole(min(missing))
-            yield from next_turn()
+            if missing := find_missing_bodies(self._state, part):
+                journal.report_missing_entry(min(missing))
+            yield from yield_to_loop()
         journal.damage.is_audited = True
 
     def _missing_pages(self) -> list[IndexPage]:
@@ -158,23 +158,23 @@ class Repairs:
         self.copies.begin_round()
         filler = HoleFiller(journal, self._state, self.copies)
         for step in (self._rewrite_control_files, self._replace_hot_files, self._stop_if_deadlocked, self._fetch_pages):
-            with self._attempt():
+            with self._defer_on_failure():
                 yield from step()
         if not damage.is_audited:
-            with self._attempt():
-                yield from self._audit()
+            with self._defer_on_failure():
+                yield from self._scan_indexes_for_missing_data()
         for file in filter(journal.cold.is_damaged, journal.cold.tier):
-            damage.add_hole(journal.cold.tier.region(file.base, journal.first)[1])
+            damage.add_hole(journal.cold.tier.file_and_range_at(file.base, journal.first)[1])
         filled = []
         for hole in list(damage.holes):
-            with self._attempt():
+            with self._defer_on_failure():
                 if (yield from filler.fill(hole)):
                     filled.append(hole)
         self._unfilled = LostData(join_ranges(filler.unfilled), tuple(self._missing_pages()))
-        with self._attempt():
-            yield from self._count_lost()
-        with self._attempt():
-            yield from self._complete(filled)
+        with self._defer_on_failure():
+            yield from self._update_lost_data()
+        with self._defer_on_failure():
+            yield from self._clear_repaired_damage(filled)
 
     def _rewrite_control_files(self) -> Steps[None]:
         journal = self._journal
@@ -190,12 +190,12 @@ class Repairs:
         """Write a checkpoint that replaces damaged page files, and moves damaged segments to the cold tier."""
         journal, applied, checkpoints = self._journal, self._core.applied_index, self._journal.checkpoints
         if journal.first <= applied < journal.first_intact_index:  # The log must keep the entry of the checkpoint.
-            with self._attempt():
+            with self._defer_on_failure():
                 entries = journal.slice(applied, journal.last, journal.cold.segment_bytes)
                 if entries[-1].index == journal.last:
                     journal.roll_segment(entries)
         for info in checkpoints.damaged_page_files():
-            checkpoints.intact[info.number] = yield from in_thread(partial(checkpoints.find_intact, info))
+            checkpoints.intact[info.number] = yield from in_thread(partial(checkpoints.find_intact_pages, info))
         if 0 < journal.first_intact_index <= applied or checkpoints.intact:
             yield from self._write_checkpoint()
 
@@ -206,11 +206,11 @@ class Repairs:
         """
         core, journal, applied = self._core, self._journal, self._core.applied_index
 
-        def is_free() -> bool:
+        def is_not_deadlocked() -> bool:
             is_waiting = core.applied_index == applied < min(journal.first_intact_index, journal.last)
             return not (is_waiting and core.leader == core.member and core.voting_peers)
 
-        if not (yield from wait(core, DEADLOCK_ELECTIONS * core.timing.election_s, is_free)):
+        if not (yield from wait(core, DEADLOCK_ELECTIONS * core.timing.election_s, is_not_deadlocked)):
             raise FailStop("the leader's log is damaged, and nothing can be committed; a restart recovers the log")
 
     def _fetch_pages(self) -> Steps[None]:
@@ -225,13 +225,13 @@ class Repairs:
     def _write_checkpoint(self) -> Steps[None]:
         if self._core.applied_index:
             is_written = self._checkpointing.force()
-            yield from next_turn()
+            yield from yield_to_loop()
             yield from wait(self._core, CHECKPOINT_WAIT_S, lambda: is_written() is not None)
             if is_written():
                 return
         raise DataDamaged("no checkpoint can be written now")
 
-    def _count_lost(self) -> Steps[None]:
+    def _update_lost_data(self) -> Steps[None]:
         """Update `lost` with the data that no voter could supply and that is still needed after catching up."""
         core, copies, (bodies, pages, *_) = self._core, self.copies, self._unfilled
         if not (bodies or pages) or copies.undecided:
@@ -244,18 +244,20 @@ class Repairs:
                 while position < end:
                     live = self._state.live_bodies(position, end, limits.SURVEY_RUNS)
                     position, messages = live.end, messages + sum(live.counts)
-                    yield from next_turn()
+                    yield from yield_to_loop()
             if messages > self.lost.messages:
                 log.error("messages_lost", messages=messages, advice="run `sybline lost-messages`")
             self.lost = LostData(bodies, pages, messages)
 
-    def _complete(self, filled: list[range]) -> Steps[None]:
+    def _clear_repaired_damage(self, filled: list[range]) -> Steps[None]:
         """Clear the repaired damage, once a checkpoint no longer references any missing data."""
         journal, damage = self._journal, self._journal.damage
         if damage.is_audited and filled == damage.holes:
             journal.cold.awaited.clear()
         root, pending = checkpoint_name(journal.checkpoint_index), {*journal.control_files(), *journal.cold.awaited}
-        paths = [each for each in damage.files if each.name == root or not (journal.uses(each) or each in pending)]
+        paths = [
+            each for each in damage.files if each.name == root or not (journal.needs_file(each) or each in pending)
+        ]
         has_pages = damage.lacks_pages and not self._missing_pages()
         if not (paths or filled or has_pages):
             return

@@ -12,7 +12,7 @@ Steps: TypeAlias = Generator[Callable[[], None] | None, None, T]
 
 
 def in_thread(work: Callable[[], T]) -> Steps[T]:
-    """Return the result of a job in the file thread, or raise its storage error."""
+    """Run a job in the file thread and return its result, or raise its storage error."""
     results: list[T] = []
     errors: list[Exception] = []
 
@@ -28,12 +28,12 @@ def in_thread(work: Callable[[], T]) -> Steps[T]:
     return results.pop()
 
 
-def next_turn() -> Steps[None]:
+def yield_to_loop() -> Steps[None]:
     """Yield to the event loop, and wait for the file thread's pending jobs."""
     yield lambda: None
 
 
-class Routine:
+class BackgroundRoutine:
     """A background loop over the current storage generation. It restarts when the generation is replaced."""
 
     def __init__(self, core: RaftCore, run: Callable[[], Steps[None]], wake: Callable[[], None]) -> None:
@@ -53,7 +53,7 @@ class Routine:
             self._store, self._steps = journal.cold, self._run()
         if (job := next(self._steps)) is not None:
             self._is_working, store = True, self._store
-            self._core.start_file_work(lambda: journal.run_upkeep(store, job), self._end_job)
+            self._core.start_file_work(lambda: journal.run_cold_file_job(store, job), self._end_job)
 
     def _end_job(self) -> None:
         self._is_working = False

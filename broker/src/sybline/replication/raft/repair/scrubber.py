@@ -1,7 +1,7 @@
 """Reads all files of a running member from the device, so that damage is repaired while good copies exist.
 
 A pass over the cold files may take days. So it continues after a restart, and the files that a start needs are checked
-in between. It only reports to `Journal.damage`.
+in between. The scrubber repairs nothing; it reports to `Journal.damage`.
 """
 
 import contextlib
@@ -15,13 +15,13 @@ import structlog
 
 from sybline import limits
 from sybline.errors import DataDamaged
-from sybline.replication.body_check import find_missing, list_cold_body_slices
+from sybline.replication.body_check import find_missing_bodies, list_cold_body_slices
 from sybline.replication.interface import ReplicatedState
 from sybline.replication.raft.core import RaftCore
 from sybline.replication.raft.repair.routine import Steps, in_thread, wait
 from sybline.storage.cold.cold_file import ColdFile, load_sidecar
 from sybline.storage.cold.salvage import TolerantFiles
-from sybline.storage.errors import CorruptData, reading
+from sybline.storage.errors import CorruptData, read_errors_as_corruption
 from sybline.storage.file_check import check_in_steps
 from sybline.storage.files import NO_SPACE, load_fields, save_fields
 from sybline.storage.log.segment_reader import SegmentReader
@@ -40,7 +40,7 @@ _NAMES_MAX: Final = 1_000
 
 @dataclass(slots=True)
 class _Progress:
-    """The content of the file SCRUB."""
+    """The scrubber's position and findings, as persisted in the file SCRUB."""
 
     passed_ms: int  # The wall time at which the last full pass ended, or the first one began.
     index: int = 0  # The pass continues with the cold file that has this entry.
@@ -57,7 +57,7 @@ class Scrubber:
         self._device = journal.directory.files.uncached()
         self._path = journal.directory.group / "SCRUB"
         self.interval_s = interval_s
-        self._progress = self._load()
+        self._progress = self._load_progress()
         self._is_hurrying = False
         self._owed_s = 0.0
         self._saved_s = self._hot_checked_s = core.now_s()  # The start has verified the log and the checkpoint.
@@ -96,12 +96,12 @@ class Scrubber:
             if file is None or file.base >= end:
                 progress.index, progress.passed_ms = 0, core.clock.wall_ms()
                 if journal.cold.tier:  # Without cold files, each start is a full pass.
-                    yield from self.save()
+                    yield from self.save_progress()
                 return
             yield from self._check_cold_file(file)
             progress.index = file.next_index
             if core.now_s() >= self._saved_s + _SAVE_S:
-                yield from self.save()
+                yield from self.save_progress()
 
     # --- checks ---
     def _check_hot_files(self) -> Steps[None]:
@@ -111,7 +111,7 @@ class Scrubber:
             check: Callable[..., object] = partial(verify_vote, identity=journal.identity) if is_vote else load_fields
             with self._report_damage(path):
                 yield from in_thread(partial(check, self._device, path))
-        for path, length in journal.hot_files().items():
+        for path, length in journal.log_and_checkpoint_files().items():
             yield from self._check_file(path, length)
         self._hot_checked_s = self._core.now_s()
 
@@ -137,31 +137,31 @@ class Scrubber:
         steps = check_in_steps(self._device, path, length, journal.identity.file_owner, journal.checkpoints.newest)
         with self._report_damage(path):
             while (checked := (yield from in_thread(lambda: next(steps, None)))) is not None:
-                yield from self._pause(max(checked.size_bytes / BYTES_PER_S, checked.records / RECORDS_PER_S))
+                yield from self._throttle(max(checked.size_bytes / BYTES_PER_S, checked.records / RECORDS_PER_S))
 
     def _check_bodies(self, file: ColdFile) -> Steps[None]:
         journal, tier = self._journal, self._journal.cold.tier
-        for part in list_cold_body_slices(self._state, tier, tier.region(file.base, journal.first)[1]):
+        for part in list_cold_body_slices(self._state, tier, tier.file_and_range_at(file.base, journal.first)[1]):
             with contextlib.closing(SegmentReader(TolerantFiles(journal.directory.files))) as reader:
-                missing = yield from in_thread(partial(find_missing, self._state, part, reader))
+                missing = yield from in_thread(partial(find_missing_bodies, self._state, part, reader))
             if missing:
-                journal.report_hole(min(missing))
-            yield from self._pause(len(part.needed) / DECODED_ENTRIES_PER_S)
+                journal.report_missing_entry(min(missing))
+            yield from self._throttle(len(part.needed) / DECODED_ENTRIES_PER_S)
 
     @contextlib.contextmanager
     def _report_damage(self, path: Path) -> Iterator[None]:
         """Report the damage that a check finds, unless the file was removed or replaced meanwhile."""
         journal = self._journal
         try:
-            with reading(path):
+            with read_errors_as_corruption(path):
                 yield
         except CorruptData as error:
-            if journal.uses(error.path) or error.path in journal.control_files():
+            if journal.needs_file(error.path) or error.path in journal.control_files():
                 journal.damage.report(error)
         except OSError as error:
             log.warning("file_not_scrubbed", file=str(path), reason=error.strerror)
 
-    def _pause(self, seconds: float) -> Steps[None]:
+    def _throttle(self, seconds: float) -> Steps[None]:
         self._owed_s += seconds
         if self._owed_s >= _PAUSE_S_MIN:
             began_s = self._core.now_s()
@@ -169,18 +169,18 @@ class Scrubber:
             self._owed_s = max(-1.0, min(0.0, self._owed_s - (self._core.now_s() - began_s)))
 
     # --- the file SCRUB ---
-    def _load(self) -> _Progress:
+    def _load_progress(self) -> _Progress:
         files = self._journal.directory.files
         if files.exists(self._path):
             try:
-                with reading(self._path):
+                with read_errors_as_corruption(self._path):
                     fields = load_fields(files, self._path)
                 return _Progress(int(fields["passed_ms"]), int(fields["index"]), str(fields["damaged"]))
             except CorruptData as error:
                 log.warning("scrub_position_lost", reason=error.reason)
         return _Progress(self._core.clock.wall_ms())
 
-    def save(self) -> Steps[None]:
+    def save_progress(self) -> Steps[None]:
         """Store the position of the pass, and which files are damaged."""
         self._saved_s = self._core.now_s()
         self._progress.damaged = " ".join([path.name for path in self._journal.damage.files][:_NAMES_MAX])
