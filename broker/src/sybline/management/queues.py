@@ -62,7 +62,9 @@ class QueueRoutes:
         request.gate.check_permission(request.call, SeeInListing("queue", name))
         if not request.machine.queue_number(request.names.queue_key(name)):
             raise not_found("queue", name)
-        consumers = await request.context.services.directory.count_push_consumers(request.call, request.names.queue_key(name))
+        consumers = await request.context.services.directory.count_push_consumers(
+            request.call, request.names.queue_key(name)
+        )
         if (shown := self._queue_to_json(request, name, own_node(request), lambda _: consumers)) is None:
             raise not_found("queue", name)
         return respond(request, shown)

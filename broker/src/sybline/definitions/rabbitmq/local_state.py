@@ -38,7 +38,9 @@ def read_referenced_objects(machine: StateMachine, vhost: int, part: RabbitVhost
         if queue.options.exclusive:  # Only its connection may use it.
             managers["queues", name] = CONSUMERS
             continue
-        found.queues[name] = build_queue_entry(queue_to_proto(queue, access, 0), machine.version) if changes_queues else {}
+        found.queues[name] = (
+            build_queue_entry(queue_to_proto(queue, access, 0), machine.version) if changes_queues else {}
+        )
         if owner := machine.queue_owner(key):
             managers["queues", name] = owner.name
         elif part.queues and "type" not in found.queues[name]:

@@ -54,7 +54,9 @@ class QueueMethods:
 
     async def _count_consumers(self, queue: str) -> int:
         """Catch up with the leader, and return the queue's consumer count."""
-        return await self._client.directory.count_push_consumers(self._client.new_call(), self._client.login.queue_key(queue))
+        return await self._client.directory.count_push_consumers(
+            self._client.new_call(), self._client.login.queue_key(queue)
+        )
 
     # --- declare ---
     async def declare(self, method: methods.QueueDeclare) -> methods.QueueDeclareOk:
