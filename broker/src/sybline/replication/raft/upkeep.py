@@ -23,6 +23,7 @@ from sybline.util.binary import KEYS, NUMBERS
 
 SURVEY_STEP_S: Final = 0.1  # the shortest pause between slices, which take some milliseconds
 SURVEY_RESTS: Final = 9  # with thousands of queues a slice takes longer; pause at least this many times as long
+CATCH_UP_RESTS: Final = 3  # the same factor while files wait for their first slow scan
 SURVEY_AGAIN_S: Final = 30.0  # a new round begins after this time, even without a new checkpoint
 ROUND_RUNS_MAX: Final = 32_768  # A file with more live runs is surveyed outside the rounds.
 WORK_POLL_S: Final = 0.1  # poll interval while there is no work
@@ -86,11 +87,19 @@ class CompactionScheduler:
         if now_s >= self._survey_due_s:
             self._advance_scan(now_s)
             ended_s = self._core.now_s()
-            self._survey_due_s = ended_s + max(SURVEY_STEP_S, SURVEY_RESTS * (ended_s - now_s))
+            self._survey_due_s = ended_s + self._pause_after(ended_s - now_s)
         if not self._is_working and now_s >= self._work_due_s:
             self._start_next_job(now_s)
 
     # ------------------------------------------------------------------ the survey
+
+    def _pause_after(self, slice_s: float) -> float:
+        """Return the pause after a slice that took `slice_s`.
+
+        With a fixed pause, fast publishers would write runs faster than the survey scans them, and fill the disk.
+        """
+        is_behind = bool(self._line) and self._line[0].needs is None
+        return CATCH_UP_RESTS * slice_s if is_behind else max(SURVEY_STEP_S, SURVEY_RESTS * slice_s)
 
     def _advance_scan(self, now_s: float) -> None:
         """Scan the next slice of the cold files for live messages."""
