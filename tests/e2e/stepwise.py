@@ -36,7 +36,7 @@ def operated_namespaces(image: str, *arguments: str) -> Iterator[tuple[Life, Kub
     with ExitStack() as stack:
         own, tenant = (Kube(stack.enter_context(own_namespace())) for _ in range(2))
         kubeconfig = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "kubeconfig"
-        kubeconfig.write_text(_grant(own, tenant))
+        kubeconfig.write_text(grant_operator(own, tenant))
         operator = HostOperator(
             own.namespace,
             image=image,
@@ -48,7 +48,7 @@ def operated_namespaces(image: str, *arguments: str) -> Iterator[tuple[Life, Kub
             yield Life(own, image), tenant, operator
 
 
-def _grant(own: Kube, tenant: Kube) -> str:
+def grant_operator(own: Kube, tenant: Kube) -> str:
     """Create the chart's account and roles, and return a kubeconfig of that account."""
     watched = f"watchNamespaces={{{own.namespace},{tenant.namespace}}}"
     show = ["--set", watched, "--set", "replicas=1", "--show-only", "templates/rbac.yaml"]

@@ -6,11 +6,9 @@ The operator runs on this machine, as in the crash matrix, with only the permiss
 import json
 import re
 import sys
-import tempfile
 import time
 import urllib.request
 from collections.abc import Callable
-from pathlib import Path
 from typing import Final
 
 from sybline.client.broker import Broker
@@ -23,7 +21,7 @@ from tests.e2e.installation import delete_namespace
 from tests.e2e.kube import Failed, Kube, run, wait_for
 from tests.e2e.life import SETTLED_S, Life
 from tests.e2e.scenarios import resources
-from tests.e2e.stepwise import build_parser, operated_namespaces, run_steps
+from tests.e2e.stepwise import build_parser, grant_operator, operated_namespaces, run_steps
 from tests.support.ports import free_port
 
 QUEUES: Final = 950
@@ -149,7 +147,7 @@ class Run:
         self.shop.user("leaving")
         self.shop.wait_ready(*(f"sybq/{name}" for name in policies), "sybu/leaving")
         namespace, began_s = self.shop.kube.namespace, time.monotonic()
-        with administrator(self.life) as admin, tempfile.TemporaryDirectory() as directory:
+        with administrator(self.life) as admin:
             for name in ("retained", "full", "draining"):
                 admin.publish(f"shop.{name}")
             self.operator.kill()
@@ -157,7 +155,7 @@ class Run:
             print(f"the namespace is gone after {time.monotonic() - began_s:.0f} s", flush=True)
             # An operator of all namespaces needs none of this, but this one lost its Role with the namespace.
             run(["kubectl", "create", "namespace", namespace])
-            self._grant(Path(directory))
+            grant_operator(self.life.kube, self.shop.kube)
             self.operator.start()
             wait_for("the user is deleted", lambda: not admin.user(f"{namespace}.leaving"), deadline_s=SETTLED_S)
             assert not admin.queue("shop.empty")

@@ -44,7 +44,7 @@ class TwoVhosts(Machine):
         return Mock(
             first_offset=0,
             readers=lambda: [Mock(lag=0, missed=0)],
-            measure_lags=lambda *_: [0.0],
+            retention_used_by_readers=lambda *_: [0.0],
             pending_deletion=lambda _: None,
         )
 

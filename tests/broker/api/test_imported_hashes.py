@@ -131,7 +131,7 @@ async def test_concurrent_logins_of_one_user_share_one_scrypt_computation(
         await logins
 
 
-async def test_guesses_count_toward_the_throttle_while_their_response_is_delayed(
+async def test_failed_logins_count_toward_the_throttle_before_the_dummy_scrypt_finishes(
     api: Api, stalled_hashes: threading.Event
 ) -> None:
     api.log.apply(CreateUser(api.admin, "ann", GUEST))

@@ -41,7 +41,9 @@ def with_unknown_field(message: Any) -> Any:
     return message
 
 
-async def test_message_runs_are_split_where_options_change_or_a_body_is_empty(api: Api, client: Client) -> None:
+async def test_consecutive_messages_are_grouped_by_equal_options_with_empty_bodies_apart(
+    api: Api, client: Client
+) -> None:
     bodies = (b"a", b"bb", b"", b"", b"ccc", b"ddd", b"eee")
     request = routed_frame(1, *bodies, ttls_ms=[0, 0, 0, 0, 0, 9_000, 9_000], groups=[""] * 6 + ["g"])
     assert not (await publish_frame(client, request)).refusals

@@ -88,7 +88,9 @@ def test_retries_with_stale_passwords_never_lock_out_the_correct_one(
             clock.now_s += sleep_s
 
 
-def test_attempt_counts_as_a_guess_if_any_of_its_passwords_is_new(throttle: LoginThrottle) -> None:
+def test_failed_login_counts_toward_the_throttle_if_any_candidate_password_was_not_tried_before(
+    throttle: LoginThrottle,
+) -> None:
     for number in range(limits.FAILED_LOGINS_PER_MINUTE):
         assert throttle.retry_after_s(*USER) == 0.0
         throttle.failed(*USER, "known", f"new {number}")

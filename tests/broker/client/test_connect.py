@@ -56,7 +56,7 @@ def test_whitespace_around_the_environment_variable_is_stripped(monkeypatch: pyt
         "sybline://a/b/c",
     ],
 )
-def test_an_invalid_url_in_the_variable_is_rejected_without_showing_the_password(
+def test_invalid_sybline_url_env_var_is_rejected_without_leaking_the_password(
     url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("SYBLINE_URL", url)

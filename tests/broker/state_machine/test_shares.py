@@ -13,7 +13,7 @@ BOTH_VERSIONS = pytest.mark.parametrize("version", [versions.SHARES - 1, version
 
 
 @BOTH_VERSIONS
-def test_vhost_can_use_its_reserve_beyond_the_cluster_queue_limit_only_from_the_state_version_with_shares(
+def test_empty_vhost_can_declare_a_queue_at_the_cluster_queue_limit_from_state_version_5(
     monkeypatch: pytest.MonkeyPatch, version: int
 ) -> None:
     monkeypatch.setattr(limits, "QUEUES_MAX", 4)

@@ -468,7 +468,7 @@ def test_queue_metrics_are_exported_only_after_the_member_has_caught_up(metrics:
     assert page(metrics)['sybline_messages_published_total{queue="q"}'] == 5
 
 
-def test_alert_metrics_cover_queues_beyond_the_series_cap_under_the_other_label(
+def test_fill_ratio_and_unacked_age_are_aggregated_for_queues_over_the_cardinality_limit(
     metrics: Metrics, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "QUEUE_METRIC_SERIES_MAX", 1)

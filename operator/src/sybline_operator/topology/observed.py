@@ -203,7 +203,7 @@ class Topology:
         return next((each for each in listed.users if each.name == name), None)
 
     def definitions(self, vhost: Vhost) -> Definitions:
-        """Return the queues of a virtual host and the settings, in the form that `change_queues` compares."""
+        """Return the queues of a virtual host and the settings, in the form that `plan_queues` compares."""
         if vhost.definitions is None:
             vhost.definitions = self.definitions_of_queues(vhost.queues.values())
         return vhost.definitions
