@@ -444,6 +444,10 @@ def test_fragmented_files_do_not_delay_the_scan_of_later_ones(monkeypatch: pytes
     first, *_, last = files = list(broker.journal.cold.tier.files)
     broker.turn(4 * len(files) + 10)
     assert (first.needs is None, last.needs is None) == (True, False)
+    for _ in range(500):  # Half a second, in which the usual pause would allow five slices.
+        broker.clock.now_s += 0.001
+        broker.node.tick()
+    assert sum(each.needs is None for each in files) <= 1, "the slow scan catches up with new files"
     broker.turn(1_000)
     assert all(each.needs is not None for each in broker.journal.cold.tier.files)
     assert all(broker.body(each) == b"x" for each in crowded[1::200])
