@@ -244,7 +244,7 @@ def test_invalid_tls_secret_is_reported_once_and_the_current_certificate_is_kept
     world.store("mine", authority, Pair(world.issue(authority).certificate, good.key))
     status = world.look()
     assert world.ready(status)["reason"] == "CertificateUnusable"
-    assert "tls.key: the key does not belong" in world.ready(status)["message"]
+    assert "tls.key: the private key does not match" in world.ready(status)["message"]
     assert status["tls"]["serial"] == good.serial
     for _ in range(3):
         again = world.look()

@@ -321,7 +321,7 @@ async def test_dev_starts_without_the_demo_after_manual_membership_changes(
     running = dev("--members=3", "--demo")
     await running.wait(lambda: "2 members serving until Ctrl-C" in running.out, "the endpoints")
     assert "member 3 was removed from the cluster: it is stopped" in running.err
-    assert "no demo: the cluster has members that were not started here" in running.err
+    assert "no demo: the cluster has members that were not started by this `sybline dev`" in running.err
 
 
 async def test_demo_loses_nothing_and_its_message_survives_a_restart_with_tls(

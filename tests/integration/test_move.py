@@ -266,7 +266,7 @@ async def test_migration_origin_header_needs_the_impersonator_tag_and_never_evic
         publish(producer, ["events", "key", False])
     with pytest.raises(ChannelClosedByBroker, match="must be an array"):
         publish(target, ["events", "k" * 256, False])
-    with pytest.raises(ChannelClosedByBroker, match="needs the default exchange"):
+    with pytest.raises(ChannelClosedByBroker, match="only when publishing to the default exchange"):
         publish(target, ["events", "key", False], "amq.direct")
     with pytest.raises(NackError):
         publish(target, ["events", "key", False])

@@ -159,6 +159,6 @@ async def test_a_member_with_bad_certificates_does_not_start_and_reports_why(tmp
         last = cluster[1].log_text().splitlines()[-1]
     path = secure.volumes[1].directory / "cert.pem"
     assert last == (
-        f"sybline: {path}: without the name URI:sybline://sybline/peer it is not the certificate of "
-        "a member; it has no URI"
+        f"sybline: {path}: a member certificate needs the subject alternative name URI:sybline://sybline/peer; "
+        "this one has no URI"
     )

@@ -92,7 +92,7 @@ def test_the_longest_cluster_names_give_valid_and_distinct_job_names() -> None:
     ("spec", "text"),
     [
         ({"bootstrap": {"from": {}}}, "name the location"),
-        ({"backup": {**BACKUP, "timeZone": "Berlin"}}, "is not a time zone"),
+        ({"backup": {**BACKUP, "timeZone": "Berlin"}}, "is not an IANA time zone"),
         ({"backup": BACKUP, "tls": {"clientAuth": "Required"}}, "certificateSecretName"),
     ],
 )

@@ -124,7 +124,7 @@ def test_session_store_change_is_reported_as_a_spec_change() -> None:
         (None, "passwordSecretRef: the Secret redis does not exist"),
         (
             {**VALUES, "password": b" \n"},
-            "passwordSecretRef: the Secret redis has no usable password: it is empty",
+            "passwordSecretRef: the Secret redis has no usable password: the secret is empty",
         ),
         (
             {key: VALUES[key] for key in ("password", "tls.crt", "tls.key")},

@@ -33,7 +33,7 @@ def split_address(address: str) -> tuple[str, int | None]:
     if not colon:
         return host, None
     if not _PORT_TEXT.fullmatch(port) or not 1 <= int(port) <= limits.PORT_MAX:
-        raise ValueError("invalid port")
+        raise ValueError(f"invalid port: expected a number from 1 to {limits.PORT_MAX}")
     return host, int(port)
 
 

@@ -71,7 +71,7 @@ BROKEN = {
     "unknown method": (frame(METHOD, 1, b"\0\x3c\0\xff"), 503, "unknown method 255 of class 60"),
     "no method": (frame(METHOD, 1, b""), 502, "extends beyond"),
     "short content header": (PUBLISH + frame(2, 1, b"\0\x3c"), 502, "2 bytes is too short"),
-    "body longer than announced": (PUBLISH + header_frame(1, 1) + frame(BODY, 1, b"12"), 501, "announced 1 bytes"),
+    "body longer than announced": (PUBLISH + header_frame(1, 1) + frame(BODY, 1, b"12"), 501, "header, 1 bytes"),
     "channel above the limit": (method_frame(limits.AMQP_CHANNELS_MAX + 1, "channel.open"), 530, "channel_max"),
 }
 

@@ -92,9 +92,9 @@ async def test_password_hashes_are_portable_and_readable_only_by_root(api: Api, 
     await (await logged_in(api.address, "bob", "ann")).close()
     assert not any(user.HasField("password_hash") for user in (await call("ListUsers")).users)
     async with api.client("ann") as client:
-        with refused("PERMISSION_DENIED", "only for users with the role ROOT"):
+        with refused("PERMISSION_DENIED", "requires the role ROOT"):
             await call_as(client, "ListUsers", password_hashes=True)
-    with refused("INVALID_ARGUMENT", "a password or a password hash, not both"):
+    with refused("INVALID_ARGUMENT", "either password or password_hash, not both"):
         await call("CreateUser", username="eve", password="eve", password_hash=ann.password_hash)
     elsewhere = PasswordHasher(pepper=b"other", cost_n=2)
     with refused("FAILED_PRECONDITION", "made with another pepper"):
@@ -123,8 +123,8 @@ async def test_role_is_created_replaced_and_deleted(api: Api, call: Call) -> Non
     [
         (pb.Right(action="Fetch", allow=["*"]), "invalid field found: 'Fetch'"),
         (pb.Right(action="GetMessages"), "is not allow:<name> or deny:<name>"),
-        (pb.Right(action="CreateUser", allow=["orders"]), "'CreateUser' is allowed or denied on '*'"),
-        (pb.Right(action="GetMessages", allow=["a#b", "orders.#"]), "is not understood"),
+        (pb.Right(action="CreateUser", allow=["orders"]), "'CreateUser' accepts only '*'"),
+        (pb.Right(action="GetMessages", allow=["a#b", "orders.#"]), "is not a supported pattern"),
     ],
 )
 async def test_permissions_are_validated_like_role_documents(call: Call, right: pb.Right, text: str) -> None:

@@ -218,7 +218,7 @@ async def test_nacked_messages_count_as_failed_and_rejected_ones_are_not_redeliv
         (
             pb.ConsumeRequest(queue="q", done=pb.MessageRanges(ids=[7, 8], counts=[2, 1])),
             grpc.StatusCode.INVALID_ARGUMENT,
-            "a message is acked or nacked twice",
+            "message id ranges overlap: a request may list each message only once",
         ),
         (
             pb.ConsumeRequest(queue="q", done=pb.MessageRanges(ids=[limits.BATCH_MESSAGES_MAX - 1], counts=[2])),
@@ -228,7 +228,7 @@ async def test_nacked_messages_count_as_failed_and_rejected_ones_are_not_redeliv
         (
             pb.ConsumeRequest(queue="q", returned=pb.MessageRanges(ids=[7]), return_delays_ms=[604_800_001]),
             grpc.StatusCode.INVALID_ARGUMENT,
-            "delay of 604800001 ms exceeds the limit of 604800000",
+            "nack delay of 604800001 ms exceeds the limit of 604800000",
         ),
         (
             pb.ConsumeRequest(queue="q", returned=pb.MessageRanges(ids=[7]), return_delays_ms=[1, 1]),
@@ -436,11 +436,11 @@ async def test_message_purged_during_its_disk_read_uses_no_credit(api: Api, clie
     [
         (
             pb.ConsumeRequest(queue="q", done=pb.MessageRanges(ids=[0], counts=[10_001])),
-            "acks and nacks of 10001 messages exceed the limit of 10000",
+            "request acks or nacks 10001 messages; the limit is 10000",
         ),
         (
             pb.ConsumeRequest(queue="q", done=pb.MessageRanges(ids=range(10_001))),
-            "10001 ids exceed the limit of 10000",
+            "request lists 10001 message ids; the limit is 10000",
         ),
     ],
 )

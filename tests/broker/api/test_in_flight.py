@@ -115,7 +115,7 @@ async def test_large_requests_wait_for_memory_and_small_ones_do_not(api: Api, cl
 async def test_rejected_publishes_release_their_memory_reservation(client: Client) -> None:
     async with stream(client, "Publish") as publish:
         await publish.write(frame(1, BODY, counts=[1, 1]))
-        with pytest.raises(grpc.aio.AioRpcError, match="differ in length"):
+        with pytest.raises(grpc.aio.AioRpcError, match=r"must have the same .*length"):
             await publish.read()
     with pytest.raises(grpc.aio.AioRpcError, match="NOT_FOUND"):
         await client.publish("nowhere", BODY)

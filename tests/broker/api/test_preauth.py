@@ -70,9 +70,9 @@ async def test_evicting_a_request_that_just_timed_out_is_safe(monkeypatch: pytes
     late = asyncio.create_task(strangers.read_request(_Context(), deadline_s=0.0))
     for _ in range(2):  # turns of the loop: its time is up, and it has not noticed
         await asyncio.sleep(0)
-    with pytest.raises(CallError, match="the request did not arrive"):
+    with pytest.raises(CallError, match="timed out waiting for the request body"):
         await strangers.read_request(_Context(), deadline_s=0.01)
-    with pytest.raises(CallError, match="the request did not arrive"):
+    with pytest.raises(CallError, match="timed out waiting for the request body"):
         await late
 
 
@@ -84,7 +84,7 @@ async def test_oldest_pending_request_is_evicted_regardless_of_method(monkeypatc
     methods = [UnauthenticatedCalls(awaited) for _ in range(3)]
     calls = [asyncio.create_task(method.read_request(_Context(), deadline_s=60.0)) for method in methods]
     async with asyncio.timeout(60):
-        with pytest.raises(CallError, match="the request did not arrive"):
+        with pytest.raises(CallError, match="timed out waiting for the request body"):
             await calls[0]
     assert [call.done() for call in calls] == [True, False, False]
     for call in calls[1:]:
@@ -116,7 +116,7 @@ async def test_stream_requests_count_toward_the_pending_limit(monkeypatch: pytes
     await asyncio.sleep(0)
     other = asyncio.create_task(awaited.read_next(_Context(), deadline_s=60.0))
     async with asyncio.timeout(60):
-        with pytest.raises(CallError, match="the request did not arrive"):
+        with pytest.raises(CallError, match="timed out waiting for the request body"):
             await stream
     other.cancel()
     await asyncio.wait([other])
@@ -135,7 +135,7 @@ async def test_unauthenticated_requests_have_a_small_size_limit(client: Client, 
 async def test_unauthenticated_requests_have_a_short_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "UNAUTHENTICATED_REQUEST_S_MAX", 0.0)
     async with asyncio.timeout(60):
-        with pytest.raises(CallError, match="the request did not arrive"):
+        with pytest.raises(CallError, match="timed out waiting for the request body"):
             await UnauthenticatedCalls(PendingRequests(limits.MESSAGE_BYTES_MAX)).read_request(
                 _Context(), deadline_s=60.0
             )
@@ -163,7 +163,7 @@ async def test_health_watchers_do_not_use_up_the_call_limit(api: Api, client: Cl
         ):  # one by one, because only AWAITED_MAX may have their request still to come
             watches.append(stub.Watch(request, timeout=60))
             await watches[-1].read()
-        with refused("RESOURCE_EXHAUSTED", "number of calls without a session"):
+        with refused("RESOURCE_EXHAUSTED", "number of concurrent unauthenticated calls"):
             await stub.Check(request, timeout=60)
         await client.create_queue("q")
         watches.pop().cancel()
@@ -207,5 +207,5 @@ async def test_call_whose_request_never_arrives_gets_deadline_exceeded(
         await never_ending.wait()
         yield b""
 
-    with refused("DEADLINE_EXCEEDED", "the request did not arrive, nothing was done"):
+    with refused("DEADLINE_EXCEEDED", "timed out waiting for the request body, nothing was done"):
         await client.channel.stream_unary(f"/MQ.MQEndpoints/{method}")(requests(), metadata=client.metadata)

@@ -140,12 +140,12 @@ async def test_an_inconsistent_frame_ends_the_stream(client: Client) -> None:
     for request, text in (
         (frame(1, b"x", ttls_ms=[1]), "a frame with ttls_ms must have destinations instead of routing_keys"),
         (frame(1, b"x", destinations=[{}]), "a frame must have either destinations or routing_keys, not both"),
-        (routed_frame(1, b"x", groups=["a", "b"]), "groups has 2 rows, and sizes has 1"),
-        (routed_frame(1, b"x", key_numbers=[1]), "there is no routing key of number 1"),
+        (routed_frame(1, b"x", groups=["a", "b"]), "groups and sizes must have the same length, not 2 and 1"),
+        (routed_frame(1, b"x", key_numbers=[1]), "routing key index 1 is out of range"),
         (routed_frame(1, b"x", to=[("e" * 256, "")]), "exchange name of 256 characters exceeds the limit of 255 bytes"),
         (
             routed_frame(1, *[b"x"] * rows, priorities=[1] * rows),
-            "frame of 1001 rows with publish options exceeds the limit of 1000",
+            "publish frame has 1001 entries in sizes; with publish options, the limit is 1000",
         ),
         (with_unknown_field(frame(1, b"x")), unknown.format("PublishRequest")),
         (nested, unknown.format("Destination")),

@@ -88,19 +88,25 @@ async def test_resent_frame_is_stored_once(client: Client) -> None:
 @pytest.mark.parametrize(
     ("request_", "text"),
     [
-        (frame(2, b"x", counts=[1, 1]), "frame columns differ in length or are empty: 1, 1 and 2 rows"),
-        (frame(1, b"x", key_numbers=[1]), "there is no routing key of number 1"),
+        (
+            frame(2, b"x", counts=[1, 1]),
+            "sizes, key_numbers and counts must have the same non-zero length, not 1, 1 and 2",
+        ),
+        (frame(1, b"x", key_numbers=[1]), "routing key index 1 is out of range"),
         (frame(1, b"x", counts=[2]), "bodies have 1 bytes, but the sizes add up to 2"),
-        (frame(1, b"x", counts=[0]), "each row's message count must be at least 1"),
-        (frame(1), "frame columns differ in length or are empty: 0, 0 and 0 rows"),
-        (frame(1, b"x", header_numbers=[1]), "there are no headers at index 1"),
-        (frame(1, b"x", headers=[pb.Headers()], header_numbers=[0, 0]), "frame columns differ in length: 1 and 2 rows"),
-        (pb.PublishRequest(producer=b"p" * 65), "producer of 65 bytes exceeds the limit of 64"),
-        (frame(2**64 - 1, b"x", b"y"), f"sequence {2**64} exceeds the limit of {2**63 - 1}"),
+        (frame(1, b"x", counts=[0]), "each entry of counts must be at least 1"),
+        (frame(1), "sizes, key_numbers and counts must have the same non-zero length, not 0, 0 and 0"),
+        (frame(1, b"x", header_numbers=[1]), "header set index 1 is out of range"),
+        (
+            frame(1, b"x", headers=[pb.Headers()], header_numbers=[0, 0]),
+            "sizes and header_numbers must have the same length, not 1 and 2",
+        ),
+        (pb.PublishRequest(producer=b"p" * 65), "producer id of 65 bytes exceeds the limit of 64"),
+        (frame(2**64 - 1, b"x", b"y"), f"producer sequence number {2**64} exceeds the limit of {2**63 - 1}"),
         (frame(1, b"x", key="k" * 256), "routing key of 256 characters exceeds the limit of 255 bytes"),
         (
             pb.PublishRequest(sequence=1, routing_keys=map(str, range(1_001)), sizes=[1], bodies=b"x"),
-            "frame of 1001 routing keys exceeds the limit of 1000",
+            "publish frame has 1001 routing keys; the limit is 1000",
         ),
     ],
 )

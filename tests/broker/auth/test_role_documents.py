@@ -104,7 +104,7 @@ def test_names_may_have_unusual_characters(entity: str) -> None:
 def test_unsupported_pattern_is_rejected(entity: str, verdict: str) -> None:
     told = refusal(document({"SubmitMessage": f"{verdict}:{entity}"}))
     assert told.startswith("invalid entity: ")
-    assert told.endswith("is not understood; write a name, or a prefix followed by '*'")
+    assert told.endswith("is not a supported pattern; write a name, or a prefix followed by '*'")
 
 
 def test_every_action_is_accepted() -> None:
@@ -183,7 +183,7 @@ def test_invalid_json_is_rejected(raw: str) -> None:
 def test_json_error_reports_its_position() -> None:
     assert refusal('{"role":\n"narrow" x}').endswith("cannot be read at line 2 column 10; expecting ',' delimiter")
     assert refusal('{"role":\u00a0"narrow"}').endswith(
-        "column 9; there is a no-break space where JSON takes only a blank"
+        "column 9; there is a no-break space where JSON allows only a plain space"
     )
 
 

@@ -46,7 +46,7 @@ def test_latest_backup_is_chosen_by_restore_lineage_and_not_by_timestamp() -> No
 )
 def test_diverged_backup_histories_are_listed_and_neither_is_chosen(other: ListedBackup) -> None:
     production = backup(A, 20, 5)
-    with pytest.raises(BackupError, match="2 histories") as raised:
+    with pytest.raises(BackupError, match="2 separate cluster histories") as raised:
         latest(production, other)
     assert all(each.id in str(raised.value) for each in (production, other))
     assert choose_backup([production, other], production.id, "the store") == production.manifest
@@ -72,7 +72,7 @@ def test_latest_backup_of_a_store_with_several_clusters_needs_a_cluster_id() -> 
     assert latest(orders, staging, cluster_id="staging", preferred="orders") == staging.manifest
     with pytest.raises(NoBackup, match="no backup of cluster billing, only of orders"):
         latest(orders, cluster_id="billing")
-    with pytest.raises(BackupError, match="has backups of orders, staging"):
+    with pytest.raises(BackupError, match=r"several clusters \(orders, staging\)"):
         latest(orders, staging, preferred="third")
 
 

@@ -91,7 +91,7 @@ async def test_full_temporary_queue_raises_publish_error_but_other_queues_get_th
     def program(connection: Connection) -> list[Any]:
         stuck, other = Queue("stuck", commands, auto_delete=True), Queue("other", commands)
         Producer(connection).publish(1, exchange=commands, declare=[stuck, other])
-        with pytest.raises(PublishError, match="'temporary/stuck' missed the message"):
+        with pytest.raises(PublishError, match="'temporary/stuck' did not receive the message"):
             Producer(connection).publish(2, exchange=commands)
         return receive(connection, other, 2)
 

@@ -21,7 +21,7 @@ OWN, OTHER = CA.issue(), CA.issue()
         (b"", None, "ca: does not hold PEM certificates"),
         (b"\x30\x82\x01\x0a", None, "ca: does not hold PEM certificates"),
         (OWN.key, None, "ca: does not hold PEM certificates"),
-        (CA.pem, (OWN.certificate, OTHER.key), "key: the key does not belong to the certificate"),
+        (CA.pem, (OWN.certificate, OTHER.key), "key: the private key does not match the certificate"),
         (CA.pem, (OWN.key, OWN.key), "cert: does not hold PEM certificates"),
     ],
     ids=["empty", "DER", "a key as CA", "the key of another one", "a key as certificate"],
@@ -96,8 +96,8 @@ def test_whitespace_around_an_argument_is_stripped(command: str) -> None:
     [
         ("SYB_PASSWORD", LATIN_1, "SYB_PASSWORD: not UTF-8 text"),
         ("SYB_TOKEN", LATIN_1, "SYB_TOKEN: not UTF-8 text"),
-        ("SYB_TOKEN", "t\u00f6ken", "SYB_TOKEN: not a token"),
-        ("SYB_TOKEN", "two\nlines", "SYB_TOKEN: not a token"),
+        ("SYB_TOKEN", "t\u00f6ken", "SYB_TOKEN: not a token: it must be printable ASCII"),
+        ("SYB_TOKEN", "two\nlines", "SYB_TOKEN: not a token: it must be printable ASCII"),
     ],
 )
 def test_invalid_environment_variable_is_reported(

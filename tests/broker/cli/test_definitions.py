@@ -182,8 +182,8 @@ async def test_a_user_without_all_permissions_for_a_file_changes_nothing_but_may
         ("settings: {log.level: info}", "settings: 'log.level' is unknown; known are queues.bytes, queues.deliveries"),
         ("[1]", "must be a mapping"),
         ("a: b: c", "line 1, column 5: not valid YAML"),
-        ("queues:\n\ta: {}", "there is a tab where YAML takes only a blank"),
-        ("queues:\n  a:\n    messages\u00a0: 5", "there is a no-break space where YAML takes only a blank"),
+        ("queues:\n\ta: {}", "there is a tab where YAML allows only a plain space"),
+        ("queues:\n  a:\n    messages\u00a0: 5", "there is a no-break space where YAML allows only a plain space"),
         ("users: {new: {roles: []}}", "user new is new and needs a password_file or a password_hash"),
         ("users: {shop: {password_file: shop.txt, password_hash: x}}", "password_file and password_hash are mutually"),
     ],
@@ -268,7 +268,7 @@ async def test_deletions_are_shown_and_need_a_confirmation(
 
     monkeypatch.setattr("builtins.input", agree_after_a_change)
     status, said = await typed(f"definitions apply {file} --delete")
-    assert (status, said.endswith("would also delete user ann; nothing was changed")) == (1, True), said
+    assert (status, said.endswith("would now also delete user ann; nothing was changed")) == (1, True), said
 
     monkeypatch.setattr("builtins.input", lambda _: "y")
     assert (await typed(f"definitions apply {file} --delete"))[0] == 0

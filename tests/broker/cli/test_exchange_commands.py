@@ -104,7 +104,7 @@ async def test_bindings_of_omitted_queues_are_kept_without_the_delete_flag(api: 
     ("old", "new", "error"),
     [
         ('"#"', '"#.#.#"', "has more than 2 '#' wildcards; nothing was changed"),
-        ("{queue: audit}", "{queue: typo}", "the file does not name the destination"),
+        ("{queue: audit}", "{queue: typo}", "the file does not define the destination"),
         ("fanout", "direct", "exchange rest: kind cannot change from fanout"),
     ],
 )

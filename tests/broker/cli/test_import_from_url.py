@@ -85,7 +85,7 @@ async def test_dry_run_reports_what_would_and_would_not_be_imported(typed: Typed
 @pytest.mark.parametrize(
     ("source", "advice"),
     [
-        ("http://ann:wrong-secret@{}", "status 401; it rejects the user or the password"),
+        ("http://ann:wrong-secret@{}", "status 401; the user name or the password is wrong"),
         ("http://ann:p%40ss%2Fword@{}/other", "status 404; this is not a management API"),
         ("http://ann:p%40ss%2Fword@{}/moved", "status 301"),
         ("https://ann:wrong-secret@{}", "SSL"),

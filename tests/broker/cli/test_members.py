@@ -148,7 +148,7 @@ async def test_local_status_is_available_while_logins_fail(api: Api, run: Run, r
 async def test_without_a_leader_the_error_reports_that_only_the_first_administrator_can_log_in(api: Api) -> None:
     await api.add_user("ann", "ADMIN")
     lose_leader(api)
-    with pytest.raises(CommandFailed, match="a member knows only its first administrator"):
+    with pytest.raises(CommandFailed, match="a member authenticates only its first administrator"):
         await run_command(parse("status", "--timeout", "60"), Access((api.address,), "ann", "ann", ""))
 
 

@@ -55,7 +55,7 @@ def test_suggested_command_performs_the_recovery(tmp_path: Path, capsys: pytest.
     assert "done: member 1 is the only member of the new cluster" in capsys.readouterr().out
     assert read_survivor(RealFiles(), tmp_path / "one").configuration.ids == (1,)
     assert main(command.split()) == 1
-    assert "1 of 1 voters survive, a majority" in capsys.readouterr().err
+    assert "1 of 1 voters survive, a quorum" in capsys.readouterr().err
 
 
 def test_recovery_as_another_os_user_changes_nothing(
@@ -78,7 +78,7 @@ def test_recovery_requires_the_confirmation_token(tmp_path: Path, capsys: pytest
     for token in ([], ["--i-accept-data-loss", "yes, gewiß"]):
         assert main(["recover", one, "--make-sole-voter", one, *token]) == 1
         [line] = capsys.readouterr().err.splitlines()
-        assert line.startswith("sybline: the token does not match")
+        assert line.startswith("sybline: the confirmation token does not match")
     assert read_survivor(RealFiles(), tmp_path / "one") == before
 
 

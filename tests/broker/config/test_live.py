@@ -102,7 +102,7 @@ async def test_rejected_reload_is_logged_again_when_its_reason_changes(running: 
         await running.live.check()
         await running.live.check()
     assert [line["event"] for line in lines] == ["settings_refused"]
-    assert "it is empty" in running.live.refusal
+    assert "the secret is empty" in running.live.refusal
     assert running.live.refusals == 2
 
 

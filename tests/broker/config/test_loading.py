@@ -435,7 +435,7 @@ def test_missing_or_binary_file_is_reported(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("listen:\n\thost: a", "line 2, column 1: not valid YAML; there is a tab where YAML takes only a blank"),
+        ("listen:\n\thost: a", "line 2, column 1: not valid YAML; there is a tab where YAML allows only a plain space"),
         ("\ufefflisten:\n\thost: a", "not valid YAML; there is a tab"),
         ("listen:\n  host:\ta", "not valid YAML; there is a tab"),
         ("listen:\u00a0\n  host: a", "not valid YAML; there is a no-break space"),

@@ -56,10 +56,10 @@ def test_trailing_newline_of_a_secret_file_is_stripped(tmp_path: Path) -> None:
     ("content", "said"),
     [
         (None, "No such file"),
-        (b"", "it is empty"),
-        (b"\n", "it is empty"),
-        (b"\xff", "it is not UTF-8"),
-        (b"x" * 1025, "too long"),
+        (b"", "the secret is empty"),
+        (b"\n", "the secret is empty"),
+        (b"\xff", "the secret is not UTF-8"),
+        (b"x" * 1025, "the secret exceeds 1024 bytes"),
     ],
 )
 def test_a_bad_secret_file_is_reported_with_the_reason(tmp_path: Path, content: bytes | None, said: str) -> None:

@@ -59,5 +59,7 @@ async def test_leader_reports_users_whose_password_file_is_not_applied(
         await told("`sybline users set-password bob`")
         api.log.apply(SetPassword(api.admin, "bob", bob.password))
         password.write_text("")
-        await told("users: shop: shop.txt: empty", "users: gone: shop.txt: empty")
+        await told(
+            "users: shop: shop.txt: the password file is empty", "users: gone: shop.txt: the password file is empty"
+        )
         following.cancel()

@@ -157,9 +157,9 @@ async def test_an_administrator_without_a_role_in_a_virtual_host_can_neither_exp
         await api.add_user("admin", "accounts")
         admin = log_in(api, "admin")
         assert await apply(admin, "users: {new: {password_file: x}}") == ["create user new with the roles none"]
-        with pytest.raises(InvalidDefinitions, match="vhost eu/west: you have no role there"):
+        with pytest.raises(InvalidDefinitions, match="vhost eu/west: you have no role in this virtual host"):
             await export_definitions(admin.call, password_hashes=False)
-        with pytest.raises(InvalidDefinitions, match="vhost eu/west: you have no role there"):
+        with pytest.raises(InvalidDefinitions, match="vhost eu/west: you have no role in this virtual host"):
             await apply(admin, "vhosts: {eu/west: {}}")
 
 

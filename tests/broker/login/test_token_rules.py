@@ -33,7 +33,7 @@ async def test_invalid_tokens_get_a_generic_error_and_the_cause_is_logged(site: 
         "signature does not match": jwt.encode(provider.claims(), stranger, "ES256", kid),
         "algorithm 'none'": jwt.encode(provider.claims(), None, "none", kid),
         "algorithm 'HS256'": jwt.encode(provider.claims(), "k" * 32, "HS256", kid),
-        f"no key '{other.kid}'": other.token(iss=provider.url, headers=own_key),
+        f"no signing key '{other.kid}'": other.token(iss=provider.url, headers=own_key),
         f"issuer '{other.url}' is not trusted": other.token(),
         "issuer None": provider.token(iss=None),
         "audience 'sybline2'": provider.token(aud="sybline2"),

@@ -172,7 +172,7 @@ async def test_importing_exported_definitions_restores_deleted_objects(site: Sit
         ("PUT", "/users/u", {"password_hash": "?", "tags": ""}, "not base64"),
         ("PUT", f"/permissions/%2F/{ADMIN}", ALL | {"read": "*"}, "read is not a valid regular expression"),
         ("PUT", f"/topic-permissions/%2F/{ADMIN}", {"exchange": "e", "write": "(", "read": ""}, "write is not a valid"),
-        ("PUT", "/permissions/%2F/none", ALL, "no user 'none'"),
+        ("PUT", "/permissions/%2F/none", ALL, "user 'none' does not exist"),
         ("PUT", "/policies/%2F/p", {"pattern": "", "definition": {"federation-upstream": "a"}}, "federation-upstream"),
         ("PUT", "/vhost-limits/%2F/none", {"value": 1}, "no limit 'none'"),
         ("POST", "/exchanges/%2F/amq.direct/publish", message("", priority=256), "priority must be"),

@@ -270,7 +270,7 @@ def test_record_evicted_from_the_page_cache_during_open_is_not_reported_durable(
 
     disk.before_step = forget_clean_pages
     disk.crash(power=False)
-    with pytest.raises(CorruptData, match="changed while the log was opened"):
+    with pytest.raises(CorruptData, match="failed verification when reread"):
         journal_on(disk)
     disk.before_step = None
     disk.crash(power=False)

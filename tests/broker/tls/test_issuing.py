@@ -61,7 +61,7 @@ def test_members_accept_generated_certificates(tmp_path: Path) -> None:
 
 def test_client_certificate_is_not_valid_for_a_member(tmp_path: Path) -> None:
     issue(plan(tmp_path))
-    with pytest.raises(TlsFileError, match="it is not the certificate of a member"):
+    with pytest.raises(TlsFileError, match="a member certificate needs the subject alternative name"):
         load(tmp_path / "client")
 
 

@@ -79,7 +79,7 @@ def test_a_certificate_of_another_ca_is_rejected(tmp_path: Path, ca: Authority, 
 
 def test_a_key_of_another_certificate_is_rejected(tmp_path: Path, ca: Authority) -> None:
     files = write_material(tmp_path, Pair(ca.issue().certificate, ca.issue().key), ca)
-    assert reason(files) == f"{files.key}: the key does not belong to the certificate"
+    assert reason(files) == f"{files.key}: the private key does not match the certificate"
 
 
 def test_an_encrypted_key_is_rejected_and_no_password_is_asked_for(tmp_path: Path, ca: Authority) -> None:
@@ -130,7 +130,7 @@ def test_file_truncated_after_its_first_certificate_is_rejected(tmp_path: Path, 
     files = write_material(tmp_path, ca.issue(), ca)
     path = tmp_path / name
     path.write_bytes(path.read_bytes() + Authority().pem[:200])
-    assert reason(files) == f"{path}: is truncated: a PEM block in it has no end"
+    assert reason(files) == f"{path}: is truncated: a PEM block in it has no END line"
 
 
 def test_a_certificate_of_an_unknown_version_is_rejected(tmp_path: Path, ca: Authority) -> None:
@@ -145,7 +145,7 @@ def test_a_certificate_of_an_unknown_version_is_rejected(tmp_path: Path, ca: Aut
 @pytest.mark.parametrize("identity", ["", "sybline://other/peer", "sybline://sybline/client"])
 def test_member_certificate_needs_the_cluster_identity(tmp_path: Path, ca: Authority, identity: str) -> None:
     files = write_material(tmp_path, ca.issue(identity=identity), ca)
-    assert "without the name URI:sybline://sybline/peer it is not the certif" in reason(files)
+    assert "needs the subject alternative name URI:sybline://sybline/peer" in reason(files)
     assert load(files, CLIENTS).material.certificate.uris == ((identity,) if identity else ())
 
 

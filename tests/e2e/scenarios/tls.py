@@ -169,7 +169,7 @@ def bring_along(life: Life) -> None:
         )
         said = next(c for c in status["conditions"] if c["type"] == "TLSReady")
         assert said["reason"] == "CertificateUnusable", said
-        assert "does not belong to the certificate" in said["message"], said
+        assert "does not match the certificate" in said["message"], said
         assert newcomers.connect() == good.serial
         mended = _issue(life, authority)
         _put(life, authority, mended)

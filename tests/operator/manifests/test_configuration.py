@@ -98,7 +98,7 @@ def test_resource_request_above_its_limit_is_rejected_before_any_restart() -> No
 @pytest.mark.parametrize("zone", ["Europe/Nowhere", "Europe"])
 def test_an_unknown_time_zone_is_rejected(zone: str) -> None:
     windows = [{"start": "02:00", "hours": 2, "timeZone": zone}]
-    with pytest.raises(SpecError, match=r"windows\.0\.timeZone: .*not a time zone"):
+    with pytest.raises(SpecError, match=r"windows\.0\.timeZone: .*not an IANA time zone"):
         parse_spec({"restarts": {"windows": windows}})
 
 

@@ -109,7 +109,7 @@ async def test_stream_is_active_rpc_sends_activations_and_fails_when_the_cluster
     [
         ({"queue": ""}, "metadata.queue is ''"),
         ({"queue": "other/orders"}, "metadata.queue is 'other/orders'"),
-        ({"namespace": ""}, "not the name of a namespace"),
+        ({"namespace": ""}, "not a valid namespace name"),
         ({"target": "0"}, "metadata.target is '0', but must be a whole number from 1"),
         ({"target": "1.5"}, "metadata.target is '1.5'"),
         ({"activationTarget": "-1"}, "metadata.activationTarget is '-1'"),

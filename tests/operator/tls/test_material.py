@@ -78,7 +78,10 @@ def test_valid_secret_is_accepted_unchanged() -> None:
 @pytest.mark.parametrize(
     ("found", "reason"),
     [
-        (lambda: {**data(issue(), CA), "tls.key": data(issue(), CA)["tls.key"]}, "tls.key: the key does not belong"),
+        (
+            lambda: {**data(issue(), CA), "tls.key": data(issue(), CA)["tls.key"]},
+            "tls.key: the private key does not match",
+        ),
         (lambda: {k: v for k, v in data(issue(), CA).items() if k != "ca.crt"}, "ca.crt: is missing"),
         (lambda: {**data(issue(), CA), "tls.crt": ""}, "tls.crt: is missing"),
         (lambda: {**data(issue(), CA), "tls.crt": "bm9uc2Vuc2U="}, "tls.crt: does not hold PEM"),
@@ -88,10 +91,13 @@ def test_valid_secret_is_accepted_unchanged() -> None:
         (lambda: data(issue(), OTHER), "tls.crt: failed verification against the CA in ca.crt"),
         (
             lambda: data(issue(identity="sybline://shop.others/peer"), CA),
-            "without the name URI:sybline://shop.orders/peer",
+            "needs the subject alternative name URI:sybline://shop.orders/peer",
         ),
-        (lambda: data(issue(hosts=(NAMES.client_host,)), CA), "lacks the names orders-0.orders-peers.shop.svc, "),
-        (lambda: data(issue(hosts=(WILDCARD,)), CA), "lacks the names orders.shop.svc$"),
+        (
+            lambda: data(issue(hosts=(NAMES.client_host,)), CA),
+            "lacks the subject alternative names orders-0.orders-peers.shop.svc, ",
+        ),
+        (lambda: data(issue(hosts=(WILDCARD,)), CA), "lacks the subject alternative names orders.shop.svc$"),
         (lambda: data(issue(purposes=(ExtendedKeyUsageOID.SERVER_AUTH,)), CA), "tls.crt: failed verification"),
         (
             lambda: data(issue(), CA, *(Authority() for _ in range(SOURCE_AUTHORITIES_MAX))),

@@ -104,7 +104,7 @@ class AmqpChannel:
                     self._publish(body)
             elif kind != METHOD_FRAME:
                 ids = NO_METHOD
-                raise AmqpError(ReplyCode.UNEXPECTED_FRAME, f"expected a method, got a frame of type {kind}")
+                raise AmqpError(ReplyCode.UNEXPECTED_FRAME, f"expected a method frame, got a frame of type {kind}")
             elif (ids := payload[:ID_BYTES]) == _PUBLISH_IDS:
                 if content.begin_message(payload) and not exchanges.accepts_publishes(
                     self._client, content.target.method.exchange

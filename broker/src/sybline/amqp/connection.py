@@ -106,7 +106,7 @@ class AmqpConnection:
         try:
             if kind != METHOD_FRAME:
                 code = ReplyCode.CHANNEL_ERROR if number else ReplyCode.UNEXPECTED_FRAME
-                raise AmqpError(code, f"a frame of type {kind} on channel {number}, which is not open")
+                raise AmqpError(code, f"received a frame of type {kind} on channel {number}, which is not open")
             method = decode_method(payload)
             if number:
                 self._open_channel(number, method)
@@ -194,7 +194,9 @@ class AmqpConnection:
         if not isinstance(self._credential, VerifiedIdentity):  # A connection with a password does not expire.
             self.client.send(0, methods.ConnectionUpdateSecretOk())
         elif self._is_renewing:
-            raise AmqpError(ReplyCode.COMMAND_INVALID, "the previous update-secret has no reply yet")
+            raise AmqpError(
+                ReplyCode.COMMAND_INVALID, "received update-secret while the previous one is still in progress"
+            )
         else:
             self._is_renewing = True
             self.client.spawn(self._renew_token(method))

@@ -110,7 +110,9 @@ class ContentReader:
             self.expected = 0
             return payload
         if len(self._body) + len(payload) > self._size:
-            raise AmqpError(ReplyCode.FRAME_ERROR, f"the body frames exceed the announced {self._size} bytes")
+            raise AmqpError(
+                ReplyCode.FRAME_ERROR, f"the body frames exceed the body size in the content header, {self._size} bytes"
+            )
         self._body += payload
         self._count_incomplete_bytes(len(payload))
         if len(self._body) < self._size:
@@ -143,7 +145,9 @@ class ContentReader:
             raise MalformedData(f"a content header of {len(payload)} bytes is too short")
         class_id, _, self._size = CONTENT_HEAD.unpack_from(payload)
         if class_id != BASIC_CLASS:
-            raise AmqpError(ReplyCode.UNEXPECTED_FRAME, f"expected a content header of class 60, not {class_id}")
+            raise AmqpError(
+                ReplyCode.UNEXPECTED_FRAME, f"expected a content header of class 60 (basic), not {class_id}"
+            )
         properties = payload[CONTENT_HEAD.size :]
         if properties != self._last_properties:
             self._read_properties(properties)
@@ -163,7 +167,9 @@ class ContentReader:
             text = f"the migration header {ORIGIN_HEADER} needs the tag impersonator or the role ROOT"
             raise AmqpError(ReplyCode.ACCESS_REFUSED, text)
         if self.target.method.exchange:
-            raise precondition_failed(f"the header {ORIGIN_HEADER} needs the default exchange")
+            raise precondition_failed(
+                f"the header {ORIGIN_HEADER} is allowed only when publishing to the default exchange"
+            )
         moved_from, properties = split_migration_header(values, headers[ORIGIN_HEADER])
         has_copies = ("CC" in headers or "BCC" in headers) and check_cc_headers(machine.version, headers)
         self.target, self._last_method = Target(self.target.method, self.target.destination, moved_from), b""

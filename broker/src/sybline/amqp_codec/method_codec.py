@@ -70,7 +70,7 @@ def decode_method(payload: bytes) -> AmqpMethod:
             raw, at = read_length_prefixed(payload, at, 1 if kind is str else 4)
             values.append(decode_short_string(raw) if kind is str else raw if kind is bytes else decode_table(raw))
     if at != len(payload):
-        raise MalformedData(f"{len(payload) - at} bytes follow the last field of {method.__name__}")
+        raise MalformedData(f"{len(payload) - at} unexpected bytes follow the last field of {method.__name__}")
     return method(*values)
 
 

@@ -52,7 +52,9 @@ def split_properties(data: bytes) -> dict[str, bytes]:
         at = start + (int.from_bytes(data[at:start]) if size < 0 else size)
         values[name] = data[start:at]
     if at != len(data):
-        raise MalformedData(f"the properties have {len(data)} bytes, but their fields take {at} bytes")
+        raise MalformedData(
+            f"malformed message properties: got {len(data)} bytes, but their flags and lengths imply {at}"
+        )
     return values
 
 

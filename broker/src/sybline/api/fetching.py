@@ -176,7 +176,9 @@ class Fetcher:
                     ).release
                 )
             except Overloaded as error:
-                raise DeadlinePassed("the session is not reading its earlier responses") from error
+                raise DeadlinePassed(
+                    "timed out waiting for the client to read this session's earlier responses"
+                ) from error
         return await self._read_and_encode(
             call, queue, deliveries, MemoryRequest(self._holder(call.caller), call.wait_s(), call.on_done)
         )

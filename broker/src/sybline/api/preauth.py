@@ -38,7 +38,7 @@ async def _read_next(context: Any, scope: asyncio.Timeout) -> Any:
         async with scope:
             return await context.read()
     except TimeoutError as error:
-        text = "the request did not arrive, nothing was done"
+        text = "timed out waiting for the request body, nothing was done"
         raise call_error("DEADLINE_EXCEEDED", text, reason="NOT_APPLIED") from error
 
 
@@ -138,7 +138,7 @@ class UnauthenticatedCalls:
             CallError: UNAUTHENTICATED_CALLS_MAX calls are open already.
         """
         if self._calls >= limits.UNAUTHENTICATED_CALLS_MAX:
-            text = "number of calls without a session has reached the limit of {}"
+            text = "number of concurrent unauthenticated calls has reached the limit of {}"
             most = limits.UNAUTHENTICATED_CALLS_MAX
             raise call_error("RESOURCE_EXHAUSTED", text, most, reason="LIMIT", retry_after_s=1.0)
         self._calls += 1

@@ -196,7 +196,7 @@ class MemberProcess:
     def _check_pepper(self) -> None:
         if not all(self._hasher.knows_pepper_of(each.password) for each in self._member.machine.credentials()):
             raise StartError(
-                "SALT (passwords.pepper) differs from the one the stored passwords were made with; "
+                "SALT (passwords.pepper) differs from the one the stored passwords were hashed with; "
                 "every member needs the original value"
             )
 

@@ -67,7 +67,7 @@ def _raise_open_file_limit() -> None:
     least = limits.OWN_OPEN_FILES_MAX + limits.CLIENT_CONNECTIONS_MIN
     if allowed < least:
         raise StartError(
-            f"this process may have {allowed} files and connections open, and needs {least} at least: "
+            f"the open file limit is {allowed}, but this process needs at least {least}: "
             "raise the limit (ulimit -n, or LimitNOFILE of the service)"
         )
     if allowed < limits.OPEN_FILES_MIN:

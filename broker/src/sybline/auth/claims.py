@@ -162,7 +162,9 @@ def _check_scope_limits(scopes: Sequence[Scope]) -> None:
     """Raise LoginRejectedError if the scopes' combined regular expressions could exceed a limit in any virtual host."""
     longest = fill_in_vhost(scopes, vhost := "v" * limits.VHOST_NAME_BYTES_MAX)
     if sum(len(each.vhost + each.name + each.key) for each in longest) > _SCOPE_CHARACTERS_MAX:
-        raise LoginRejectedError(f"the scopes exceed {_SCOPE_CHARACTERS_MAX} characters after variable substitution")
+        raise LoginRejectedError(
+            f"the token's scopes exceed {_SCOPE_CHARACTERS_MAX} characters after variable substitution"
+        )
     try:
         names, keys = worst_case_regexes(scopes, vhost)
         for each in names:
@@ -170,4 +172,4 @@ def _check_scope_limits(scopes: Sequence[Scope]) -> None:
         for each in keys:
             compile_pattern(each, limits.TOPIC_EXPRESSION_WEIGHT_MAX)
     except ValueError as error:
-        raise LoginRejectedError(f"the scopes cannot be joined into one regular expression: {error}") from error
+        raise LoginRejectedError(f"the token's scopes cannot be joined into one regular expression: {error}") from error

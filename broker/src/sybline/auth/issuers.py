@@ -120,10 +120,11 @@ class TokenVerifier:
         if (claim := next((each for each in issuer.subject_claims if each in claims), None)) is None:
             expected = f"{'neither' if issuer.subject_claims[1:] else 'no'} {' nor '.join(issuer.subject_claims)}"
             raise LoginRejectedError(
-                f"the token has {expected}, only {quote_for_log([*claims])}; see oidc.subject_claims"
+                f"the token lacks a subject claim: it has {expected}, only {quote_for_log([*claims])}; "
+                "see oidc.subject_claims"
             )
         if not isinstance(subject := claims[claim], str):
-            raise LoginRejectedError(f"{claim} must be a string, not {quote_for_log(subject)}")
+            raise LoginRejectedError(f"the token's claim {claim} must be a string, not {quote_for_log(subject)}")
         check_identity_name(subject, claim)
         about, audience = f"the token of {quote_for_log(subject)}", claims.get(issuer.audience_claim)
         if not any(each in issuer.audiences for each in (audience if isinstance(audience, list) else [audience])):
@@ -153,7 +154,7 @@ def _check_signature(token: str, header: Mapping[str, Any], cache: KeyCache) -> 
     keys = [each.key for each in cache.keys if algorithm in each.algorithms and (not kid or each.kid in (kid, None))]
     if not keys:
         stale = f"; the last refresh failed: {cache.problem}" if cache.problem else ""
-        raise LoginRejectedError(f"{cache.name} has no key {quote_for_log(kid)} for {algorithm}{stale}")
+        raise LoginRejectedError(f"{cache.name} has no signing key {quote_for_log(kid)} for {algorithm}{stale}")
     if not any(_is_signed_by(token, key, algorithm) for key in keys):
         raise LoginRejectedError(f"the signature does not match the key {quote_for_log(kid)} of {cache.name}")
 

@@ -105,7 +105,7 @@ class PasswordHasher:
         """
         asked = self._dummy if stored is None else stored
         if asked.scheme != SCHEME and not rabbitmq_hashes.is_rabbitmq_hash(asked):
-            raise ValueError(f"password scheme {asked.scheme!r} is not known to this version")
+            raise ValueError(f"password hash scheme {asked.scheme!r} is not known to this version")
         peppered = self._apply_pepper(password, asked)
         if self._cache_key(peppered, asked) in self._verified:
             return True

@@ -100,7 +100,7 @@ def write_role_document(name: str, permissions: Iterable[Permission]) -> str:
         if action not in ADMIN_ACTIONS or (action in NAMED_ACTIONS and not is_any):
             entries += _format_entries(permission) or [""]  # The parser rejects a permission without entries.
         elif not is_any:
-            raise BadRoleDocument("invalid entity: {} is allowed or denied on '*', on nothing else", permission.action)
+            raise BadRoleDocument("invalid entity: {} accepts only '*', not resource names", permission.action)
         else:
             entries.append(_DENY if permission.deny else _ALLOW)
     return json.dumps({"role": name, "actions": {action: _join_entries(each) for action, each in actions.items()}})
@@ -203,7 +203,9 @@ def _parse_entry(entry: str, action: Action) -> tuple[str, str]:
     if _SECOND_ENTRY.search(entity):
         raise BadRoleDocument("invalid entity: {} contains a second entry; give each name separately", entity)
     if _FOREIGN_PATTERN.search(entity):
-        raise BadRoleDocument("invalid entity: {} is not understood; write a name, or a prefix followed by '*'", entity)
+        raise BadRoleDocument(
+            "invalid entity: {} is not a supported pattern; write a name, or a prefix followed by '*'", entity
+        )
     return _check_allow_or_deny(verdict.strip(), action), entity
 
 

@@ -228,7 +228,7 @@ class SessionStore:
     async def _execute(self, command: Callable[[], Awaitable[Result]]) -> Result:
         now_s = asyncio.get_running_loop().time
         if now_s() < self._away_until_s:
-            raise StoreUnreachable("a recent request to Redis failed")
+            raise StoreUnreachable("backing off, because a recent request to Redis failed")
         try:
             return await self._execute_with_timeout(command)
         except StoreUnreachable as error:

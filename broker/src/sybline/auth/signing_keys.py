@@ -37,7 +37,7 @@ class SigningKey(NamedTuple):
 def parse_keys(jwks: Mapping[str, Any]) -> tuple[SigningKey, ...]:
     """Return the usable keys of a JWKS. Providers list others too, such as keys for encryption (RFC 7517)."""
     if not isinstance(listed := jwks.get("keys"), list):
-        raise ProviderError("the key set has no list `keys`")
+        raise ProviderError("the JSON Web Key Set has no `keys` array")
     return tuple(key for each in listed if isinstance(each, dict) for key in _parse_key(each))
 
 
@@ -129,7 +129,7 @@ class KeyCache:
                 self.issuer, self.keys, self._loaded = loaded[0], parse_keys(loaded[1]), loaded
                 self.issuers = tuple(dict.fromkeys((self.issuer, *self.issuers)))[:_ISSUER_NAMES_MAX]
             if not self.keys:
-                raise ProviderError("the key set has no usable public key")
+                raise ProviderError("the JSON Web Key Set has no usable public key")
         except (ProviderError, TlsFileError) as error:
             if self.problem != str(error):
                 log.warning("signing_keys_unavailable", issuer=self.name, reason=str(error), known=len(self.keys))

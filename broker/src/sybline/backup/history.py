@@ -47,7 +47,7 @@ def find_by_id(listed: Sequence[ListedBackup], wanted: str, where: str) -> Liste
         raise BackupError(f"there is no backup {wanted} in {where}; `sybline backup list` shows the ids")
     if len(found) > 1:
         names = " or ".join(f"{each.cluster_uid}/{each.id}" for each in found)
-        raise BackupError(f"several clusters have a backup {wanted}: name {names}")
+        raise BackupError(f"several clusters have a backup {wanted}: specify {names}")
     return found[0]
 
 
@@ -68,7 +68,10 @@ def choose_backup(
         raise NoBackup(f"there is no backup in {where}")
     if cluster_id in ("", ANY_CLUSTER) and wanted == LATEST:
         if preferred not in clusters and len(clusters) > 1:
-            raise BackupError(f"{where} has backups of {', '.join(clusters)}: name the source cluster or a backup")
+            raise BackupError(
+                f"{where} has backups of several clusters ({', '.join(clusters)}): "
+                "specify the source cluster or a backup id"
+            )
         cluster_id = preferred if preferred in clusters else ""
     if not (candidates := backups_of_cluster(listed, cluster_id)):
         raise NoBackup(f"{where} has no backup of cluster {cluster_id}, only of {', '.join(clusters)}")
@@ -90,8 +93,9 @@ def _find_latest_backup(listed: Sequence[ListedBackup], where: str) -> ListedBac
     if len(ends) > 1 and ends[-1].cluster_uid in known:
         choices = "; ".join(map(_describe_history_end, ends))
         raise BackupError(
-            f"the backups in {where} have {len(ends)} histories, so none is the latest. Name a backup, or delete the "
-            f"other history with `sybline backup delete UID`. They end with: {choices}"
+            f"the backups in {where} belong to {len(ends)} separate cluster histories, so none is the latest. "
+            "Name a backup, or delete the other history with `sybline backup delete UID`. "
+            f"They end with: {choices}"
         )
     return ends[-1]
 

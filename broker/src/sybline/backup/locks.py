@@ -41,7 +41,7 @@ class StoreLock:
         """
         now_s = time.monotonic()
         if self._keys and now_s - self._renewed_s > LOCK_S[self._kind] / 2:
-            raise BackupError(f"the lock {self._keys[-1]} was not renewed in time")
+            raise BackupError(f"the backup store lock {self._keys[-1]} was not renewed in time and may have expired")
         if not self._keys or now_s - self._renewed_s > LOCK_S[self._kind] / _RENEWALS:
             key = f"{self._folder}/{self._kind}-{self._holder}-{len(self._keys)}"
             self._store.put(key, b"")
@@ -55,7 +55,10 @@ class StoreLock:
         """
         locks = self._store.list_objects(self._folder)
         if self._keys and self._keys[-1] not in locks:
-            raise BackupError(f"{self._store.location} does not list {self._keys[-1]}, which was just written")
+            raise BackupError(
+                f"{self._store.location} does not list {self._keys[-1]}, which was just written; "
+                "locking needs read-after-write consistency"
+            )
         now_s = locks[self._keys[-1]].modified_s if self._keys else SystemClock().wall_ms() / 1000
         parts = {key: [*key.rpartition("/")[2].split("-"), ""][:2] for key in locks}
         released = {holder for its_kind, holder in parts.values() if its_kind == _RELEASED}

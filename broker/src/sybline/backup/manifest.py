@@ -128,7 +128,7 @@ def decode_manifest(data: bytes, key: EncryptionKey | None) -> Manifest:
         envelope = _envelope_decoder.decode(data)
         if envelope.format not in (FORMAT_VERSION, ENCRYPTED_FORMAT_VERSION):
             known = f"this program knows up to {ENCRYPTED_FORMAT_VERSION}"
-            raise BackupError(f"its manifest has format {envelope.format}, {known}")
+            raise BackupError(f"its manifest has the unsupported format version {envelope.format}, {known}")
         if hashlib.sha256(envelope.backup).hexdigest() != envelope.sha256:
             raise BackupError("its manifest fails its checksum")
         manifest = _manifest_decoder.decode(envelope.backup)
@@ -136,7 +136,7 @@ def decode_manifest(data: bytes, key: EncryptionKey | None) -> Manifest:
         raise BackupError(f"its manifest is damaged: {error}") from error
     signature = key.sign(bytes(envelope.backup)) if key and key.key_id == manifest.key_id else envelope.hmac
     if not hmac.compare_digest(signature.encode(), envelope.hmac.encode()):
-        raise BackupError("its manifest was changed by someone without the encryption key")
+        raise BackupError("its manifest fails HMAC verification: it was changed by someone without the encryption key")
     return manifest
 
 

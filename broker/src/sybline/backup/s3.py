@@ -125,7 +125,9 @@ class S3Store(ObjectStore):
                 raise MissingObject(f"{self.location}/{key} is missing") from None
             kind = UnreadableObject if _error_code(error) == "InvalidObjectState" else _error_class_for(error)
             raise kind(self._describe_failure("read", key, error)) from None
-        raise StoreUnavailable(f"cannot read {self.location}/{key}: the connection was cut {_BODY_ATTEMPTS} times")
+        raise StoreUnavailable(
+            f"cannot read {self.location}/{key}: the connection was interrupted {_BODY_ATTEMPTS} times"
+        )
 
     def _resume_read(self, key: str, parts: list[bytes], bytes_max: int) -> bool:
         """Append the rest of an object to `parts`. Return False if the connection was cut after some progress."""

@@ -103,7 +103,7 @@ class SnapshotReader:
         except TimeoutError:
             raise SourceLost(f"{self._address} does not respond") from None
         if not isinstance(response, pb.ReadSnapshotResponse):
-            raise SourceLost(f"{self._address} ended the streaming RPC")
+            raise SourceLost(f"{self._address} closed the snapshot stream unexpectedly")
         return response
 
 

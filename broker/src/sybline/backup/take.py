@@ -198,7 +198,9 @@ class BackupRun:
             async with open_snapshot(source.address, self._access, metadata) as reader:
                 found = reader.description
                 if f"{found.cluster_uid:016x}" != uid:
-                    raise SourceLost(f"{source.address} now belongs to another cluster")
+                    raise SourceLost(
+                        f"{source.address} reports a different cluster UID than at the start of the backup"
+                    )
                 self._notify(f"reading member {found.member} at {source.address}, as of entry {found.index}")
                 checked = {file for each in trusted if each.member == found.member for file in each.files}
                 files = await SnapshotCopy(reader, uploads, self._pacer, self._progress, self._needed.add).run(checked)

@@ -133,7 +133,7 @@ class Publisher:
 def _raise_if_temporary_queue_skipped(skipped: Skipped | None) -> None:
     """Raise PublishError if a full auto-delete queue skipped the message. Other queues skip only if configured to."""
     if full := [name for name in skipped or () if name.startswith(TEMPORARY)]:
-        raise PublishError(f"queue is full: {', '.join(map(repr, full))} missed the message", "QUEUE_FULL")
+        raise PublishError(f"queue is full: {', '.join(map(repr, full))} did not receive the message", "QUEUE_FULL")
 
 
 def _is_abandoned(broker: BlockingBroker, name: str) -> bool:

@@ -126,7 +126,7 @@ def _check_task(headers: Mapping[str, Any], payload: Any) -> None:
         case None | [None | int() | float(), None | int() | float()]:
             pass
         case _:
-            raise ValueError("timelimit must be two numbers")
+            raise ValueError("timelimit must be a pair of time limits, each a number or None")
     stamped, stamps = fields.get("stamped_headers") or [], fields.get("stamps") or {}
     if not (isinstance(stamps, Mapping) and all(isinstance(name, str) for name in stamped)):
         raise ValueError("stamped_headers must be a list of names, and stamps a mapping")

@@ -257,7 +257,7 @@ def _load_passwordless_access(arguments: argparse.Namespace, access: Access) -> 
     if is_jwt(token):  # A pipe cannot be read again.
         return replace(access, token_file=path) if path and path.is_file() else replace(access, password=token)
     if not (token.isascii() and token.isprintable()):
-        raise UsageError(f"{path or TOKEN_VARIABLE}: not a token")
+        raise UsageError(f"{path or TOKEN_VARIABLE}: not a token: it must be printable ASCII")
     return replace(access, token=token) if token else None
 
 
@@ -442,7 +442,7 @@ def _read_secret(path: Path | None, variable: str) -> str:
     except (UnicodeDecodeError, argparse.ArgumentTypeError) as error:
         raise UsageError(f"{path or variable}: not UTF-8 text") from error
     if path is not None and not trim(secret):
-        raise UsageError(f"{path}: empty")
+        raise UsageError(f"{path}: the file is empty")
     return secret.removesuffix("\n").removesuffix("\r") if trim(secret) else ""
 
 

@@ -24,7 +24,7 @@ _LAST_TRY_S: Final = 3 * CALL_S
 # A member that was just started does not listen yet, so a refused connection is tried again for this time.
 RESTART_S: Final = 5.0
 _ONLY_FIRST_ADMIN: Final = (
-    "logins are not possible now; without a session a member knows only its first administrator, "
+    "logins are not possible now; without a session a member authenticates only its first administrator, "
     "by the name and password in its settings"
 )
 _NO_LEADER: Final = (

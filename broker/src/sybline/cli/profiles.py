@@ -23,7 +23,7 @@ DEFAULT_PROFILE: Final = "default"
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 _PATHS: Final = ("ca", "cert", "key")
 _FILE_BYTES_MAX: Final = 1 << 20
-_NOT_OURS: Final = "not a login that sybline wrote; remove the file and log in again"
+_NOT_OURS: Final = "not a valid login profile; remove the file and log in again"
 
 
 class ProfileError(Exception):

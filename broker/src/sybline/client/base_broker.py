@@ -416,7 +416,9 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
         return self.open().__await__()
 
     def __enter__(self) -> NoReturn:
-        raise TypeError("without asyncio, write `with sybline.connect(…).blocking() as broker`; with it, `async with`")
+        raise TypeError(
+            "this client is asynchronous: use `async with`, or `with sybline.connect(…).blocking() as broker`"
+        )
 
     def __exit__(self, *_: object) -> None: ...  # Python looks for it before it calls `__enter__`
 

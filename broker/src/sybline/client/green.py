@@ -150,7 +150,7 @@ class NativeLoop(asyncio.SelectorEventLoop):
         self, factory: Any, host: str, port: int, **options: Any
     ) -> Any:
         """Connect to the first address of a host that accepts the connection."""
-        failure = OSError(f"{host} has no address")
+        failure = OSError(f"{host} does not resolve to any address")
         for family, kind, protocol, _, address in await self._resolve(host, port):
             socket: Any = _socket.socket(family, kind, protocol)
             try:

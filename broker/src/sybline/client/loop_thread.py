@@ -99,7 +99,9 @@ class LoopThread:
         """
         self.raise_if_closed()
         if asyncio._get_running_loop() is self._loop:  # from a log handler or a finalizer; it would wait for itself
-            raise RuntimeError("a blocking call cannot be made in the client's own thread")
+            raise RuntimeError(
+                "a blocking call cannot be made in the client's own event loop thread: it would deadlock"
+            )
         ended: ThreadQueue[asyncio.Task[T]] = new_thread_queue()
         work = _CrossThreadTask(partial(function, *values, **options), ended.put)
         try:

@@ -27,9 +27,7 @@ def check_size(body_bytes: int, header_bytes: int = 0) -> int:
     """Return the size of a message, or reject one that no cluster accepts. Members apply the cluster's own limit."""
     size = body_bytes + header_bytes
     if size > limits.BODY_BYTES_MAX:
-        text = (
-            f"message of {size} bytes exceeds the highest limit that a cluster can have, {limits.BODY_BYTES_MAX} bytes"
-        )
+        text = f"message of {size} bytes exceeds the largest configurable message size, {limits.BODY_BYTES_MAX} bytes"
         raise PublishError(text, "INVALID_ARGUMENT")
     return size
 

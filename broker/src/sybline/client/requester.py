@@ -91,7 +91,7 @@ class _ReplyQueue:
 def _reply_queue_closed_error(cause: BaseException | None) -> BrokerError:
     """Return a new error for a request whose reply queue is no longer consumed."""
     if cause is None:
-        return ClosedError("the broker was closed before the reply came")
+        return ClosedError("the broker connection was closed before the reply arrived")
     error = BrokerError(f"the reply queue failed: {cause!r}", "INTERNAL")
     if isinstance(cause, BrokerError):
         error = type(cause)(f"the reply queue failed: {cause}", cause.reason, retryable=cause.retryable)

@@ -159,10 +159,12 @@ class Subscription:
     def check_connection(self) -> None:
         """Raise UnavailableError if the cluster is unreachable, in which case a silent queue may not be empty."""
         if self._late_renewal:
-            raise UnavailableError(f"no message came in time; {self._late_renewal}", "UNAVAILABLE", retryable=True)
+            raise UnavailableError(
+                f"timed out waiting for a message; {self._late_renewal}", "UNAVAILABLE", retryable=True
+            )
         status = self._connection.status
         if status.is_failing or not status.is_connected:
-            text = f"no message came in time, and no member is reachable: {status.last_failure}"
+            text = f"timed out waiting for a message, and no member is reachable: {status.last_failure}"
             raise UnavailableError(text, "UNAVAILABLE", retryable=True)
 
     async def send_pending_acks(self) -> None:

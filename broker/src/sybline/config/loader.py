@@ -78,7 +78,7 @@ class Source:
             ConfigError: no file was given, or it cannot be read.
         """
         if self.file is None:
-            raise ConfigError(("no file was given",))
+            raise ConfigError(("no configuration file was given",))
         optional = optional_config_path(self.file)
         return ConfigContents(read_config_file(self.file), read_config_file(optional) if optional.exists() else b"")
 

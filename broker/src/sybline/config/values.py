@@ -45,7 +45,7 @@ def check_secret_text(secret: str) -> None:
         ValueError: it is too long.
     """
     if len(secret.encode()) > limits.SECRET_BYTES_MAX:
-        raise ValueError("too long")
+        raise ValueError(f"the secret exceeds {limits.SECRET_BYTES_MAX} bytes")
 
 
 def read_secret_text(raw: bytes) -> str:
@@ -55,13 +55,13 @@ def read_secret_text(raw: bytes) -> str:
         ValueError: it is too long, empty, or not UTF-8.
     """
     if len(raw) > SECRET_FILE_BYTES_MAX:
-        raise ValueError("too long")
+        raise ValueError(f"the secret exceeds {limits.SECRET_BYTES_MAX} bytes")
     try:
         text = raw.decode()
     except UnicodeDecodeError as error:
-        raise ValueError("it is not UTF-8") from error
+        raise ValueError("the secret is not UTF-8") from error
     if not trim(text):
-        raise ValueError("it is empty")
+        raise ValueError("the secret is empty")
     check_secret_text(trim(text))
     return text
 
@@ -99,20 +99,20 @@ def _parse_peers(value: object) -> object:
         if not equals:
             raise ValueError("a peer must be ID=ADDRESS")
         if member.strip() in peers:
-            raise ValueError("a member is listed twice")
+            raise ValueError("a member id appears twice in the peer list")
         peers[member.strip()] = address.strip()
     return peers
 
 
 def _check_path(path: Path | None) -> Path | None:
     if "\0" in str(path):
-        raise ValueError("not a valid path")
+        raise ValueError("a path must not contain a NUL character")
     return path
 
 
 def _check_user_name(name: str) -> str:
     if not _USER_NAME.fullmatch(name) or _USER_NAME_FORBIDDEN.intersection(name):
-        raise ValueError("not a user name")
+        raise ValueError("a user name must be printable ASCII without space, ':', '/', '%' or ','")
     return name
 
 
@@ -128,7 +128,7 @@ def _parse_bytes(value: object) -> object:
 
 def _check_origins(text: str) -> str:
     if text != "*" and not all(_ORIGIN.fullmatch(origin.strip()) for origin in text.split(",")):
-        raise ValueError("not an origin")
+        raise ValueError("origins must be '*' or a comma-separated list of http(s)://HOST[:PORT]")
     return text
 
 
@@ -145,11 +145,11 @@ def split_redis_address(text: str) -> tuple[str, int | None, bool | None, int | 
         host, port = split_address(text)
         return host.strip("[]"), port, None, None
     if scheme not in ("redis", "rediss"):
-        raise ValueError("not a Redis URL")
+        raise ValueError("a Redis URL must start with redis:// or rediss://")
     address, _, database = rest.partition("/")
     host, port = split_address(address)
     if database and not (database.isascii() and database.isdecimal()):
-        raise ValueError("not a database number")
+        raise ValueError("the path of a Redis URL must be a database number")
     return host.strip("[]"), port, scheme == "rediss", int(database) if database else None
 
 

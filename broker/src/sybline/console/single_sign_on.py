@@ -131,5 +131,5 @@ class SingleSignOn:
 
     def _request_slot_or_raise(self) -> asyncio.Semaphore:
         if self._slots.locked():
-            raise ProviderError("too many logins are waiting for the provider; try again")
+            raise ProviderError("too many logins are waiting for the identity provider; try again")
         return self._slots

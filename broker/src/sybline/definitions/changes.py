@@ -222,7 +222,7 @@ def _plan_queue_deletions(current: Definitions, wanted: Definitions) -> Iterator
         owner = current.find_dead_letter_source(name)
         if name in wanted.queues and owner is not None and owner not in wanted.queues:
             raise InvalidDefinitions(
-                f"the file names the dead-letter queue {name}, so it must name its queue {owner} too"
+                f"the file defines the dead-letter queue {name}, so it must define its source queue {owner} too"
             )
         if name not in wanted.queues and wanted.find_dead_letter_source(name) is None:
             stored = current.stored.get(name)

@@ -54,4 +54,7 @@ class BindingKey(NamedTuple):
         match parts:
             case [str(source), str(routing_key), str(kind), str(destination), dict(arguments)]:
                 return cls(source, routing_key, kind, destination, arguments)
-        raise ValueError(f"{text!r} is not a valid binding claim")
+        raise ValueError(
+            f"{text!r} is not a valid binding claim: expected [source, routing key, destination type, "
+            "destination, arguments]"
+        )

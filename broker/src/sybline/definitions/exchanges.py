@@ -105,8 +105,8 @@ def check_declaration_fields_supported(current: Definitions, wanted: Definitions
         for name, exchange in level.exchanges.items():
             if keys := diff_declaration_fields({}, exchange):
                 raise InvalidDefinitions(
-                    f"exchange {name}: {keys[0]}: some members run an earlier version of Sybline; "
-                    "`sybline members list` names them"
+                    f"exchange {name}: {keys[0]} is not supported while some members run an earlier version of "
+                    "Sybline; `sybline members list` names them"
                 )
 
 
@@ -156,5 +156,6 @@ def check_destinations(current: Definitions, wanted: Definitions) -> None:
                 is_kept = destination in wanted.exchanges or ("exchanges", destination) in current.managers
             if not is_kept:
                 raise InvalidDefinitions(
-                    f"{binding.describe('bind', 'to')}: the file does not name the destination, so it would be deleted"
+                    f"{binding.describe('bind', 'to')}: the file does not define the destination, "
+                    "so the destination would be deleted"
                 )

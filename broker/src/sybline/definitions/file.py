@@ -427,7 +427,9 @@ def _read_exchange(entry: _Entry) -> Definition:
         raise entry.error(f"kind must be one of {', '.join(KINDS)}", at="kind" if "kind" in exchange else None)
     hashed = [key for key in HASH_KEYS if key in exchange]
     if len(hashed) > (exchange["kind"] == "consistent_hash"):
-        raise entry.error(f"only a consistent_hash exchange can have one of {' and '.join(HASH_KEYS)}", at=hashed[-1])
+        raise entry.error(
+            f"only a consistent_hash exchange can have {' or '.join(HASH_KEYS)}, and not both", at=hashed[-1]
+        )
     return exchange
 
 
@@ -465,7 +467,7 @@ def decode_password(file: str, raw: bytes) -> str:
     except UnicodeDecodeError:
         raise InvalidDefinitions(f"{file}: not UTF-8 text") from None  # the cause holds the password
     if not password:
-        raise InvalidDefinitions(f"{file}: empty")
+        raise InvalidDefinitions(f"{file}: the password file is empty")
     return password
 
 

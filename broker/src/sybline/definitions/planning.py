@@ -142,7 +142,9 @@ def _warn_of_export_omissions(current: Definitions) -> Iterator[str]:
 def _check_readable(current: Definitions, vhosts: Iterable[str]) -> None:
     for name in vhosts:
         if name != current.default_vhost and name in current.vhosts and not current.vhosts[name].sections:
-            raise InvalidDefinitions(f"vhost {name}: you have no role there; use a user that has one, or the role ROOT")
+            raise InvalidDefinitions(
+                f"vhost {name}: you have no role in this virtual host; use a user that has one, or the role ROOT"
+            )
 
 
 def check_not_empty(where: str, wanted: Definitions) -> None:

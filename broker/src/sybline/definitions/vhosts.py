@@ -29,7 +29,8 @@ def check_vhosts(current: Definitions, wanted: Definitions) -> None:
     """
     if wanted.vhosts and current.state_version < VHOSTS_SINCE:
         raise InvalidDefinitions(
-            "vhosts: some members run an earlier version of Sybline; `sybline members list` names them"
+            "vhosts are not supported while some members run an earlier version of Sybline; "
+            "`sybline members list` names them"
         )
     default = wanted.vhosts.get(current.default_vhost)
     if default is not None and default.sections:

@@ -328,7 +328,7 @@ class BodyReader:
         command = decode_command(excerpt or payload)
         messages = messages_of(command)
         if messages is None:
-            raise TypeError(f"entry {index} is a {type(command).__name__}, which holds no messages")
+            raise TypeError(f"log entry {index} is a {type(command).__name__}, which holds no messages")
         entry = EntryBodies(messages, decode_header(payload).now_ms, numbers if excerpt else None)
         self._decoded_runs += _EXCERPT_RUNS if excerpt else len(messages.runs)
         self._add_to_cache((queue, index) if excerpt else index, entry)

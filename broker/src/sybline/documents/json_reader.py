@@ -84,7 +84,7 @@ def parse_json(
         reason = "NaN and Infinity are not JSON values" if is_constant else "a number is too large"
         raise _error_at(raw, offset, reason) from None
     if _SURROGATE_START.search(raw) and (lone := _LONE_SURROGATE.search(raw.replace(b"\\\\", b"  "))):
-        raise _error_at(raw, lone.start(), r"the escapes \ud800 to \udfff must come in pairs")
+        raise _error_at(raw, lone.start(), r"the surrogate escapes \ud800 to \udfff must come in pairs")
     return value
 
 
@@ -99,7 +99,7 @@ def _check_limits(raw: bytes, values_max: int) -> None:
     if len(raw) < values_max and raw.count(b"[") + raw.count(b"{") <= DEPTH_MAX:
         return
     unescaped = raw.replace(b"\\\\", b"").replace(b'\\"', b"") if b"\\" in raw else raw
-    too_many = DocumentError(f"more than {values_max} values")
+    too_many = DocumentError(f"the document is too large: more than {values_max} values")
     if unescaped.count(b'"') > 4 * values_max:  # a value has two quotes at most, and so has its key
         raise too_many
     structure = b"0".join(unescaped.split(b'"')[::2]).translate(None, b" \t\r\n")
@@ -186,7 +186,7 @@ def _duplicate_key_error(raw: bytes) -> DocumentError:
         if path[-1] in keys[-1]:
             return _error_at(raw, offset, f"the key {quote_key(str(path[-1]))} is given twice")
         keys[-1].add(path[-1])
-    raise AssertionError("the parser found a duplicate key")
+    raise AssertionError("the parser reported a duplicate key, but a rescan of the document found none")
 
 
 def _find_line(raw: bytes, wanted: KeyPath) -> int | None:

@@ -89,7 +89,7 @@ def read_yaml(raw: bytes, *, values_max: int = VALUES_MAX) -> Document:
     text = decode_text(raw)
     if found := _AMBIGUOUS_BREAK.search(text):
         code = f"{ord(found[0]):04X}"
-        reason = f"U+{code} may or may not end the line; remove it, or write \\u{code} in double quotes"
+        reason = f"U+{code} is a line break in YAML 1.1 but not in 1.2; remove it, or write \\u{code} in double quotes"
         raise DocumentError(reason, text.count("\n", 0, found.start()) + 1)
     builder = _Builder(_parse_events(text), values_max)
     return Document(builder.build_document(), builder.find_line)
@@ -216,7 +216,7 @@ class _Builder:
         try:
             return text.encode("utf-16", "surrogatepass").decode("utf-16")  # joins the pairs that JSON writes
         except UnicodeDecodeError:
-            raise _error_at(event, r"the escapes \ud800 to \udfff must come in pairs") from None
+            raise _error_at(event, r"the surrogate escapes \ud800 to \udfff must come in pairs") from None
 
     def _resolve_alias(self, event: Any) -> Any:
         if event.anchor not in self._anchors:
@@ -232,4 +232,4 @@ class _Builder:
     def _count_toward_limit(self, event: Any, values: int) -> None:
         self._values += values
         if self._values > self._values_max:
-            raise _error_at(event, f"more than {self._values_max} values")
+            raise _error_at(event, f"the document is too large: more than {self._values_max} values")

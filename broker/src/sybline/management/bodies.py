@@ -68,7 +68,7 @@ def read_table(table: Table, what: str) -> FieldTable:
             raise ManagementError(400, "{} exceed the limit of {} bytes", TrustedText(what), limits.HEADERS_BYTES_MAX)
         return decode_table(encoded)
     except (ValueError, OverflowError, RecursionError) as error:
-        text = "{} have a name above 255 bytes, a number above 64 bits, or too many levels of nesting"
+        text = "{} have a key longer than 255 bytes, an integer wider than 64 bits, or too many levels of nesting"
         raise ManagementError(400, text, TrustedText(what)) from error
 
 

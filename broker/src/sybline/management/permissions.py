@@ -111,9 +111,9 @@ async def _enter_vhost_for_put(request: ManagementRequest) -> ManagementRequest:
     await request.authorize(Action.ASSIGN_ROLE)
     await request.catch_up()
     if request.api_context.find_vhost(vhost := request.path["name"]) is None:
-        raise ManagementError(400, "no virtual host {}", vhost)
+        raise ManagementError(400, "virtual host {} does not exist", vhost)
     if request.names.user(request.path["user"]) is None:
-        raise ManagementError(400, "no user {}", request.path["user"])
+        raise ManagementError(400, "user {} does not exist", request.path["user"])
     return await request.enter_vhost(vhost)
 
 

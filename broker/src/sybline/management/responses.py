@@ -141,7 +141,7 @@ def _read_paging(request: ManagementRequest) -> tuple[int, int] | None:
 def _build_filter(text: str, *, is_regex: bool) -> Callable[[str], bool]:
     """Return a case-insensitive predicate that matches names by substring or regular expression."""
     if len(text) > _FILTER_CHARACTERS_MAX:
-        raise ManagementError(400, "name exceeds the limit of {} characters", _FILTER_CHARACTERS_MAX)
+        raise ManagementError(400, "the name filter exceeds the limit of {} characters", _FILTER_CHARACTERS_MAX)
     if is_regex:
         try:
             return compile_pattern(f"(?i){text}", _FILTER_WEIGHT_MAX).matches

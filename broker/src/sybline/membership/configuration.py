@@ -245,7 +245,7 @@ def _require_member(configuration: Configuration, member: int) -> MemberInfo:
 def _check_address_is_free(configuration: Configuration, member: int, address: str) -> None:
     for each in configuration.members:
         if address and each.address == address and each.id != member:
-            text = f"member {each.id} has the address {address}"
+            text = f"member {each.id} already has the address {address}"
             raise ChangeRejected(ChangeReason.ADDRESS_TAKEN, text)
 
 

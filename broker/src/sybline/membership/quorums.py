@@ -38,7 +38,10 @@ def check_promotion(member: int, *, lag_entries: int, heard_age_s: float, heard_
         text = f"the leader cannot reach member {member}"
         raise ChangeRejected(ChangeReason.NOT_CAUGHT_UP, text)
     if lag_entries > limits.CAUGHT_UP_LAG_ENTRIES_MAX:
-        text = f"member {member} lacks {lag_entries} entries, more than {limits.CAUGHT_UP_LAG_ENTRIES_MAX}"
+        text = (
+            f"member {member} lags by {lag_entries} log entries; "
+            f"the limit for promotion is {limits.CAUGHT_UP_LAG_ENTRIES_MAX}"
+        )
         raise ChangeRejected(ChangeReason.NOT_CAUGHT_UP, text)
 
 

@@ -32,7 +32,7 @@ def check_combination(options: QueueOptions, *, dead_letters: bool) -> None:
         text = "overflow must be skip or drop_oldest on an exclusive or auto-delete queue, not reject"
         raise InvalidOption("overflow", text)
     if options.max_messages == 0 and not options.has_zero_length_limit:
-        text = "max_messages must be at least 1; 0 keeps no ready message, and needs limits_exclude_unacked"
+        text = "max_messages must be at least 1; 0 (keep no ready messages) is allowed only with limits_exclude_unacked"
         raise InvalidOption("max_messages", text)
     if options.max_messages == 0 and dead_letters:  # Its dead-letter queue would get the same limit.
         raise InvalidOption("max_messages", "max_messages must be at least 1 on a queue with its own dead-letter queue")

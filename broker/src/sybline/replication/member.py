@@ -233,7 +233,7 @@ class Member(ReplicatedLog):
             async with asyncio.timeout(deadline_s):
                 found = await self._running_engine().transport.identify(address)
         except TimeoutError as error:
-            raise Unreachable("no response in time") from error
+            raise Unreachable("the peer handshake timed out") from error
         return MemberIdentity(found.member, found.name, found.cluster_uid, found.known_state_version)
 
     def now_ms(self) -> int:

@@ -139,7 +139,12 @@ def add_path_fields(given: Mapping[str, Any], in_path: Mapping[str, str]) -> dic
     """
     for name, value in in_path.items():
         if given.get(name) not in (None, "", value):
-            raise invalid(name, "{} is {} in the path, and something else in the body", TrustedText(name), value)
+            raise invalid(
+                name,
+                "{} is {} in the URL path, but has a different value in the body; they must match",
+                TrustedText(name),
+                value,
+            )
     return {**given, **in_path}
 
 

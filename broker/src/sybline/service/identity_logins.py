@@ -74,7 +74,7 @@ class IdentityLogins:
     async def read_token(self, token: str) -> "VerifiedToken":
         """Return the verified content of a JWT, or raise LoginRejectedError."""
         if self._api_context.tokens is None:
-            raise LoginRejectedError("this member trusts no issuer: set oidc.issuer or service_accounts.audience")
+            raise LoginRejectedError("this member trusts no token issuer: set oidc.issuer or service_accounts.audience")
         return await self._api_context.tokens.verify(token.strip())
 
     async def _authorize_token(self, call: Call, token: "VerifiedToken") -> VerifiedIdentity:
@@ -118,10 +118,11 @@ class IdentityLogins:
         """Return the identity in a TLS client certificate. `pem` is b"" if the client sent none."""
         try:
             if self._api_context.certificates is None:
-                raise LoginRejectedError("logins by certificate are off: set tls.client_login")
+                raise LoginRejectedError("client certificate login is disabled: set tls.client_login")
             if not pem:
                 raise LoginRejectedError(
-                    "there is no client certificate; the engine grpcio needs tls.client_auth: required"
+                    "no client certificate was received; "
+                    "the grpcio engine requests one only with tls.client_auth: required"
                 )
             login = self._api_context.certificates.read(pem)
             if login.expires_at_ms <= self._api_context.clock.wall_ms():  # A connection may be older than that.

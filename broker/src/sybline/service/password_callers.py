@@ -56,7 +56,10 @@ class PasswordCallers:
             raise call_error("FAILED_PRECONDITION", text, reason="NOT_SUPPORTED")
         caller = self._machine().password_caller(credential)
         if caller is None:
-            text = "the password session of this user was ended too often; end all sessions of the user, or use a token"
+            text = (
+                "this user's implicit session for password authentication was revoked too often; "
+                "end all sessions of the user, or use a token"
+            )
             raise call_error("FAILED_PRECONDITION", text, reason="LIMIT")
         return caller
 

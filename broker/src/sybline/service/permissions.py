@@ -122,7 +122,7 @@ class PermissionOperations:
             ):
                 text = (
                     "the imported role {} may include topic permissions, which this would remove; import again, set "
-                    "them first, or clear the permissions first"
+                    "the topic permissions first, or clear the permissions first"
                 )
                 raise call_error("FAILED_PRECONDITION", text, role.name, reason=HIDDEN_TOPICS)
 

@@ -154,7 +154,7 @@ def check_identities(identities: Sequence[ClientIdentity | accounts_pb2.Identity
     """Check the identities that are to log in as one user."""
     field = "identities"
     if len(identities) > limits.IDENTITIES_PER_USER_MAX:
-        raise invalid(field, "a user has at most {} identities", limits.IDENTITIES_PER_USER_MAX)
+        raise invalid(field, "a user may have at most {} identities", limits.IDENTITIES_PER_USER_MAX)
     for each in identities:
         _check_byte_length(each.issuer, "issuer", field, limits.SUBJECT_BYTES_MAX)
         _check_byte_length(each.subject, "subject", field, limits.SUBJECT_BYTES_MAX)

@@ -102,7 +102,10 @@ class CheckpointedLog(SegmentedLog):
         self._check_usable()
         now = self._vote.vote
         if term < now.term or (term == now.term and now.voted_for not in (None, voted_for)):
-            raise LogRangeError(f"cannot store term {term} and vote {voted_for} after {now}")
+            raise LogRangeError(
+                f"cannot store term {term}, vote {voted_for}: the term must not decrease, "
+                f"nor a vote change within a term (stored: {now})"
+            )
         self._save_vote(TermAndVote(term, voted_for, now.cluster_uid))
 
     @property
@@ -278,8 +281,8 @@ class CheckpointedLog(SegmentedLog):
         earliest = self.checkpoint_index if self.damage.count else self.checkpoint_index + 1
         if not earliest <= index <= self.durable or self._checkpoint_job is not None:
             raise LogRangeError(
-                f"cannot start a checkpoint at {index}: the last one is at {self.checkpoint_index}, the durable "
-                f"index is {self.durable}, another one in progress: {self._checkpoint_job is not None}"
+                f"cannot start a checkpoint at index {index}: it must be from {earliest} to the durable index "
+                f"{self.durable}, and only one may run at a time (running: {self._checkpoint_job is not None})"
             )
         if index == self.checkpoint_index:
             self._close_snapshots()  # They read the root file that is replaced.

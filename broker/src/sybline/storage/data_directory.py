@@ -193,7 +193,7 @@ class DataDirectory:
         fields = load_fields(self.files, path)
         generation, last_segment = fields.get("generation"), fields.get("last_segment")
         if not isinstance(generation, int) or not isinstance(last_segment, int):
-            raise CorruptData(path, 0, "the file does not name a generation and a segment")
+            raise CorruptData(path, 0, "the fields `generation` and `last_segment` must be integers")
         return CurrentGeneration(generation, last_segment)
 
     def save_current(self, current: CurrentGeneration) -> None:
@@ -237,7 +237,7 @@ class DataDirectory:
 
     def _check_vote_file_exists(self) -> None:
         if not self.files.exists(self.vote_path):
-            raise CorruptData(self.vote_path, 0, "the file is missing")
+            raise CorruptData(self.vote_path, 0, "the Raft vote file is missing")
 
     def _reject_foreign_files(self, unfinished: str) -> None:
         """Reject a directory with files of another program, such as those of the server that Sybline replaces."""
@@ -348,7 +348,9 @@ def verify_contents(place: DataDirectory, load_state: LoadState | None = None) -
 def check_vote(place: DataDirectory, vote: TermAndVote, last_term: int) -> None:
     """Raise CorruptData if the term in the vote file is older than the log's last term."""
     if last_term > vote.term:
-        raise CorruptData(place.vote_path, 0, f"term {vote.term} is older than the log's last term, {last_term}")
+        raise CorruptData(
+            place.vote_path, 0, f"the stored term {vote.term} is older than the log's last term, {last_term}"
+        )
 
 
 def load_state_root(place: DataDirectory, contents: VerifiedContents) -> bytes:

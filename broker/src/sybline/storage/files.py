@@ -156,7 +156,7 @@ class RealFile:
         while rest:
             written = os.pwrite(self._descriptor, rest, offset)
             if written == 0:
-                raise OSError(errno.EIO, "a write made no progress")
+                raise OSError(errno.EIO, "pwrite() wrote 0 bytes")
             offset += written
             rest = rest[written:]
 

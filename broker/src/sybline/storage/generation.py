@@ -165,7 +165,11 @@ def _split_log_and_cold(
     """
     if not checkpoint.index:
         if names.cold:
-            raise CorruptData(path / str(names.cold[0]), 0, "this cold file exists, but the checkpoint is missing")
+            raise CorruptData(
+                path / str(names.cold[0]),
+                0,
+                "this compacted log file needs a checkpoint, but the checkpoint is missing",
+            )
         return names.segments, []
     first = checkpoint.needed[-1][0]
     log = [sequence for sequence in names.segments if sequence >= first]
@@ -243,7 +247,7 @@ def _check_consistency(path: Path, recovered: RecoveredGeneration) -> None:
         raise CorruptData(
             path,
             0,
-            f"at index {checkpoint.index} the log has term "
+            f"term mismatch: at index {checkpoint.index} the log has term "
             f"{recovered.terms.term(checkpoint.index)}, the checkpoint {checkpoint.term}",
         )
 
@@ -290,7 +294,8 @@ class _Replay:
             raise CorruptData(
                 path,
                 0,
-                f"the segment begins at index {header.first} after term {header.term_before}, the "
+                f"segments are not contiguous: this one begins at index {header.first} after term "
+                f"{header.term_before}, the "
                 f"log before it ends before index {self._index.next_index} with term {self._term}",
             )
 
@@ -316,7 +321,11 @@ class _Replay:
         segment.length = end
         promise = find_later_durable_mark(file, seed=seed, position=end, end=size)
         if promise is not None:
-            raise CorruptData(segment.path, end, f"a record is damaged, although {promise} bytes were fsynced")
+            raise CorruptData(
+                segment.path,
+                end,
+                f"a record is damaged within the {promise} fsynced bytes, so this is not a torn write",
+            )
         self._tail_end = size
 
     def _add_entry(self, segment: Segment, index: int, term: int, offset: int) -> None:

@@ -112,7 +112,8 @@ class Installation:
         """
         if offset != self.received or offset + len(data) > self.total_bytes or not self._is_open:
             raise LogRangeError(
-                f"unexpected chunk of {len(data)} bytes at offset {offset}, after {self.received} received bytes"
+                f"snapshot chunk of {len(data)} bytes at offset {offset} is out of sequence, "
+                f"or the transfer has ended ({self.received} of {self.total_bytes} bytes received)"
             )
         self._raise_if_out_of_space()
         self.received += len(data)
@@ -131,13 +132,16 @@ class Installation:
             return b""
         size = header_bytes(self._head[:FIXED_BYTES], self._owner)
         if size > self.total_bytes:
-            raise BadSnapshot("the header is longer than the snapshot")
+            raise BadSnapshot("the snapshot's header exceeds the snapshot's announced size")
         if len(self._head) < size:
             return b""
         header, rest = decode_header(self._head[:size]), self._head[size:]
         self._head = b""
         if (header.index, header.term) != (self.index, self.term):
-            raise BadSnapshot(f"the snapshot has the unexpected index {header.index}, term {header.term}")
+            raise BadSnapshot(
+                f"the snapshot's header has index {header.index}, term {header.term}, but index {self.index}, "
+                f"term {self.term} was announced"
+            )
         if size + header.content_bytes != self.total_bytes:
             raise BadSnapshot("the file sizes in the snapshot's header do not add up to its announced size")
         self._prepare_file_list(header)

@@ -240,7 +240,8 @@ class Journal(CheckpointedLog):
         self._check_usable()
         if index < self.checkpoint_index:
             raise LogRangeError(
-                f"cannot install a snapshot at {index}: the checkpoint is already at {self.checkpoint_index}"
+                f"cannot install a snapshot at index {index}: "
+                f"it is older than the checkpoint at {self.checkpoint_index}"
             )
         self.abandon_install()
         self._newest_generation += 1
@@ -296,7 +297,10 @@ class Journal(CheckpointedLog):
         if self.has_entry(installation.index, installation.term) and not installation.is_forced:
             return False
         if installation.term > self.current_term:
-            raise LogRangeError(f"cannot install a snapshot of term {installation.term} in term {self.current_term}")
+            raise LogRangeError(
+                f"cannot install a snapshot of term {installation.term}: "
+                f"it is newer than the current term {self.current_term}"
+            )
         with self.limit_sync(), self._write_lock, self._checkpoint_lock:
             switched = False
             try:

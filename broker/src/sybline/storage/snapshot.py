@@ -77,11 +77,13 @@ def header_bytes(fixed: bytes, owner: FileOwner) -> int:
     """
     magic, version, cluster, group, *_, files = _FIXED.unpack(fixed)
     if magic != MAGIC or version not in (FORMAT_VERSION, INCREMENTAL_VERSION):
-        raise BadSnapshot(f"not a snapshot of format {FORMAT_VERSION} or {INCREMENTAL_VERSION}")
+        raise BadSnapshot(
+            f"wrong magic number or version: not a snapshot of format {FORMAT_VERSION} or {INCREMENTAL_VERSION}"
+        )
     if (cluster, group) != (owner.cluster, owner.group):
-        raise BadSnapshot("the snapshot belongs to another cluster or group")
+        raise BadSnapshot("the snapshot belongs to another cluster or Raft group")
     if not 1 <= files <= FILES_MAX:
-        raise BadSnapshot(f"the snapshot has an invalid number of files: {files}")
+        raise BadSnapshot(f"the snapshot has an invalid number of files: {files}, expected 1 to {FILES_MAX}")
     return int(_FIXED.size + files * _ROW.size + (_BASE.size if version == INCREMENTAL_VERSION else 0) + _CRC.size)
 
 

@@ -215,7 +215,7 @@ class StorageThreads:
                     await self._wait_until_idle()
                     await asyncio.get_running_loop().run_in_executor(None, self._close)
             except TimeoutError as error:
-                raise FailStop(f"the disk was still busy after {STOP_S:g} s") from error
+                raise FailStop(f"shutdown timed out: the disk was still busy after {STOP_S:g} s") from error
 
     async def _wait_until_idle(self) -> None:
         """Return when both threads are idle. The end of one write may begin another."""

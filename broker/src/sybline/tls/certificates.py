@@ -55,7 +55,7 @@ def parse_certificates(pem: bytes, path: Path) -> tuple[x509.Certificate, ...]:
     except _PARSE_ERRORS as error:
         raise TlsFileError(f"{path}: does not hold PEM certificates") from error
     if pem.count(_BEGIN) != pem.count(_END):  # the parser skips a block without an end
-        raise TlsFileError(f"{path}: is truncated: a PEM block in it has no end")
+        raise TlsFileError(f"{path}: is truncated: a PEM block in it has no END line")
     return found
 
 
@@ -166,7 +166,7 @@ def check_key_matches_certificate(pem: bytes, certificate: x509.Certificate, pat
     except _PARSE_ERRORS:
         belongs = False
     if not belongs:
-        raise TlsFileError(f"{path}: the key does not belong to the certificate")
+        raise TlsFileError(f"{path}: the private key does not match the certificate")
     return encode_key(key)
 
 

@@ -102,8 +102,8 @@ def build_material(files: TlsFiles, pem: Pem, usage: Usage, *, now_s: float) -> 
 def _check_identity(info: CertificateInfo, files: TlsFiles, usage: Usage) -> None:
     if usage.identities and not set(usage.identities) & set(info.uris):
         raise TlsFileError(
-            f"{files.certificate}: without the name URI:{usage.identities[0]} it is not the certificate "
-            "of a member; it has " + (", ".join(info.uris) or "no URI")
+            f"{files.certificate}: a member certificate needs the subject alternative name URI:{usage.identities[0]}; "
+            "this one has " + (", ".join(info.uris) or "no URI")
         )
 
 
@@ -189,7 +189,7 @@ def _run_handshake(listening: ssl.SSLContext, dialling: ssl.SSLContext) -> None:
         waiting = [side for side in waiting if not _advance_handshake(side)]
         if not waiting:
             return
-    raise ssl.SSLError("the handshake does not complete")
+    raise ssl.SSLError("the TLS self-test handshake did not complete")
 
 
 def _advance_handshake(side: ssl.SSLObject) -> bool:

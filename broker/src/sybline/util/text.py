@@ -64,7 +64,7 @@ def explain_invisible_character(text: str, *, language: str = "YAML") -> str:
     for character in text:
         if character not in " \r\n" and (character.isspace() or unicodedata.category(character) == "Cf"):
             name = _NAMES.get(character) or unicodedata.name(character, ascii(character)).lower()
-            return f"; there is a {name} where {language} takes only a blank"
+            return f"; there is a {name} where {language} allows only a plain space"
     return ""
 
 

@@ -52,7 +52,7 @@ def _find_definition_errors(key: str, files: Mapping[str, bytes]) -> tuple[str, 
     def read_password(file: str) -> bytes:
         found = files.get(os.path.normpath(file))
         if found is None:
-            raise InvalidDefinitions(f"the ConfigMap and the Secret have no key {file}")
+            raise InvalidDefinitions(f"neither the ConfigMap nor the Secret has the key {file}")
         return found
 
     try:

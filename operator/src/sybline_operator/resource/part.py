@@ -24,7 +24,7 @@ def _check_time_zone(name: str) -> str:
     try:
         ZoneInfo(name)
     except (ZoneInfoNotFoundError, ValueError, OSError) as error:  # OSError: a directory of zones
-        raise ValueError(f"{name!a} is not a time zone, such as Europe/Berlin") from error
+        raise ValueError(f"{name!a} is not an IANA time zone name, such as Europe/Berlin") from error
     return name
 
 

@@ -33,7 +33,7 @@ def parse_trigger(namespace: str, metadata: Mapping[str, str]) -> Trigger:
     if unknown := sorted(set(metadata) - {*_KEYS, *_KEYS_OF_KEDA}):
         raise _invalid(f"the trigger's metadata has the unknown key {quote_key(unknown[0])}; known: {', '.join(_KEYS)}")
     if not _NAME.fullmatch(namespace):
-        raise _invalid(f"{quote_key(namespace)} is not the name of a namespace")
+        raise _invalid(f"{quote_key(namespace)} is not a valid namespace name")
     queue = metadata.get("queue", "")
     if not _NAME.fullmatch(queue):
         raise _invalid(f"metadata.queue is {quote_key(queue)}, but must be the name of a SyblineQueue in {namespace}")

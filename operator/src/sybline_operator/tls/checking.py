@@ -46,7 +46,7 @@ def check_usable(material: Material, *, identity: str, hosts: Sequence[str], now
     check_can_sign(leaf, Path(CERTIFICATE_KEY))  # gRPC serves the same certificate to clients
     lacking = [host for host in hosts if not is_valid_for_host(leaf, host)]
     if lacking:
-        raise TlsFileError(f"{CERTIFICATE_KEY}: lacks the names {', '.join(lacking)}")
+        raise TlsFileError(f"{CERTIFICATE_KEY}: lacks the subject alternative names {', '.join(lacking)}")
 
 
 def is_valid_for_host(certificate: x509.Certificate, host: str) -> bool:

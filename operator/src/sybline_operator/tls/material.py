@@ -118,7 +118,7 @@ def decode_secret_value(data: Mapping[str, str], key: str) -> bytes:
     try:
         value = base64.b64decode(data.get(key, ""))
     except binascii.Error as error:
-        raise TlsFileError(f"{key}: is damaged") from error
+        raise TlsFileError(f"{key}: is not valid base64") from error
     if not value:
         raise TlsFileError(f"{key}: is missing")
     return value

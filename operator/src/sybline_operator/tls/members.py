@@ -93,7 +93,7 @@ class Probe:
             while chunk := answer.read(_CHUNK_BYTES):
                 page += chunk
                 if len(page) > limits.METRICS_PAGE_BYTES_MAX or time.monotonic() > ends_s:
-                    raise _ProbeError("its metrics response is too large")
+                    raise _ProbeError("its metrics response is too large or too slow")
         return page.decode()
 
 

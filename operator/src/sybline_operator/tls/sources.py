@@ -81,7 +81,10 @@ class Source:
         assert issuer is not None
         state, found = self._certificate_status(), self._get_secret(name)
         if found is not None and _annotations(found).get(ISSUER_ANNOTATION) != issuer.name:
-            text = f"the issuer {issuer.name} has issued no certificate yet, so the present one is not renewed: {state}"
+            text = (
+                f"the issuer {issuer.name} has issued no certificate yet, so the current certificate is not renewed: "
+                f"{state}"
+            )
             raise SourceUnusable(Refusal.CERTIFICATE_MISSING, text)
         return self._read_validated_material(name, state)
 
@@ -99,7 +102,7 @@ class Source:
                 now_s=self._now.timestamp(),
             )
         except TlsFileError as error:
-            text = f"the Secret {name} is not used: {error}"
+            text = f"the Secret {name} cannot be used: {error}"
             raise SourceUnusable(Refusal.CERTIFICATE_UNUSABLE, text) from error
         return material
 
@@ -158,7 +161,7 @@ class Source:
             authority = self_signed.read_authority(found.get("data", {}))
         except TlsFileError as error:
             name = self._wanted.names.ca_secret
-            text = f"the Secret {name} is not used: {error}; if you delete it, the operator creates a new CA"
+            text = f"the Secret {name} cannot be used: {error}; if you delete it, the operator creates a new CA"
             raise SourceUnusable(Refusal.CERTIFICATE_UNUSABLE, text) from error
         return authority, annotations.get(certificates.REQUEST_ANNOTATION, "")
 

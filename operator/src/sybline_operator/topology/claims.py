@@ -256,7 +256,7 @@ def object_from_claim(claim: str) -> ClaimedObject:
     """
     noun, name = split_claim(claim)
     if noun not in _BY_NOUN:
-        raise ValueError(f"{claim!r} is not a valid resource claim")
+        raise ValueError(f"{claim!r} is not a valid ownership claim: unknown object kind {noun!r}")
     return _BY_NOUN[noun](name)
 
 

@@ -150,7 +150,10 @@ class Topology:
         for about in listed:
             if not about.is_default and not self.vhost_key(about.name):
                 # Members leave the name to this one, so its tenants must not be given the default one.
-                text = f"the default virtual host has the name of another one, {about.name!r}; change spec.amqp"
+                text = (
+                    f"the default virtual host's name {about.name!r} conflicts with an existing virtual host; "
+                    "rename the default one in spec.amqp"
+                )
                 raise ClusterUnavailable(Reason.CONFLICT, text)
             vhost = Vhost(self.broker, "" if about.is_default else about.name, about)
             try:

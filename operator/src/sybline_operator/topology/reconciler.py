@@ -111,7 +111,9 @@ class _Reconcile:
         try:
             cluster = self._cluster = self._brokers.find_cluster(self._key)
             if cluster["spec"].get("paused"):
-                raise ClusterUnavailable(Reason.CLUSTER_PAUSED, "nothing is applied while the cluster has spec.paused")
+                raise ClusterUnavailable(
+                    Reason.CLUSTER_PAUSED, "reconciliation is paused, because the cluster has spec.paused"
+                )
             self._topology = Topology(cluster, self._brokers.connect(cluster))
         except NotReady as error:
             return self._report_unavailable(ClusterUnavailable(error.reason, str(error)))

@@ -51,7 +51,9 @@ class UserSecret:
         is_reserved = resource.namespace == self._cluster.namespace and self.name in self._cluster.secrets
         is_source = spec.password_from is not None and spec.password_from.name == self.name
         if is_reserved or is_source or (self._found and self._annotation(USER_ANNOTATION) != resource.name):
-            text = f"the Secret {self.name} belongs to something else; choose another spec.secretName"
+            text = (
+                f"the Secret {self.name} is reserved or not managed by this SyblineUser; choose another spec.secretName"
+            )
             raise NotReady(Reason.SECRET_CONFLICT, text)
 
     @property

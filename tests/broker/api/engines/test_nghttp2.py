@@ -151,7 +151,7 @@ async def test_a_request_that_is_not_grpc_is_rejected_with_the_reason(
 async def test_a_header_with_a_zero_byte_is_rejected_and_not_cut_short(api: Api) -> None:
     async with serving(api, echo) as port, raw_client(port) as raw:
         raw.send(h2.call(1, PATH, more=[("syb-vhost", "shop\0floor")]))
-        assert (await raw.status(1), raw.fields[1]["grpc-message"]) == ("13", "a header contains a zero byte")
+        assert (await raw.status(1), raw.fields[1]["grpc-message"]) == ("13", "a header contains a NUL byte")
 
 
 # --- the end of a connection ---

@@ -209,7 +209,7 @@ def test_duplicate_survivor_is_detected(disk: Disk) -> None:
 # --- what stands in the way ---
 def test_recovery_is_rejected_while_a_majority_survives(disk: Disk) -> None:
     survivors = [disk.member(1), disk.member(2)]
-    with pytest.raises(RecoveryRefused, match="2 of 3 voters survive, a majority"):
+    with pytest.raises(RecoveryRefused, match="2 of 3 voters survive, a quorum"):
         check_chosen_survivor(compare_survivors(survivors), survivors[0], confirmation_token(survivors[0]))
 
 
@@ -238,7 +238,7 @@ def test_dry_run_token_is_valid_until_the_directory_changes(disk: Disk) -> None:
     journal.close()
     changed = disk.read_survivor(1)
     for wrong in (token, "", token[:-1]):
-        with pytest.raises(RecoveryRefused, match="the token does not match"):
+        with pytest.raises(RecoveryRefused, match="the confirmation token does not match"):
             check_chosen_survivor(compare_survivors([changed]), changed, wrong)
     with pytest.raises(RecoveryRefused, match="has changed since it was inspected"):
         disk.recover(found)

@@ -45,5 +45,5 @@ def test_index_lookups_use_little_memory() -> None:
 def test_index_damaged_after_opening_is_not_trusted() -> None:
     disk, cold = written()
     disk.poke(cold.sidecar_path, bytes(cold.sidecar_bytes))
-    with pytest.raises(CorruptData, match="the index is damaged"):
+    with pytest.raises(CorruptData, match="the index file fails its checksum"):
         cold.position_of(13)

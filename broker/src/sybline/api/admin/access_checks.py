@@ -22,9 +22,11 @@ def parse_access_check(request: pb.CheckAccessRequest) -> AccessQuery:
     if request.action not in GENERAL_QUESTIONS:
         raise invalid("action", "there is no action {}; `sybline roles --help` lists them", request.action)
     if request.target and not (request.entity and request.action in (*BINDING_ACTIONS, Action.REDRIVE_QUEUE)):
-        raise invalid("target", "a target needs a name, and the action AddRoutingKey, DeleteRoutingKey or RedriveQueue")
+        raise invalid(
+            "target", "target requires entity, and one of the actions AddRoutingKey, DeleteRoutingKey or RedriveQueue"
+        )
     if max(len(request.entity.encode()), len(request.target.encode())) > _NAME_BYTES_MAX:
-        raise invalid("entity", "a name must be at most {} bytes", _NAME_BYTES_MAX)
+        raise invalid("entity", "entity and target must each be at most {} bytes", _NAME_BYTES_MAX)
     name = request.entity if request.action in (*ENTITY_ACTIONS, *NAMED_ACTIONS) else ""
     return AccessQuery(request.action, name, request.target, request.amqp)
 

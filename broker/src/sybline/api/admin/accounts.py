@@ -87,7 +87,7 @@ class AccountAdministration:
 
     async def _check_own_access(self, call: Call, checks: Sequence[pb.CheckAccessRequest]) -> list[bool]:
         if len(checks) > _CHECKS_MAX or any(each.username for each in checks):
-            raise invalid("checks", "give at most {} checks, and none with a username", _CHECKS_MAX)
+            raise invalid("checks", "checks may have at most {} entries, and none may set username", _CHECKS_MAX)
         await self._gate.catch_up(call)
         verdicts = []
         for each in checks:
@@ -126,7 +126,7 @@ class AccountAdministration:
         """
         await self._gate.catch_up_and_authorize(call, PerformAction(Action.LIST_ACCOUNTS))
         if request.password_hashes and self._machine().decide(call.caller, ACT_AS_ROOT):
-            text = "password hashes are only for users with the role ROOT"
+            text = "reading password hashes requires the role ROOT"
             raise call_error("PERMISSION_DENIED", text, reason="FORBIDDEN", metadata={"role": ROOT})
         vhost, names = self._machine().vhost(call.caller.vhost), self._api_context.vhost_names()
         users = {user.name: user for user in vhost.users() if user.name.startswith(request.prefix)}
@@ -188,7 +188,7 @@ class AccountAdministration:
             user = mq_pb2.UserCreds(username=request.username, password=request.password)
             await self._accounts.create_user(call, user)
         elif request.password:
-            raise invalid("password_hash", "a user has a password or a password hash, not both")
+            raise invalid("password_hash", "set either password or password_hash, not both")
         else:
             await self._accounts.create_user_from_hash(call, request.username, request.password_hash)
         for role in request.roles:

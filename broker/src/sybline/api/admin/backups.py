@@ -49,7 +49,7 @@ class BackupsService(grpc.GenericRpcHandler):
     async def _serve(self, call: Call) -> None:
         await self._gate.catch_up_and_authorize(call, PerformAction(Action.MANAGE_CLUSTER))
         if self._api_context.machine().decide(call.caller, ACT_AS_ROOT):
-            text = "backups are only for users with the role ROOT"
+            text = "taking a backup requires the role ROOT"
             raise call_error("PERMISSION_DENIED", text, reason="FORBIDDEN", metadata={"role": ROOT})
         if self._streams >= limits.BACKUPS_AT_ONCE_MAX:
             text = "limit reached: {} backups are reading from this member"
@@ -142,7 +142,7 @@ def _parse_read_request(raw: bytes, snapshot: PinnedSnapshot) -> pb.ReadSnapshot
     if request.length > longest:
         raise invalid("length", "length is {}, the limit is {}", request.length, longest)
     if request.offset + request.length > size:
-        raise invalid("offset", "the range exceeds the file size of {} bytes", size)
+        raise invalid("offset", "offset plus length exceeds the file size of {} bytes", size)
     return request
 
 
@@ -163,4 +163,6 @@ def _check_pinned(snapshot: PinnedSnapshot) -> None:
 
 
 def _snapshot_lost_error(reason: str) -> CallError:
-    return call_error("ABORTED", "the snapshot was released: {}", TrustedText(reason), reason="SNAPSHOT_LOST")
+    return call_error(
+        "ABORTED", "the backup snapshot is no longer available: {}", TrustedText(reason), reason="SNAPSHOT_LOST"
+    )

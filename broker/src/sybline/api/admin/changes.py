@@ -99,7 +99,9 @@ class ChangeAdministration:
             if weight > limits.POLICY_PATTERNS_WEIGHT_MAX:
                 raise rejection_error(policy_admin.reject_pattern_weight())
             if size_bytes > _ENTRY_BYTES_MAX:
-                raise invalid("changes", "the changes take more than {} bytes; make fewer at once", _ENTRY_BYTES_MAX)
+                raise invalid(
+                    "changes", "the batch of changes exceeds the limit of {} bytes; split it", _ENTRY_BYTES_MAX
+                )
             if kind == "put_policy" or number % _CHANGES_PER_TURN == 0:
                 await asyncio.sleep(0)
         call.staged = None

@@ -155,7 +155,7 @@ class ExchangeAdministration:
         """Change or remove the alternate of an exchange."""
         _check_names(request)
         if not request.HasField("alternate"):
-            raise invalid("alternate", "alternate is required; an empty one removes the alternate")
+            raise invalid("alternate", "alternate is required; send an empty string to remove the alternate exchange")
         await self._gate.authorize(call, Action.CREATE_QUEUE, (request.name,))
         await self._gate.execute(call, ConfigureExchange(call.caller, request.name, request.alternate))
         return b""

@@ -43,7 +43,7 @@ class LostMessageMethods:
         """Discard the messages that the caller has listed."""
         lost, messages = await self._authorize_and_get_lost_data(call), 0
         if request.fingerprint != _fingerprint(lost):
-            text = "the lost messages do not match this fingerprint; list them again"
+            text = "the fingerprint does not match the current list of lost messages; list them again"
             raise call_error("FAILED_PRECONDITION", text, reason="LOSS_CHANGED")
         async for _, command in self._find_lost_messages(call, lost):
             while isinstance(reply := await self._gate.execute(call, command), Moved) and reply.count:

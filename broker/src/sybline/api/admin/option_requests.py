@@ -41,7 +41,9 @@ def read_definition(request: pb.DefineQueueRequest) -> QueueRequest:
     """Return the queue definition in a DefineQueueRequest."""
     given = request.definition
     if len(unknown := UnknownFieldSet(given)):
-        raise invalid("definition", "this member does not know the field with the number {}", unknown[0].field_number)
+        raise invalid(
+            "definition", "this member does not know the queue definition's field number {}", unknown[0].field_number
+        )
     return QueueRequest(
         type=given.type,
         durable=given.durable or not given.HasField("durable"),

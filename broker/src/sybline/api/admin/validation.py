@@ -21,16 +21,16 @@ class _ExpectsVersion(Protocol):
 def check_member_id(member: int, *, field: str = "id") -> None:
     """Check the id of a member."""
     if not member:
-        raise invalid(field, "id must be the id of a member, more than 0")
+        raise invalid(field, "id must be a member id greater than 0")
     if member >= limits.DRAWN_MEMBER_ID_END:
         most = limits.DRAWN_MEMBER_ID_END - 1
-        raise invalid(field, "id {} exceeds the largest id, {}", member, most)
+        raise invalid(field, "id {} exceeds the maximum member id, {}", member, most)
 
 
 def require_expected_version(request: _ExpectsVersion) -> None:
     """Reject a change that does not name the configuration version it is based on."""
     if not request.HasField("expected_version"):
-        text = "expected_version is required: the version that ListMembers showed"
+        text = "expected_version is required: pass the configuration version from ListMembers"
         raise invalid("expected_version", text)
 
 

@@ -95,7 +95,7 @@ class VhostAdministration:
     async def set_claim(self, call: Call, request: pb.SetClaimRequest) -> bytes:
         """Compare and set the owner of a name (M-7)."""
         if not request.name:
-            raise invalid("name", "the name of a claim cannot be empty")
+            raise invalid("name", "the name of an ownership claim cannot be empty")
         check_metadata_size((request.name,), what="name", field="name")
         check_metadata_size((request.expected_owner,), what="expected_owner", field="expected_owner")
         owner = read_owner(request.owner)

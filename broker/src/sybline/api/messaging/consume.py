@@ -151,7 +151,10 @@ class ConsumeStream:
         if is_supported and first.subscription and self._call.headers.get(RESUMABLE_KEY) == "true":
             return read_resumption(first, self._call.caller)
         if first.HasField("resume"):
-            raise invalid("resume", "a resume needs state version 6, a subscription, and the metadata syb-resumable")
+            raise invalid(
+                "resume",
+                "resuming a consumer needs state version 6, the subscription field, and the metadata syb-resumable",
+            )
         return None
 
     def _announce_session(self, first: pb.ConsumeRequest, consumer: Consumer) -> None:
@@ -232,7 +235,7 @@ class ConsumeStream:
             others = read_nacks_and_rejects(request, consumer)
             messages += sum(each.count for command in others for each in command.ranges)
         if messages > CREDIT_MAX:
-            raise invalid("ranges", "acks and nacks of {} messages exceed the limit of {}", messages, CREDIT_MAX)
+            raise invalid("ranges", "request acks or nacks {} messages; the limit is {}", messages, CREDIT_MAX)
         credit, credit_bytes = request.credit, request.credit_bytes
         prefetch = consumer.credit + credit + max(0, consumer.unacked - messages)
         if credit and prefetch > CREDIT_MAX:

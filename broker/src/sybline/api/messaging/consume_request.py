@@ -47,7 +47,7 @@ def read_ranges(ranges: pb.MessageRanges, uses_leases: bool, ids_max: int = CRED
     if not ids:
         return ()
     if len(ids) > ids_max:
-        raise invalid("ranges", "{} ids exceed the limit of {}", len(ids), ids_max)
+        raise invalid("ranges", "request lists {} message ids; the limit is {}", len(ids), ids_max)
     counts: Sequence[int] = ranges.counts
     if not counts:
         if len(ids) == 1:
@@ -59,7 +59,7 @@ def read_ranges(ranges: pb.MessageRanges, uses_leases: bool, ids_max: int = CRED
         )
     ranges_ = sorted(map(PositionRange, ids, counts), key=_position)
     if any(one.position + one.count > next_.position for one, next_ in pairwise(ranges_)):
-        raise invalid("ranges", "a message is acked or nacked twice")
+        raise invalid("ranges", "message id ranges overlap: a request may list each message only once")
     for one in ranges_ if uses_leases else ():
         if one.position % limits.BATCH_MESSAGES_MAX + one.count > limits.BATCH_MESSAGES_MAX:
             text = "invalid range of {} messages starting at id {}: it crosses a batch boundary"
@@ -77,7 +77,7 @@ def _parse_nack_delays_ms(request: pb.ConsumeRequest, returned: Sequence[Positio
             "return_delays_ms", "got {} ids and {} delays, but each id needs one delay", len(ids), len(delays_ms)
         )
     if max(delays_ms) > limits.RETURN_DELAY_MS_MAX:
-        text = "delay of {} ms exceeds the limit of {}"
+        text = "nack delay of {} ms exceeds the limit of {}"
         raise invalid("return_delays_ms", text, max(delays_ms), limits.RETURN_DELAY_MS_MAX)
     delays = dict(zip(ids, delays_ms, strict=True))
     return tuple(delays[each.position] for each in returned)
@@ -96,14 +96,16 @@ def read_resumption(first: pb.ConsumeRequest, caller: Caller) -> Resumption:
     check_known_fields(given, "resume")
     former, is_reader = given.session[len(own) :], bool(first.stream.reader)
     if not given.session.startswith(own) or len(former) != CONSUMER_BYTES or not (is_reader or former.startswith(own)):
-        raise invalid("resume", "the session does not belong to this user, queue and subscription")
+        raise invalid("resume", "the session to resume does not belong to this user, queue and subscription")
     if not 1 <= given.attempt <= lineage.ATTEMPTS_MAX:
-        raise invalid("resume", "attempt must be from 1 to {}, not {}", lineage.ATTEMPTS_MAX, given.attempt)
+        raise invalid("resume", "resume.attempt must be from 1 to {}, not {}", lineage.ATTEMPTS_MAX, given.attempt)
     if first.credit:
         raise invalid("credit", "a resume request must not grant credit; wait for its response first")
     held = read_ranges(given.held, not is_reader, _RESUMED_MAX)
     if (messages := sum([each.count for each in held]) + len(given.failed)) > _RESUMED_MAX:
-        raise invalid("resume", "{} messages exceed the limit of {}", messages, _RESUMED_MAX)
+        raise invalid(
+            "resume", "resume.held and resume.failed list {} messages; the limit is {}", messages, _RESUMED_MAX
+        )
     failed = {
         each.offset: NackedStreamMessage(each.offset, min(each.failures, _FAILURES_MAX), each.delay_ms)
         for each in given.failed
@@ -111,9 +113,9 @@ def read_resumption(first: pb.ConsumeRequest, caller: Caller) -> Resumption:
     prefix = lineage.resumed_id_prefix(former, given.attempt)
     resumption = Resumption(prefix, former, held, given.next_offset, tuple(failed.values()))
     if not is_reader and (failed or given.next_offset):
-        raise invalid("resume", "next_offset and failed are only for a named reader")
+        raise invalid("resume", "only a named stream reader may set resume.next_offset or resume.failed")
     if is_reader and not first.stream.reconnect:
         raise invalid("resume", "a named reader must set stream.reconnect to resume")
     if is_reader and max(resumption.pending_offsets(), default=-1) >= given.next_offset:
-        raise invalid("resume", "held and failed messages must be before next_offset")
+        raise invalid("resume", "offsets in resume.held and resume.failed must be less than resume.next_offset")
     return resumption

@@ -146,7 +146,7 @@ class PublishStream:
         try:
             request, data, start, end = _BODIES.decode(raw)
         except DecodeError as error:
-            raise invalid("frame", "frame is malformed") from error
+            raise invalid("frame", "publish frame is malformed") from error
         if len(raw) > limits.MESSAGE_BYTES_MAX and not _is_single_message(request, len(raw)):
             raise invalid(
                 "frame", "frame of {} bytes exceeds the limit of {} bytes", len(raw), limits.MESSAGE_BYTES_MAX
@@ -159,7 +159,7 @@ class PublishStream:
             )
         frame = _UnconfirmedFrame(content, len(raw), reservation)
         if frame.last > SEQUENCE_MAX:
-            raise invalid("sequence", "sequence {} exceeds the limit of {}", frame.last, SEQUENCE_MAX)
+            raise invalid("sequence", "producer sequence number {} exceeds the limit of {}", frame.last, SEQUENCE_MAX)
         parts = None
         if len(content.rows) == 1 or not self._needs_split(content.command):
             self._publisher.publish(content.command, partial(self._on_outcome, frame))
@@ -218,12 +218,17 @@ class PublishStream:
     def _check_producer_sequence(self, request: pb.PublishRequest) -> int:
         """Validate the producer and sequence, and return the sequence number of the frame's first message."""
         if len(request.producer) > PRODUCER_BYTES_MAX:
-            text = "producer of {} bytes exceeds the limit of {}"
+            text = "producer id of {} bytes exceeds the limit of {}"
             raise invalid("producer", text, len(request.producer), PRODUCER_BYTES_MAX)
         if not request.producer:
             return self._last + 1
         if not request.sequence or (self._last and request.sequence != self._last + 1):
-            raise invalid("sequence", "sequence must be {}, not {}", self._last + 1, request.sequence)
+            raise invalid(
+                "sequence",
+                "producer sequence numbers must be consecutive: expected {}, got {}",
+                self._last + 1,
+                request.sequence,
+            )
         return request.sequence
 
     def _on_outcome(self, frame: _UnconfirmedFrame, outcome: Outcome) -> None:

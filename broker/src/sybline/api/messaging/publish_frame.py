@@ -171,7 +171,7 @@ def _read_single_header_set(fields: Mapping[object, Any]) -> bytes | None:
 def _check_keys(keys: Sequence[str], exchanges: Sequence[str], field: str) -> None:
     """Reject keys that would take too much memory. The state machine rejects unknown keys individually."""
     if len(keys) > ROUTING_KEYS_MAX:
-        raise invalid(field, "frame of {} routing keys exceeds the limit of {}", len(keys), ROUTING_KEYS_MAX)
+        raise invalid(field, "publish frame has {} routing keys; the limit is {}", len(keys), ROUTING_KEYS_MAX)
     most = limits.QUEUE_NAME_BYTES_MAX
     if (longest := max(map(len, keys), default=0)) > most:
         raise invalid(field, "routing key of {} characters exceeds the limit of {} bytes", longest, most)
@@ -186,14 +186,20 @@ def _read_rows(request: pb.PublishRequest, keys: int, bodies_bytes: int) -> list
     counts = request.counts[:] or [1] * rows
     if not rows or len(numbers) != rows or len(counts) != rows:
         raise invalid(
-            "sizes", "frame columns differ in length or are empty: {}, {} and {} rows", rows, len(numbers), len(counts)
+            "sizes",
+            "sizes, key_numbers and counts must have the same non-zero length, not {}, {} and {}",
+            rows,
+            len(numbers),
+            len(counts),
         )
     if max(numbers) >= keys:
-        raise invalid("key_numbers", "there is no routing key of number {}", max(numbers))
+        raise invalid("key_numbers", "routing key index {} is out of range", max(numbers))
     if not min(counts):
-        raise invalid("counts", "each row's message count must be at least 1")
+        raise invalid("counts", "each entry of counts must be at least 1")
     if sum(counts) > limits.BATCH_MESSAGES_MAX:
-        raise invalid("counts", "frame of {} messages exceeds the limit of {}", sum(counts), limits.BATCH_MESSAGES_MAX)
+        raise invalid(
+            "counts", "publish frame has {} messages; the limit is {}", sum(counts), limits.BATCH_MESSAGES_MAX
+        )
     if sum(map(mul, counts, sizes)) != bodies_bytes:
         text = "bodies have {} bytes, but the sizes add up to {}"
         raise invalid("bodies", text, bodies_bytes, sum(map(mul, counts, sizes)))
@@ -204,13 +210,15 @@ def _read_rows(request: pb.PublishRequest, keys: int, bodies_bytes: int) -> list
 def _read_headers(request: pb.PublishRequest, rows: int) -> _Headers:
     found = request.headers
     if len(found) > limits.HEADER_SETS_MAX:
-        text = "frame of {} different headers exceeds the limit of {}"
+        text = "publish frame has {} header sets; the limit is {}"
         raise invalid("headers", text, len(found), limits.HEADER_SETS_MAX)
     numbers: Sequence[int] = request.header_numbers or [0] * rows
     if len(numbers) != rows:
-        raise invalid("header_numbers", "frame columns differ in length: {} and {} rows", rows, len(numbers))
+        raise invalid(
+            "header_numbers", "sizes and header_numbers must have the same length, not {} and {}", rows, len(numbers)
+        )
     if max(numbers) >= len(found):
-        raise invalid("header_numbers", "there are no headers at index {}", max(numbers))
+        raise invalid("header_numbers", "header set index {} is out of range", max(numbers))
     sets = [each.SerializeToString() for each in found]
     errors: dict[int, CallError] = {}
     for place, (headers, encoded) in enumerate(zip(found, sets, strict=True)):
@@ -229,7 +237,7 @@ def _check_headers(headers: pb.Headers, size: int) -> None:
         raise invalid("headers", "a header must have a name")
     if size > limits.HEADER_NAME_BYTES_MAX:  # A smaller set cannot have too many names or too long a name.
         if len(texts) + len(data) > limits.HEADERS_MAX:
-            text = "{} headers of a message exceed the limit of {}"
+            text = "message has {} headers; the limit is {}"
             raise invalid("headers", text, len(texts) + len(data), limits.HEADERS_MAX)
         longest = max(len(name.encode()) for name in (*texts, *data))
         if longest > limits.HEADER_NAME_BYTES_MAX:
@@ -238,7 +246,7 @@ def _check_headers(headers: pb.Headers, size: int) -> None:
     if texts and data:
         twice = next((name for name in texts if name in data), None)
         if twice is not None:
-            raise invalid("headers", "header {} has two values", twice)
+            raise invalid("headers", "header {} must not have both a text and a binary value", twice)
 
 
 # --- rejected messages ---

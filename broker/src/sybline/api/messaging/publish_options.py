@@ -70,13 +70,15 @@ def read_options(
 
 def _read_delivery_options(request: pb.PublishRequest, rows: int) -> list[DeliveryOptions]:
     if rows > limits.MARKED_ROWS_MAX:
-        text = "frame of {} rows with publish options exceeds the limit of {}"
+        text = "publish frame has {} entries in sizes; with publish options, the limit is {}"
         raise invalid("sizes", text, rows, limits.MARKED_ROWS_MAX)
     columns = []
     for name, default in zip(_COLUMNS, DeliveryOptions.__struct_defaults__, strict=True):
         column = getattr(request, name)
         if column and len(column) != rows:
-            raise invalid(name, "{} has {} rows, and sizes has {}", TrustedText(name), len(column), rows)
+            raise invalid(
+                name, "{} and sizes must have the same length, not {} and {}", TrustedText(name), len(column), rows
+            )
         columns.append(column[:] or [default] * rows)
     return list(map(DeliveryOptions, *columns))
 

@@ -37,7 +37,7 @@ def split_by_headers(machine: StateMachine, request: pb.PublishRequest, content:
     pairs = zip([row.key_number for row in content.rows], request.header_numbers, strict=True)
     key_numbers = [numbers.setdefault((key, each if key in mixed else -1), len(numbers)) for key, each in pairs]
     if len(numbers) > _SPLIT_KEYS_MAX:
-        text = "frame of {} combinations of routing key and headers exceeds the limit of {}"
+        text = "publish frame has {} combinations of routing key and header set; the limit is {}"
         raise invalid("headers", text, len(numbers), _SPLIT_KEYS_MAX)
     destinations = [request.destinations[key] for key, _ in numbers]
     split = pb.PublishRequest(destinations=destinations, key_numbers=key_numbers)

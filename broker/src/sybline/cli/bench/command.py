@@ -173,6 +173,8 @@ def _run(arguments: argparse.Namespace, access: Access) -> int:
             raise UsageError(f"--queues {arguments.queues} needs at least as many {name}, but --{name} is {count}")
     connections, files_max = arguments.producers + arguments.consumers, raise_open_files_limit()
     if connections + _OWN_FILES > files_max:
-        raise UsageError(f"{connections} connections need a higher limit of open files than {files_max} (ulimit -n)")
+        raise UsageError(
+            f"{connections} connections need more open files than the limit of {files_max}; raise it with ulimit -n"
+        )
     bench = Bench(arguments, access)
     return run_until_stopped(bench.run(), end_early=bench.end_early)

@@ -164,7 +164,9 @@ def _prune(repository: Repository, arguments: Namespace) -> CommandResult:
     # Without a manifest, nothing tells whose backups a UID has. Chunks without any are those of a failed first backup.
     uids = {each.cluster_uid for each in listed if each.manifest}
     if unknown := next((each for each in listed if each.is_unknown and each.cluster_uid not in uids), None):
-        raise BackupError(f"nothing was deleted, because the cluster of {unknown.id} is unknown: {unknown.problem}")
+        raise BackupError(
+            f"nothing was deleted, because the cluster of backup {unknown.id} is unknown: {unknown.problem}"
+        )
     uids |= repository.uids_with_chunks() - history.by_cluster_uid(everything).keys()
     results, policy = [], _read_retention_policy(arguments)
     for uid in sorted(uids):
@@ -184,7 +186,10 @@ def _delete(repository: Repository, arguments: Namespace) -> CommandResult:
     groups = history.by_cluster_uid(list(dict.fromkeys(chosen)))
     prunings = {uid: Pruning(repository, uid, _print_notice) for uid in groups}
     if pinned := [each.id for each in chosen if prunings[each.cluster_uid].marks.has(each.id, "pinned")]:
-        raise BackupError(f"nothing was deleted; first run `sybline backup unpin {' '.join(pinned)}`")
+        raise BackupError(
+            "pinned backups cannot be deleted, so nothing was deleted; "
+            f"first run `sybline backup unpin {' '.join(pinned)}`"
+        )
     return _describe_pruned([prunings[uid].delete(backups) for uid, backups in groups.items()])
 
 

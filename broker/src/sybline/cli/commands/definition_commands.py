@@ -71,7 +71,10 @@ async def apply(client: MemberClient, arguments: Namespace) -> CommandResult:
     changes = _print_plan_warnings(plan, arguments.wanted)
     unconfirmed = {change.action for change in changes if change.is_deletion} - arguments.confirmed
     if unconfirmed and not arguments.yes:
-        raise CommandFailed(f"the cluster has changed, and the file would also {min(unconfirmed)}; nothing was changed")
+        raise CommandFailed(
+            f"the cluster has changed since the preview, and applying the file would now also {min(unconfirmed)}; "
+            "nothing was changed"
+        )
     if not arguments.confirmed:  # Otherwise, they came with the question.
         await _print_effects_on_queues(client, arguments, plan, with_matches=False)
     await _apply_changes(client, arguments, plan)

@@ -97,6 +97,9 @@ def _log_out(access: Access) -> int:
     try:
         run_until_stopped(end_saved_session(access, timeout_s=_LOG_OUT_S))
     except CommandFailed as error:
-        raise CommandFailed(f"the saved login is deleted, and its session will expire: {error}") from error
+        raise CommandFailed(
+            "the saved login is deleted, but the logout failed, so its session may stay valid until it expires: "
+            f"{error}"
+        ) from error
     print(f"{access.user} is logged out")
     return 0

@@ -123,7 +123,7 @@ async def _plan_creation(client: MemberClient, arguments: Namespace) -> tuple[st
 async def _update(client: MemberClient, arguments: Namespace) -> CommandResult:
     options = _read_options(arguments)
     if not options.specified():
-        raise UsageError("no option is given: pass at least one flag, such as --message-ttl")
+        raise UsageError("nothing to update: pass at least one flag, such as --message-ttl")
     request = pb.ConfigureQueueRequest(name=arguments.name, options=options.specified())
     if arguments.dry_run:
         return await dry_run(client, configure_queue=request)
@@ -161,7 +161,9 @@ async def _resume(client: MemberClient, arguments: Namespace) -> CommandResult:
     queue = await update_queue(client.call_version_gated, arguments.name, QueueOptions(paused=False))
     if source := queue.option_sources.get("paused"):
         name = queue.policy if source == "policy" else queue.operator_policy
-        raise CommandFailed(f"queue {queue.name} is still paused by the {source} {name}; remove the key paused there")
+        raise CommandFailed(
+            f"queue {queue.name} is still paused by the {source} {name}; remove the key `paused` from that policy"
+        )
     return CommandResult(queue, f"queue {queue.name} is resumed")
 
 
@@ -410,8 +412,8 @@ async def _disallow(client: MemberClient, arguments: Namespace) -> CommandResult
         left = [entry for entry in entries if entry not in gone]
         if entries and not left:
             raise CommandFailed(
-                f"no user would be left on the list for {name}, and an empty list restricts no user: `allow --anyone` "
-                "clears the lists; to keep a user out, allow another one first"
+                f"no user would be left on the access list for {name}, and an empty list restricts no user: "
+                "`allow --anyone` clears the lists; to keep a user out, allow another one first"
             )
         sides.append(left)
     return await _set_access(client, arguments.name, *sides)

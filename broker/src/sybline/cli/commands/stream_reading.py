@@ -94,7 +94,9 @@ async def replay(client: MemberClient, arguments: Namespace) -> CommandResult:
             advice = f"continue with --from {request.start} --until {request.end}"
             print_diagnostics([f"{format_count(total.replayed, 'message')} replayed; {advice}"])
     if not total.replayed:
-        raise CommandFailed("the stream retains no message in that range; `sybline queues show` prints what it has")
+        raise CommandFailed(
+            "the stream retains no message in that range; `sybline queues show` prints the retained range"
+        )
     text = f"{format_count(total.replayed, 'message')} replayed into {request.target}, including any that it still had"
     return CommandResult(total, text)
 

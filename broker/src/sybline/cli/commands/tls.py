@@ -135,5 +135,5 @@ def _is_dns_name(host: str) -> bool:
 def _parse_cluster_id(text: str) -> str:
     cluster_id = trim(text)
     if not _CLUSTER_ID.fullmatch(cluster_id):
-        raise argparse.ArgumentTypeError(f"{text!a} is not a cluster id")
+        raise argparse.ArgumentTypeError(f"{text!a} is not a cluster id: use 1 to 128 letters, digits, '.', '_' or '-'")
     return cluster_id

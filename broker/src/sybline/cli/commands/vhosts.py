@@ -158,7 +158,7 @@ async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
 async def _update(client: MemberClient, arguments: Namespace) -> CommandResult:
     changes = _read_flags(arguments)
     if not changes:
-        raise UsageError("no option is given: pass at least one flag, such as --max-queues")
+        raise UsageError("nothing to update: pass at least one flag, such as --max-queues")
     return await _put_vhost(
         client, arguments.name, _read_settings(await _require_vhost(client, arguments.name)) | changes
     )

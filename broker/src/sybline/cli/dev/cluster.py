@@ -247,7 +247,7 @@ def _write_password_files(options: DevOptions, *, chosen: str, is_new: bool) -> 
     kept, asked = _password_path(options), options.password_file
     if not (is_new or kept.exists()):
         raise DevError(
-            f"{kept} is missing, and the data beside it needs that password: restore the file, "
+            f"{kept} is missing, and the existing cluster needs that password: restore the file, "
             "or use another --data-dir"
         )
     given = load_or_create_password_file(asked) if is_new and asked.exists() else chosen

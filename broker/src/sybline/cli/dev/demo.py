@@ -114,7 +114,7 @@ class _Demo:
         response = await self._connection.call("ListMembers", admin_pb2.ListMembersRequest())
         members = {member.id for member in response.membership.configuration.members}
         if others := members - self._fleet.members.keys():
-            raise DemoRejected(f"the cluster has members that were not started here: {sorted(others)}")
+            raise DemoRejected(f"the cluster has members that were not started by this `sybline dev`: {sorted(others)}")
         leader: int = response.membership.leader
         return leader
 

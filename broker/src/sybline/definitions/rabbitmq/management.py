@@ -22,7 +22,7 @@ _Entry = TypeVar("_Entry")
 _CONNECTION_COLUMNS: Final = "vhost,user,protocol"
 _DELIVERY_LIMIT_DEFAULT: Final = 20  # of a quorum queue, from RabbitMQ 4 on
 _ADVICE: Final = {
-    401: "it rejects the user or the password, or the user lacks the tag administrator",
+    401: "the user name or the password is wrong, or the user lacks the tag administrator",
     403: "the user needs the tag administrator",
     404: "this is not a management API; its usual port is 15672, or 15671 with TLS",
 }

@@ -148,7 +148,7 @@ class _Import:
             scope = await self._request.enter_vhost(vhost.name)
             await scope.catch_up()
             if scope.names.user(each.user) is None:
-                raise ManagementError(400, "no user {}", each.user)
+                raise ManagementError(400, "user {} does not exist", each.user)
             if isinstance(each, RabbitTopicPermission):
                 await scope.permissions.set_topic_permissions(
                     scope.call, each.user, each.exchange, (each.write, each.read)

@@ -73,7 +73,9 @@ def decode_header(payload: bytes) -> Header:
         UnknownFormat: the payload is too short or has another version.
     """
     if len(payload) < _HEADER.size or payload[0] != FORMAT_VERSION:
-        raise UnknownFormat(f"malformed entry of {len(payload)} bytes, with the first byte {payload[:1].hex()}")
+        raise UnknownFormat(
+            f"log entry is truncated or has an unknown format: {len(payload)} bytes, version byte {payload[:1].hex()}"
+        )
     _, now_ms, origin, sequence, answered_below = _HEADER.unpack_from(payload)
     return Header(now_ms, origin, sequence, answered_below)
 

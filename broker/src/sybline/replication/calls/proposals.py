@@ -221,7 +221,8 @@ class Proposals:
     def _reserve_pending_bytes(self, waiter: _Waiter) -> None:
         if len(waiter.payload) > limits.ENTRY_BYTES_MAX:
             raise ValueError(
-                f"a command of {len(waiter.payload)} bytes is too large; the adapter should have rejected it"
+                f"a command of {len(waiter.payload)} bytes exceeds the log entry size limit; "
+                "the API layer should have rejected it"
             )
         if self._pending_bytes + waiter.size_bytes > self._pending_bytes_max:
             raise Overloaded("pending proposals of this member")

@@ -76,7 +76,9 @@ class Reads:
             Overloaded: too many reads are waiting.
         """
         if len(note) > NOTE_BYTES_MAX:
-            raise ValueError(f"a read note of {len(note)} bytes is too large; the adapter should have rejected it")
+            raise ValueError(
+                f"the payload piggybacked on a read index request has {len(note)} bytes; the limit is {NOTE_BYTES_MAX}"
+            )
         if self._stopped:
             raise NotProposed("this member is shutting down")
         if deadline_s <= 0:
@@ -222,8 +224,8 @@ class Reads:
 
 def _timeout_error(request: _Request) -> SyblineError:
     if request.index is None:
-        return NoLeader("no leader confirmed a read in time")
-    return Behind(f"entry {request.index} was not applied in time")
+        return NoLeader("timed out waiting for a leader to confirm the read index")
+    return Behind(f"timed out waiting for this member to apply log entry {request.index}")
 
 
 def _fail(barrier: _Barrier, error: SyblineError) -> None:

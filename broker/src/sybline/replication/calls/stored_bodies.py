@@ -36,7 +36,7 @@ def check_stored_bodies(
         state = MachineState(factory=StateMachine, replied=lambda *_: None, counters=Counters(), read_page=saved.page)
         state.restore(saved)
         if pages := state.missing_pages(saved.pages):
-            reason = f"the index of {sum(each.messages for each in pages):,} messages of streams is missing"
+            reason = f"the index pages for {sum(each.messages for each in pages):,} stream messages are missing"
             raise CorruptData(path, 0, reason, REPAIR_ADVICE)
         for part in list_cold_body_slices(state, tier, range(1, recovered.index.first)):
             if missing := find_missing_bodies(state, part, reader if reads_entries else None):

@@ -163,10 +163,10 @@ class Handshake:
 
     def _check_hello(self, body: bytes) -> None:
         if len(body) < _HELLO.size:
-            raise HandshakeRejected("not a member of a Sybline cluster")
+            raise HandshakeRejected("the peer is not a member of a Sybline cluster: its hello frame is too short")
         magic, version, flags, cluster, group, member, uid, configuration, _ = _HELLO.unpack_from(body)
         if magic != MAGIC:
-            raise HandshakeRejected("not a member of a Sybline cluster")
+            raise HandshakeRejected("the peer is not a member of a Sybline cluster: wrong magic number")
         reason = self._describe_hello_mismatch(version, flags, cluster, group, member)
         if reason:
             raise HandshakeRejected(reason, _rejection_frame(reason))

@@ -182,7 +182,7 @@ class PeerConnection(asyncio.BufferedProtocol):
         while (unread := self._end - self._start) >= _LENGTH.size and not self.is_closing:
             (length,) = _LENGTH.unpack_from(self._buffer, self._start)
             if not 1 <= length <= self._frame_bytes_max:
-                raise BadFrame(f"invalid frame length: {length} bytes")
+                raise BadFrame(f"invalid frame length: {length} bytes, expected 1 to {self._frame_bytes_max}")
             if unread < _LENGTH.size + length:
                 self._make_room(_LENGTH.size + length)
                 return

@@ -329,5 +329,5 @@ def _decode_configuration_or_stop(data: bytes, where: str) -> Configuration:
     try:
         return decode_configuration(data)
     except UnknownConfiguration as error:
-        text = f"the members in {where} cannot be read by this version: {error}"
+        text = f"the membership configuration in {where} cannot be read by this version: {error}"
         raise FailStop(text) from error

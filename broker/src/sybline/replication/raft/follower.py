@@ -259,7 +259,7 @@ class Follower:
         if journal.free_bytes() < message.total + limits.INSTALL_SPARE_BYTES:
             if journal.is_removing_files:
                 return None
-            raise OSError(errno.ENOSPC, f"there is no room for a snapshot of {message.total} bytes")
+            raise OSError(errno.ENOSPC, f"there is not enough disk space for a snapshot of {message.total} bytes")
         self._installation = journal.begin_install(
             message.index, message.index_term, message.total, message.snapshot_id
         )
@@ -275,7 +275,7 @@ class Follower:
                 self._drop_installation()
                 return 0
             if installation.base != NO_ENTRY and self._core.journal.is_full:  # the switch would free no segment
-                raise OSError(errno.ENOSPC, "there is no room for the log after an incremental snapshot")
+                raise OSError(errno.ENOSPC, "there is not enough disk space for the log after an incremental snapshot")
             if (work := installation.next_work()) is not None:
                 self._core.start_file_work(work.run, work.done)
         return installation.received

@@ -63,7 +63,7 @@ class MemberChanges:
                 ChangeReason.PENDING, "another membership change or a leadership transfer is in progress"
             )
         if expected_version != before.version:
-            text = f"the configuration has version {before.version}, not {expected_version}"
+            text = f"the membership configuration has version {before.version}, not the expected {expected_version}"
             raise ChangeRejected(ChangeReason.VERSION, text)
         after = apply_change(before, change)
         self._check_change_is_safe(change, after, force=force)
@@ -86,7 +86,10 @@ class MemberChanges:
                 text = f"member {change.id} is the leader: transfer leadership first"
                 raise ChangeRejected(ChangeReason.LEADS, text)
             case Remove() if self._may_have_last_copy(change.id, after) and not force:
-                text = f"member {change.id} may have the last good copy: all other voters are repairing damaged files"
+                text = (
+                    f"member {change.id} may have the last good copy of the data: "
+                    "all other voters are repairing damaged files"
+                )
                 raise ChangeRejected(ChangeReason.WOULD_BREAK_QUORUM, text)
         if after.voters != core.voters and not force:
             quorums.check_quorum(after, self._healthy_members())

@@ -424,7 +424,10 @@ def decode(kind: int, body: bytes | memoryview) -> Message:
             return ReadIndexRequest(_READ.unpack_from(body)[0], _decode_note(body, _READ.size))
         if kind in _LEADER_KINDS:
             if len(body) > limits.LEADER_CALL_BYTES_MAX:
-                raise BadFrame(f"a request to the leader, or its response, has an invalid size of {len(body)} bytes")
+                raise BadFrame(
+                    f"a request to the leader, or its response, has {len(body)} bytes; "
+                    f"the limit is {limits.LEADER_CALL_BYTES_MAX}"
+                )
             return _LEADER_KINDS[kind](_READ.unpack_from(body)[0], bytes(body[_READ.size :]))
         if kind == _READ_REPLY_KIND:
             request, index = _READ_REPLY.unpack_from(body)
@@ -473,7 +476,10 @@ def _decode_append(body: bytes | memoryview, *, is_checked: bool) -> Append:
         length, kind, entry_term = unpack(body, at)
         at += head
         if at + length > size or kind not in _ENTRY_KINDS or not before <= entry_term <= term:
-            raise BadFrame(f"invalid entry {index} of kind {kind} and term {entry_term}, {length} bytes")
+            raise BadFrame(
+                f"AppendEntries entry {index} has an invalid kind ({kind}), "
+                f"term ({entry_term}) or length ({length} bytes)"
+            )
         before = entry_term
         payload = bytes(body[at : at + length])
         checksum = crc32(payload)
@@ -482,10 +488,10 @@ def _decode_append(body: bytes | memoryview, *, is_checked: bool) -> Append:
         at += length
     if is_checked:
         if _CRC.unpack_from(body, at)[0] != crc:
-            raise BadFrame(f"an append of {count} entries after entry {prev} fails its checksum")
+            raise BadFrame(f"AppendEntries with {count} entries after entry {prev} fails its checksum")
         at += _CRC.size
     if at != size:
-        raise BadFrame(f"{size - at} unexpected bytes after the last entry")
+        raise BadFrame(f"{size - at} unexpected bytes after the last entry of AppendEntries")
     return Append(term, prev, prev_term, commit, round_, tuple(entries), is_silent)
 
 
@@ -497,7 +503,7 @@ def _encode_chunk(message: SnapshotChunk) -> list[bytes]:
 def _decode_chunk(body: bytes | memoryview) -> SnapshotChunk:
     (crc,) = _CRC.unpack_from(body)
     if crc32(memoryview(body)[_CRC.size :]) != crc:
-        raise BadFrame(f"a chunk of {len(body)} bytes fails its checksum")
+        raise BadFrame(f"a snapshot chunk of {len(body)} bytes fails its checksum")
     term, index, index_term, snapshot_id, total, offset, round_ = _CHUNK.unpack_from(body, _CRC.size)
     data = bytes(body[_CRC.size + _CHUNK.size :])
     if index == 0 or index_term > term or offset + len(data) > total:
@@ -507,5 +513,7 @@ def _decode_chunk(body: bytes | memoryview) -> SnapshotChunk:
 
 def _decode_note(body: bytes | memoryview, at: int) -> bytes:
     if len(body) - at > NOTE_BYTES_MAX:
-        raise BadFrame(f"a read note of {len(body) - at} bytes is too large")
+        raise BadFrame(
+            f"the payload piggybacked on a read index message has {len(body) - at} bytes; the limit is {NOTE_BYTES_MAX}"
+        )
     return bytes(body[at:])

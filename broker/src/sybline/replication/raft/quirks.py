@@ -47,7 +47,7 @@ def check_library(version: str, source: bytes) -> None:
     digest = hashlib.sha256(source).hexdigest()
     if (version, digest) != (CHECKED_VERSION, CHECKED_SHA256):
         raise ImportError(
-            f"the overrides were checked against pysyncobj {CHECKED_VERSION} ({CHECKED_SHA256[:12]}), "
+            f"Sybline's Raft overrides were checked against pysyncobj {CHECKED_VERSION} ({CHECKED_SHA256[:12]}), "
             f"found {version} ({digest[:12]}): review the diff, run the simulator, then update CHECKED_SHA256"
         )
 

@@ -100,7 +100,7 @@ def check_chosen_survivor(outlook: SurvivorComparison, chosen: Survivor, token: 
     if outlook.can_start_without_recovery:
         raise RecoveryRefused(
             f"no recovery is needed: {outlook.voters_here} of {outlook.voters} voters survive, "
-            "a majority with all entries: start them"
+            "a quorum with all log entries: start them"
         )
     if outlook.is_damaged and chosen != outlook.best:
         raise RecoveryRefused(
@@ -111,7 +111,7 @@ def check_chosen_survivor(outlook: SurvivorComparison, chosen: Survivor, token: 
     _member_info_of(chosen)
     if token != confirmation_token(chosen):  # the token is no secret, it only shows that the dry run was read
         raise RecoveryRefused(
-            "the token does not match: the dry run prints it, and it is valid until the directory changes"
+            "the confirmation token does not match: the dry run prints it, and it is valid until the directory changes"
         )
 
 

@@ -116,7 +116,7 @@ def check_topic_regexes(topic: TopicExpressions, user: str) -> None:
 
 def _check_size(access: str, expression: str) -> None:
     if (size := len(expression.encode())) > limits.EXPRESSION_BYTES_MAX:
-        raise ValueError(f"{access} of {size} bytes exceeds the limit of {limits.EXPRESSION_BYTES_MAX}")
+        raise ValueError(f"{access} pattern of {size} bytes exceeds the limit of {limits.EXPRESSION_BYTES_MAX}")
 
 
 def _check_regex(access: str, expression: str, weight_max: int) -> None:

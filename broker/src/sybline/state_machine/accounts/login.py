@@ -80,9 +80,9 @@ def check_vhost(state: State, user: User, vhost: int) -> Rejected | None:
 def _check_ids_unused(state: State, command: OpenSession) -> None:
     """Raise ValueError unless the consumer id and the token are new and not empty."""
     if not command.consumer or state.sessions.get(command.consumer) is not None:
-        raise ValueError("consumer identity is empty or in use")
+        raise ValueError("a new session needs a non-empty, unused session id")
     if not command.token_hash or state.sessions.of_token(command.token_hash) is not None:
-        raise ValueError("token is empty or in use")
+        raise ValueError("a new session needs a non-empty, unused token hash")
 
 
 def _find_resumable_session(state: State, command: OpenSession) -> Session | None:

@@ -82,7 +82,7 @@ def check_permissions(permissions: tuple[Permission, ...], version: int) -> None
     """Raise ValueError if an action is unknown, appears twice, or has entities that it does not accept."""
     actions = [Action(permission.action) for permission in permissions]
     if len(set(actions)) < len(actions):
-        raise ValueError("an action appears in two permissions")
+        raise ValueError("a role may have only one permission per action")
     for action, permission in zip(actions, permissions, strict=True):
         entities = (*permission.allow, *permission.deny)
         if not entities or not all(entities):

@@ -47,7 +47,7 @@ class Paged:
 
     def encode(self, capture: "Capture") -> bytes:
         """Return the bytes of the page, and add the parts that it references to the capture."""
-        raise AssertionError(f"{type(self).__name__} has no page")
+        raise AssertionError(f"{type(self).__name__} does not implement checkpoint page encoding")
 
     @property
     def is_evicted(self) -> bool:

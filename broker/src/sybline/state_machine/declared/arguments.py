@@ -157,7 +157,9 @@ def read_max_age_ms(value: object, name: str = MAX_AGE) -> int | None:
 def _stream_options(arguments: Mapping[str, object]) -> QueueOptions:
     for name in (*COMPARED_ARGUMENTS, "x-queue-mode", "x-max-in-memory-length", "x-max-in-memory-bytes"):
         if name not in STREAM_ARGUMENTS and arguments.get(name) is not None:
-            raise _invalid(name, f"a stream does not support it; its retention is {MAX_AGE} and x-max-length-bytes")
+            raise _invalid(
+                name, f"a stream does not support it; set its retention with {MAX_AGE} and x-max-length-bytes"
+            )
     # These three tune how RabbitMQ stores a stream.
     _read_number(arguments, "x-stream-max-segment-size-bytes", 0, limits.QUEUE_BYTES_MAX)
     _read_number(arguments, "x-stream-filter-size-bytes", 16, 255)

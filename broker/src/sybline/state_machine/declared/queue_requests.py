@@ -58,7 +58,7 @@ class QueueRequest:
         if (named := self.arguments.get(QUEUE_TYPE)) not in (None, self.queue_type):
             raise InvalidOption("type", f"type is {self.type}, but the argument {QUEUE_TYPE} is {named}")
         if not self.queue_type and (self.arguments or not self.durable):
-            raise InvalidOption("type", f"a queue with arguments or durable needs a type: {types}")
+            raise InvalidOption("type", f"a queue that has arguments or is not durable needs a type: {types}")
         if self.queue_type == STREAM and (self.dead_letters or not self.durable):
             raise InvalidOption(
                 "type", "a stream cannot have dead_letters" if self.durable else "a stream must be durable"

@@ -42,7 +42,9 @@ class ReadOptions:
         if not self.name.isprintable() or len(self.name.encode()) > most:
             raise ValueError(f"the name of a reader must be printable, and have at most {most} bytes")
         if len(self.filters) > limits.STREAM_FILTERS_MAX or any(len(each) > most for each in self.filters):
-            raise ValueError(f"a filter can have at most {limits.STREAM_FILTERS_MAX} values of {most} characters")
+            raise ValueError(
+                f"a stream filter can have at most {limits.STREAM_FILTERS_MAX} values of up to {most} characters each"
+            )
 
 
 def parse_start(text: str) -> Start:

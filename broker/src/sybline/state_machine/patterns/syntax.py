@@ -183,7 +183,7 @@ class _Parser:
         short, first, last, mode = found.groups()
         least, most = _SHORT_COUNTS.get(short) or (int(first), None if last == "" else int(last or first))
         if not least <= (least if most is None else most) <= _COUNT_MAX:
-            raise ValueError(f"it is malformed: the quantifier {short} is out of order or too large")
+            raise ValueError(f"it is malformed: the quantifier {short} needs min <= max <= {_COUNT_MAX}")
         if mode != "+":
             return Repeat(body, least, most)
         if type(body) is not Byte:

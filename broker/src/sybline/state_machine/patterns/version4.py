@@ -57,7 +57,7 @@ def _split_lookaheads(atoms: list[str]) -> list[tuple[list[str], bool]]:
         if any(atom == "|" and depth == 0 for atom, depth in zip(atoms, depths, strict=True)):
             raise ValueError("a lookahead must apply to the whole expression; put the alternatives into a group")
         if 0 not in depths[1:]:
-            raise ValueError("it is malformed")
+            raise ValueError("it is malformed: a lookahead has no closing parenthesis")
         end = depths.index(0, 1) + 1
         parts.append((["^", "(?:", *atoms[2:end]], _LOOKAHEADS[atoms[1]]))
         atoms = ["^", *atoms[end:]]
@@ -83,7 +83,7 @@ def _compile(atoms: list[str], *, ignores_case: bool) -> Callable[[str], bool]:
     try:
         return SchemaValidator(core_schema.str_schema(pattern=pattern, regex_engine="rust-regex")).isinstance_python
     except SchemaError as error:
-        raise ValueError("it is malformed") from error
+        raise ValueError("it is malformed: the regex engine cannot compile it") from error
 
 
 def _count_repetitions(atoms: list[str]) -> int:

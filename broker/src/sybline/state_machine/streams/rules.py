@@ -147,7 +147,7 @@ def _decide_put_reader(
     state: State, command: OpenReader | StoreOffset | ResetReader, history: StreamHistory, reader: NamedReader
 ) -> Decision:
     if not 0 <= reader.offset <= history.next_offset:
-        raise ValueError("offset out of range")
+        raise ValueError(f"reader offset {reader.offset} is outside the stream's range, 0 to {history.next_offset}")
     if command.name not in history.readers:
         if len(history.readers) >= limits.READERS_PER_STREAM_MAX:
             return Rejected(Reason.LIMIT, "named readers of a stream", (limits.READERS_PER_STREAM_MAX,))

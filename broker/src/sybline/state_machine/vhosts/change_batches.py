@@ -33,7 +33,7 @@ def check_slice(
     weight = 0
     for command in batch.commands:
         if command.caller != batch.caller:
-            raise ValueError("the batch has a change from another caller")
+            raise ValueError("every change in a batch must have the same caller as the batch")
         if isinstance(decided := decide(state, meta, command), Rejected):
             return decided
         if isinstance(command, PutPolicy):  # This also bounds the work of compiling.

@@ -188,13 +188,13 @@ def load_root_file(files: ReadableFiles, path: Path, owner: FileOwner) -> tuple[
     with contextlib.closing(files.open(path)) as file:
         data = file.read_at(0, file.size())
     if len(data) < _HEADER.size or data[: len(MAGIC)] != MAGIC:
-        raise CorruptData(path, 0, "not a checkpoint")
+        raise CorruptData(path, 0, "not a checkpoint file: truncated header or wrong magic number")
     _, crc, version, cluster, group, *numbers = _HEADER.unpack_from(data)
     if crc32(memoryview(data)[_SUMMED_FROM:]) != crc:  # first, so that damage is not taken for a newer format
         raise CorruptData(path, 0, "the checkpoint fails its checksum")
     check_format_version(path, _SUMMED_FROM, version, known=FORMAT_VERSION)
     if (cluster, group) != (owner.cluster, owner.group):
-        raise ForeignData(path, _SUMMED_FROM, "the checkpoint belongs to another cluster or group")
+        raise ForeignData(path, _SUMMED_FROM, "the checkpoint belongs to another cluster or Raft group")
     index, term, next_page, configuration_bytes, needed_rows, file_rows, state_bytes = numbers
     needed_at = _HEADER.size + configuration_bytes
     files_at = needed_at + needed_rows * _NEEDED.size

@@ -75,7 +75,7 @@ def usable_checkpoint(
     root = path / checkpoint_name(max(found))
     info, _ = load_root_file(files, root, owner)
     if info.index != max(found):
-        raise CorruptData(root, 0, f"the checkpoint has the unexpected index {info.index}")
+        raise CorruptData(root, 0, f"the checkpoint's log index {info.index} does not match its file name")
     damage = []
     for named in info.files:
         try:
@@ -113,7 +113,7 @@ def load_saved_state(files: ReadableFiles, path: Path, owner: FileOwner, index: 
 
     def page(number: int) -> bytes:
         if number not in file_of:
-            raise CorruptData(root_path, 0, f"page {number} is in no page file")
+            raise CorruptData(root_path, 0, f"the checkpoint references page {number}, but no page file contains it")
         return file_of[number].read(number)
 
     def close() -> None:

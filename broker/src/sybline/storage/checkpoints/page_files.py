@@ -134,14 +134,14 @@ class PageFile:
         path, expected = self.path, self.info.total_bytes
         header = file.read_at(0, _HEADER.size)
         if len(header) < _HEADER.size or header[: len(MAGIC)] != MAGIC:
-            raise CorruptData(path, 0, "not a page file")
+            raise CorruptData(path, 0, "not a checkpoint page file: truncated header or wrong magic number")
         _, version, cluster, group, number = _HEADER.unpack(header)
         if version != FORMAT_VERSION:  # A newer release would have changed the version of the root file too.
             raise CorruptData(
                 path, len(MAGIC), f"unsupported format version {version}, this program supports {FORMAT_VERSION}"
             )
         if (cluster, group) != (owner.cluster, owner.group):
-            raise CorruptData(path, len(MAGIC), "the pages belong to another cluster or group")
+            raise CorruptData(path, len(MAGIC), "the page file belongs to another cluster or Raft group")
         if number != self.info.number:
             raise CorruptData(path, 0, f"the header belongs to another page file, number {number}")
         if file.size() != expected:
@@ -154,10 +154,10 @@ class PageFile:
         rows, checksum = _END.unpack(end)
         index_at = expected - _END.size - rows * _ROW.size
         if checksum != self.info.checksum or index_at < _HEADER.size:
-            raise CorruptData(path, expected - _END.size, "the file does not match the checkpoint")
+            raise CorruptData(path, expected - _END.size, "the page file's footer does not match the checkpoint")
         index = file.read_at(index_at, rows * _ROW.size)
         if crc32(end[: _COUNT.size], crc32(index, crc32(header))) != checksum:
-            raise CorruptData(path, index_at, "the index of the pages fails its checksum")
+            raise CorruptData(path, index_at, "the page index fails its checksum")
         offset = _HEADER.size
         for row, (page, size, crc) in enumerate(_ROW.iter_unpack(index)):
             self._row_of[page] = row
@@ -166,7 +166,7 @@ class PageFile:
             self._sums.append(crc)
             offset += size
         if offset != index_at:
-            raise CorruptData(path, index_at, "the sizes of the pages do not add up")
+            raise CorruptData(path, index_at, "the page sizes in the index do not add up to the size of the page data")
 
     def __contains__(self, page: int) -> bool:
         return page in self._row_of

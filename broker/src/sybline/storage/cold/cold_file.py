@@ -200,13 +200,13 @@ def load_cold_header(file: ReadableFile, path: Path, owner: FileOwner, name: Col
     """
     data = file.read_at(0, COLD_HEADER_BYTES)
     if len(data) < COLD_HEADER_BYTES or data[: len(MAGIC)] != MAGIC:
-        raise CorruptData(path, 0, "not a cold file of the log")
+        raise CorruptData(path, 0, "not a compacted log file: truncated header or wrong magic number")
     if _CRC.unpack_from(data, _HEADER.size)[0] != crc32(data[: _HEADER.size]):
         raise CorruptData(path, 0, "the header of the file fails its checksum")
     _, version, cluster, group, first, last, seed = _HEADER.unpack_from(data)
     check_format_version(path, len(MAGIC), version, known=FORMAT_VERSION)
     if (cluster, group) != (owner.cluster, owner.group):
-        raise ForeignData(path, len(MAGIC), "the file belongs to another cluster or group")
+        raise ForeignData(path, len(MAGIC), "the file belongs to another cluster or Raft group")
     if (first, last) != (name.first, name.last):
         raise CorruptData(path, len(MAGIC), f"the header belongs to another file, for segments {first} to {last}")
     return int(seed)
@@ -233,7 +233,7 @@ def scan_compacted_file(file: ReadableFile, path: Path, name: ColdName, seed: in
 
     def visit(kind: int, _entry_kind: int, index: int, _term: int, offset: int) -> None:
         if kind not in (ENTRY, PACKED) or (indexes and index <= indexes[-1]):
-            raise CorruptData(path, offset, "a record is malformed")
+            raise CorruptData(path, offset, "a record is malformed: unexpected type, or log index out of order")
         offsets.append(offset)
         indexes.append(index)
 

@@ -97,7 +97,7 @@ def open_cold_file(files: ReadableFiles, path: Path, owner: FileOwner, name: Col
         if found is None:
             return scan_compacted_file(file, place, name, seed) if name.number else rebuild(name.first)
     if size < found.length:
-        raise CorruptData(place, size, f"the file is truncated, it had {found.length} bytes")
+        raise CorruptData(place, size, f"the file is truncated, its index expects {found.length} bytes")
     return found
 
 

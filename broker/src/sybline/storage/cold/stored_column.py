@@ -58,7 +58,7 @@ class StoredColumn:
         with read_errors_as_corruption(self._path), contextlib.closing(self._files.open(self._path)) as file:
             data = file.read_at(offset, min(BLOCK_NUMBERS, self._stored - first) * NUMBER_BYTES)
         if crc32(data) != self._checksums[number]:
-            raise CorruptData(self._path, offset, "the index is damaged")
+            raise CorruptData(self._path, offset, "the index file fails its checksum")
         return column_from_bytes(NUMBERS, data)
 
 

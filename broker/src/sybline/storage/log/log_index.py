@@ -61,7 +61,10 @@ class TermRuns:
         if self._starts[-1] <= index <= self.last:
             return self._terms[-1]
         if not self._starts[0] <= index <= self.last:
-            raise LogRangeError(f"no term for index {index}, the known range is {self._starts[0]} to {self.last}")
+            raise LogRangeError(
+                f"cannot look up the term of log index {index}: "
+                f"it is outside the range {self._starts[0]} to {self.last}"
+            )
         return self._terms[bisect_right(self._starts, index) - 1]
 
     def last_entries_of_terms(self, last: int) -> list[EntryId]:

@@ -101,7 +101,7 @@ def load_header(file: ReadableFile, path: Path, *, cluster: bytes, group: int) -
     """
     data = file.read_at(0, HEADER_BYTES)
     if data[: len(MAGIC)] != MAGIC:
-        raise CorruptData(path, 0, "not a log segment")
+        raise CorruptData(path, 0, "not a log segment: wrong magic number")
     if len(data) < HEADER_BYTES:
         raise CorruptData(path, len(data), "the header of the segment is truncated")
     (crc,) = _CRC.unpack_from(data, _HEADER.size)
@@ -111,7 +111,7 @@ def load_header(file: ReadableFile, path: Path, *, cluster: bytes, group: int) -
     check_format_version(path, len(MAGIC), version, known=FORMAT_VERSION)
     header = SegmentHeader(*fields)
     if (header.cluster, header.group) != (cluster, group):
-        raise ForeignData(path, len(MAGIC), "the segment belongs to another cluster or group")
+        raise ForeignData(path, len(MAGIC), "the segment belongs to another cluster or Raft group")
     return header
 
 

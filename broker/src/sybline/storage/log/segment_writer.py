@@ -205,7 +205,9 @@ def _verify_again(file: File, segment: Segment, start: int) -> None:
     """Check that the records are still those that were verified: after a failed sync the page cache may lose them."""
     end = scan_records(file, seed=segment.header.seed, start=start, end=segment.length, visit=lambda *_: None)
     if end != segment.length:
-        raise CorruptData(segment.path, end, "a record changed while the log was opened")
+        raise CorruptData(
+            segment.path, end, "a record that was intact during log recovery failed verification when reread"
+        )
 
 
 def _chunk_ranges(start: int, end: int) -> Iterator[tuple[int, int]]:

@@ -122,7 +122,7 @@ class SegmentedLog(ABC):
 
     def _check_usable(self) -> None:
         if self._failed:
-            raise OSError(errno.EIO, "an earlier write or sync failed")
+            raise OSError(errno.EIO, "the log is unusable, because an earlier write or sync failed")
         if self._closed:
             raise LogRangeError("the journal is closed")
 
@@ -243,7 +243,9 @@ class SegmentedLog(ABC):
             LogRangeError, CorruptData: as `entry`.
         """
         if not self.first <= first <= last <= self.last:
-            raise LogRangeError(f"entries {first} to {last} are outside the log, {self.first} to {self.last}")
+            raise LogRangeError(
+                f"entries {first} to {last} are outside the log's index range, {self.first} to {self.last}"
+            )
         entries: list[Entry] = []
         total = 0
         index = first
@@ -264,7 +266,7 @@ class SegmentedLog(ABC):
 
     def _check_range(self, index: int) -> None:
         if not self.first <= index <= self.last:
-            raise LogRangeError(f"entry {index} is outside the log, {self.first} to {self.last}")
+            raise LogRangeError(f"entry {index} is outside the log's index range, {self.first} to {self.last}")
 
     # ------------------------------------------------------------------ appending and truncating
 
@@ -280,7 +282,8 @@ class SegmentedLog(ABC):
             if entry.index != last or not term <= entry.term <= current_term:
                 raise LogRangeError(
                     f"cannot append entry {entry.index} of term {entry.term} after entry {last - 1} of term "
-                    f"{term}, in term {self.current_term}"
+                    f"{term}: indexes must be consecutive, "
+                    f"and terms must not decrease or exceed the current term {self.current_term}"
                 )
             term = entry.term
         for entry in entries:
@@ -304,7 +307,7 @@ class SegmentedLog(ABC):
             return
         if index <= self._truncation_floor():
             raise LogRangeError(
-                f"cannot truncate at index {index}: the entries up to {self._truncation_floor()} must be kept"
+                f"cannot truncate the log at index {index}: the entries up to {self._truncation_floor()} must be kept"
             )
         self._terms.truncate_from(index)
         self._recent.truncate_from(index)
@@ -438,7 +441,7 @@ class SegmentedLog(ABC):
         """
         self.sync()
         if not self._writer.has_reserve:
-            raise OSError(errno.ENOSPC, "there is no room for a new segment")
+            raise OSError(errno.ENOSPC, "there is not enough disk space for a new log segment")
         first = entries[0].index
         self._index.truncate_from(first)
         self._pending = [Truncation(first, self.term(first - 1)), *entries]

@@ -46,7 +46,7 @@ _ANY_HISTORY = CheckpointInfo(index=1 << 62, term=1 << 62, root_bytes=0)  # Rewr
 
 
 def _fail_on_index_rebuild(_sequence: int) -> ColdFile:
-    raise AssertionError("unexpected index rebuild: the file is not a log segment")
+    raise AssertionError("only a log segment's index can be rebuilt, and this file is not a segment")
 
 
 class LogEnd(Enum):

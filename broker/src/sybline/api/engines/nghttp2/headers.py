@@ -45,7 +45,7 @@ def check_request(headers: dict[bytes, bytes]) -> None:
         text = "this port serves gRPC: the content type must be application/grpc"
         raise StatusError(grpc.StatusCode.INTERNAL, text, http_status=415)
     if MALFORMED in headers:
-        raise StatusError(grpc.StatusCode.INTERNAL, "a header contains a zero byte", http_status=400)
+        raise StatusError(grpc.StatusCode.INTERNAL, "a header contains a NUL byte", http_status=400)
 
 
 def parse_timeout_s(value: bytes) -> float:

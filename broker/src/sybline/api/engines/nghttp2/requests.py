@@ -191,7 +191,9 @@ class RequestReader(ABC):
             if size > shared.listener.request_bytes_max:
                 raise request_too_large_error(shared.listener.request_bytes_max)
             if flag != 1 or len(buffer) < _PREFIX_BYTES + size:
-                raise StatusError(grpc.StatusCode.INTERNAL, "the request is truncated, or its prefix is malformed")
+                raise StatusError(
+                    grpc.StatusCode.INTERNAL, "the request is truncated, or its gRPC length prefix is malformed"
+                )
             return await shared.decompressor.decompress(self._pop_message(size), self._encoding)
         except StatusError as error:
             self._fail(error)

@@ -229,7 +229,7 @@ class Repairs:
             yield from wait(self._core, CHECKPOINT_WAIT_S, lambda: is_written() is not None)
             if is_written():
                 return
-        raise DataDamaged("no checkpoint can be written now")
+        raise DataDamaged("the repair needs a new checkpoint, but none can be written now")
 
     def _update_lost_data(self) -> Steps[None]:
         """Update `lost` with the data that no voter could supply and that is still needed after catching up."""

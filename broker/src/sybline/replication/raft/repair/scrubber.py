@@ -122,7 +122,7 @@ class Scrubber:
             load = partial(load_sidecar, self._device, file.path, owner, file.name, seed=file.seed, size=file.length)
             with self._report_damage(file.sidecar_path):
                 if (yield from in_thread(load)) is None:
-                    raise CorruptData(file.sidecar_path, 0, "the index is damaged or missing")
+                    raise CorruptData(file.sidecar_path, 0, "the index file is damaged or missing")
         # A file never changes, and the state needs ever less of it. So one check of its bodies is enough.
         if not (file.is_complete or self._is_hurrying):
             # A damaged index page is reported already.

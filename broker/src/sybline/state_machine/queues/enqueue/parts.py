@@ -125,17 +125,17 @@ def _read_per_message_sizes(command: EnqueueFrame) -> "list[array[int] | None]":
             own = sizes[at : at + run.count]
             at += run.count
         if run.count <= 0 or run.size_bytes < 0 or not 0 <= run.key_number < len(command.routing_keys):
-            raise ValueError("a run of messages has an invalid count, size or routing key index")
+            raise ValueError("the publish command has an invalid message count, body size or routing key index")
         found.append(own)
         messages += run.count
         total += run.count * run.size_bytes if own is None else sum(own)
     if total != len(command.bodies) or messages > limits.BATCH_MESSAGES_MAX or at != len(sizes):
-        raise ValueError("the message counts and sizes do not match the bodies, or there are too many messages")
+        raise ValueError("the publish command's sizes do not add up to its bodies, or it has too many messages")
     if len(command.exchanges) not in (0, len(command.routing_keys)) or len(command.delivery_options) not in (
         0,
         len(found),
     ):
-        raise ValueError("the frame needs one exchange per routing key and one set of delivery options per run")
+        raise ValueError("if set, exchanges must be as long as routing_keys, and delivery_options as long as runs")
     if not all(map(are_options_valid, command.delivery_options)):
         raise ValueError("a priority, TTL or delay is out of range")
     return found
@@ -152,13 +152,13 @@ def check_runs(command: Enqueue) -> None:
     messages = total = 0
     for run in command.runs:
         if run.count <= 0 or not 0 <= run.size_bytes <= limits.BODY_BYTES_MAX:
-            raise ValueError("a run of messages has an invalid count, size or routing key index")
+            raise ValueError("the publish command has a message count below 1 or a body size out of range")
         if not 0 <= run.key_number < len(command.routing_keys):
-            raise ValueError("the routing key index of a run of messages is out of range")
+            raise ValueError("a routing key index in the publish command is out of range")
         messages += run.count
         total += run.count * run.size_bytes
     if total != len(command.bodies) or messages > limits.BATCH_MESSAGES_MAX:
-        raise ValueError("the message counts and sizes do not match the bodies, or there are too many messages")
+        raise ValueError("the publish command's sizes do not add up to its bodies, or it has too many messages")
 
 
 def count_messages(command: Enqueue) -> int:

@@ -172,7 +172,7 @@ def decide_nack(state: State, meta: Meta, command: Nack) -> Decision:
         return queue
     classified = _classify(state, queue, command, Outcome.NACKED)
     if command.delays_ms and not (len(command.delays_ms) == len(command.ranges) and min(command.delays_ms) >= 0):
-        raise ValueError("a nack with delays needs one non-negative delay per range")
+        raise ValueError("a nack with delays needs one non-negative delay per range of message ids")
 
     def delay_ms(span: MessageRange) -> int:
         """Return the requeue delay that the nack specifies for these messages."""
@@ -259,5 +259,8 @@ def _check_ranges(ranges: tuple[PositionRange, ...]) -> None:
     for item in ranges:
         number = item.position % limits.BATCH_MESSAGES_MAX
         if item.position < end or not 0 < item.count <= limits.BATCH_MESSAGES_MAX - number:
-            raise ValueError(f"invalid range of {item.count} messages at position {item.position}")
+            raise ValueError(
+                f"invalid range of {item.count} messages at position {item.position}: ranges must be sorted, "
+                "disjoint, non-empty and each within one log entry"
+            )
         end = item.position + item.count
