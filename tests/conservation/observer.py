@@ -56,11 +56,11 @@ class Observer:
         due_ms, now_ms = machine.next_due_ms(), machine.now_ms
         step = Step(
             f"entry {machine.applied_index}, {command}: {reply}"[:1_500],
-            now_ms + machine.calendar.timer_offset_ms,
+            now_ms + machine.log_time_converter.timer_offset_ms,
             now_ms,
             self._list_queues(machine),
             has_lanes=machine.version >= versions.DEAD_LETTER_LANES,
-            is_idle=(due_ms is None or due_ms > now_ms) and not machine.lacks_routing_keys(),
+            is_idle=(due_ms is None or due_ms > now_ms) and not machine.has_dead_letters_awaiting_routing_keys(),
         )
         parts = [(command, reply)]
         if isinstance(command, commands.BatchCommand) and isinstance(reply, replies.Replies):
@@ -80,9 +80,9 @@ class Observer:
 
     def supply_keys(self, machine: StateMachine) -> commands.RouteDeadLetters | None:
         """Return the command that a real leader would build from its log now, for drivers that have no such task."""
-        if not machine.lacks_routing_keys():
+        if not machine.has_dead_letters_awaiting_routing_keys():
             return None
-        queue, wanted = machine.unknown_routing_keys(_KEYS_AT_ONCE)
+        queue, wanted = machine.dead_letters_awaiting_routing_keys(_KEYS_AT_ONCE)
         return commands.RouteDeadLetters(queue, tuple((key, *self._keys[position]) for key, position in wanted))
 
     def _list_queues(self, machine: StateMachine) -> dict[str, Listing]:
@@ -156,7 +156,7 @@ def _read_publish(command: Any, reply: Any, first: int, now_ms: int, machine: St
         seen[key_number] += 1
         reasons = {each.reason for each in applying} - {Reason.SKIPPED}
         if reasons.issubset(_UNROUTABLE):
-            at_ms = machine.calendar.wall_to_timer(marks.deliver_at_ms) if marks.deliver_at_ms else 0
+            at_ms = machine.log_time_converter.wall_to_timer(marks.deliver_at_ms) if marks.deliver_at_ms else 0
             yield Published(
                 first + number,
                 *command.destination(key_number),

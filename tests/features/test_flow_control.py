@@ -157,7 +157,7 @@ async def test_stream_applies_policy_retention_and_ignores_flow_control_keys(amq
     put_policy(amqp.api, {"max-length-bytes": 100_000, "rate-limit": 5})
     put_policy(amqp.api, {"paused": True}, name="higher", priority=1)
     options = amqp.api.log.machine.queue_options("s")
-    assert (options.retention_bytes, options.controls_flow) == (100_000, False)
+    assert (options.retention_bytes, options.has_flow_control) == (100_000, False)
 
 
 @pytest.mark.parametrize(("text", "rate"), [("20/s", (20, 0)), ("5000/h", (5000, 3_600_000)), ("0.5/s", (1, 2_000))])

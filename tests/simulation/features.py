@@ -108,13 +108,13 @@ class Features:
         if due_ms is not None and due_ms <= now_ms and rng.random() < 0.7:  # Other commands must cope without it.
             member.submit(Tick(), rng, _ignore)
         if rng.random() < 0.1:
-            member.submit(SetClock((machine.calendar.offset_ms or 0) + rng.randint(-150, 300)), rng, _ignore)
+            member.submit(SetClock((machine.log_time_converter.offset_ms or 0) + rng.randint(-150, 300)), rng, _ignore)
         if rng.random() < 0.15:
             member.submit(RenewSubscriptions(PROCESS), rng, _ignore)
         if machine.ready_messages(REPLIES) is None and rng.random() < 0.3:
             member.submit(self._replies, rng, _ignore)
         for _ in range(rng.choice((0, 1, 2))):
-            member.submit(self._frame(machine.calendar.wall_ms_at(now_ms), rng), rng, _ignore)
+            member.submit(self._frame(machine.log_time_converter.wall_ms_at(now_ms), rng), rng, _ignore)
         for subscriber in self._subscribers:
             subscriber.ask(member, rng)
 

@@ -80,11 +80,14 @@ class RandomUsers:
         if due_ms is not None and due_ms <= now_ms and now_ms >= self._stalled_until_ms:
             asked += [commands.Tick()] * rng.choice((1, 1, 2))
         if rng.random() < 0.05:
-            asked.append(commands.SetClock((machine.calendar.offset_ms or 0) + rng.choice((-300, 100, 1_500))))
+            asked.append(
+                commands.SetClock((machine.log_time_converter.offset_ms or 0) + rng.choice((-300, 100, 1_500)))
+            )
         if rng.random() < 0.15:
             asked.append(commands.RenewSubscriptions(PROCESS))
         asked += [
-            self._frame(machine.calendar.wall_ms_at(now_ms), machine.version) for _ in range(rng.choice((0, 1, 1, 2)))
+            self._frame(machine.log_time_converter.wall_ms_at(now_ms), machine.version)
+            for _ in range(rng.choice((0, 1, 1, 2)))
         ]
         if rng.random() < 0.6:
             asked.append(self._administer(machine))

@@ -209,7 +209,11 @@ class CommandLog:
         if isinstance(command, EnqueueFrame) and command.producer:
             return EnqueuePart(*structs.astuple(command), part_of=command.sequence)
         if isinstance(command, Tick):
-            queue, wanted = machine.unknown_routing_keys(10) if machine.lacks_routing_keys() else (1, [])
+            queue, wanted = (
+                machine.dead_letters_awaiting_routing_keys(10)
+                if machine.has_dead_letters_awaiting_routing_keys()
+                else (1, [])
+            )
             return RouteDeadLetters(queue, tuple((key, "a", b"") for key, _ in wanted))
         return command
 

@@ -203,7 +203,7 @@ def dead_letters_lack_their_keys(log, size):
     log.discard(log.root, "q", log.fetch(log.root, "q", len(ids)))
 
     def supply():
-        number, wanted = log.machine.unknown_routing_keys(500)
+        number, wanted = log.machine.dead_letters_awaiting_routing_keys(500)
         log.apply(c.RouteDeadLetters(number, tuple((key, "q", b"") for key, _ in wanted)))
 
     return supply

@@ -232,7 +232,9 @@ class Group:
             if leader is None or len(members) < len(leader.membership().configuration.ids):
                 return leader
             machines = [member.machine for member in members]
-            is_set = all(each.version == versions.KNOWN and each.calendar.offset_ms is not None for each in machines)
+            is_set = all(
+                each.version == versions.KNOWN and each.log_time_converter.offset_ms is not None for each in machines
+            )
             return leader if is_set else None
 
         return await wait_for(found, what="one leader", deadline_s=DEADLINE_S)

@@ -18,7 +18,7 @@ HOUR_MS = 3_600_000
 
 def lag_ms(group: Group, leader: Member) -> int:
     """Return how far the state's clock is behind the leader's wall clock."""
-    return group.clocks[number_of(leader)].wall_ms() - leader.machine.calendar.wall_ms_at(leader.now_ms())
+    return group.clocks[number_of(leader)].wall_ms() - leader.machine.log_time_converter.wall_ms_at(leader.now_ms())
 
 
 def is_on_time(group: Group, leader: Member) -> bool:
@@ -46,10 +46,10 @@ async def test_leader_with_a_wrong_clock_is_reported_and_does_not_set_the_replic
     async with running(Group(tmp_path)) as group:
         leader = await group.leader()
         root = await Root.create(leader)
-        offset_ms = leader.machine.calendar.offset_ms
+        offset_ms = leader.machine.log_time_converter.offset_ms
         group.clocks[number_of(leader)].ahead_ms = HOUR_MS
         await root.publish(leader)
-        assert leader.machine.calendar.offset_ms == offset_ms
+        assert leader.machine.log_time_converter.offset_ms == offset_ms
         follower, _ = await group.followers()
         warning = describe_skew(await follower.ask_leader_membership(deadline_s=DEADLINE_S))
         assert f"member {number_of(follower)} " in warning

@@ -90,7 +90,7 @@ def test_fast_paths_are_equivalent_to_the_general_rules(seed: int) -> None:
     fast, general = StateMachine(), StateMachine()
     for meta, command in build_log(seed, 600):
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(batches, "count_appendable", lambda _command: 0)
+            patch.setattr(batches, "count_fast_path_messages", lambda _command: 0)
             patch.setattr(acks, "_find_all_leased", lambda _queue, _command: None)
             expected = general.apply(meta, command)
         assert fast.apply(meta, command) == expected, f"seed {seed}, entry {meta.index}"

@@ -198,12 +198,12 @@ def test_recent_ack_cache_keeps_the_newest_ids_without_false_positives(
         answered += [start + number for start, count in ranges for number in range(count)]
         known = {
             position
-            for part in memory.split_off(CONSUMER, 1, 0, 9_000, now_ms)
+            for part in memory.split_by_recent_outcome(CONSUMER, 1, 0, 9_000, now_ms)
             for position in range(part.position, part.position + part.messages)
             if part.recent
         }
         assert set(answered[-40:]) <= known <= set(answered)
-        assert [part.recent for part in memory.split_off(CONSUMER, 2, 0, 9_000, now_ms)] == [False]
+        assert [part.recent for part in memory.split_by_recent_outcome(CONSUMER, 2, 0, 9_000, now_ms)] == [False]
 
 
 @pytest.mark.parametrize("seed", SEEDS)

@@ -20,7 +20,7 @@ def test_nothing_expires_while_expiry_is_suspended() -> None:
     ]
     assert found == [("s", "retention", 3), ("timed", "TTL", 3), ("unused", "queue expiry", 3)]
     assert log.fetch(log.root, "timed"), "consumers get the expired messages"
-    assert log.machine.has_streams_to_hold(is_held=True), "its retention no longer bounds the stream"
+    assert log.machine.needs_low_disk_cap_change(is_held=True), "its retention no longer bounds the stream"
     assert reason_of(log.apply(c.ResumeExpiry(log.user("ann", "CONSUMER")))) is Reason.FORBIDDEN
     log.apply(c.ResumeExpiry(log.root))
     log.tick(3_600_000)

@@ -271,4 +271,4 @@ async def test_queue_resource_applies_flow_control_and_resumes_only_if_paused_is
     assert (world.reason(path), world.status(path)["backlog"], world.events()) == ("Applied", 0, [])
     world.queue("orders", paused=False)
     await world.settle()
-    assert not world.machine.queue_options(QUEUE).controls_flow
+    assert not world.machine.queue_options(QUEUE).has_flow_control

@@ -50,9 +50,9 @@ class Comparison:
     def supply_routing_keys(self) -> None:
         """Do what the leader does for dead letters whose routing keys are only in the log."""
         machine = self.replicas.machine
-        if machine.lacks_routing_keys():
+        if machine.has_dead_letters_awaiting_routing_keys():
             self.model.names = {stats.number: stats.name for stats in machine.queue_stats()}
-            number, wanted = machine.unknown_routing_keys(1_000)
+            number, wanted = machine.dead_letters_awaiting_routing_keys(1_000)
             keys = {each.body: each.published_key for each in self.model.queues[self.model.names[number]].parked}
             self.apply(c.RouteDeadLetters(number, tuple((key, keys[position], b"") for key, position in wanted)))
 

@@ -39,7 +39,7 @@ async def wait_for_dead_owner(client: Client, queue: QueueKey) -> None:
     await _wait_for_release(client, queue, find_holders)
     with suppress(TimeoutError):
         async with asyncio.timeout(_HOLD_S_MAX):
-            while client.machine().has_lost_owner(queue):  # noqa: ASYNC110 - the state has no notification
+            while client.machine().has_owner_disconnected(queue):  # noqa: ASYNC110 - the state has no notification
                 await asyncio.sleep(_POLL_S)
 
 

@@ -341,7 +341,7 @@ class BodyReader:
         due in a scattered order, and that the whole entries do not fit.
         """
         machine = self._machine()
-        if not machine.has_moved_messages(queue):
+        if not machine.has_delayed_dead_lettered_or_redriven_messages(queue):
             return ()
         if (queue, index) in self._missed:
             self._missed.move_to_end((queue, index))

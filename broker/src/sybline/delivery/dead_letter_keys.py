@@ -37,9 +37,9 @@ async def supply_routing_keys(replicated: ReplicatedLog, machine: Callable[[], S
     while True:
         await asyncio.sleep(wait_s)
         wait_s = min(2 * wait_s, _IDLE_S)
-        if not machine().lacks_routing_keys() or replicated.status().role != "leader":
+        if not machine().has_dead_letters_awaiting_routing_keys() or replicated.status().role != "leader":
             continue
-        queue, wanted = machine().unknown_routing_keys(KEYS_PER_COMMAND_MAX)
+        queue, wanted = machine().dead_letters_awaiting_routing_keys(KEYS_PER_COMMAND_MAX)
         if not (keys := await _read_keys(replicated, wanted, machine().version)) and wanted:
             continue
         command = RouteDeadLetters(queue, keys)

@@ -156,7 +156,9 @@ class StreamOperations:
             share = self._disk_headroom() / limits.STREAMS_HELD_FACTOR
             is_held = share < 1
             await self.end_grace_periods(is_disk_low=is_held)
-            if 1 <= share < limits.DISK_RECOVERED_FACTOR or not self._machine().has_streams_to_hold(is_held=is_held):
+            if 1 <= share < limits.DISK_RECOVERED_FACTOR or not self._machine().needs_low_disk_cap_change(
+                is_held=is_held
+            ):
                 continue
             if self._log.status().role == "leader":
                 await self._propose_hold_streams(is_held=is_held)

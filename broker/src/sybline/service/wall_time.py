@@ -12,7 +12,7 @@ ToWall: TypeAlias = Callable[[int], int]
 
 def wall_time(api_context: ApiContext) -> ToWall:
     """Return a function from log time to Unix time. It uses this member's clock until the cluster's clock is set."""
-    calendar = api_context.machine().calendar
+    calendar = api_context.machine().log_time_converter
     if calendar.offset_ms is not None:
         return calendar.wall_ms_at
     return partial(add, api_context.clock.wall_ms() - api_context.log.now_ms())

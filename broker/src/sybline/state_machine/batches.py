@@ -22,7 +22,7 @@ from sybline.state_machine.commands import (
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderColumns, HeaderRows, join_headers, shared_headers
 from sybline.state_machine.metadata.labels import delivery_options_of, exchanges_of
-from sybline.state_machine.queues.enqueue.appending import Appender, count_appendable
+from sybline.state_machine.queues.enqueue.appending import Appender, count_fast_path_messages
 from sybline.state_machine.queues.enqueue.parts import count_messages
 from sybline.state_machine.replies import AnyReply, Enqueued, Replies
 from sybline.state_machine.state import State
@@ -39,7 +39,7 @@ def decide_consumer_batch(state: State, meta: Meta, batch: ConsumerBatch, *, exe
 
 def decide_enqueue_batch(state: State, meta: Meta, batch: EnqueueBatch, *, execute: Execute) -> Decision:
     """Decide a batch of publishes. They are decided and applied one by one."""
-    counts = [count_appendable(command) or -count_messages(command) for command in batch.commands]
+    counts = [count_fast_path_messages(command) or -count_messages(command) for command in batch.commands]
     if sum(map(abs, counts)) > limits.BATCH_MESSAGES_MAX:
         raise ValueError(f"the batch has more than {limits.BATCH_MESSAGES_MAX} messages")
 
@@ -65,7 +65,7 @@ def append_unbatched(state: State, meta: Meta, command: AnyCommand) -> Enqueued 
     if not isinstance(command, Enqueue) or state.version < EnqueueBatch.since:
         return None
     appender, position = Appender(state), meta.index * limits.BATCH_MESSAGES_MAX + meta.first_number
-    if not (0 < count_appendable(command) <= limits.BATCH_MESSAGES_MAX and appender.add(command, position)):
+    if not (0 < count_fast_path_messages(command) <= limits.BATCH_MESSAGES_MAX and appender.add(command, position)):
         return None
     appender.flush()
     return Enqueued(meta.index)
@@ -80,7 +80,7 @@ def count_published(command: AnyCommand) -> int:
 def messages_of(command: AnyCommand) -> Enqueue | None:
     """Return the messages of a log entry as one publish, or None if it has none.
 
-    It is for reading, not applying: its routing keys may repeat.
+    Use the result only to read messages. It cannot be applied, because it may list a routing key twice.
     """
     if not isinstance(command, EnqueueBatch):
         return command if isinstance(command, Enqueue) else None

@@ -76,13 +76,15 @@ def _check_delivery_tables(queue: Queue) -> None:
     assert tables.schedule.earliest_ms() == min((row[2] for row in tables.schedule), default=None)
     for span in tables.overdue:
         assert queue.leased.at(span.key) or queue.parked.spans.at(span.key), "an expired message is not requeued (F-4)"
-    by_priority = [(each, span.key, span.count) for each in queue.priorities for span in queue.blocked_at(each) or ()]
+    by_priority = [
+        (each, span.key, span.count) for each in queue.priorities for span in queue.blocked_with_priority(each) or ()
+    ]
     assert by_priority == sorted((queue.priority_of(span.key), span.key, span.count) for span in tables.blocked)
 
 
 def _check_groups(queue: Queue) -> None:
     tables, turns, limit = queue.marked, queue.turns, queue.options.group_max_unacked
-    assert (queue.throttle is not None) == (queue.options.controls_flow or turns is not None)
+    assert (queue.throttle is not None) == (queue.options.has_flow_control or turns is not None)
     assert limit == (0 if turns is None else turns.limit)
     if tables is None:
         return
@@ -185,7 +187,7 @@ def _check_dead_letter_links(state: State, queue: Queue) -> None:
     assert bool(causes) == bool(queue.parked.messages), "exactly the queues with parked messages wait (D-4)"
     if dead_letters.can_unpark(state, queue):
         assert any(each in state.waits.woken for each in causes), "parked messages move as soon as they can (D-4)"
-    for route, awaited in () if queue.parked.lanes is None else queue.parked.lanes.lanes_first_in_line():
+    for route, awaited in () if queue.parked.lanes is None else queue.parked.lanes.lanes_not_waiting_behind_others():
         first = queue.parked.first(route)
         assert first is not None
         assert set(awaited) <= set(causes)

@@ -191,7 +191,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
 
 
 class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads, suspension.ExpiryReads):
-    """A deterministic function of the committed log."""
+    """The broker's replicated state machine. Its state depends only on the committed log entries."""
 
     def __init__(self) -> None:
         self._state = State()
@@ -220,7 +220,7 @@ class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads, sus
         return reply
 
     def apply_in_slices(self, meta: Meta, batch: commands.ChangeBatch) -> Generator[None, None, AnyReply]:
-        """Like `apply`, but yield between steps. Meanwhile the state may be read, not changed, saved or compared."""
+        """Like `apply`, but yield between steps. Until it ends, do not change, checkpoint or compare the state."""
         state = self._state
         state.begin_entry(meta.index, meta.now_ms)
         if meta.origin and (first := state.requests.reply_if_duplicate(meta)) is not None:
@@ -271,7 +271,7 @@ class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads, sus
         return checkpoint.dump(self._state)
 
     def read_digest_slice(self, start: Cursor) -> StateSlice:
-        """Return a bounded part of what `dump` covers. It may read index pages of streams from disk."""
+        """Return a bounded slice of the state for comparing replicas. This may read stream index pages from disk."""
         return read_slice(self._state, start)
 
     def begin_checkpoint(

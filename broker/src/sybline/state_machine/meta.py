@@ -1,4 +1,4 @@
-"""The data that every decision about a command gets, and the types that it returns.
+"""The log entry metadata that command handlers receive, and the types that they return.
 
 A decision is a function `decide_<command>(state, meta, command)`. It only reads. If nothing is to change, it returns
 the reply. Otherwise it returns an `Effect`: a function that carries out the decision, cannot fail, and returns the
@@ -14,7 +14,7 @@ from sybline.state_machine.replies import AnyReply
 
 
 class Meta(Struct, frozen=True):
-    """The metadata of a log entry that apply may depend on."""
+    """The metadata of a log entry, which is the same on every member and is passed to command handlers."""
 
     index: int  # The Raft log index, strictly increasing.
     term: int

@@ -115,7 +115,7 @@ class Enqueued(Reply, frozen=True, tag=2):
 
 
 class KeyRejected(Stored, frozen=True):
-    """Why a frame's messages with one routing key were not stored. There may be one more per SKIPPED queue."""
+    """Why a frame's messages with one routing key were not stored. Each queue that skipped them adds an entry."""
 
     key_number: int  # index into `Enqueue.routing_keys`
     refused: Rejected
@@ -130,7 +130,7 @@ class PartlyEnqueued(Reply, frozen=True, tag=7):
 
 
 class PartRejected(Stored, frozen=True):
-    """The rejections of the messages of a frame with a sequence number above `after`, up to `sequence`."""
+    """The rejected routing keys among a frame's messages with sequence numbers in (after, sequence]."""
 
     after: int
     sequence: int
@@ -166,7 +166,7 @@ class AckFailure(Stored, frozen=True):
 
 
 class AckResult(Reply, frozen=True, tag=4):
-    """The reply to an ack, nack or reject: how many messages succeeded, with duplicates, and which failed (B-4)."""
+    """The reply to an ack, nack or reject: the number of successes, including retries, and the failures (B-4)."""
 
     settled: int
     failed: tuple[AckFailure, ...] = ()

@@ -1,7 +1,7 @@
-"""The replicated state as plain data, which every rule reads and changes.
+"""The replicated state as plain data, which the command handlers read and change.
 
 It holds the log clock, the settings, the accounts, the sessions, the virtual hosts with their queues, and the
-deduplication tables, but no rules.
+deduplication tables.
 """
 
 from collections import deque
@@ -25,7 +25,7 @@ from sybline.state_machine.queues.dead_lettering.wait_lists import WaitLists
 from sybline.state_machine.queues.losses import DeletedQueues, Losses
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.routing.route_cache import RouteCaches
-from sybline.state_machine.queues.structures.messages import ByteCount
+from sybline.state_machine.queues.structures.messages import SharedByteCounter
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
 from sybline.state_machine.queues.timers import QueueTimers
 from sybline.state_machine.settings.common_settings import CommonSettings
@@ -202,7 +202,7 @@ class State:
         return self.vhosts[split_principal(caller.principal)[1]].queues.get(name)
 
     def cache_permission_check(self, key: object, value: object) -> None:
-        """Cache a successful permission check. No reply may depend on the content of this cache."""
+        """Cache the result of a permission check. The cache is local, so a hit and a miss must give the same reply."""
         if len(self.permitted) >= _PERMITTED_MAX:
             self.permitted.clear()
         self.permitted[key] = value
@@ -275,7 +275,7 @@ class State:
         self.ownership.release_queue(queue.key)
         del self.vhosts[queue.vhost].queues[queue.name], self.queues[queue.key], self.numbers[queue.number]
         queue.shared.bytes -= queue.bytes  # Before version 4, what it has just dropped may still be in it.
-        queue.shared = ByteCount()
+        queue.shared = SharedByteCounter()
         queue.break_reference_cycles()
         self.streams.pop(queue.number, None)
         self.unparking.pop(queue.number, None)

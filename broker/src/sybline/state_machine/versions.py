@@ -112,16 +112,19 @@ def unsupported_version_message(version: int) -> str:
 class Stored(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
     """The base of all structures in the log or in a checkpoint. They grow by trailing fields with defaults.
 
-    Trailing fields that have their default are not written, so every program of the state's version can read the
-    result. An unknown field is an error and is never dropped. Nested structures do not grow; add the field to the outer
-    one. They are plain data without cycles, so the garbage collector need not track them.
+    Trailing fields at their default are not written, so older releases can read a record that uses no new field. An
+    unknown field is an error and is never dropped. Add new fields only to top-level records, not to nested ones.
+    Records have no reference cycles, so the garbage collector does not track them.
     """
 
     since: ClassVar[int] = FIRST  # The state version from which this may be written.
     fields_since: ClassVar[Mapping[str, int]] = {}  # The same for fields that were added later.
 
     def introduced_names(self) -> Iterable[str]:
-        """Return the names and routing keys that this value introduces, to check whether they need FREE_NAMES."""
+        """Return the names and routing keys that this record creates.
+
+        The name `*`, commas and surrounding whitespace require the state version FREE_NAMES.
+        """
         return ()
 
     def min_version_for_values(self) -> int:
@@ -131,7 +134,7 @@ class Stored(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, g
 
 def required_state_version(value: Stored) -> int:
     """Return the minimum state version that a cluster needs before `value` may be written."""
-    used = (field.since for field in _later_fields(type(value)) if getattr(value, field.name) != field.default)
+    used = (field.since for field in _versioned_fields(type(value)) if getattr(value, field.name) != field.default)
     needed = max(type(value).since, value.min_version_for_values(), *used)
     for name in value.introduced_names():
         if "," in name or name == "*" or name != name.strip():
@@ -142,7 +145,7 @@ def required_state_version(value: Stored) -> int:
 def without_trailing_defaults(value: Stored) -> Stored | list[object]:
     """Return a value ready for encoding, without the trailing fields that have their defaults."""
     unused = 0
-    for field in reversed(_later_fields(type(value))):
+    for field in reversed(_versioned_fields(type(value))):
         if getattr(value, field.name) != field.default:
             break
         unused += 1
@@ -152,14 +155,14 @@ def without_trailing_defaults(value: Stored) -> Stored | list[object]:
     return list(fields) if tag is None else [tag, *fields]
 
 
-class _LaterField(NamedTuple):
+class _VersionedField(NamedTuple):
     name: str
     default: object
     since: int
 
 
 @cache
-def _later_fields(cls: type[Stored]) -> tuple[_LaterField, ...]:
-    """Return the fields that came after the first version, in order; they are the last ones."""
+def _versioned_fields(cls: type[Stored]) -> tuple[_VersionedField, ...]:
+    """Return the trailing fields that were added in later state versions (`fields_since`), in order."""
     defaults = dict(zip(reversed(cls.__struct_fields__), reversed(cls.__struct_defaults__), strict=False))
-    return tuple(_LaterField(name, defaults[name], since) for name, since in cls.fields_since.items())
+    return tuple(_VersionedField(name, defaults[name], since) for name, since in cls.fields_since.items())

@@ -98,7 +98,7 @@ class Leader:
     @property
     def lag_ms(self) -> int:
         """Return how far the state's clock is behind the wall clock."""
-        return self.wall - self.log_time.now_ms() - self.state.machine.calendar.offset_ms
+        return self.wall - self.log_time.now_ms() - self.state.machine.log_time_converter.offset_ms
 
 
 @pytest.fixture

@@ -85,7 +85,11 @@ def by_message(machine: StateMachine) -> list[Any]:
     """Return what is known of each message and queue, however the messages are cut into runs."""
     state = machine._state
     return [state.vhosts[0].stored.bytes] + [
-        (queue.read_only_counters, queue.usage, [(each, queue.marks_of(each.key)) for each in machine.peek(key, 0)])
+        (
+            queue.read_only_counters,
+            queue.usage,
+            [(each, queue.attributes_of(each.key)) for each in machine.peek(key, 0)],
+        )
         for key, queue in state.queues.items()
     ]
 
@@ -102,7 +106,7 @@ class MachinePair:
         meta = Meta(self.index, 1, self.now_ms, 0, 0, 0)
         command = codec.decode_command(codec.encode_request(0, 0, 0, command))
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(batches, "count_appendable", lambda _command: 0)
+            patch.setattr(batches, "count_fast_path_messages", lambda _command: 0)
             patch.setattr(versions, "BISECTED_OVERFLOW", versions.KNOWN + 1)
             expected = self.slow.apply(meta, command)
         reply = self.fast.apply(meta, command)

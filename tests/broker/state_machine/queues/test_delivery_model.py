@@ -285,7 +285,7 @@ class DeliveryAgainstModel(RuleBasedStateMachine):
 
     @rule(step_ms=st.sampled_from((300, -300, 4_000, -4_000)))
     def set_clock(self, step_ms: int) -> None:
-        self._apply(c.SetClock((self.replicas.machine.calendar.offset_ms or 0) + step_ms))
+        self._apply(c.SetClock((self.replicas.machine.log_time_converter.offset_ms or 0) + step_ms))
 
     @rule(rng=RANDOMS)
     def work(self, rng: Random) -> None:

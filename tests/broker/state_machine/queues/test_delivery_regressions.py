@@ -99,12 +99,12 @@ def test_orphaned_exclusive_queue_has_no_owner_until_a_tick_deletes_it() -> None
     log = PlainLog()
     connection = heavy_loads.connect(log, "client")
     last = heavy_loads.declare_many(log, RETIRED_PER_ENTRY_MAX + 1, by=connection, exclusive=True)[-1]
-    assert not log.machine.has_lost_owner(last)
+    assert not log.machine.has_owner_disconnected(last)
     log.apply(CloseSession(connection))
-    assert log.machine.has_lost_owner(last)
+    assert log.machine.has_owner_disconnected(last)
     log.tick(1)
     assert not log.machine.vhost(0).queue_names()
-    assert not log.machine.has_lost_owner(last)
+    assert not log.machine.has_owner_disconnected(last)
 
 
 @pytest.mark.parametrize(("version", "purged"), [(3, 0), (4, 1), (6, 1)])

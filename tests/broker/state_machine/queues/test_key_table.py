@@ -7,7 +7,7 @@ import pytest
 from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader
 from sybline.state_machine.queues.structures import key_table, ranges
 from sybline.state_machine.queues.structures.delays import DelayedRanges
-from sybline.state_machine.queues.structures.key_table import OBJECTS, Timetable
+from sybline.state_machine.queues.structures.key_table import OBJECTS, DueTimeTable
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
 
 pytestmark = pytest.mark.slow
@@ -25,7 +25,7 @@ def reloaded(table, loaded):
 def test_timetable_matches_a_dict_model_and_finds_the_earliest_due_message_after_random_changes(seed, monkeypatch):
     monkeypatch.setattr(key_table, "CHUNK_ROWS", 3)
     rng = random.Random(seed)
-    table, model, end = Timetable(Paged(), OBJECTS), {}, 0
+    table, model, end = DueTimeTable(Paged(), OBJECTS), {}, 0
     for _ in range(600):
         choice = rng.random()
         if choice < 0.05:
@@ -52,7 +52,7 @@ def test_timetable_matches_a_dict_model_and_finds_the_earliest_due_message_after
             table.remove(key, stop)
             model = {each: values for each, values in model.items() if not key <= each < stop}
         else:
-            table = reloaded(table, Timetable(Paged(), OBJECTS))
+            table = reloaded(table, DueTimeTable(Paged(), OBJECTS))
         assert {key + n: tuple(values) for key, count, *values in table for n in range(count)} == model
         assert table.messages == len(model)
         key = rng.randrange(end + 1)

@@ -52,8 +52,8 @@ class DelayQueue(Replicas):
 
     def step(self) -> bool:
         """Do the next thing that a leader would, and return whether there was any."""
-        if self.machine.lacks_routing_keys():
-            queue, wanted = self.machine.unknown_routing_keys(5)
+        if self.machine.has_dead_letters_awaiting_routing_keys():
+            queue, wanted = self.machine.dead_letters_awaiting_routing_keys(5)
             self.apply(c.RouteDeadLetters(queue, tuple((key, *self._logged[position]) for key, position in wanted)))
         due_ms = self.machine.next_due_ms()
         return due_ms is not None and due_ms <= self.now_ms and self.apply(c.Tick()) is not None

@@ -97,7 +97,7 @@ class ChangeAdministration:
                 if isinstance(command, PutPolicy):
                     weight += compile_policy(command.policy, self._context.machine().version).pattern.weight
             if weight > limits.POLICY_PATTERNS_WEIGHT_MAX:
-                raise rejection_error(policy_admin.reject_pattern_weight())
+                raise rejection_error(policy_admin.pattern_complexity_rejection())
             if size_bytes > _ENTRY_BYTES_MAX:
                 raise invalid(
                     "changes", "the batch of changes exceeds the limit of {} bytes; split it", _ENTRY_BYTES_MAX

@@ -169,7 +169,10 @@ class MessageAdministration:
             raise rejection_error(Rejected(Reason.NOT_FOR_STREAMS, command.queue, ("a redrive; replay it instead",)))
         there = before.count + (0 if source is None else source.ready)
         wanted, moved, after = min(count or there, there), before.count, 0
-        ends_s, by_id = call.remaining_s() / 2, self._machine().redrives_by_id(command.caller.queue_key(command.queue))
+        ends_s, by_id = (
+            call.remaining_s() / 2,
+            self._machine().redrive_requires_message_ids(command.caller.queue_key(command.queue)),
+        )
         while moved < wanted and call.remaining_s() > ends_s:
             if reason or by_id:
                 positions, after = self._scan_dead_letters(

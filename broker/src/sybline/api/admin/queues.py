@@ -97,7 +97,9 @@ class QueueAdministration:
                 stream.is_held,
             )
             shown.stream.first_offset, shown.stream.next_offset = stream.first_offset, stream.next_offset
-            shown.stream.first_ms = 0 if stream.first_ms is None else machine.calendar.timer_to_wall(stream.first_ms)
+            shown.stream.first_ms = (
+                0 if stream.first_ms is None else machine.log_time_converter.timer_to_wall(stream.first_ms)
+            )
         shown.expiry_suspended = machine.is_affected_by_suspension(stats.number)
         if (view := machine.stream(stats.number)) is not None:
             shown.stream.MergeFrom(

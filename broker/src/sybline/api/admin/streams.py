@@ -80,7 +80,7 @@ class StreamAdministration:
             body=bytes(body[: min(request.body_bytes_max or _PEEKED_BYTES_MAX, _PEEKED_BYTES_MAX)]),
             body_offset=request.body_offset,
             size=row.size,
-            age_ms=max(0, self._now_ms() + self._machine().calendar.timer_offset_ms - run.entered_ms),
+            age_ms=max(0, self._now_ms() + self._machine().log_time_converter.timer_offset_ms - run.entered_ms),
             headers=read_header_set(row.headers) if row.headers else None,
             dead_letter=None if info is None else dead_letter_to_proto(info, wall_time(self._api_context)),
             destination={"exchange": label.exchange, "routing_key": label.routing_key},

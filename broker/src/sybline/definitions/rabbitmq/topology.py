@@ -276,7 +276,7 @@ class RabbitTopology:
 def _explain_invalid_binding(kind: str, binding: RabbitBinding) -> str:
     if kind == "consistent_hash":
         return matching.explain_invalid_weight(binding.routing_key)
-    return matching.explain_invalid_rule(write_arguments(binding.arguments)) if kind == "headers" else ""
+    return matching.explain_invalid_header_binding(write_arguments(binding.arguments)) if kind == "headers" else ""
 
 
 def _check_names(definitions: Definitions) -> None:

@@ -95,7 +95,7 @@ class StreamReader(Consumer):
 
     def _track_lag(self, stream: StreamView, deliveries: Sequence[RetainedRange]) -> None:
         """Track the lag. Only catching up is throttled, because publishers could otherwise outrun a reader forever."""
-        now_ms = self._turns.now_ms() + self._machine().calendar.timer_offset_ms
+        now_ms = self._turns.now_ms() + self._machine().log_time_converter.timer_offset_ms
         if deliveries and deliveries[-1].entered_ms < now_ms - _TAIL_MS:
             lag = stream.next_offset - self._cursor
             self.is_catching_up, self._least_lag = lag < self._least_lag, min(lag, self._least_lag)

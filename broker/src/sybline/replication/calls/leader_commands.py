@@ -73,7 +73,7 @@ class LeaderCommands:
     def correct_clock(self) -> None:
         """Propose `SetClock` if the replicated clock has drifted and a majority agrees with the leader's wall clock."""
         node, machine = self._node, self._state.machine
-        current_ms = machine.calendar.offset_ms if self._offset_ms is None else self._offset_ms
+        current_ms = machine.log_time_converter.offset_ms if self._offset_ms is None else self._offset_ms
         if node.term == self._agreed_term and current_ms is not None:  # The usual case needs no exact reading.
             drift_ms = self._clock.wall_ms() - self._log_time.now_ms() - CLOCK_LAG_MS - current_ms
             if abs(drift_ms) <= CLOCK_DRIFT_MS_MAX:
@@ -92,7 +92,7 @@ class LeaderCommands:
             self._forget_proposed()
         if machine.version < SetClock.since and self._version < SetClock.since:
             return
-        current_ms = machine.calendar.offset_ms if self._offset_ms is None else self._offset_ms
+        current_ms = machine.log_time_converter.offset_ms if self._offset_ms is None else self._offset_ms
         wanted_ms = self._measure_offset_ms()
         if current_ms is not None and abs(wanted_ms - current_ms) <= self._tolerance_ms:
             self._tolerance_ms, self._has_warned, self._agreed_term = CLOCK_DRIFT_MS_MAX, False, node.term

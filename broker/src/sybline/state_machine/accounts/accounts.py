@@ -1,6 +1,6 @@
 """The tables of users, roles and role assignments (U-1 to U-3, wire contract §9).
 
-The rules are in `admin`. The methods here are simple mutations that cannot fail.
+The command handlers in `admin` do the validation. The methods here are simple mutations that cannot fail.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -28,7 +28,7 @@ _ROLES_PER_PAGE: Final = 8  # Role documents may be long.
 
 
 class UserRow(Stored, frozen=True):
-    """A stored user, with its roles in assignment order."""
+    """The checkpoint record of a user, with the roles in assignment order."""
 
     name: str
     password: PasswordHash
@@ -51,7 +51,7 @@ class UserRow(Stored, frozen=True):
 
 
 class RoleRow(Stored, frozen=True):
-    """One role that is not built in."""
+    """The checkpoint record of a custom role. Built-in roles are not stored."""
 
     name: str
     raw: str
@@ -170,8 +170,8 @@ class Accounts:
     def dedup_namespace_of(self, caller: Caller) -> str:
         """Return the name under which the idempotency keys and producers of a caller are stored.
 
-        It differs between virtual hosts, and between a deleted user and a new one of its name. So a deletion need not
-        search these tables, whose rows expire by themselves (U-3).
+        The name differs between virtual hosts, and between a deleted user and a recreated one. Deleting a user
+        therefore need not search the deduplication tables, whose rows expire by themselves (U-3).
         """
         scope = self._scopes.get(caller.principal)
         if scope is None:
@@ -197,7 +197,7 @@ class Accounts:
     def _is_unrestricted_root(self, user: User) -> bool:
         return roles.ROOT in user.roles and Action.UNASSIGN_ROLE in self.grants_of(user.name, DEFAULT_VHOST)
 
-    def would_lock_out(self, role: Role) -> bool:
+    def would_lock_out_root_users(self, role: Role) -> bool:
         """Return whether this new role document, which denies UnassignRole, would deny it to every ROOT user (U-2)."""
         return not any(self._is_unrestricted_root(user) for user in self if role.name not in user.roles)
 
@@ -217,7 +217,7 @@ class Accounts:
         return user
 
     def set_password(self, user: User, password: PasswordHash, epoch: int) -> None:
-        """Give a user another password."""
+        """Set a user's password hash and its `epoch`, the log index that serves as the password's version."""
         self._users.get_for_update(user.name)
         user.password = password
         user.epoch, user.revision = epoch, 0
@@ -249,14 +249,14 @@ class Accounts:
         forget_results()
 
     def set_identities(self, user: User, identities: tuple[ClientIdentity, ...]) -> None:
-        """Replace the identities of a user. No other user may have any of the new ones."""
+        """Replace a user's JWT and certificate identities. The new ones must not be bound to another user."""
         for each in user.identities:
             del self._bound[each]
         self._users.get_for_update(user.name).identities = tuple(dict.fromkeys(identities))
         self._bound.update(dict.fromkeys(identities, user))
 
     def put_token_user(self, user: TokenUser) -> None:
-        """Add or replace a token user."""
+        """Add or replace the temporary user that holds a token's permissions."""
         self.remove_token_user(user.name)
         user.resolve_roles(self._roles)
         self._token_users[user.name] = user

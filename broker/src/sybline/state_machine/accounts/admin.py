@@ -1,6 +1,7 @@
 """The commands that administer users and roles (U-1 to U-3, G-4, wire contract §6 and §9).
 
-Every decision checks in the same order: session, permission, duplicate, existence, state.
+Each `decide_*` function validates a command, and returns a reply or a function that applies the change. The checks run
+in this order: session, permission, retry detection, existence of the target, state of the target.
 """
 
 from sybline import limits
@@ -60,7 +61,7 @@ def decide_bootstrap_admin(state: State, meta: Meta, command: BootstrapAdmin) ->
 def decide_create_user(state: State, meta: Meta, command: CreateUser) -> Decision:
     """Decide CreateUser.
 
-    For an existing user, it counts as a retry only if the API verified the same password (G-4).
+    If the user exists, the command succeeds only as a retry by the same session with the same password (G-4).
     """
     rejected = authorise(state, command.caller, Action.CREATE_USER, ())
     if rejected is not None:
@@ -79,7 +80,7 @@ def decide_create_user(state: State, meta: Meta, command: CreateUser) -> Decisio
         state.accounts.add_user(command.username, command.password, meta.index, state.version)
         # An earlier user of this name may still have external sessions.
         if state.version >= versions.EXTERNAL_SESSIONS:
-            state.outside.split_off(command.username, state.now_ms)
+            state.outside.revoke_user_sessions(command.username, state.now_ms)
         _record_operation(state, command.caller, operation)
         return Done()
 
@@ -146,7 +147,7 @@ def decide_change_password(state: State, meta: Meta, command: ChangePassword) ->
 
 
 def _authorise_credential_change(state: State, command: SetPassword | SetIdentities) -> User | Rejected:
-    """Return the user whose credentials change. Only a user with ROOT may change those of a user with ROOT."""
+    """Return the target user, or a rejection. Only a ROOT user may change the credentials of a ROOT user."""
     for action in SET_PASSWORD_NEEDS:
         rejected = authorise(state, command.caller, action, ())
         if rejected is not None:
@@ -175,7 +176,7 @@ def decide_set_identities(state: State, _meta: Meta, command: SetIdentities) -> 
 
 
 def decide_set_password(state: State, meta: Meta, command: SetPassword) -> Decision:
-    """Decide SetPassword."""
+    """Decide SetPassword, with which an administrator sets a user's password without knowing the old one."""
     user = _authorise_credential_change(state, command)
     if isinstance(user, Rejected):
         return user
@@ -257,7 +258,7 @@ def decide_replace_role(state: State, meta: Meta, command: ReplaceRole) -> Decis
         if rejected is not None:
             return rejected
     role = _build_role(state, command)
-    if role.denies(Action.UNASSIGN_ROLE) and state.accounts.would_lock_out(role):
+    if role.denies(Action.UNASSIGN_ROLE) and state.accounts.would_lock_out_root_users(role):
         return Rejected(Reason.LAST_ROOT)
 
     def change() -> AnyReply:

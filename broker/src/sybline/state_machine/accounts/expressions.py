@@ -30,7 +30,7 @@ class VhostPermissions(Struct, frozen=True, array_like=True, forbid_unknown_fiel
 
     @property
     def size_bytes(self) -> int:
-        """Return the size that counts toward the limits."""
+        """Return the bytes that these patterns count toward the per-user and cluster-wide size limits."""
         texts = [exchange + each.write + each.read + each.vhost_name for exchange, each in self.topics.items()]
         if (own := self.expressions) is not None:
             texts.append(own.configure + own.write + own.read)
@@ -93,7 +93,7 @@ def escape_name(name: str) -> str:
 
 
 def expand_topic_variables(topic: TopicExpressions, user: str) -> TopicExpressions:
-    """Expand the variables in topic permissions. As in RabbitMQ, a dot in a name matches only a dot."""
+    """Substitute the regex-escaped names for `{username}` and `{vhost}` in topic permissions."""
     user, vhost = escape_name(user), escape_name(topic.vhost_name)
     write, read = (each.replace("{username}", user).replace("{vhost}", vhost) for each in (topic.write, topic.read))
     return TopicExpressions(write, read, topic.vhost_name)

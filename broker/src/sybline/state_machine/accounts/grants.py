@@ -1,6 +1,6 @@
 """Combines roles, RabbitMQ's permission patterns and tags into the effective permissions (A-1, A-8).
 
-They are built from plain values and know no stored user, so any source of identities can supply them.
+The inputs are plain values, so the same code serves stored users and token claims.
 """
 
 from collections.abc import Iterable, Sequence
@@ -25,7 +25,7 @@ ADMINISTRATOR_ACTIONS: Final = (*sorted(CLUSTER_ACTIONS), Action.CREATE_QUEUE, A
 
 
 class Grant:
-    """The combined rules of a user's roles for one action that is not denied outright."""
+    """The resource names that a user's roles, taken together, allow and deny for one action."""
 
     __slots__ = ("_allowed", "_allowed_patterns", "_allows_any", "_denied", "_denied_patterns", "is_unlimited")
 
@@ -38,7 +38,7 @@ class Grant:
         self.is_unlimited = self._allows_any and not denied
 
     def permits(self, entity: str, *, with_patterns: bool) -> bool:
-        """Return whether the action is allowed on the entity. A deny overrides every allow."""
+        """Return whether the action is allowed on the resource name `entity`. A deny rule overrides every allow."""
         for names in self._denied:
             if entity in names:
                 return False
@@ -52,7 +52,7 @@ class Grant:
         return with_patterns and any(each.match(entity) for each in self._allowed_patterns)
 
     def denies(self, entity: str) -> bool:
-        """Return whether a deny names the entity, or has a pattern that matches it."""
+        """Return whether a deny rule matches the resource name `entity`, exactly or by prefix pattern."""
         return any(entity in names for names in self._denied) or any(e.match(entity) for e in self._denied_patterns)
 
     def allows_all_with_prefix(self, prefix: str) -> bool:
@@ -61,7 +61,7 @@ class Grant:
         return is_allowed and not _has_name_with_prefix(self._denied, self._denied_patterns, prefix)
 
     def allows_any_with_prefix(self, prefix: str) -> bool:
-        """Return whether a name with the prefix is allowed, and no deny pattern includes all such names."""
+        """Return whether an allow rule covers some name with the prefix, and no deny rule covers the whole prefix."""
         is_allowed = self._allows_any or _has_name_with_prefix(self._allowed, self._allowed_patterns, prefix)
         return is_allowed and not any(each.match(prefix) for each in self._denied_patterns)
 
@@ -115,7 +115,7 @@ class Grants(dict[str, Grant]):
         )
 
     def grant_unless_denied(self, action: str) -> Grant | None:
-        """Return the upper bound that deny rules put on permission patterns, or None if the action is denied."""
+        """Return a Grant of all names that no role denies for the action, or None if a role denies all names."""
         return self._ceilings.get(action, _UNLIMITED)
 
     def publish_match_cost(self, exchange: str, routing_key: str) -> int:

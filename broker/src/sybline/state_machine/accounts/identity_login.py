@@ -45,7 +45,7 @@ def decide_open_identity_session(state: State, meta: Meta, command: OpenIdentity
     user, sessions = find_user(state, command.login), state.sessions
     if isinstance(user, Rejected):
         return user
-    resumed = _find_resumable(state, command)
+    resumed = _find_resumable_session(state, command)
     if isinstance(user, TokenUser):
         user.name = token_user_name(user.name, meta.index) if resumed is None else resumed.user
     rejected = _check_new_session(state, command, user) if resumed is None else _check_renewal(state, resumed, user)
@@ -62,7 +62,7 @@ def decide_open_identity_session(state: State, meta: Meta, command: OpenIdentity
         login.end_sessions(state, ended)
         session = resumed or sessions.open(user.name, command.consumer, command.connection, vhost=command.vhost)
         if resumed is None and command.connection is not None:
-            subscriptions.renew_process(state, command.consumer[-PROCESS_BYTES:])
+            subscriptions.renew_process_lease(state, command.consumer[-PROCESS_BYTES:])
         if isinstance(user, TokenUser):
             state.accounts.put_token_user(user)
         else:
@@ -76,8 +76,8 @@ def decide_open_identity_session(state: State, meta: Meta, command: OpenIdentity
     return change
 
 
-def _find_resumable(state: State, command: OpenIdentitySession) -> Session | None:
-    """Find the session to resume.
+def _find_resumable_session(state: State, command: OpenIdentitySession) -> Session | None:
+    """Return the unexpired session of the command's resume token if its identity is the same, else None.
 
     Rebinding an identity ends its sessions, so the same identity implies the same user.
     """
@@ -116,8 +116,8 @@ def _check_scope_size(state: State, user: User) -> Rejected | None:
     return None
 
 
-def load_token_users(state: State) -> None:
-    """Derive the token users from the sessions of a checkpoint."""
+def rebuild_token_users(state: State) -> None:
+    """Rebuild the temporary users that hold token permissions, after sessions were loaded from a checkpoint."""
     for session in state.sessions:
         if session.login is not None and session.login.permissions is not None:
             state.accounts.put_token_user(TokenUser(session.user, session.login.permissions, state.vhost_name))

@@ -30,7 +30,7 @@ def decide_lease(state: State, meta: Meta, command: LeaseMessages) -> Decision:
 
 
 def decide_resume(state: State, meta: Meta, command: ResumeConsumer) -> Decision:
-    """Decide ResumeConsumer: move the leases to a new session, and end the earlier ones to fence their RPCs."""
+    """Decide ResumeConsumer: move a reconnected consumer's leases to a new session, and end its earlier sessions."""
     caller, login = command.caller, Caller(command.caller.principal, command.login)
     if (rejected := decide(state, login, Consume(command.queue))) is not None:
         return rejected
@@ -59,7 +59,7 @@ def decide_resume(state: State, meta: Meta, command: ResumeConsumer) -> Decision
 
 
 def _with_new_session(state: State, caller: Caller, login: Caller, decided: Decision) -> Decision:
-    """Open a consumer's session before its first leases, authorized by its client's login."""
+    """Wrap `decided` so that it first opens the consumer's session. `login` is the client's own session."""
     sessions = state.sessions
     if isinstance(decided, Reply):
         return decided

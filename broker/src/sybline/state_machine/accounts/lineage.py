@@ -1,6 +1,7 @@
 """Session ids and fencing tokens that identify one consumer across reconnects (ADR-0040).
 
-An id has three parts: the lineage, which all RPCs of the consumer share, the generation, and the member process.
+An id has three parts: the lineage (a prefix that stays the same across reconnects), the generation (a counter of
+reconnect attempts), and the id of the broker process that serves the consumer.
 """
 
 from hashlib import sha256

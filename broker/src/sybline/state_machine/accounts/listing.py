@@ -36,7 +36,7 @@ class ListedRole(Struct, frozen=True):
 
 
 class QueueLeases(Struct, frozen=True):
-    """The messages that a session leases in one queue."""
+    """A summary of one session's unacked messages in one queue."""
 
     queue: str
     messages: int
@@ -45,7 +45,7 @@ class QueueLeases(Struct, frozen=True):
 
 
 class ListedConnection(Struct, frozen=True):
-    """A connection and its own session."""
+    """A client connection in a listing, with the id of its session."""
 
     session: bytes
     info: ConnectionInfo

@@ -54,7 +54,7 @@ def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decis
         if resumed is None:
             session = sessions.open(command.username, command.consumer, command.connection, vhost=command.vhost)
             if command.connection is not None:
-                subscriptions.renew_process(state, command.consumer[-PROCESS_BYTES:])
+                subscriptions.renew_process_lease(state, command.consumer[-PROCESS_BYTES:])
         else:
             session = resumed
             grace_ms = now_ms + limits.OLD_TOKEN_GRACE_MS
@@ -109,8 +109,8 @@ def check_session_limits(state: State, user: str) -> Rejected | None:
 def choose_sessions_to_evict(state: State, user: str) -> list[Session] | Rejected:
     """Return the sessions to evict for a new one: at a limit, the least recently used ones without leases (S-8).
 
-    Programs that never log out fill their user's sessions, and without eviction every later login of that user would be
-    rejected. If the evicted session is still in use, its program logs in again.
+    Without eviction, clients that never log out would use up their user's session limit and block later logins. A
+    client whose session was evicted logs in again.
     """
     rejected = check_session_limits(state, user)
     if rejected is None:
@@ -151,9 +151,9 @@ def decide_close_session(state: State, meta: Meta, command: CloseSession) -> Dec
 
 
 def _can_record_revocation(state: State, user: str) -> bool:
-    """Return whether another revocation fits within the limit or its reserve.
+    """Return whether the list of revoked external sessions has room for another one of this user.
 
-    The reserve is shared per user rather than per virtual host, and serves users with few revocations (V-8).
+    Above the list's limit, reserve capacity remains for users with few revocations (V-8).
     """
     own, total = state.outside.count_revoked(user)
     if state.version < versions.SHARES:
@@ -162,7 +162,7 @@ def _can_record_revocation(state: State, user: str) -> bool:
 
 
 def _record_revocation(state: State, user: str, consumer: bytes, tokens_ms: int = 0) -> None:
-    """Record that an external session has ended, for as long as the store may hold one of its tokens."""
+    """Record an external session as revoked for as long as the session store (Redis) may hold one of its tokens."""
     longest_ms = round(limits.TOKEN_DURATION_S_MAX * 1000)
     until_ms = state.now_ms + (tokens_ms or longest_ms) + limits.RESUME_WINDOW_MS
     state.outside.revoke_session(consumer, until_ms, user if state.version >= versions.SHARES else None)
@@ -192,7 +192,7 @@ def decide_end_sessions(state: State, meta: Meta, command: EndSessions) -> Decis
         for consumer in singles:
             _record_revocation(state, command.username, consumer)
         if not (command.consumer or is_subject):
-            state.outside.split_off(command.username, state.now_ms, spared=caller.consumer)
+            state.outside.revoke_user_sessions(command.username, state.now_ms, spared=caller.consumer)
         end_sessions(state, ended)
         return Moved(len(ended))
 
@@ -219,14 +219,15 @@ def decide_renew_session(state: State, meta: Meta, command: RenewSession) -> Dec
 def end_user_sessions(state: State, user: str, *, spared: bytes = b"") -> None:
     """End all sessions of a user, including external ones, except the session `spared`."""
     if state.version >= versions.EXTERNAL_SESSIONS:
-        state.outside.split_off(user, state.now_ms, spared=spared)
+        state.outside.revoke_user_sessions(user, state.now_ms, spared=spared)
     end_sessions(state, (session for session in state.sessions.of_user(user) if session.consumer != spared))
 
 
 def end_sessions(state: State, ended: Iterable[Session], *, counted: bool = False) -> None:
-    """End sessions and those of their consumers. Ticks requeue the leases beyond one command's budget (S-5).
+    """End sessions and their child sessions, and requeue their unacked messages (S-5).
 
-    With `counted`, each lease counts as a failed attempt, except those left to ticks.
+    Later ticks requeue the messages over the per-command limit. With `counted`, the messages that are requeued now
+    count as failed deliveries.
     """
     left = limits.MOVES_PER_COMMAND_MAX
     for number, session in enumerate(ended):
@@ -241,7 +242,7 @@ def end_sessions(state: State, ended: Iterable[Session], *, counted: bool = Fals
 
 
 def _revoke(state: State, session: Session) -> None:
-    """Revoke a session and those of its consumers, and schedule their cleanup in a tick."""
+    """Revoke the tokens of a session and its child sessions. A later tick cleans the sessions up."""
     for each in (*state.sessions.children_of(session.consumer), session):
         if each.tokens and state.sessions.get(each.consumer) is not None:
             state.sessions.revoke(each)
@@ -250,7 +251,7 @@ def _revoke(state: State, session: Session) -> None:
 def end_expired_connections(state: State) -> None:
     """End a batch of the connections whose member process has stopped renewing them (S-13).
 
-    Each consumer and exclusive queue counts against the budget.
+    The batch size is limited by the number of consumers and exclusive queues that end with the connections.
     """
     lapsed = (state.sessions.connections_of(process) for process in subscriptions.expired_processes(state))
     ended, left = [], subscriptions.ENDED_PER_TICK_MAX
@@ -264,7 +265,7 @@ def end_expired_connections(state: State) -> None:
 
 
 def expire_sessions(state: State, now_ms: int, budget: int) -> int:
-    """Delete sessions whose resume window has passed, in expiry order (S-4, S-9), and return the work done."""
+    """Delete expired sessions that can no longer be resumed (S-4, S-9), and return how much of `budget` was used."""
     sessions = state.sessions
     used = 0
     while used < budget:

@@ -49,7 +49,7 @@ def _encode_cutoffs(rows: dict[str, tuple[int, bytes]]) -> bytes:
     return msgpack.encode(list(rows.items()))
 
 
-def _encode_ended(rows: dict[bytes, _Ended]) -> bytes:
+def _encode_revoked_sessions(rows: dict[bytes, _Ended]) -> bytes:
     return msgpack.encode(list(rows.items()))
 
 
@@ -66,20 +66,21 @@ class Revocations:
         self._newest_cut_ms = 0
         # Maps a user to the cutoff time and the spared consumer.
         self._cuts: Table[str, tuple[int, bytes]] = Table(_ROWS_PER_PAGE, _encode_cutoffs)
-        self._ended: Table[bytes, _Ended] = Table(_ROWS_PER_PAGE, _encode_ended)  # By consumer.
+        self._ended: Table[bytes, _Ended] = Table(_ROWS_PER_PAGE, _encode_revoked_sessions)  # By consumer.
         self._counts = Counter[str]()  # The rows of each user.
         self._dues: list[tuple[int, bytes]] = []  # heap of the same rows
 
     # --- queries ---
     def next_session_start_ms(self, now_ms: int) -> int:
-        """Return the start time for a session whose password is checked against this state."""
+        """Return the start time for a new external session: now, but later than every revocation cutoff."""
         return max(now_ms, self._newest_cut_ms + 1)
 
     def consumer_id_for_password_auth(self, user: str, epoch: int) -> bytes | None:
-        """Return the consumer id that all members use for a user's password requests, or None if all are revoked.
+        """Return the session id for a user's password-authenticated requests, or None if all candidates are revoked.
 
-        It begins right after the user's last cutoff, so the next cutoff revokes it. It depends on the password `epoch`,
-        because a password change spares the session that made it.
+        All members derive the same id. Its start time is just after the user's last revocation cutoff, so the next
+        cutoff revokes it. The id includes the password version `epoch`, because a password change does not revoke the
+        session that made the change.
         """
         cut_ms, _ = self._cuts.get(user) or (0, b"")
         identity = hashlib.sha256(f"{epoch}:{user}".encode()).digest()[: RANDOM_BYTES - 1]
@@ -101,7 +102,7 @@ class Revocations:
         return self._counts[user], len(self._ended)
 
     # --- mutations ---
-    def split_off(self, user: str, now_ms: int, *, spared: bytes = b"") -> None:
+    def revoke_user_sessions(self, user: str, now_ms: int, *, spared: bytes = b"") -> None:
         """Revoke all of a user's external sessions that began before now, except `spared`."""
         self._newest_cut_ms = self.next_session_start_ms(now_ms)
         self._cuts.put(user, (self._newest_cut_ms, spared))
@@ -121,7 +122,7 @@ class Revocations:
 
     # --- time ---
     def next_due_ms(self) -> int | None:
-        """Return when the next ended session is forgotten, or None if there is none."""
+        """Return when the next record of a revoked session expires, or None if there is none."""
         return self._dues[0][0] if self._dues else None
 
     def expire(self, now_ms: int, budget: int) -> int:

@@ -20,7 +20,7 @@ PermissionCommand = SetUserTags | SetPermissions | SetTopicPermissions
 
 
 def list_needed_actions(command: PermissionCommand) -> tuple[Action, ...]:
-    """Return the actions that the caller needs: the same as for making this change with a role."""
+    """Return the actions that the caller must be allowed: those needed to make the same change through roles."""
     if isinstance(command, SetUserTags):
         return (Action.ASSIGN_ROLE,)
     if isinstance(command, SetPermissions) and command.expressions is None:

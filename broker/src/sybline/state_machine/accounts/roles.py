@@ -19,7 +19,7 @@ from sybline.state_machine.permissions.actions import (
 
 
 class Entities:
-    """The entities that a permission allows or denies. Never iterate them, because set order is not deterministic."""
+    """The resource names and prefix patterns of an allow or deny rule. Their iteration order is not deterministic."""
 
     __slots__ = ("_lengths", "names")
 
@@ -69,12 +69,15 @@ class Role:
         return any(each.allow for each in self.permissions)
 
     def denies(self, action: Action) -> bool:
-        """Return whether the role denies the action, to some entity or altogether."""
+        """Return whether the role has any deny rule for the action."""
         return any(name == action and denied.names for name, _, denied in self.rules)
 
 
 def has_named_topology_permissions(permissions: Iterable[Permission]) -> bool:
-    """Return whether one of NAMED_ACTIONS is allowed or denied by name, which needs versions.TOPOLOGY_PERMISSIONS."""
+    """Return whether a create, delete, bind or unbind permission lists resource names instead of only `*`.
+
+    Such a permission requires the state version TOPOLOGY_PERMISSIONS.
+    """
     return any(each.action in NAMED_ACTIONS and (*each.allow, *each.deny) != (ANY,) for each in permissions)
 
 

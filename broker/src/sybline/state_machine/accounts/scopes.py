@@ -46,7 +46,7 @@ def merge_scope_patterns(scopes: Sequence[Scope]) -> Expressions:
 
 
 def worst_case_regexes(scopes: Sequence[Scope], vhost: str) -> tuple[list[str], list[str]]:
-    """Return the worst-case name and routing key patterns that the scopes can yield for such a vhost name.
+    """Return the costliest (name regexes, routing key regexes) that the scopes can yield with this vhost name.
 
     Raises:
         ValueError: a single routing key pattern is too complex.
@@ -77,7 +77,7 @@ def _costliest_key_patterns(scopes: Sequence[Scope], vhost: str) -> Iterable[str
 
 
 class ScopedTopics:
-    """The topic permissions of scopes. Unlike those of a user, they name their exchanges by patterns."""
+    """Topic permissions from a token's scopes, which select exchanges by pattern instead of by exact name."""
 
     __slots__ = ("_found", "_scopes")
 

@@ -1,4 +1,4 @@
-"""The table of sessions and their tokens. The rules are in `login`.
+"""The table of sessions and their tokens. The command handlers are in `login`.
 
 A session is one consumer identity and can have several tokens. Only the SHA-256 of a token is stored, so a lookup leaks
 nothing through timing.
@@ -146,7 +146,7 @@ class Sessions:
         return len(self._by_user.get(account_of(user), ()))
 
     def connections_of(self, process: bytes) -> Collection[Session]:
-        """Return the sessions of the connections of a member process, in the order in which they were opened."""
+        """Return the sessions of the client connections that one broker process serves, oldest first."""
         return self._connected.get(process, {}).values()
 
     def children_of(self, connection: bytes) -> Collection[Session]:
@@ -195,7 +195,7 @@ class Sessions:
         session.tokens = {each: min(until_ms, deadline_ms) for each, until_ms in session.tokens.items()}
 
     def mark_used(self, consumer: bytes, now_ms: int) -> None:
-        """Record that the consumer's session, if it has one, is not idle (S-8)."""
+        """Update the last-used time of the consumer's session, if there is one, for LRU eviction (S-8)."""
         session = self._by_consumer.get(consumer)
         if session is not None and now_ms - session.used_ms >= USE_GRAIN_MS:
             self._rows.get_for_update(consumer)
@@ -247,7 +247,7 @@ class Sessions:
         heappush(self._dues, (due_ms, session.consumer))
 
     def first_due(self) -> Session | None:
-        """Return the session that is due first."""
+        """Return the session with the earliest expiry check, or None if there are no sessions."""
         dues = self._dues
         while dues:
             due_ms, consumer = dues[0]

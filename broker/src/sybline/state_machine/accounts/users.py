@@ -71,7 +71,7 @@ class User:
 
     @property
     def inactive_tags(self) -> tuple[str, ...]:
-        """Return the tags that release 0.4.0 only stored. They take effect when the tags are set again."""
+        """Return the tags that release 0.4.0 stored without enforcing. Setting the user's tags again activates them."""
         return () if self.has_active_tags else tuple(each for each in self.tags if each in _LATER_TAGS)
 
     def build_grants(self, vhost: int) -> Grants:
@@ -109,7 +109,7 @@ class TokenUser(User):
         return bool(self._claimed.scopes or self.tags)
 
     def resolve_roles(self, existing: Mapping[str, Role]) -> None:
-        """Resolve the user's roles, initially and after any role has changed."""
+        """Look up the token's role names in `existing`. Call this again after any role has changed."""
         if self._claimed.roles:
             self.roles, self.other_roles, self.grants = {}, {}, {}
         for vhost, name in self._claimed.roles:

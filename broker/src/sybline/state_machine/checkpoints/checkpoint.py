@@ -181,7 +181,7 @@ def _load_checkpoint(root: Root, reader: PageReader) -> State:
     state.requests.load(root.requests, reader)
     state.accounts = Accounts.load_pages(root.accounts, reader)
     state.sessions = sessions.Sessions.load_pages(root.sessions, reader)
-    identity_login.load_token_users(state)
+    identity_login.rebuild_token_users(state)
     state.outside.load(root.outside, reader)
     state.settings = CommonSettings.decode(root.settings)
     state.ownership.load(root.ownership, reader)
@@ -225,7 +225,7 @@ def _rebuild_derived(state: State) -> None:
         for consumer in queue.holdings:
             state.holders.setdefault(consumer, {})[queue.number] = queue
         if state.version < versions.WAIT_LISTS:
-            dead_letters.register_waits(state, queue)
+            dead_letters.register_dead_letter_waits(state, queue)
         if queue.subscribers is not None:
             for consumer in queue.subscribers.by_consumer:
                 state.add_subscription(consumer, queue)
@@ -243,7 +243,7 @@ def dump(state: State) -> bytes:
 
 
 def dump_top_level(state: State, expand: Expand) -> tuple[object, ...]:
-    """Dump the state for comparison, with queues and virtual hosts replaced by their counts."""
+    """Dump the state for comparison, with only the number of queues and virtual hosts instead of their contents."""
     return _dump(state, expand, len(state.queues), len(state.vhosts))
 
 

@@ -23,7 +23,7 @@ ReadPage: TypeAlias = Callable[[int], bytes]  # Returns a page of the newest che
 
 
 class Page(NamedTuple):
-    """One part of the state, encoded. Its number is above 0, and this member never uses it again."""
+    """One encoded part of the state. Page numbers are positive, and a member never reuses one."""
 
     number: int
     data: bytes
@@ -39,7 +39,7 @@ class Paged:
         self.capture: Capture | None = None  # the capture that has numbered it and not encoded it yet
 
     def mark_dirty(self) -> None:
-        """Mark the part as dirty before a change, saving it first if a capture still needs it."""
+        """Mark the part as dirty before a change. If a checkpoint in progress needs the old content, encode it now."""
         if self.page:
             if self.capture is not None:
                 self.capture.encode_part(self)
@@ -55,7 +55,7 @@ class Paged:
         return False
 
     def on_saved(self, read_page: ReadPage) -> None:
-        """Handle its page becoming durable. A part that apply never reads may then be evicted from memory."""
+        """Hook called once the part's page is on disk. A part that commands never read may then free its memory."""
 
 
 def _page_cost_bytes(page: Page) -> int:
@@ -154,7 +154,7 @@ class Capture:
 
 
 class PageReader:
-    """The pages of a checkpoint."""
+    """Reads the pages of a checkpoint while the state is being loaded."""
 
     def __init__(self, read: Callable[[int], bytes], *, is_kept: bool, read_later: ReadPage | None = None) -> None:
         """With `is_kept`, the pages stay on disk under their numbers, so the next checkpoint may reference them."""

@@ -1,4 +1,4 @@
-"""Unbounded lists in the state. A dump includes all their rows, and a digest one window at a time.
+"""Row access to large lists, for comparing replicas: a dump has all rows, and a digest a bounded window of them.
 
 Windows are measured in rows rather than chunks, because chunk boundaries differ between members after restarts.
 """
@@ -42,7 +42,10 @@ def select_window(
     gone: int = 0,
     are_large: bool = False,
 ) -> list[Part]:
-    """Return the window of rows for `turn`. `read` returns a row of a chunk, and the first `gone` rows are skipped."""
+    """Return functions that read the window of rows to hash in comparison round `turn`.
+
+    `read` returns one row of a chunk. The first `gone` rows are skipped.
+    """
     if not chunks:
         return []
     starts = list(accumulate(lengths, initial=0))

@@ -1,7 +1,7 @@
 """Cuts the state into slices of bounded size, which members compare (ADR-0036). Equal states give equal slices.
 
-A pass visits the top-level state, each virtual host and each queue. For each, it takes the dump without its long lists,
-and then one window of each list.
+Each round visits the top-level state, each virtual host and each queue. For each of them, it covers the small fields
+whole, and a bounded window of rows from each large list.
 """
 
 from collections.abc import Callable, Iterator
@@ -24,7 +24,7 @@ _encoder = msgpack.Encoder(order="deterministic")
 
 
 class Cursor(NamedTuple):
-    """The position in the state at which a slice begins. Any values are valid for any state."""
+    """The position in the state at which a slice begins. An out-of-range position is not an error."""
 
     turn: int  # The number of the pass.
     owner: int = 0
@@ -56,19 +56,19 @@ def read_slice(state: State, start: Cursor) -> StateSlice:
 def _iter_digest_parts(state: State, start: Cursor) -> Iterator[tuple[Cursor, Part]]:
     for owner, dump in enumerate(_dump_functions(state, start.owner), start.owner):
         lists: list[LongList] = []
-        yield Cursor(start.turn, owner), partial(_with_all_fields, dump(lists.append))
+        yield Cursor(start.turn, owner), partial(_structs_to_tuples, dump(lists.append))
         for number, rows in enumerate(lists, 1):
             if (owner, number) >= (start.owner, start.rows):
                 for at, part in enumerate(rows.digest_rows(start.turn)):
                     yield Cursor(start.turn, owner, number, at), part
 
 
-def _with_all_fields(value: object) -> object:
+def _structs_to_tuples(value: object) -> object:
     """Expand queue options to all fields. msgspec omits defaults by object identity, which differs between members."""
     if isinstance(value, bool):  # Caches of options take True for 1.
         return int(value)
     fields = structs.astuple(value) if isinstance(value, Struct) else value
-    return tuple(map(_with_all_fields, fields)) if isinstance(fields, tuple) else value
+    return tuple(map(_structs_to_tuples, fields)) if isinstance(fields, tuple) else value
 
 
 def _dump_functions(state: State, first: int) -> Iterator[Callable[[Expand], tuple[object, ...]]]:

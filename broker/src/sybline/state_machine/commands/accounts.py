@@ -32,7 +32,7 @@ class DeleteUser(Command, frozen=True, tag=34):
 
 
 class ChangePassword(Command, frozen=True, tag=35):
-    """Change the caller's own password. The API has checked the old one at `checked_epoch`.
+    """Change the caller's own password. The API has verified the old one at the password version `checked_epoch`.
 
     `already_current` means that the API found the *new* password to be current at `checked_epoch` (G-4).
     """
@@ -44,7 +44,7 @@ class ChangePassword(Command, frozen=True, tag=35):
 
 
 class RenewPasswordHash(Command, frozen=True, tag=40):
-    """Rehash an unchanged password if the credential epoch is still `epoch`. Sessions and epoch are kept."""
+    """Store a new hash of the same password, if its version is still `epoch`. Sessions stay open."""
 
     username: str
     epoch: int
@@ -55,7 +55,7 @@ class RenewPasswordHash(Command, frozen=True, tag=40):
 
 
 class SetPassword(Command, frozen=True, tag=41):
-    """Give another user a new password, without the old one. All sessions of that user end."""
+    """Set another user's password without the old one. That user's sessions end, unless `keeps_sessions` is set."""
 
     caller: Caller
     username: str
@@ -78,7 +78,7 @@ class CreateRole(Command, frozen=True, tag=36):
     fields_since = {"has_patterns": 2, "has_names": 3}
 
     def introduced_names(self) -> tuple[str, ...]:
-        return _named_entities(self.permissions)
+        return _resource_names(self.permissions)
 
 
 class ReplaceRole(Command, frozen=True, tag=42):
@@ -94,7 +94,7 @@ class ReplaceRole(Command, frozen=True, tag=42):
     fields_since = {"has_names": 3, "expressions": 4}
 
     def introduced_names(self) -> tuple[str, ...]:
-        return _named_entities(self.permissions)
+        return _resource_names(self.permissions)
 
 
 class Permission(Stored, frozen=True):
@@ -105,7 +105,7 @@ class Permission(Stored, frozen=True):
     deny: tuple[str, ...]
 
 
-def _named_entities(permissions: tuple[Permission, ...]) -> tuple[str, ...]:
+def _resource_names(permissions: tuple[Permission, ...]) -> tuple[str, ...]:
     return tuple(entity for each in permissions for entity in (*each.allow, *each.deny) if entity != ANY)
 
 
@@ -188,11 +188,11 @@ class ApplyUser(Command, frozen=True, tag=43):
     fields_since = {"identities": versions.IDENTITY_LOGINS}
 
     def introduced_names(self) -> tuple[str, ...]:
-        return _named_entities(self.permissions)
+        return _resource_names(self.permissions)
 
 
 class ReleaseUser(Command, frozen=True, tag=44):
-    """Remove the owner of a user, or delete the user, if it has this owner (M-5)."""
+    """Remove a user's owner, or with `delete` the user itself, provided the owner is `expected_owner` (M-5)."""
 
     caller: Caller
     username: str

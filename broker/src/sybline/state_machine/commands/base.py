@@ -5,7 +5,7 @@ from sybline.state_machine.vhosts.names import QueueKey, account_of, principal_o
 
 
 class Caller(Stored, frozen=True):
-    """The user, the virtual host and the session that a command comes from. Apply checks them again (A-3)."""
+    """The user, virtual host and session that sent a command. They are checked again when it is applied (A-3)."""
 
     principal: str  # See `names.principal_of`. A further field would change the encoding of every command.
     consumer: bytes  # 16 bytes: the session's consumer identity, never sent to clients
@@ -16,7 +16,7 @@ class Caller(Stored, frozen=True):
 
     @property
     def account(self) -> str:
-        """Return the account name, used for listings and ownership. Permissions depend on `user`."""
+        """Return the name used in listings and ownership. Unlike `user`, all sessions of a token subject share it."""
         return account_of(self.user)
 
     @property

@@ -1,4 +1,4 @@
-"""Commands that carry other commands. They share the tags of `messages.py` and `vhosts.py`."""
+"""Commands that contain other commands. Their msgpack tags come from the ranges of `messages.py` and `vhosts.py`."""
 
 from typing import TypeAlias
 
@@ -52,7 +52,8 @@ ConsumerCommand: TypeAlias = (
 class ConsumerBatch(Command, frozen=True, tag=10):
     """The commands of many consumers in one entry. Each is decided separately, in order (ADR-0015).
 
-    It cannot contain publishes, because dead-lettered messages use the entry's positions as their order keys.
+    Publishes are excluded: their log positions would collide with the sort keys of messages that the entry
+    dead-letters.
     """
 
     commands: tuple[ConsumerCommand, ...]
@@ -66,7 +67,7 @@ BatchedChange: TypeAlias = (
 
 
 class ChangeBatch(Command, frozen=True, tag=117):
-    """Changes of one caller that take effect together. The reply counts those that were made (ADR-0038)."""
+    """Configuration changes that take effect together. The reply has the number of changes made (ADR-0038)."""
 
     caller: Caller
     commands: tuple[BatchedChange, ...]

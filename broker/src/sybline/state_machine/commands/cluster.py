@@ -20,7 +20,7 @@ class SetClock(Command, frozen=True, tag=68):
 
 
 class ResetAccess(Command, frozen=True, tag=67):
-    """End all sessions, and make the configured administrator usable. Only a restore writes this (ADR-0018)."""
+    """End all sessions, and give `username` this password and the ROOT role. Only a restore writes this (ADR-0018)."""
 
     username: str
     password: PasswordHash | None  # If None, the users stay as they are.

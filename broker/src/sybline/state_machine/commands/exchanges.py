@@ -69,7 +69,10 @@ class RemoveBinding(Command, frozen=True, tag=84):
 
 
 class KeepExchange(Command, frozen=True, tag=85):
-    """Let an auto-delete exchange outlive its temporary queues for EXCHANGE_KEPT_MS, or until it is bound (R-9)."""
+    """Keep an auto-delete exchange even if its temporary queues are deleted (R-9).
+
+    This lasts for EXCHANGE_KEPT_MS, or until the exchange gets a new binding.
+    """
 
     caller: Caller
     name: str

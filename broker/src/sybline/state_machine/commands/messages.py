@@ -46,12 +46,12 @@ class Enqueue(Command, frozen=True, tag=1):
     digest: bytes = b""  # SHA-256 over routing keys and bodies, only with an idempotency key
 
     def destination(self, key_number: int) -> tuple[str, str]:
-        """Return the exchange and the routing key that runs refer to by this number."""
+        """Return the (exchange, routing key) at the index `key_number`."""
         return "", self.routing_keys[key_number]
 
 
 class EnqueueFrame(Enqueue, frozen=True, tag=7):
-    """Publish a frame of a stream (T-1, T-2). Each routing key is accepted or rejected separately."""
+    """Publish one frame (message batch) of a streaming RPC. Each routing key succeeds or fails alone (T-1, T-2)."""
 
     producer: bytes = b""  # Identifies the sender across streams. If it is empty, frames are not deduplicated.
     sequence: int = 0  # The increasing sequence number of this frame.
@@ -69,7 +69,7 @@ class EnqueueFrame(Enqueue, frozen=True, tag=7):
 
 
 class EnqueuePart(EnqueueFrame, frozen=True, tag=96):
-    """Publish a part of a frame that a member has split (T-10). It is never in a batch."""
+    """Publish one part of a frame that the broker has split (T-10). It is never inside an EnqueueBatch."""
 
     part_of: int = 0  # The sequence number of the whole frame.
     since = 4
@@ -77,9 +77,9 @@ class EnqueuePart(EnqueueFrame, frozen=True, tag=96):
 
 
 class EnqueueMoved(EnqueueFrame, frozen=True, tag=150):
-    """Publish messages from another broker to one queue (P-10). It is never in a batch.
+    """Publish messages migrated from another broker directly to `queue` (P-10). It is never inside an EnqueueBatch.
 
-    The routing keys and exchanges are those of the first publish. Consumers and dead letters use them.
+    The routing keys and exchanges are those of the original publish. Consumers see them, and dead-lettering uses them.
     """
 
     queue: str = ""
@@ -142,7 +142,7 @@ class RenewAll(Command, frozen=True, tag=11):
 
 
 class AnnounceConsumers(Command, frozen=True, tag=12):
-    """Tell the other members that consumers of this process wait for a queue (T-8). No decision depends on it."""
+    """Notify the other members that this process has consumers waiting on a queue (T-8). It is only advisory."""
 
     process: bytes
     queue: QueueKey
@@ -158,7 +158,7 @@ class AnnouncePriority(AnnounceConsumers, frozen=True, tag=97):
 
 
 class Subscribe(Command, frozen=True, tag=13):
-    """Register a consumer of a queue that tracks its consumers (T-9). `caller` is the client's login."""
+    """Register a consumer in the replicated state of a queue (T-9). `caller` is the client's session."""
 
     caller: Caller
     queue: str
@@ -230,7 +230,7 @@ class ResumeConsumer(Command, frozen=True, tag=98):
 
 
 class Tick(Command, frozen=True, tag=6):
-    """Do what is due: expire leases, sessions and messages, and end delays. The leader proposes it."""
+    """Run due timers: expire leases, sessions and messages, and release delayed messages. The leader proposes it."""
 
 
 MessageCommand: TypeAlias = (

@@ -17,7 +17,7 @@ def _dead_letter_names(features: QueueFeatures | None) -> tuple[str, ...]:
 
 def _min_version_for_options(size: int, features: QueueFeatures | None, definition: QueueDefinition | None) -> int:
     features = features or DEFAULT_FEATURES
-    if features.controls_flow or (definition is not None and definition.has_flow_arguments):
+    if features.has_flow_control or (definition is not None and definition.has_flow_arguments):
         return versions.FLOW_CONTROL
     is_wider = not size or features.max_priority > _PRIORITY_MAX_BEFORE_V4 or features.empty_dead_letter_routing_key
     return versions.WIDER_OPTIONS if is_wider else versions.FIRST
@@ -107,7 +107,7 @@ class SetQueueAccess(Command, frozen=True, tag=22):
 
 
 class ConfigureQueue(Command, frozen=True, tag=23):
-    """Change the options of a queue (Q-9). Its messages stay, also above a new limit."""
+    """Change the options of a queue (Q-9). Existing messages are kept, even if they exceed a new limit."""
 
     caller: Caller
     queue: str
@@ -140,7 +140,7 @@ class SetQueueOwner(Command, frozen=True, tag=24):
 
 
 class DeleteOwnedQueue(Command, frozen=True, tag=25):
-    """Delete a queue and its dead-letter queue, if it has this owner (M-2)."""
+    """Delete a queue and its dead-letter queue, provided the queue's owner is `expected_owner` (M-2)."""
 
     caller: Caller
     queue: str
@@ -150,7 +150,7 @@ class DeleteOwnedQueue(Command, frozen=True, tag=25):
 
 
 class RouteDeadLetters(Command, frozen=True, tag=26):
-    """Supply the routing keys and headers of parked messages, which the leader has read from the log (D-8)."""
+    """Supply the routing keys and headers that waiting dead letters need. The leader reads them from the log (D-8)."""
 
     queue: int  # Its number.
     routing_keys: tuple[tuple[int, str, bytes], ...]  # By order key, with the header set.

@@ -17,7 +17,7 @@ class ConnectionInfo(Stored, frozen=True):
 
 
 class OpenSession(Command, frozen=True, tag=48):
-    """Log in. The API has checked the password at `credential_epoch` (S-1, S-6)."""
+    """Open or resume a session. The API has verified the password at its version `credential_epoch` (S-1, S-6)."""
 
     username: str
     credential_epoch: int
@@ -40,7 +40,7 @@ class CloseSession(Command, frozen=True, tag=49):
 
 
 class EndSessions(Command, frozen=True, tag=50):
-    """End sessions of a user (S-11): the one of a consumer, or all but the caller's own."""
+    """End the user's session with the id `consumer` or, if that is empty, all except the caller's own (S-11)."""
 
     caller: Caller
     username: str
@@ -58,7 +58,7 @@ class RenewSession(Command, frozen=True, tag=51):
 
 
 class Scope(Stored, frozen=True):
-    """One of RabbitMQ's scopes. Each part is a regular expression for a whole name, and may contain `{vhost}`."""
+    """An OAuth 2 scope as in RabbitMQ. `vhost`, `name` and `key` are full-match regexes that may contain `{vhost}`."""
 
     access: str  # "configure", "write" or "read"
     vhost: str
@@ -85,7 +85,7 @@ class VerifiedLogin(Stored, frozen=True):
 
 
 class OpenIdentitySession(Command, frozen=True, tag=52):
-    """Log in as an identity, or renew its session (J-1 to J-4). The other fields are those of OpenSession."""
+    """Open or renew a session with a JWT or certificate (J-1 to J-4). See OpenSession for the shared fields."""
 
     login: VerifiedLogin
     valid_ms: int  # The session ends after this time, unless another such command renews it.
@@ -99,7 +99,7 @@ class OpenIdentitySession(Command, frozen=True, tag=52):
 
 
 class SetIdentities(Command, frozen=True, tag=53):
-    """Replace the identities that log in as a user (J-1)."""
+    """Replace the JWT and certificate identities that log in as a user (J-1)."""
 
     caller: Caller
     username: str

@@ -1,7 +1,7 @@
 """Commands about streams. Their tags are 160 to 175.
 
-Apply never reads a stream's index, which may be on disk. So the proposer finds offsets and positions, and names the
-stream's `number` too, in case the stream is deleted and created again meanwhile.
+The state machine never reads a stream's index, which may be on disk, so the proposer looks up offsets and log
+positions. Commands carry the stream's unique `number`, to detect that it was deleted and recreated meanwhile.
 """
 
 from typing import ClassVar, TypeAlias
@@ -36,7 +36,7 @@ class OpenReader(StreamCall, frozen=True, tag=160):
 
 
 class ReleaseReader(Command, frozen=True, tag=170):
-    """Release a reader's name for a standby. The command has no caller, because that session may have ended too."""
+    """Free a reader name so that a standby can take over. There is no `caller`, as the session may have ended."""
 
     number: int
     name: str
@@ -55,7 +55,7 @@ class StoreOffset(StreamCall, frozen=True, tag=161):
 
 
 class ResetReader(StreamCall, frozen=True, tag=162):
-    """Set the offset of a named reader, and fence its consumer."""
+    """Set the offset of a named reader, and stop its current consumer from storing further offsets."""
 
     name: str
     offset: int
@@ -98,7 +98,7 @@ class TrimStream(StreamCall, frozen=True, tag=166):
 
 
 class EndGracePeriods(Command, frozen=True, tag=167):
-    """End the grace periods of streams. The leader proposes it when they are over, or when space is low."""
+    """Apply lowered retention limits to streams. The leader proposes it after the grace period, or on low disk."""
 
     numbers: tuple[int, ...]
     began_by_ms: int  # In log time. A period that has restarted since then goes on.

@@ -1,5 +1,5 @@
 """Interprets queue declarations, their arguments and policy keys.
 
-Apply uses these rules, so a change needs a named rule in `versions.py`. They import nothing of the state, so adapters,
-definitions files and the operator can validate with them.
+The state machine depends on these rules, so changing one requires a new state version in `versions.py`. The modules do
+not import the state, so protocol adapters, definitions files and the operator can validate with them.
 """

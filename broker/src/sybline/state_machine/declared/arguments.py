@@ -1,7 +1,7 @@
 """Translates RabbitMQ's `x-` arguments into the options of queues and exchanges.
 
-The listener and the import of RabbitMQ's definitions both use it. An unknown argument is accepted, as RabbitMQ does. A
-known one that changes delivery is either translated or rejected.
+The AMQP listener and the definitions import both use this module. Unknown arguments are accepted, as in RabbitMQ. A
+known argument that affects delivery is either translated or rejected.
 """
 
 import re
@@ -110,7 +110,7 @@ def consumer_timeout_ms(arguments: Mapping[str, object]) -> int | None:
 
 
 def queue_options(arguments: Mapping[str, object]) -> QueueOptions:
-    """Return the options that the arguments of a queue specify. Durations are raised to their minimum.
+    """Translate a queue's `x-` arguments to options. Durations below the supported minimum are raised to it.
 
     Raises:
         ValueError: an argument is invalid or not supported. The error message names the argument.
@@ -137,12 +137,12 @@ def queue_options(arguments: Mapping[str, object]) -> QueueOptions:
 
 
 def with_queue_type(arguments: Mapping[str, object], queue_type: str) -> Mapping[str, object]:
-    """Return the arguments to translate for a queue type, because streams interpret them differently."""
+    """Return the arguments, with `x-queue-type` added for a stream so that they are translated as a stream's."""
     return {**arguments, QUEUE_TYPE: STREAM} if queue_type == STREAM else arguments
 
 
 def parse_age_ms(value: object) -> int | None:
-    """Return an age as RabbitMQ writes it, such as `7D`, or None if the value is not one."""
+    """Parse a RabbitMQ age such as `7D` to milliseconds. Return None if the value has another format."""
     found = re.fullmatch("([0-9]{1,15})([smhDMY])", value) if isinstance(value, str) else None
     return None if found is None else min(int(found[1]) * _AGE_UNITS_S[found[2]] * 1000, limits.RETENTION_MS_MAX)
 
@@ -211,7 +211,7 @@ def _read_dead_letter_target(arguments: Mapping[str, object]) -> dict[str, Any]:
 
 
 def from_queue_options(options: QueueOptions) -> dict[str, object]:
-    """Return the `x-` arguments that best approximate the options of an untyped queue."""
+    """Return the `x-` arguments that best approximate the options of a queue declared without a RabbitMQ type."""
     messages = None if options.max_messages == limits.QUEUE_NUMBER_MAX else options.max_messages
     is_limited = messages is not None or options.max_bytes
     has_target = options.dead_letter_exchange or options.dead_letter_routing_key

@@ -27,6 +27,6 @@ def write_arguments(arguments: Mapping[str, Any]) -> bytes:
 
 
 def read_arguments(stored: bytes | None) -> dict[str, Any]:
-    """Reverse `write_arguments`. None stands for the unknown arguments of a binding from before state version 4."""
+    """Decode stored binding arguments. None, as for bindings from before state version 4, gives an empty dict."""
     arguments: dict[str, Any] = json.loads(stored) if stored else {}
     return arguments

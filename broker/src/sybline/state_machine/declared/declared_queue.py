@@ -17,7 +17,7 @@ from sybline.state_machine.declared.stored_options import Options, QueueConfig, 
 
 @dataclass(frozen=True)
 class Declared:
-    """The declaration of a queue. The original is kept because redeclarations still match it after a change (Q-9)."""
+    """A queue's current and original declaration. Redeclaring with the original options stays valid (Q-9)."""
 
     own: StoredOptions  # The options that the queue has without policies.
     definitions: tuple[QueueDefinition, QueueDefinition] | None = None  # The current one and the original.
@@ -46,7 +46,7 @@ class Declared:
     def is_stream(self) -> bool:
         """Whether the queue is a stream.
 
-        Unlike `type`, this avoids `declaration`, which may be opaque before version 4.
+        Unlike `type`, this does not decode `declaration`, which may hold arbitrary bytes before state version 4.
         """
         return self.definitions is not None and self.definition.type == arguments.STREAM
 
@@ -64,7 +64,7 @@ class Declared:
         return legacy_options.apply_policy(self.own, self.declaration, policy)
 
     def with_own_options(self, own: StoredOptions) -> "Declared":
-        """Return a copy with these option values. Those that differ become explicit."""
+        """Return a copy whose options without policies are `own`. Changed values count as explicitly set."""
         if self.definitions:
             return Declared.of(self.definition.matching(own.by_name()), self.original)
         config = self.first_config if own.config == self.own.config else self.original_options.config

@@ -11,7 +11,7 @@ FLOW_ARGUMENTS: Final = tuple(f"x-{key}" for key in FLOW_KEYS)
 
 
 def read_flow_keys(table: Mapping[str, object], prefix: str = "", *, is_stream: bool = False) -> dict[str, Any]:
-    """Return the options of flow control in a policy, or with the prefix `x-` in the arguments of a queue.
+    """Parse the flow-control options from a policy or, with `prefix="x-"`, from queue arguments.
 
     Raises:
         ValueError: an option is invalid. The error message names its key.

@@ -1,6 +1,7 @@
 """Queue options in state versions 1 to 4: their storage, their combination with policies, and their upgrade.
 
-These versions store values without their origin. Their rules are frozen, because old logs are replayed.
+These versions do not record whether a value was set explicitly or is a default. The rules must not change, because old
+logs are replayed with them.
 """
 
 from collections.abc import Mapping
@@ -71,7 +72,7 @@ def _infer_definition_cached(
 
 
 def write_legacy_declaration(definition: QueueDefinition) -> bytes:
-    """Return the `declaration` for a cluster that stores no definitions yet."""
+    """Encode a definition as the legacy `declaration` bytes that state versions up to 4 store."""
     if not definition.type:
         return b""
     flags = {
@@ -89,7 +90,7 @@ def _apply_definition(
 ) -> QueueOptions:
     """Return the effective options of a queue (V-6). `declared` has its AMQP arguments, if it was declared with any.
 
-    The lower of two limits applies. For the other keys, the queue's own choice overrides the policy.
+    If both the queue and the policy `definition` set a limit, the lower one applies. For other keys, the queue wins.
     """
     given = to_arguments(definition)
     translated = arguments.queue_options({f"x-{key}": given.get(f"x-{key}") for key in LIMIT_KEYS})

@@ -1,4 +1,4 @@
-"""What a queue was declared with, and the one function that derives its options from that (V-6, ADR-0025).
+"""A queue's declaration, and `derive_options`, which computes its effective options (V-6, ADR-0025).
 
 Options have the names of `queue_options`. Arguments and policy keys have RabbitMQ's. The table of precedence is in
 `_option_sources_by_precedence`.
@@ -92,9 +92,9 @@ class QueueDefinition(Struct, frozen=True, kw_only=True, omit_defaults=True, for
         return structs.replace(self, defaults=tuple(sorted(kept)))
 
     def with_options(self, changes: Options) -> "QueueDefinition":
-        """Return the definition with further explicit options, which replace their defaults.
+        """Return a copy in which `changes` are explicit options, replacing any defaults for them.
 
-        An option is not stored if the queue has that value anyway, so an export with all options reads back unchanged.
+        Redundant options are not stored, so importing an export that lists all options gives the same definition.
         """
         options = {**dict(self.options), **changes}
         defaults = tuple((name, value) for name, value in self.defaults if name not in options)
@@ -126,12 +126,12 @@ _Source: TypeAlias = Callable[[QueueDefinition, PolicyKeys, Options], Options]
 
 
 def _option_sources_by_precedence(queue_type: str) -> tuple[_Source, ...]:
-    """Return the table of precedence. An option gets its value from the first source that has one, or from BUILT_IN."""
+    """Return the option sources, highest precedence first. Options that none of them sets come from BUILT_IN."""
     if queue_type == arguments.STREAM:
         return _policy_retention, _explicit_options, _argument_options, _default_limits
     return (
         # Source                     Options                       It has a value if
-        _lower_limits,               # lengths, attempts, TTLs     the policy has that limit; the lower one applies
+        _stricter_limits,            # lengths, attempts, TTLs     the policy has that limit; the lower one applies
         _stricter_flow_limits,       # pause, rate, unacked limits the queue or policy has that limit; both are kept
         _policy_dead_letter_target,  # dead-letter exchange, key   the policy has a part that the queue omits
         _reject_publish_override,    # overflow                    a policy's `reject-publish` meets `drop_oldest`
@@ -139,7 +139,7 @@ def _option_sources_by_precedence(queue_type: str) -> tuple[_Source, ...]:
         _rabbitmq_overflow,          # overflow, excluded unacked  the queue or the policy states a length limit
         _dead_letter_strategy,       # unroutable dead letters     an argument or the policy gives the exchange
         _argument_options,           # any                         the queue has the `x-` argument
-        _unlimited_lengths,          # lengths                     a default limit would drop under the policy
+        _lifted_default_limits,      # lengths                     a default limit would drop under the policy
         _default_limits,             # lengths, attempts           the queue got a default when it was created
     )  # fmt: skip
 
@@ -186,7 +186,7 @@ def _policy_retention(definition: QueueDefinition, policy: PolicyKeys, above: Op
     return {name: value for name, value in found.items() if value}
 
 
-def _lower_limits(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
+def _stricter_limits(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
     """For each limit in the policy, return the lower of it and the declared one. The built-in value means no limit."""
     of_policy = arguments.queue_options({f"x-{key}": policy.get(key) for key in policy_keys.LIMIT_KEYS})
     stated = definition.declared_options
@@ -217,7 +217,7 @@ def _policy_dead_letter_target(definition: QueueDefinition, policy: PolicyKeys, 
 
 
 def _reject_publish_override(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
-    """Let a policy that rejects publishes override a typed queue's overflow, as it did in release 0.4.0."""
+    """Let a policy's `reject-publish` override `drop_oldest` on a classic or quorum queue, as release 0.4.0 did."""
     is_conflict = policy.get("overflow") == "reject-publish" and ("overflow", "drop_oldest") in definition.options
     if is_conflict and _rabbitmq_overflow(definition, policy, above).get("overflow") == "skip":
         return {"overflow": "skip"}
@@ -261,7 +261,7 @@ def _argument_options(definition: QueueDefinition, policy: PolicyKeys, above: Op
     return definition.options_from_arguments
 
 
-def _unlimited_lengths(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
+def _lifted_default_limits(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
     """Remove default length limits that would drop messages before the explicit limits are reached."""
     drops = _has_length_limit(above) and above.get("overflow", "reject") != "reject"
     return {name: NO_LIMITS[name] for name in _LENGTHS} if drops and not _LENGTH_KEYS.isdisjoint(policy) else {}

@@ -1,4 +1,4 @@
-"""Validates what a user declares a queue with, and turns it into a definition. Every entry point uses this."""
+"""Validates a request to declare a queue, and converts it to a QueueDefinition. All APIs use this module."""
 
 import hashlib
 from collections.abc import Mapping

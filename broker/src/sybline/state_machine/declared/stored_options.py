@@ -26,7 +26,7 @@ class QueueConfig(Stored, frozen=True):
 
 
 class QueueFeatures(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
-    """The options besides the limits. It is stored as a map without defaults, so it can grow."""
+    """The queue options that are not in QueueConfig. Defaults are not encoded, so fields can be added compatibly."""
 
     message_ttl_ms: int = 0
     overflow: Overflow = "reject"
@@ -55,7 +55,7 @@ class QueueFeatures(Struct, frozen=True, kw_only=True, omit_defaults=True, forbi
     group_max_unacked: int = 0
 
     @property
-    def controls_flow(self) -> bool:
+    def has_flow_control(self) -> bool:
         """Return whether any option of flow control is set."""
         return any(getattr(self, name) for name in FLOW_OPTIONS)
 

@@ -11,7 +11,7 @@ V = TypeVar("V")
 
 
 class ExpiringTable(Generic[K, V]):
-    """A table whose rows expire from the front."""
+    """A table that is kept in expiry order, so that its first row expires first."""
 
     __slots__ = ("_decode", "_due_ms", "rows")
 

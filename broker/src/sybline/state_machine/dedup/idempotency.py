@@ -54,7 +54,7 @@ class IdempotencyKeys(ExpiringTable[str, KeyRecord]):
         self.counts = Counter[int]()  # By virtual host.
 
     def find(self, user: str, key: str, digest: bytes, now_ms: int) -> int | Rejected | None:
-        """Return the stored result for a key, None if the key is new, or a rejection if another request has it."""
+        """Return a key's stored result, None if it is new or expired, or a rejection if the request digest differs."""
         record = self.rows.get(user + _SEPARATOR + key)
         if record is None or record.expires_ms <= now_ms:
             return None
@@ -80,7 +80,7 @@ class IdempotencyKeys(ExpiringTable[str, KeyRecord]):
         self.counts.update(map(_vhost_of, self.rows))
 
     def forget_user(self, user: str) -> None:
-        """Drop the keys of a user that is deleted, before state version 4 (U-3)."""
+        """Drop a deleted user's idempotency keys. Only state versions before 4 need this (U-3)."""
         prefix = user + _SEPARATOR
         for name in [name for name in self.rows if name.startswith(prefix)]:
             self.forget(name)

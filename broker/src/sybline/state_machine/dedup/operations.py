@@ -33,7 +33,7 @@ def _due_ms(done: _Done) -> int:
 
 
 class Operations(ExpiringTable[bytes, _Done]):
-    """The operations of all sessions, least recently used first."""
+    """The recent account changes of each session, with the least recently active session first."""
 
     __slots__ = ()
 

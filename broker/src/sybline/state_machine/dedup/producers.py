@@ -59,7 +59,7 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
         return next((reply for rejected, reply in row.refused if rejected == sequence), Enqueued(0, duplicate=True))
 
     def remember(self, user: str, producer: bytes, sequence: int, reply: AnyReply, now_ms: int) -> None:
-        """Record a frame that is applied now."""
+        """Record a frame's sequence number and, unless the frame was stored whole, its reply for retries."""
         name = _producer_key(user, producer)
         row = self.rows.get(name)
         rejected = [] if row is None else row.refused
@@ -70,9 +70,9 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
     def remember_part(
         self, user: str, part: EnqueuePart, keys: tuple[KeyRejected, ...], index: int, now_ms: int
     ) -> PartEnqueued:
-        """Record a part of a frame that is applied now, with its rejections, and return its reply (T-10).
+        """Record the sequence number and rejected keys of one part of a split frame, and return its reply (T-10).
 
-        The parts of a frame share one reply, so a resent frame gets the same rejections however it is cut.
+        The parts share one reply, so a resent frame gets the same rejections even if it is split differently.
         """
         name = _producer_key(user, part.producer)
         row = self.rows.get(name)
@@ -96,7 +96,7 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
         self.rows.put(name, row, alone=True)
 
     def try_advance_sequence(self, user: str, producer: bytes, after: int, sequence: int, now_ms: int) -> bool:
-        """Advance a producer's sequence for a fully stored frame. Return False if it is unknown or out of order."""
+        """Advance a producer's sequence. Return False if the producer is unknown or the frame is out of order."""
         name = _producer_key(user, producer)
         row = self.rows.get(name)
         if row is None or not sequence > after == row.sequence:
@@ -105,7 +105,7 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
         return True
 
     def forget_user(self, user: str) -> None:
-        """Drop the producers of a user that is deleted, before state version 4 (U-3)."""
+        """Drop a deleted user's producers. Only state versions before 4 need this (U-3)."""
         prefix = _producer_key(user, b"")
         for name in [name for name in self.rows if name.startswith(prefix)]:
             self.rows.remove(name)
@@ -118,7 +118,7 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
 
 
 def _merge_rejections(rejected: tuple[PartRejected, ...], part: PartRejected) -> tuple[PartRejected, ...]:
-    """Append a frame part's rejections, merging repeated skips so that a full queue costs no extra memory."""
+    """Append a frame part's rejections. Adjacent parts with identical ones are merged if those keys stored nothing."""
     if not part.keys:
         return rejected
     last = rejected[-1] if rejected else None

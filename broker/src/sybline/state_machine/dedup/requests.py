@@ -114,7 +114,7 @@ class ReplyCache(ExpiringTable[int, _ProcessReplies]):
         super().__init__(Table(_PROCESSES_PER_PAGE, _encode), _decode, _due_ms)
 
     def replies_of(self, origin: int) -> dict[int, AnyReply]:
-        """Return the cached replies of a process by sequence, in log order."""
+        """Return the cached replies to the proposals of the process `origin`, by sequence number, in log order."""
         known = self.rows.get(origin)
         return {} if known is None else dict(known.replies)
 

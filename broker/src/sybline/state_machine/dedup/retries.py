@@ -1,9 +1,9 @@
 """Records each session's recent acks, nacks and rejects, so that a call whose response was lost is safe to retry.
 
-Only the same outcome again is a duplicate (G-4): an ack of a nacked message removes nothing and is rejected.
+A call counts as a retry only if it repeats the same outcome (G-4), so an ack of a nacked message is rejected.
 
-Message ids are stored as ranges of marks: scope << 64 | position. A scope combines a queue's incarnation and an
-outcome, so one table serves a session on all queues. The newest RETRY_IDS_MAX ids of a session are kept for
+Message ids are stored as ranges of the key `scope << 64 | position`. The scope encodes the queue's unique number and
+the outcome, so one table per session covers all queues. The newest RETRY_IDS_MAX ids of a session are kept for
 RETRY_WINDOW_MS of log time.
 """
 
@@ -40,7 +40,7 @@ class Outcome(IntEnum):
 
 
 class OutcomeRange(NamedTuple):
-    """Part of a range of positions, and whether the session recently gave it the same outcome."""
+    """A range of message positions. `recent` means that the session is repeating its ack, nack or reject of them."""
 
     position: int
     messages: int
@@ -89,7 +89,7 @@ class _Ranges:
         self._insert(start, end, now_ms)
 
     def recent_overlaps(self, start: int, end: int, now_ms: int) -> Iterator[tuple[int, int]]:
-        """Yield the parts of [start, end) that are remembered, in order."""
+        """Yield the parts of [start, end) that were recorded within the retry window, in order."""
         for other in self._overlapping_starts(start, end):
             other_end, time_ms = self.by_start[other]
             if time_ms + limits.RETRY_WINDOW_MS >= now_ms:
@@ -114,7 +114,7 @@ class _Ranges:
     def evict_old_ranges(self, now_ms: int) -> None:
         """Evict expired ranges and those above RETRY_IDS_MAX, oldest first. It evicts in bulk, as it needs a sort."""
         oldest_ms = now_ms - limits.RETRY_WINDOW_MS
-        if self.ids <= _ids_max() and self._first_ms() >= oldest_ms - _GRAIN_MS:
+        if self.ids <= _max_remembered_ids() and self._first_ms() >= oldest_ms - _GRAIN_MS:
             return
         while (excess := self.ids - limits.RETRY_IDS_MAX) > 0 or self._first_ms() < oldest_ms:
             start, (end, time_ms) = self.by_start.popitem(last=False)
@@ -130,11 +130,11 @@ class _Ranges:
 
 
 def outcome_key_prefix(queue_number: int, outcome: Outcome) -> int:
-    """Return the key prefix for this outcome in this queue."""
+    """Pack a queue number and an outcome into the `scope` that RecentOutcomes prefixes to message positions."""
     return queue_number << _SETTLEMENT_BITS | outcome
 
 
-def _ids_max() -> int:
+def _max_remembered_ids() -> int:
     return limits.RETRY_IDS_MAX + limits.RETRY_IDS_MAX // _SPARE_IDS_SHARE
 
 
@@ -144,7 +144,7 @@ def _due_ms(ranges: _Ranges) -> int:
 
 
 class RecentOutcomes(ExpiringTable[bytes, _Ranges]):
-    """The recent outcomes of all sessions, least recently used first."""
+    """The recent acks, nacks and rejects of each session, with the least recently active session first."""
 
     __slots__ = ()
 
@@ -162,7 +162,9 @@ class RecentOutcomes(ExpiringTable[bytes, _Ranges]):
         ranges.evict_old_ranges(now_ms)
         self.rows.move_to_end(consumer, alone=len(ranges.starts) > _RANGES_PER_PAGE)
 
-    def split_off(self, consumer: bytes, scope: int, position: int, count: int, now_ms: int) -> Iterator[OutcomeRange]:
+    def split_by_recent_outcome(
+        self, consumer: bytes, scope: int, position: int, count: int, now_ms: int
+    ) -> Iterator[OutcomeRange]:
         """Split a range into the parts that recently got this outcome from the session, and the others."""
         ranges = self.rows.get(consumer)
         at, end = position, position + count
@@ -182,7 +184,7 @@ class RecentOutcomes(ExpiringTable[bytes, _Ranges]):
         for ranges in self.rows.values():
             assert ranges.starts == sorted(ranges.by_start)
             assert ranges.ids == sum(end - start for start, (end, _) in ranges.by_start.items())
-            assert 0 < ranges.ids <= _ids_max()
+            assert 0 < ranges.ids <= _max_remembered_ids()
             ends = [ranges.by_start[start][0] for start in ranges.starts]
             assert all(end <= start for end, start in zip(ends, ranges.starts[1:], strict=False))
 

@@ -1,4 +1,4 @@
-"""Reads the values in a stored header set, for the routes that depend on them (R-11 to R-13).
+"""Decodes a message's stored headers (its header set) for header-based routing (R-11 to R-13).
 
 A set is either an encoded protobuf `Headers`, or AMQP properties prefixed by a marker byte that is invalid in protobuf.
 """
@@ -53,7 +53,7 @@ def list_cc_keys(headers: Mapping[str, Any]) -> list[str]:
 
 
 def header_decode_steps(stored: bytes) -> int:
-    """Return the cost of reading a header set, in routing steps."""
+    """Return the cost of decoding a header set, in the steps that limit the routing work of a command."""
     return len(stored) // _BYTES_PER_STEP
 
 

@@ -14,7 +14,7 @@ from sybline.util.binary import NUMBERS, column_bytes, column_from_bytes
 
 
 class HeaderColumns(Stored, frozen=True):
-    """Headers as they are stored. Consecutive messages with the same set share a row of the two columns."""
+    """The run-length encoded headers of a log entry: consecutive messages with equal headers share one row."""
 
     sets: tuple[bytes, ...] = ()  # The distinct sets, with b"" for no headers.
     firsts: bytes = b""  # The number of each row's first message.

@@ -32,7 +32,7 @@ def exchanges_of(command: Enqueue) -> tuple[str, ...]:
 
 
 def delivery_options_of(command: Enqueue) -> tuple[DeliveryOptions, ...]:
-    """Return the options of each run of a publish."""
+    """Return the delivery options for each item of `command.runs`."""
     return (isinstance(command, EnqueueFrame) and command.delivery_options) or (NO_DELIVERY_OPTIONS,) * len(
         command.runs
     )
@@ -79,7 +79,7 @@ class LabelRows:
         return len(self._labels)
 
     def label_of(self, number: int, size_bytes: int) -> Label | None:
-        """Return the label of a message that has this size in the entry, or None if compaction has removed it."""
+        """Return the label of the message at index `number` in the entry, or None if compaction removed the message."""
         if not (size_bytes or self.has_empty):
             return None
         return self._labels[bisect_right(self.firsts, number) - 1]

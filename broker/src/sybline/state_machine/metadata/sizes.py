@@ -1,4 +1,4 @@
-"""How a run encodes message sizes: one size for all messages, or one per message.
+"""Encodes the body sizes of a run (consecutive messages stored as one record): one shared size, or one each.
 
 A size with the OWN_SIZES bit means that the sizes are in a column beside the run. Its other bits hold their average,
 for estimates. `PerMessageSizes` keeps these columns for a queue, at 4 bytes per message.
@@ -80,7 +80,7 @@ class _Chunk(Paged):
 
 
 class PerMessageSizes:
-    """The per-message sizes of mixed-size runs, keyed by each run's first message and kept until it is empty."""
+    """The body sizes of runs whose messages differ in size. They are kept until a run's last message is removed."""
 
     __slots__ = ("_chunks", "_firsts")
 
@@ -89,7 +89,7 @@ class PerMessageSizes:
         self._firsts: list[int] = []  # For each chunk, a key at or below its runs, and above those of earlier chunks.
 
     def add(self, key: int, sizes: "array[int]") -> None:
-        """Add a run at the end. Queues may share the column, which never changes."""
+        """Append the sizes of the run that starts at `key`. The array is never modified, so queues may share it."""
         if not self._chunks or len(self._chunks[-1].keys) >= _RUNS_PER_PAGE:
             self._chunks.append(_Chunk())
             self._firsts.append(key)

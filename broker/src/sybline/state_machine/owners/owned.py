@@ -1,6 +1,7 @@
 """The commands with which a controller manages queues and users (M-1 to M-6).
 
-Each names the owner that the controller expects, so of two controllers only one succeeds.
+A controller is a program such as the Kubernetes operator. Each command is a compare-and-set on the owner, so only one
+of two competing controllers succeeds.
 """
 
 from msgspec import structs
@@ -108,7 +109,8 @@ def decide_apply_user(state: State, meta: Meta, command: ApplyUser) -> Decision:
         if user is None:
             assert command.password is not None
             user = state.accounts.add_user(command.username, command.password, meta.index, state.version)
-            state.outside.split_off(user.name, state.now_ms)  # An earlier user of this name may have external sessions.
+            # An earlier user of this name may have external sessions.
+            state.outside.revoke_user_sessions(user.name, state.now_ms)
         if command.password is not None and state.ownership.is_disabled_by_restore(user.name):
             _set_password(state, meta, user, structs.replace(command, grace_ms=0))
             _enable_restored_user(state, user)
@@ -163,8 +165,8 @@ def _check_roles(state: State, command: ApplyUser) -> Rejected | None:
 def _set_password(state: State, meta: Meta, user: User, command: ApplyUser) -> None:
     """Store the owner and rotate the password.
 
-    The old password becomes the previous one only if the controller delivered it to clients. A controller that crashes
-    before delivery retries with another password, which must not displace the one that clients use.
+    The old password stays valid for the grace period only if the controller had delivered it to clients. A controller
+    that crashes before delivery retries with another password, which must not displace the one that clients use.
     """
     owned = state.ownership.users.get(user.name)
     is_delivered = owned is None or bool(owned.password_version)
@@ -218,7 +220,7 @@ def _set_roles(state: State, user: User, own: Role, others: tuple[str, ...], vho
 
 
 def decide_release_user(state: State, meta: Meta, command: ReleaseUser) -> Decision:
-    """Decide that an owner releases a user, or deletes it together with its own role (M-5)."""
+    """Decide ReleaseUser, which removes a user's owner, or deletes the user and its per-user role (M-5)."""
     rejected = authorise(state, command.caller, Action.DELETE_USER, ())
     if rejected is not None:
         return rejected

@@ -1,6 +1,7 @@
 """The tables of the queues and users that a controller manages, such as the operator (ADR-0017).
 
-The rules are in `owned`. An owner restricts only other controllers; administrators can still change everything.
+The command handlers are in `owned`. An owner restricts only other controllers; administrators can still change
+everything.
 """
 
 from typing import ClassVar, Final

@@ -1,7 +1,7 @@
 """Searches a name for a regular expression without backtracking, in bounded time and memory (ADR-0026).
 
-The positions in a name are the bits of one integer. Each part of an expression is a step, which maps all positions at
-which it may begin to all at which it can end. So a step runs once, or inside a repeated group at most once a position.
+A set of positions in the name is a bit mask. Each regex node compiles to a step: a function from the positions where a
+match may begin to those where it can end. A step runs once or, in a repeated group, at most once per position.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -19,7 +19,7 @@ _CACHED_WEIGHT_MAX: Final = 65_536  # Of all compiled expressions in a process.
 
 
 class NamePattern(NamedTuple):
-    """A valid expression."""
+    """A validated regex: its match function and its worst-case cost."""
 
     matches: Callable[[str], bool]
     weight: int  # A search takes at most about 10 ns for each unit of this and each character of the name.
@@ -90,7 +90,7 @@ class _Program(NamedTuple):
 
 
 class _Programs(dict[str, _Program]):
-    """A cache of compiled expressions. No result depends on what it holds."""
+    """A size-limited cache of compiled regexes. Eviction affects only speed, never match results."""
 
     _weight = 0
 
@@ -135,7 +135,7 @@ def _compile_node(node: Node, *, is_forward: bool) -> _Step:
     """Compile a node to a step. A backward step maps end positions to start positions, for lookaheads."""
     match node:
         case Byte(members):
-            return partial(_next_byte if is_forward else _previous_byte, _translation_table(members))
+            return partial(_match_byte_forward if is_forward else _match_byte_backward, _translation_table(members))
         case Anchor(kind):
             return _ANCHORS[kind]
         case Lookaround(body, is_ahead, is_negated):
@@ -173,7 +173,9 @@ def _build_repeat(node: Repeat, *, is_forward: bool) -> Iterator[_Step]:
     if node.most is not None:
         yield partial(_match_optional_repeats, [build() for _ in range(node.most - node.least)])
     elif isinstance(node.body, Byte):
-        yield partial(_next_bytes if is_forward else _previous_bytes, _translation_table(node.body.members))
+        yield partial(
+            _match_byte_run_forward if is_forward else _match_byte_run_backward, _translation_table(node.body.members)
+        )
     else:
         yield partial(_match_unbounded_repeat, build(), object())
 
@@ -188,11 +190,11 @@ def _translation_table(members: int) -> bytes:
     return f"{members:0256b}"[::-1].encode()
 
 
-def _next_byte(table: bytes, at: int, subject: _Subject) -> int:
+def _match_byte_forward(table: bytes, at: int, subject: _Subject) -> int:
     return (at & subject.positions_matching(table)) << 1
 
 
-def _previous_byte(table: bytes, at: int, subject: _Subject) -> int:
+def _match_byte_backward(table: bytes, at: int, subject: _Subject) -> int:
     return at >> 1 & subject.positions_matching(table)
 
 
@@ -202,17 +204,17 @@ def _match_literal(text: bytes, at: int, subject: _Subject) -> int:
     if text not in subject.text:
         return 0
     for value in text:
-        at = _next_byte(_translation_table(1 << value), at, subject)
+        at = _match_byte_forward(_translation_table(1 << value), at, subject)
     return at
 
 
-def _next_bytes(table: bytes, at: int, subject: _Subject) -> int:
+def _match_byte_run_forward(table: bytes, at: int, subject: _Subject) -> int:
     """Advance over runs of matching bytes. An addition's carry propagates from each position to the end of its run."""
     matching = subject.positions_matching(table)
     return at | ((at & matching) + matching) ^ matching
 
 
-def _previous_bytes(table: bytes, at: int, subject: _Subject) -> int:
+def _match_byte_run_backward(table: bytes, at: int, subject: _Subject) -> int:
     runs, length = subject.positions_matching(table), 1
     while runs:
         at |= at >> length & runs

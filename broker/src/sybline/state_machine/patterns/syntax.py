@@ -1,7 +1,7 @@
 """Parses a regular expression as RabbitMQ does: as PCRE on bytes, with Erlang's Latin-1 character tables.
 
-A regex either has the same meaning as in RabbitMQ, or is rejected. Accepted ones are replayed, so any syntax change
-needs a new state version.
+A regex either has the same meaning as in RabbitMQ, or is rejected. Regexes in the log are parsed again on replay, so
+any syntax change needs a new state version.
 """
 
 import re
@@ -192,7 +192,7 @@ class _Parser:
         return Group((exhausted,) if most is None else (exhausted, (Repeat(body, most, most),)))
 
     def _read_character(self) -> int:
-        """Read a character or an escape, and return the set that it stands for."""
+        """Parse a character or an escape, and return the bit mask of the byte values that it matches."""
         if not (found := self._consume_token(_CHARACTER)):
             raise ValueError("it is malformed: it ends inside an escape or a character class")
         hexadecimal, letter, escaped, plain = found.groups()

@@ -1,8 +1,8 @@
-"""The patterns of the policies that were set in state version 4. They keep this meaning until they are changed.
+"""The legacy regex dialect of policies set in state version 4. A policy keeps this dialect until it is changed.
 
-Rust's engine, which pydantic has, does not backtrack. Its time still grows with the size of the compiled expression, so
-this module keeps out what makes that large: Unicode classes, case folding, and counted repetitions that multiply. What
-remains means the same in every version of the engine, so the state machine may rely on it (ADR-0024).
+Matching uses Rust's regex engine through pydantic, which does not backtrack. Its time grows with the compiled size, so
+Unicode classes, case folding and nested counted repetitions are excluded. The remaining syntax behaves the same in
+every engine version, which keeps replicas deterministic (ADR-0024).
 """
 
 import re

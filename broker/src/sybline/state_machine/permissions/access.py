@@ -1,6 +1,7 @@
-"""The one function that decides every permission (A-1 to A-12, ADR-0039).
+"""The entry point for all permission checks (A-1 to A-12, ADR-0039).
 
-The API calls it before it proposes a command, and apply calls it again. So do listings and `sybline users may`.
+The API checks before it proposes a command, and the state machine checks again when it applies the command. Listings
+and `sybline users may` use the same check.
 """
 
 from collections.abc import Sequence
@@ -30,7 +31,7 @@ _VHOST_NOT_FOUND: Final = Rejected(Reason.VHOST_NOT_FOUND)
 def decide(state: State, identity: Caller | tuple[User | None, Vhost], operation: GuardedOperation) -> Verdict:
     """Return None if an identity may perform an operation, or else the reason why not.
 
-    The identity is a caller, whose session must be valid, or a user in a virtual host, which need not be stored yet.
+    `identity` is either a Caller, whose session must be valid, or a (user, virtual host) pair, which needs no session.
     """
     if isinstance(identity, Caller):
         name, number = split_principal(identity.principal)
@@ -62,8 +63,8 @@ def authenticate(state: State, caller: Caller) -> Rejected | None:
 def has_session(state: State, caller: Caller, user: str) -> bool:
     """Return whether the caller has a valid session as `user`.
 
-    External tokens were verified before the proposal, so only revocation is checked. A valid session implies an
-    existing user (U-3) and a non-empty consumer id, which cannot match an unleased message (N-7).
+    For an external session (stored in Redis), the proposer has verified the token, so only revocation is checked. A
+    valid session implies that the user exists (U-3) and that the consumer id is not empty (N-7).
     """
     # `is_external`, without a call per message.
     if len(caller.consumer) == EXTERNAL_BYTES and state.version >= versions.EXTERNAL_SESSIONS:

@@ -31,7 +31,7 @@ _UNGUESSABLE: Final = (limits.SERVER_NAMED_PREFIX, limits.DIRECT_REPLY_TO + ".")
 
 
 class Connect(Struct):
-    """The permission check for connecting to a virtual host. A user without grants may use the default one."""
+    """The permission check for connecting to a virtual host. A new, unconfigured user may use the default one."""
 
     vhost: int
     is_call: bool = False  # Only name it in a call, and so learn that it exists.
@@ -65,7 +65,7 @@ class SeeInListing(Struct):
 
 
 class DeclarePassively(Struct):
-    """The permission check for a passive AMQP declare. Clients declare their exchanges at every start."""
+    """The permission check for a passive AMQP declare. It is lenient, because clients declare at every start."""
 
     kind: Literal["queue", "exchange"]
     name: str
@@ -113,7 +113,10 @@ def _may_list_all(who: Subject) -> bool:
 
 
 def _may_use_management_route(who: Subject, *tags: str) -> bool:
-    """Return whether the user may use a management route. It needs RabbitMQ's tag for that route, or a role."""
+    """Return whether the user has one of the `tags` that a management API route needs, or is exempt from tags.
+
+    Users with a role are exempt, and so are users whose tags were never activated.
+    """
     return who.has_role or not who.user.has_active_tags or not who.grants.tags.isdisjoint(tags)
 
 

@@ -30,7 +30,7 @@ GENERAL_QUESTIONS: Final[Mapping[str, GuardedOperation]] = {
 
 
 class AccessQuery(Struct):
-    """An access check, with the fields of CheckAccessRequest."""
+    """A query whether a user may perform an action, with the fields of CheckAccessRequest."""
 
     action: str
     name: str = ""

@@ -23,7 +23,7 @@ ACCESS_LIST: Final = "access list"
 
 class GuardedOperation(Protocol):
     def check(self, who: "Subject") -> Verdict:
-        """Apply the operation's rule. Only `access.decide` and other operations call this."""
+        """Return None if `who` may perform the operation, else a rejection. Call it through `access.decide`."""
 
 
 def forbidden(action: Action, subject: str, *cause: str) -> Rejected:
@@ -72,7 +72,7 @@ class Subject(Struct, gc=False):
         return None if ceiling.is_unlimited or not ceiling.denies(name) else forbidden(action, name)
 
     def may(self, *actions: Action, on: str = "") -> bool:
-        """Return whether any of the actions is allowed on a name, or on at least one name if it is ""."""
+        """Return whether any of the actions is allowed on the resource `on` or, without `on`, on some resource."""
         return any(self.check(each, on) is None if on else self._is_allowed_on_any_name(each) for each in actions)
 
     def _is_allowed_on_any_name(self, action: Action) -> bool:

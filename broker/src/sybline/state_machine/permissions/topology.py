@@ -1,7 +1,7 @@
 """Permission checks for creating and binding queues and exchanges, and for changing policies (A-7, A-8).
 
-A binding lets its destination read messages, and an alternate exchange or a dead-letter target receives them. So each
-needs a permission on both ends.
+Bindings, alternate exchanges and dead-letter targets all forward messages, so they need permissions on both the source
+and the destination.
 """
 
 from collections.abc import Sequence
@@ -35,7 +35,7 @@ _BIND: Final = Action.ADD_ROUTING_KEY
 
 
 class DefineQueue(Struct):
-    """The permission check for creating or changing a queue. An unchanged dead-letter target is allowed."""
+    """The permission check for creating or changing a queue. An unchanged dead-letter target is not checked again."""
 
     command: DeclareQueue | ConfigureQueue
 
@@ -164,10 +164,10 @@ class ChangeBinding(Struct):
 
 
 class SendAmqpMethod(Struct):
-    """The permission check for any AMQP declare or bind. An actual change also needs its command's permission.
+    """The permission check for every AMQP declare or bind, even one that changes nothing.
 
-    A user with a role may redeclare an object that it could not create, and an administrator may declare objects for an
-    import. RabbitMQ allows neither, so a user without a role needs matching permission patterns.
+    A user without a role needs matching permission patterns, as in RabbitMQ, even with the administrator tag. A user
+    with a role may redeclare objects that they could not create. An actual change is checked again by its command.
     """
 
     action: Action

@@ -1,6 +1,7 @@
 """Administrative commands on queues: create, delete, bind, purge, access lists (Q-1 to Q-7, R-3 to R-6, A-5).
 
-Every decision checks in the same order: session and permission, existence, limits.
+Each `decide_*` function validates a command, and returns a reply or a function that applies the change. The checks run
+in this order: session and permission, existence, limits.
 """
 
 from collections.abc import Sequence
@@ -72,14 +73,14 @@ def decide_declare_queue(state: State, meta: Meta, command: DeclareQueue) -> Dec
 
 
 def _decide_redeclaration(state: State, queue: Queue, config: QueueConfig, command: DeclareQueue) -> Decision:
-    """Decide a repeated declaration (Q-3). It counts as a use of a temporary queue (F-10)."""
+    """Decide the redeclaration of an existing queue (Q-3), which restarts a temporary queue's idle timer (F-10)."""
     if subscriptions.is_locked_for(queue, command.caller):
         return Rejected(Reason.QUEUE_LOCKED, queue.name)
     has = options.upgrade_declaration(state, queue.declared)
     if command.definition is not None and command.declared.is_stream != has.is_stream:
         return Rejected(Reason.QUEUE_EXISTS, queue.name, ("type", has.type.kind, command.declared.type.kind))
     own = config if has.original_options.config == config else has.own.config
-    rejected = _find_declaration_mismatch(queue, own, config, command.routing_key) or _compare_features(
+    rejected = _find_declaration_mismatch(queue, own, config, command.routing_key) or _find_feature_mismatch(
         queue, command.features
     )
     if rejected is not None or not queue.options.is_temporary:
@@ -92,7 +93,7 @@ def _decide_redeclaration(state: State, queue: Queue, config: QueueConfig, comma
     return change
 
 
-def _compare_features(existing: Queue, features: QueueFeatures | None) -> Rejected | None:
+def _find_feature_mismatch(existing: Queue, features: QueueFeatures | None) -> Rejected | None:
     own = existing.declared.own.features
     if features is None or features in (own, existing.declared.original_options.features):
         return None
@@ -104,10 +105,10 @@ def _compare_features(existing: Queue, features: QueueFeatures | None) -> Reject
 def _find_declaration_mismatch(
     existing: Queue, has: QueueConfig, config: QueueConfig, routing_key: str
 ) -> Rejected | None:
-    """Return the first difference between a queue and its declaration, or None if they match.
+    """Return a rejection for the first requested limit or routing key that differs from the queue's, or None.
 
-    Programs declare their queues at every start, so a declaration that matched before an administrator changed the
-    limits still matches (Q-9). This compares encodings; `service.declarations` resolves those that mean the same.
+    `has` may be the queue's original limits, so that clients can still redeclare it after an administrator changed them
+    (Q-9). Values are compared literally; `service.declarations` handles equivalent encodings.
     """
     fields = (
         ("size", has.size, config.size),
@@ -226,7 +227,7 @@ def decide_delete_queue(state: State, meta: Meta, command: DeleteQueue) -> Decis
         return Rejected(Reason.QUEUE_NOT_EMPTY, queue.name, (queue.total - queue.leased.messages,))
 
     def change() -> AnyReply:
-        deletion.delete_with_empty_dead_letters(state, queue)
+        deletion.delete_with_empty_dead_letter_queue(state, queue)
         return Done()
 
     return change
@@ -253,7 +254,7 @@ def decide_purge(state: State, meta: Meta, command: Purge) -> Decision:
     def change() -> AnyReply:
         removed = queue.total - stay
         removal.remove(state, queue, "all" if command.include_leased else "unleased", removal.PURGED)
-        dead_letters.register_waits(state, queue)
+        dead_letters.register_dead_letter_waits(state, queue)
         dead_letters.on_space_freed(state, queue)
         return Moved(removed)
 
@@ -264,7 +265,7 @@ def _purge_by_ids(state: State, queue: Queue, command: Purge) -> AnyReply:
     removed, parked = 0, queue.parked.messages
     for span in peeking.messages_at(queue, command.positions):
         if command.include_leased or queue.leased.at(span.key) is None:
-            removal.take_in_any_state(state, queue, span)
+            removal.detach_in_any_state(state, queue, span)
             removal.remove(state, queue, span, removal.PURGED)
             removed += 1
     if queue.parked.messages < parked:
@@ -299,7 +300,7 @@ def _check_binding_limits(state: State, command: DeclareQueue | Bind) -> Rejecte
 
 
 def decide_bind(state: State, meta: Meta, command: Bind) -> Decision:
-    """Decide AddRoutingKey (R-3)."""
+    """Decide Bind (the AddRoutingKey RPC), which binds a queue to a key of the default exchange (R-3)."""
     rejected = authorise(state, command.caller, Action.ADD_ROUTING_KEY, (command.queue, command.routing_key))
     if rejected is not None:
         return rejected
@@ -320,7 +321,7 @@ def decide_bind(state: State, meta: Meta, command: Bind) -> Decision:
 
 
 def decide_unbind(state: State, meta: Meta, command: Unbind) -> Decision:
-    """Decide DeleteRoutingKey (R-4, R-6)."""
+    """Decide Unbind (the DeleteRoutingKey RPC). An ordinary queue must keep at least one routing key (R-4, R-6)."""
     rejected = authorise(state, command.caller, Action.DELETE_ROUTING_KEY, (command.queue, command.routing_key))
     if rejected is not None:
         return rejected

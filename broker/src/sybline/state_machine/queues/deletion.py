@@ -16,7 +16,7 @@ RETIRED_PER_ENTRY_MAX: Final = 200  # Each takes up to 100 us.
 def try_delete_temporary(state: State, queue: Queue, reason: str = removal.QUEUE_DELETED) -> bool:
     """Delete a temporary queue, or return False if a later log entry has to try again.
 
-    From version 4 on, its movable dead letters are moved first, so that they are not lost when ticks fall behind.
+    From state version 4 on, pending dead letters are first moved to their targets where possible, so they are not lost.
     """
     if state.version >= versions.QUEUE_EXPIRY_WAITS:
         if state.retired_queues >= RETIRED_PER_ENTRY_MAX:
@@ -25,16 +25,16 @@ def try_delete_temporary(state: State, queue: Queue, reason: str = removal.QUEUE
         if queue.has_dead_letter_target:
             ttl.expire_in_queue(state, queue)
             dead_letters.unpark(state, queue, limits.MOVES_PER_COMMAND_MAX)
-            dead_letters.register_waits(state, queue)
+            dead_letters.register_dead_letter_waits(state, queue)
             has_work = queue.parked.messages or queue.surplus is not None or ttl.has_expired(state, queue)
             if has_work and not state.waits.is_fully_blocked(queue.number):
                 return False
-    delete_with_empty_dead_letters(state, queue, reason)
+    delete_with_empty_dead_letter_queue(state, queue, reason)
     return True
 
 
-def delete_with_empty_dead_letters(state: State, queue: Queue, reason: str = removal.QUEUE_DELETED) -> None:
-    """Remove a queue. Its dead-letter queue stays if it has messages."""
+def delete_with_empty_dead_letter_queue(state: State, queue: Queue, reason: str = removal.QUEUE_DELETED) -> None:
+    """Delete a queue, and also its dead-letter queue if that is empty."""
     letters = queue.dead_letters
     delete(state, queue, reason)
     if letters is not None:

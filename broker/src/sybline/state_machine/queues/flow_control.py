@@ -28,7 +28,7 @@ def apply_flow_options(state: State, queue: Queue, before: QueueFeatures) -> Non
             state.timers.sweeps.arm(queue)
         else:
             _finish_group_limit_change(queue, turns)
-    is_needed = options.controls_flow or queue.turns is not None
+    is_needed = options.has_flow_control or queue.turns is not None
     queue.throttle = (
         (queue.throttle or Throttle()).after_option_change(before, options, state.now_ms) if is_needed else None
     )
@@ -42,8 +42,11 @@ def apply_changed_group_limits(state: State) -> None:
 
 
 def _apply_group_limit(state: State, queue: Queue, budget: int) -> int:
-    """Visit the groups in the order of their first blocked messages, which is the same on every member."""
-    turns, tables = queue.turns, queue.ensure_mark_tables()
+    """Apply a changed `group_max_unacked` to the next batch of groups, and return the work done.
+
+    Groups are visited in the order of their first blocked messages, which is the same on every member.
+    """
+    turns, tables = queue.turns, queue.ensure_attribute_tables()
     assert turns is not None
     assert turns.sweep is not None
     queue.mark_dirty()
@@ -63,5 +66,5 @@ def _finish_group_limit_change(queue: Queue, turns: GroupRoundRobin) -> None:
     turns.sweep = None
     if not turns.limit:
         queue.turns = None
-        if not queue.options.controls_flow:
+        if not queue.options.has_flow_control:
             queue.throttle = None

@@ -1,8 +1,8 @@
 """Finds the message bodies that the queues still need. Storage may delete all others.
 
-The result covers a range of positions at one moment, because a message that moved between two queries would be missed
-by both. A dead body never becomes live again, so a stale result names too many bodies, never too few. `runs_max` bounds
-the work, plus a little for each non-empty queue.
+A body is live while any queue references it. All queues are scanned at one moment, because separate scans could miss a
+message that moves between queues. A dead body never becomes live again, so a stale result is safe. `runs_max` bounds
+the work, apart from a small cost per non-empty queue.
 """
 
 from array import array
@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from sybline.state_machine.metadata.sizes import average_size
 from sybline.state_machine.queues.queue import Queue
-from sybline.state_machine.queues.structures.key_table import Timetable
+from sybline.state_machine.queues.structures.key_table import DueTimeTable
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.queues.structures.runs import Runs
 from sybline.state_machine.state import State
@@ -55,7 +55,7 @@ class _LiveRunCollector:
     def runs_max(self) -> int:
         """Return how many runs the next message list may add.
 
-        There is a minimum, because a list that is cut short also cuts the results of all others.
+        There is a minimum, because truncating one list shortens the position range of the whole result.
         """
         return max(self.left, self.budget // (len(self.parts) + 1), _RUNS_EACH_MIN)
 
@@ -89,7 +89,7 @@ def live_bodies(state: State, start: int, end: int, runs_max: int) -> LiveRuns:
 
 
 def needs_body(state: State, start: int, end: int) -> bool:
-    """Return whether any message with a position in [start, end) is needed."""
+    """Return whether any queue or stream still references a body with a log position in [start, end)."""
     for queue in state.queues.values():
         if queue.total and queue.last_key >= start:
             segments = [] if queue.history is None else list(queue.history.overlapping(start, end))
@@ -121,7 +121,7 @@ def _scan_queue(queue: Queue, start: int, found: _LiveRunCollector) -> None:
         positions = islice(moves.positions_between(start, found.end), found.runs_max + 1)
         found.add([(position, 1, _size_at(queue, moves.key_of(position))) for position in positions])
         # The size of a copy is not at hand. It only serves an estimate, so the queue's average will do.
-        positions = islice(moves.copied_between(start, found.end), found.runs_max + 1)
+        positions = islice(moves.copy_body_positions_between(start, found.end), found.runs_max + 1)
         found.add([(position, 1, queue.bytes // queue.total) for position in positions])
 
 
@@ -130,8 +130,8 @@ def _merge_streams(
 ) -> None:
     """Add the retained messages of all streams as one list.
 
-    A heap is slow with many streams, so it only chooses the parts, and one sort orders their runs. They
-    stay in columns, because so many tuples would not fit in the CPU's cache.
+    Merging run by run is slow with many streams, so a heap selects batches of runs, which are then sorted once. The
+    runs are kept in arrays, because that many tuples would not fit in the CPU cache.
     """
     sources = [_retained_rows(history, each, start) for history, segments in streams for each in segments]
     most = max(found.runs_max, _STREAM_RUNS_MIN * len(streams))
@@ -183,7 +183,7 @@ def _undelivered_rows(runs: Runs, start: int, found: _LiveRunCollector, is_moved
     return rows
 
 
-def _scheduled_rows(schedule: Timetable, start: int, found: _LiveRunCollector) -> list[_Row]:
+def _scheduled_rows(schedule: DueTimeTable, start: int, found: _LiveRunCollector) -> list[_Row]:
     rows: list[_Row] = []
     for keys, counts, _, sizes, _ in schedule.columns_between(start, found.end):
         rows += zip(keys, counts, sizes, strict=True)
@@ -204,7 +204,7 @@ def _size_at(queue: Queue, key: int) -> int:
 
 
 def _union(rows: Iterable[_Row], start: int, end: int) -> LiveRuns:
-    """Join rows in position order. Messages in several rows count once."""
+    """Merge sorted (position, count, size) rows into disjoint runs within [start, end)."""
     positions: list[int] = []
     counts: list[int] = []
     total, done = 0, start  # all messages below `done` are counted

@@ -1,6 +1,6 @@
-"""Counts of removed messages, pending for logs and metrics.
+"""Counts of removed messages that have not been reported to logs and metrics yet.
 
-They are not checkpointed, and no decision depends on them.
+The counts are local to this member: they are not checkpointed, and do not affect any command.
 """
 
 from typing import Final, NamedTuple
@@ -42,7 +42,7 @@ class Losses:
 class DeletedQueues:
     """The final counters of the queues that were deleted since the last scrape, by queue number.
 
-    Those of queues that no scrape has seen are added up under the number 0, so the limit on queues bounds them.
+    Queues that were both created and deleted since the last scrape are summed under the number 0, to bound memory.
     """
 
     __slots__ = ("_counters", "_first_unseen")
@@ -62,6 +62,6 @@ class DeletedQueues:
                     add_count(total, reason, messages)
 
     def pop_counters(self, next_number: int) -> dict[int, QueueCounters]:
-        """Return the counters and reset them. The caller sees all queues with a number below `next_number`."""
+        """Return the counters and reset them. Queues numbered below `next_number` count as scraped from now on."""
         taken, self._counters, self._first_unseen = self._counters, {}, next_number
         return taken

@@ -1,6 +1,6 @@
 """Finds and discards the messages whose bodies no member has (ADR-0034).
 
-A queue removes them. A stream keeps their offsets and no longer needs their bodies, so readers count them as missed.
+A queue removes such messages. A stream keeps their offsets, and its readers count them as missed.
 """
 
 from collections.abc import Iterator
@@ -32,7 +32,7 @@ def list_ids(queue: Queue, bodies: Range) -> list[Range]:
 
 
 def list_offsets(history: StreamHistory, bodies: Range) -> list[Range]:
-    """Return the offsets of the retained messages with these bodies. This may read the disk."""
+    """Return the offset ranges of the stream messages whose log positions are in `bodies`. This may read the disk."""
     found = []
     for start, end in parts_outside(history.discarded, *bodies):
         for run in (run for each in history.overlapping(start, end) for run in each.read(each.summary.offset)):
@@ -66,11 +66,11 @@ def _discard(state: State, queue: Queue, command: DiscardLost) -> AnyReply:
     batch = list(islice(keys, limits.MOVES_PER_COMMAND_MAX))
     for key in batch:
         span = structs.replace(next(queue.ranges(key, key + 1)), key=key, count=1)
-        removal.take_in_any_state(state, queue, span)
+        removal.detach_in_any_state(state, queue, span)
         removal.remove(state, queue, span, removal.LOST)
     if batch:
         queue.parked.wake(ROUTES)
-        dead_letters.register_waits(state, queue)
+        dead_letters.register_dead_letter_waits(state, queue)
         dead_letters.on_space_freed(state, queue)
     return Moved(len(batch) + (0 if queue.history is None else _discard_retained(state, queue, queue.history, command)))
 

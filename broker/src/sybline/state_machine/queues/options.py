@@ -57,7 +57,7 @@ def apply_matching_policies(state: State, queue: Queue, *, is_new: bool = False)
 def match_policies(policies: Policies, queue: Queue, declared: Declared) -> tuple[PolicyMatch, int]:
     """Return the policies that match a queue, and the cost in matching steps.
 
-    A dead-letter queue and a hidden reply queue follow no policy, because they belong to something else.
+    Policies do not apply to a queue's built-in dead-letter queue, or to a direct reply-to queue.
     """
     name = queue.name
     if not (policies.weight or any(queue.policies)) or queue.dead_letter_of or name.startswith(limits.DIRECT_REPLY_TO):
@@ -66,7 +66,7 @@ def match_policies(policies: Policies, queue: Queue, declared: Declared) -> tupl
     return policies.match(name, kind), _MATCH_STEPS + policies.match_cost(name, kind)
 
 
-def derive_effective(declared: Declared, matched: PolicyMatch) -> StoredOptions:
+def derive_effective_options(declared: Declared, matched: PolicyMatch) -> StoredOptions:
     """Return the options of a queue under its policies."""
     if matched == NO_MATCH:
         return declared.own
@@ -93,7 +93,7 @@ def _apply_options(
     is_new: bool = False,
 ) -> None:
     queue.mark_dirty()
-    queue.declared, queue.policies, (config, features) = declared, matched, derive_effective(declared, matched)
+    queue.declared, queue.policies, (config, features) = declared, matched, derive_effective_options(declared, matched)
     # Consumers that are open already need some time to subscribe.
     grace_ms = 0 if queue.tracks_consumers or is_new else limits.SUBSCRIPTION_MS
     queue.config = config if queue.history is None else queue.history.effective_limits(config)

@@ -50,7 +50,7 @@ def peek(queue: Queue, calendar: Calendar, after: int, holder: bytes = b"") -> I
             yield PeekedMessage(
                 key,
                 key if moved is None else moved.position,
-                READY if state == BLOCKED and queue.has_free_slot(key) else state,
+                READY if state == BLOCKED and queue.is_within_group_unacked_limit(key) else state,
                 queue.body_bytes(key, 1, span.size_bytes),
                 span.failures,
                 span.acquired_count,

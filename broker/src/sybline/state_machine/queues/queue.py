@@ -64,7 +64,7 @@ def add_count(counters: dict[str, int], reason: str, messages: int) -> None:
     counters[reason] = counters.get(reason, 0) + messages
 
 
-class Surplus(Stored, frozen=True):
+class PendingOverflowDrops(Stored, frozen=True):
     """The excess messages that a full queue must still drop, because a log entry's work budget ran out (F-7)."""
 
     since_ms: int
@@ -73,7 +73,7 @@ class Surplus(Stored, frozen=True):
 
 
 class AppliedPolicies(Stored, frozen=True):
-    """The policies that match a queue, and the queue's options before they are applied."""
+    """The policies that match a queue, and the options that the queue would have without them."""
 
     config: QueueConfig
     features: QueueFeatures
@@ -111,7 +111,7 @@ class QueuePage(Stored, frozen=True):
     declaration: bytes = b""
     keys_kept_from: int = 0
     found_keys: tuple[tuple[int, tuple[str, bytes]], ...] = ()
-    surplus: Surplus | None = None
+    surplus: PendingOverflowDrops | None = None
     vhost: int = DEFAULT_VHOST
     policies: AppliedPolicies | None = None
     definitions: tuple[QueueDefinition, ...] = ()  # The current one, and the original if that differs.
@@ -135,7 +135,7 @@ class QueuePage(Stored, frozen=True):
 
 
 def sorted_names(names: frozenset[str] | None) -> list[str] | None:
-    """Return an access list as it is stored."""
+    """Return an access list's entries, sorted for a checkpoint, or None if access is unrestricted."""
     return None if names is None else sorted(names)
 
 
@@ -200,7 +200,7 @@ class Queue(QueueMessages):
         self.subscribers: Subscribers | None = None  # They exist once its options have tracked consumers.
         self.keys_kept_from = 0  # Only the log has the routing keys of earlier positions without that mark (D-8).
         self.found_keys: dict[int, tuple[str, bytes]] = {}  # See `RouteDeadLetters`.
-        self.surplus: Surplus | None = None
+        self.surplus: PendingOverflowDrops | None = None
         self.throttle: Throttle | None = None  # Only with an option of flow control, or with `turns`.
         # The log time of the last publish rejected for lack of room. It is for display only, and is not checkpointed.
         self.last_rejected_ms: int | None = None
@@ -235,7 +235,10 @@ class Queue(QueueMessages):
 
     @property
     def tracks_consumers(self) -> bool:
-        """Return whether consumers must subscribe in the log. Other queues know only the consumers with leases."""
+        """Return whether consumers are registered in the replicated state.
+
+        Otherwise that state knows only the consumers that have leased messages.
+        """
         return self.options.single_active_consumer or self.options.is_temporary or not self.config.size
 
     # --- room ---
@@ -260,12 +263,15 @@ class Queue(QueueMessages):
         return self.history is not None and self.history.held_at is not None
 
     def count_rejected(self, reason: str, messages: int, now_ms: int) -> None:
-        """Count messages of a publish that found no room."""
+        """Count published messages that were rejected because the queue or its virtual host was full."""
         add_count(self.counters.refused, reason, messages)
         self.last_rejected_ms = now_ms
 
     def next_key(self, first: int, messages: int = 1) -> int | None:
-        """Return the first order key for messages that move in, or None if the log entry's key range is used up."""
+        """Return the first of `messages` consecutive sort keys at the queue's tail, at least `first`.
+
+        Return None if they would exceed the key range reserved for the current log entry.
+        """
         key = max(self.last_key + 1, first)
         return key if (key + messages - 1) // limits.BATCH_MESSAGES_MAX == first // limits.BATCH_MESSAGES_MAX else None
 
@@ -329,7 +335,7 @@ class Queue(QueueMessages):
             features=self.options,
             levels=tuple(
                 (fresh.add_to_checkpoint(capture), returned.add_to_checkpoint(capture))
-                for fresh, returned in self.higher_levels()
+                for fresh, returned in self.priority_levels_above_zero()
             ),
             marked=() if self.marked is None else self.marked.add_to_checkpoint(capture),
             subscribers=None if self.subscribers is None else self.subscribers.to_page(),
@@ -373,7 +379,7 @@ class Queue(QueueMessages):
             *((expand(self.delayed),) if self.delayed.messages else ()),
             *filter(None, (expand(self.own_sizes),)),
             *(() if self.is_plain and options[1] is None else policies),
-            *((expand(fresh), expand(returned)) for fresh, returned in self.higher_levels()),
+            *((expand(fresh), expand(returned)) for fresh, returned in self.priority_levels_above_zero()),
             *(() if self.marked is None else self.marked.dump(expand)),
             *(() if self.parked.lanes is None else (self.parked.lanes.dump(expand),)),
             *(() if self.subscribers is None else (self.subscribers.to_page(),)),
@@ -407,7 +413,7 @@ class Queue(QueueMessages):
         queue.delayed.load_pages(saved.delayed, reader)
         queue.parked.load_pages(saved.parked, saved.lanes, reader)
         if saved.marked:
-            queue.ensure_mark_tables().load_pages(saved.marked, reader)
+            queue.ensure_attribute_tables().load_pages(saved.marked, reader)
             queue.rebuild_groups()
         queue._load_flow_control(saved, reader)
         if saved.own_sizes:  # Skip the scan of all runs if there are no sizes.
@@ -465,7 +471,10 @@ def _decode_declared(saved: QueuePage) -> Declared:
 
 
 def _dump_features(features: QueueFeatures | None) -> Raw:
-    """Encode features as release 0.3.0 does. From 16 fields on, a struct gets a longer header than a short dict."""
+    """Encode the options as a dict, byte-identical to release 0.3.0.
+
+    msgspec would give a struct of 16 or more fields a longer MessagePack map header.
+    """
     return Raw(msgpack.encode(to_builtins(features)))
 
 

@@ -1,7 +1,7 @@
 """Removes messages from a queue and counts the reason (G-3), or parks them as dead letters (D-4).
 
-These functions mutate the state while a command is applied, and cannot fail. Their callers have already taken the
-ranges out of their lists.
+These functions mutate the state and cannot fail. Before `remove` or `park`, the caller must take the range out of the
+list of its current state, such as ready or leased.
 """
 
 from typing import Final, Literal
@@ -44,8 +44,8 @@ def remove(
         state.waits.wake(queue.number)
 
 
-def take_in_any_state(state: State, queue: Queue, span: MessageRange) -> None:
-    """Remove part of a range, whatever its state. Parked messages must be retried afterwards."""
+def detach_in_any_state(state: State, queue: Queue, span: MessageRange) -> None:
+    """Detach messages from the list of their current state. The caller must then retry waiting dead letters."""
     if (leased := queue.leased.range_or_gap_at(span.key, span.end)[1]) is not None:
         queue.end_lease(leased)
     elif queue.parked.spans.at(span.key) is not None:

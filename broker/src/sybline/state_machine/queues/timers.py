@@ -10,7 +10,7 @@ _STALE_ENTRIES: Final = 1024
 
 
 class Timers:
-    """A heap of queues by due time. Entries may fire early, so only new work needs `arm`."""
+    """A heap of queues by due time. Call `arm` when work is added; postponed or removed work is detected lazily."""
 
     __slots__ = ("_armed", "_due_of", "_heap", "_numbers", "served")
 
@@ -53,7 +53,7 @@ class Timers:
         return None
 
     def first_due(self, now_ms: int) -> Queue | None:
-        """Return the first queue by (time, number), unless its work is after `now_ms`."""
+        """Return the queue whose work is due earliest, or None if no work is due by `now_ms`."""
         due_ms = self.next_due_ms()
         return None if due_ms is None or due_ms > now_ms else self._numbers[self._heap[0][1]]
 
@@ -109,7 +109,7 @@ class QueueTimers(NamedTuple):
 
     @classmethod
     def of(cls, numbers: Mapping[int, Queue]) -> "QueueTimers":
-        """Return unarmed timers for the queues in a mapping, which may change."""
+        """Create empty timers for `numbers`, the live mapping of queue numbers to queues."""
         kinds = (Queue.delay_due_ms, Queue.schedule_due_ms, Queue.expiry_due_ms, Queue.subscribers_due_ms)
         later = (Queue.deferred_drop_due_ms, Queue.trim_due_ms, Queue.group_limit_change_due_ms)
         return cls(*(Timers(numbers, due_of) for due_of in (*kinds, *later)))

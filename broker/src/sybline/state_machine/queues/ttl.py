@@ -51,7 +51,7 @@ def _expire(state: State, queue: Queue, budget: int) -> int:
 
 
 def _expire_first(state: State, queue: Queue, budget: int) -> int:
-    tables = queue.ensure_mark_tables()
+    tables = queue.ensure_attribute_tables()
     row = tables.expiries.first_due(state.timer_ms)
     assert row is not None
     key = row[0]
@@ -78,8 +78,8 @@ def _expire_first(state: State, queue: Queue, budget: int) -> int:
 def _expiry_batch_size(state: State, queue: Queue, key: int, messages: int, budget: int) -> tuple[int, int]:
     """Return how many messages from `key` on expire in one step, and the units of work that this takes.
 
-    From version 4 on, dead letters beyond the entry's move budget are parked as one range, so they do not delay later
-    expiries.
+    From state version 4 on, dead letters over the per-entry move limit wait as a single range, so they do not delay the
+    expiry of later messages.
     """
     if messages == 1:
         return 1, 1
@@ -88,6 +88,6 @@ def _expiry_batch_size(state: State, queue: Queue, key: int, messages: int, budg
         return (min(messages, budget),) * 2 if is_costly else (messages, 1)
     ranges = sum(1 for _ in islice(queue.ranges(key, key + messages), budget + 1))
     if queue.turns is not None:  # A range may have many groups, and each takes work.
-        ranges = max(ranges, queue.ensure_mark_tables().count_groups(key, key + messages))
+        ranges = max(ranges, queue.ensure_attribute_tables().count_ranges_with_group(key, key + messages))
     is_costly = ranges > budget or queue.moves.is_moved(key)
     return (min(messages, budget),) * 2 if is_costly else (messages, ranges)

@@ -90,7 +90,7 @@ class AccountReads:
         return None if session is None else Caller(session.user, consumer).in_vhost(session.vhost)
 
     def is_bound(self, identity: ClientIdentity) -> bool:
-        """Return whether an identity logs in as a stored user."""
+        """Return whether a JWT or certificate identity is bound to a stored user."""
         return self._state.accounts.bound_user(identity) is not None
 
     def check_login(self, login: VerifiedLogin, *, needs_permissions: bool = False) -> Rejected | None:
@@ -119,16 +119,16 @@ class AccountReads:
         return self._state.outside.next_session_start_ms(self._state.now_ms)
 
     def password_caller(self, credential: Credential) -> Caller | None:
-        """Return the caller for requests with a password and no token, or None if all its ids are revoked."""
+        """Return the Caller for password-authenticated requests, or None if all its session ids are revoked."""
         consumer = self._state.outside.consumer_id_for_password_auth(credential.username, credential.epoch)
         return None if consumer is None else Caller(credential.username, consumer)
 
     def has_session(self, caller: Caller) -> bool:
-        """Return whether the caller's session has not ended, and its virtual host exists, as far as the log knows."""
+        """Return whether, in the replicated state, the caller's session is valid and its virtual host exists."""
         return access.authenticate(self._state, caller) is None
 
     def authenticate(self, caller: Caller) -> Rejected | None:
-        """Like `has_session`, but return the reason if it has ended."""
+        """Like `has_session`, but return None on success and the rejection otherwise."""
         return access.authenticate(self._state, caller)
 
     def has_tag(self, user: str, tag: str) -> bool:
@@ -137,7 +137,7 @@ class AccountReads:
         return accounts.stored_or_token_user(user) is not None and tag in accounts.grants_of(user, DEFAULT_VHOST).tags
 
     def decide(self, caller: Caller, operation: GuardedOperation) -> Verdict:
-        """Return a rejection unless the caller currently has the permission. Apply checks again (A-3)."""
+        """Return a rejection unless the caller has the permission now. Applying a command checks it again (A-3)."""
         return access.decide(self._state, caller, operation)
 
     def recently_created_user(self, caller: Caller, username: str) -> bool:

@@ -24,7 +24,10 @@ def find_throttling_option(queue: QueueStats, now_ms: int) -> str:
 
 
 def count_backlog(queue: QueueStats) -> int:
-    """Return the backlog for autoscaling: unacked plus deliverable messages, and at least 1 while any wait."""
+    """Return the backlog for autoscaling: unacked messages plus those that flow control would let through.
+
+    It is at least 1 if the queue has ready messages and is not paused.
+    """
     options, deliverable = queue.options, queue.ready - queue.blocked
     if options.paused:
         return queue.leased

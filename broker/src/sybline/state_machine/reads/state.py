@@ -123,8 +123,8 @@ class StateReads:
         return self._state.now_ms
 
     @property
-    def calendar(self) -> Calendar:
-        """Return the conversions from log time to wall time. Only the state machine may correct it."""
+    def log_time_converter(self) -> Calendar:
+        """Return the converter from log time to wall-clock time. Callers must not modify it."""
         return self._state.calendar
 
     @property
@@ -134,7 +134,7 @@ class StateReads:
 
     @property
     def internal_errors(self) -> int:
-        """Return how many commands failed while deciding (C-9)."""
+        """Return how many commands raised an unexpected exception during validation, before changing state (C-9)."""
         return self._state.internal_errors
 
     @property
@@ -148,7 +148,7 @@ class StateReads:
         return self._state.deleted_messages
 
     def replies_of(self, origin: int) -> dict[int, AnyReply]:
-        """Return the cached replies of a process by sequence, in log order."""
+        """Return the replies cached to deduplicate proposals of process `origin`, by sequence number, in log order."""
         return self._state.requests.replies_of(origin)
 
     def next_due_ms(self) -> int | None:
@@ -156,7 +156,10 @@ class StateReads:
         return expiry.next_due_ms(self._state)
 
     def live_bodies(self, start: int, end: int, runs_max: int) -> LiveRuns:
-        """Return the messages with a position in [start, end), or in a first part of it, whose bodies are needed."""
+        """Return the position ranges in [start, end) whose bodies are still referenced.
+
+        Beyond about `runs_max` ranges, only a prefix of [start, end) is covered.
+        """
         return live_bodies.live_bodies(self._state, start, end, runs_max)
 
     def needs_body(self, start: int, end: int) -> bool:
@@ -198,29 +201,35 @@ class StateReads:
         return DEFAULT_FEATURES if found is None else found.options
 
     def body_position(self, queue: QueueKey, message_id: int) -> int | None:
-        """Return the position of a message's body, or None for a removed duplicate dead letter (D-10)."""
+        """Return the log position of a message's body.
+
+        Return None if the id belongs to an extra dead-letter copy that has left the queue (D-10).
+        """
         if message_id < COPY:
             return message_id
         found = self._state.queues.get(queue)
         key = -1 if found is None else found.moves.key_of(message_id)
         return found.moves.body_position(key) if found is not None and 0 <= key < COPY else None
 
-    def lacks_routing_keys(self) -> bool:
+    def has_dead_letters_awaiting_routing_keys(self) -> bool:
         """Return whether dead letters are parked until `RouteDeadLetters` supplies their routing keys (D-8)."""
         return wait_lists.ROUTING_KEYS in self._state.waits.lists
 
-    def unknown_routing_keys(self, most: int) -> tuple[int, list[tuple[int, int]]]:
+    def dead_letters_awaiting_routing_keys(self, most: int) -> tuple[int, list[tuple[int, int]]]:
         """Return the next queue whose dead letters await routing keys, and their (order key, position) pairs."""
         number = next(iter(self._state.waits.lists[wait_lists.ROUTING_KEYS]))
         return number, dead_letter_routes.parked_without_routing_data(self._state, self._state.numbers[number], most)
 
-    def has_moved_messages(self, queue: QueueKey) -> bool:
+    def has_delayed_dead_lettered_or_redriven_messages(self, queue: QueueKey) -> bool:
         """Return whether a queue has messages that were delayed, dead-lettered or redriven."""
         found = self._state.queues.get(queue)
         return found is not None and len(found.moves) > 0
 
     def upcoming_bodies(self, queue: QueueKey, index: int, cache_bytes: int) -> list[int]:
-        """Return the numbers of the messages of an entry that a queue will deliver next; see `upcoming.py`."""
+        """Predict which messages of log entry `index` the queue delivers next, for the body cache.
+
+        Return their indexes within the entry.
+        """
         found = self._state.queues.get(queue)
         return [] if found is None else predict_next_deliveries(found, index, cache_bytes)
 
@@ -283,7 +292,7 @@ class StateReads:
         """Return the sequence number of a producer's newest stored message, or 0 if it is unknown (T-2)."""
         return self._state.producers.last_sequence(self._state.accounts.dedup_namespace_of(caller), producer)
 
-    def redrives_by_id(self, queue: QueueKey) -> bool:
+    def redrive_requires_message_ids(self, queue: QueueKey) -> bool:
         """Return whether a queue can be redriven, but only by the ids of its dead letters (D-7)."""
         found = self._state.queues.get(queue)
         return found is not None and redrive.has_exchange_routed_dead_letters(self._state, found)
@@ -306,7 +315,7 @@ class StateReads:
         return {each.number: name for name, each in self._state.named_vhosts.items()}
 
     def traffic_by_vhost(self) -> dict[int, int]:
-        """Return an activity counter (publishes and acks) per virtual host, or nothing if there is only one."""
+        """Return a counter per virtual host that grows with publishes and acks, or {} unless several have queues."""
         used = [each for each in self._state.vhosts.values() if each.queues]
         return {
             vhost.number: sum(
@@ -357,7 +366,7 @@ class StateReads:
         return map(_stats, self._state.queues.values())
 
     def message_totals(self) -> dict[int, MessageTotals]:
-        """Return the totals of all queues at one moment, by their numbers. It is much faster than `queue_stats`."""
+        """Return each queue's (published, delivered, acked, redelivered) counts, by queue number."""
         return {queue.number: totals_of(queue.read_only_counters) for queue in self._state.queues.values()}
 
     def body_bytes(self) -> int:
@@ -409,7 +418,7 @@ class StateReads:
 
     def leases_of_process(self, process: bytes) -> Iterator[tuple[Caller, int]]:
         """Yield each consumer of a member process that leases messages, with its number of leased ranges."""
-        for session, _, holding in leasing.holdings_of_process(self._state, process):
+        for session, _, holding in leasing.lease_records_of_process(self._state, process):
             if session.tokens:
                 yield Caller(session.user, session.consumer), len(holding.deadlines)
 
@@ -457,6 +466,6 @@ def _stream_stats(history: StreamHistory) -> StreamStats:
 
 
 def _oldest_ms(queue: Queue) -> int | None:
-    """Return when the oldest message entered. A scheduled message enters anew when it is due, and does not count."""
+    """Return when the oldest message was enqueued, or None. Delayed publishes count only once they are due."""
     firsts = (*(level.fresh.first() for level in queue.levels), *(spans.first() for spans in queue.range_sets))
     return min((first.entered_s * 1000 for first in firsts if first is not None), default=None)

@@ -24,7 +24,7 @@ class SubscriptionReads:
         return None if found is None else subscriptions.check_fetch(found, login)
 
     def tracks_consumers(self, queue: QueueKey) -> bool:
-        """Return whether the queue exists, and its consumers must subscribe in the log (T-9)."""
+        """Return whether the queue exists and registers its consumers in the replicated state (T-9)."""
         found = self._state.queues.get(queue)
         return found is not None and found.tracks_consumers
 
@@ -39,7 +39,7 @@ class SubscriptionReads:
         return 0 if found is None or found.subscribers is None else len(found.subscribers.line)
 
     def subscriptions_of_process(self, process: bytes) -> dict[bytes, tuple[QueueKey, bool]]:
-        """Return the queue of each subscribed consumer of a member process, and whether the consumer has gone."""
+        """Map each subscribed consumer of a broker process to (its queue, whether it has disconnected)."""
         return {
             consumer: (queue.key, queue.subscribers.by_consumer[consumer].ends_ms > 0)
             for consumer, queue in self._state.subscribed.items()
@@ -47,21 +47,21 @@ class SubscriptionReads:
         }
 
     def subscribed_consumers(self, queue: QueueKey) -> Collection[bytes]:
-        """Return the consumers that have a subscription of a queue. Use them before the next await."""
+        """Return the ids of a queue's subscribed consumers, as a live view that is valid until the next await."""
         found = self._state.queues.get(queue)
         return () if found is None or found.subscribers is None else found.subscribers.by_consumer.keys()
 
     def has_exclusive_consumer(self, queue: QueueKey) -> bool:
         """Return whether a queue has an exclusive consumer (F-13)."""
         found = self._state.queues.get(queue)
-        return found is not None and found.subscribers is not None and found.subscribers.has_exclusive
+        return found is not None and found.subscribers is not None and found.subscribers.has_exclusive_consumer
 
     def owning_connection(self, queue: QueueKey) -> bytes:
         """Return the session of the connection to which a queue is exclusive, or b"" if there is none (F-11)."""
         found = self._state.queues.get(queue)
         return b"" if found is None or found.subscribers is None else found.subscribers.connection
 
-    def has_lost_owner(self, queue: QueueKey) -> bool:
+    def has_owner_disconnected(self, queue: QueueKey) -> bool:
         """Return whether the connection of an exclusive queue has ended, so that a tick will delete the queue."""
         owner = self.owning_connection(queue)
         return bool(owner) and self._state.sessions.has_ended(owner)
@@ -87,11 +87,11 @@ class SubscriptionReads:
         return self.owning_connection(queue) or sole
 
     def locked_queues(self, process: bytes) -> list[QueueKey]:
-        """Return the queues whose `lock_holder` belongs to a member process."""
+        """Return the queues that a connection or consumer of this broker process holds exclusively."""
         return [each.key for each in self._state.queues.values() if self.lock_holder(each.key).endswith(process)]
 
     def leased_keys(self, queue: QueueKey, consumer: bytes) -> Collection[int]:
-        """Return the key of each range that a consumer leases, in no order. Use them before the next await."""
+        """Return the first order key of each range that a consumer leases, as a view valid until the next await."""
         found = self._state.queues.get(queue)
         holding = None if found is None else found.holdings.get(consumer)
         return () if holding is None else holding.deadlines.keys()

@@ -50,7 +50,7 @@ class VhostUsage(Struct, frozen=True):
 
 
 class VhostReads:
-    """Queries of one virtual host. Like the state machine itself, do not keep this across an await."""
+    """A read-only view of one virtual host. Do not keep it across an await, as a snapshot may replace the state."""
 
     __slots__ = ("_state", "_vhost", "number")
 
@@ -119,7 +119,7 @@ class VhostReads:
 
     # --- users ---
     def decide(self, user: str, operation: GuardedOperation) -> Verdict:
-        """Return why a user may not perform an operation here, whether or not it has a session."""
+        """Return a rejection unless the user may perform the operation in this virtual host. No session is needed."""
         return access.decide(self._state, (self._state.accounts.stored_or_token_user(user), self._vhost), operation)
 
     def may(self, user: str, operation: GuardedOperation) -> bool:
@@ -152,12 +152,12 @@ class VhostReads:
         return tuple(sorted(self._vhost.routing.keys))
 
     def queues_of(self, routing_key: str, exchange: str = "", headers: bytes = b"") -> tuple[QueueKey, ...] | None:
-        """Return the queues that a message enters; None for an unknown exchange or key of the default exchange."""
+        """Return a message's target queues, or None if the exchange, or the key in the default exchange, is unknown."""
         queues = self._vhost.route(exchange, routing_key, headers)
         return None if queues is None else tuple([queue.key for queue in queues])
 
     def run_cost(self, routing_key: str, exchange: str, headers: bytes = b"", *, is_marked: bool) -> int:
-        """Estimate the work of storing one run with this destination; see `limits.PUBLISH_COST_MAX`."""
+        """Estimate the work of storing one run of consecutive messages on this route; see `limits.PUBLISH_COST_MAX`."""
         return publishing.run_cost(self._vhost.route(exchange, routing_key, headers) or (), is_marked=is_marked)
 
     def routing_cost(self, routing_key: str, exchange: str, headers: bytes = b"") -> int:
@@ -210,7 +210,8 @@ class VhostReads:
     def is_bound(self, command: AddBinding) -> bool:
         """Return whether the binding that a command would add already exists.
 
-        Arguments are ignored if the user may not bind, because it then relies on a binding made by an administrator.
+        If the user has no permission to bind, the arguments are ignored, so that a binding made by an administrator
+        matches.
         """
         binding = Binding(command.exchange, command.routing_key, command.destination, command.to_exchange)
         if self._vhost.exchanges.has_binding_with_arguments(binding, command.arguments):

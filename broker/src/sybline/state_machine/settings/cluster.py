@@ -27,7 +27,7 @@ def decide_choose_settings(state: State, _meta: Meta, command: ChooseSettings) -
 
 
 def decide_set_clock(state: State, _meta: Meta, command: SetClock) -> Decision:
-    """Decide a correction of the wall clock. A step back postpones what is pending, and undoes nothing (L-10)."""
+    """Decide SetClock. Setting the clock back postpones pending timers, but does not undo those that fired (L-10)."""
     if command.offset_ms == state.calendar.offset_ms:
         return Done(changed=False)
 

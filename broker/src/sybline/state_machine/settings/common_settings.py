@@ -1,7 +1,7 @@
 """The cluster-wide settings, as names and text values.
 
-Apply stores them and never interprets them, so members need not agree on their meaning to have the same state. Only
-`Declared.upgrade` compares some as text. ADR-0012 defines which value is effective.
+The state machine stores the values without parsing them, so releases that interpret them differently still have the
+same state. Only `Declared.upgrade` compares some of them, as text. ADR-0012 defines which value is effective.
 """
 
 from collections.abc import Collection, Mapping

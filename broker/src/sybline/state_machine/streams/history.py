@@ -1,4 +1,4 @@
-"""A stream's retained messages and its readers' offsets. It has no rules, and its changes cannot fail."""
+"""The data structures for a stream's retained messages and its readers' offsets. Mutations cannot fail."""
 
 from array import array
 from bisect import bisect_left, bisect_right
@@ -55,7 +55,7 @@ class Retention(Stored, frozen=True):
     counts_headers: bool
 
     def widen(self, other: "Retention") -> "Retention":
-        """Return the wider of two retentions, limit by limit."""
+        """Return a retention with the more generous age limit and the more generous size limit of the two."""
         pairs = (self.age_ms, other.age_ms), (self.size_bytes, other.size_bytes)
         age_ms, size_bytes = (min(pair) and max(pair) for pair in pairs)
         return Retention(age_ms, size_bytes, self.counts_headers and other.counts_headers)
@@ -65,7 +65,7 @@ class Retention(Stored, frozen=True):
 
 
 class GracePeriod(Stored, frozen=True):
-    """The earlier retention of a stream, which still applies to the messages from before it was lowered."""
+    """A stream's previous, longer retention, which protects existing messages for a while after it was lowered."""
 
     retention: Retention
     end_offset: int
@@ -139,7 +139,7 @@ class StreamHistory:
         return Retention(options.retention_ms, options.retention_bytes, self.counts_headers)
 
     def effective_limits(self, config: QueueConfig) -> QueueConfig:
-        """Return the effective limits of the stream."""
+        """Return `config`, capped by the maximum stream length or, while disk space is low, by the frozen size."""
         messages, body_bytes = self.held_at or (limits.STREAM_MESSAGES_MAX, 0)
         max_bytes = min(filter(None, (config.max_bytes, body_bytes)), default=0)
         return structs.replace(config, size=min(config.size, messages), max_bytes=max_bytes)
@@ -176,9 +176,9 @@ class StreamHistory:
         return first.last_ms + retention.age_ms if retention.age_ms else None
 
     def retention_used_fractions(self, retention: Retention, now_ms: int, offsets: list[int]) -> list[float]:
-        """Return the fraction of the retention that the message at each offset has used.
+        """Return how close the message at each offset is to deletion, as a fraction of the age or size limit.
 
-        At 1, it is due for deletion.
+        A value of 1 or more means that it is due for deletion.
         """
         places = [max(0, bisect_right(self.segments, each, key=_offset) - 1) for each in offsets]
         later = self.segments[min(places) + 1 :] if places and retention.size_bytes else []

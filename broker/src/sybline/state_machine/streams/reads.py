@@ -40,7 +40,7 @@ class PendingDeletion(NamedTuple):
 
 
 class StreamView:
-    """One stream. Do not keep it across an await, because a snapshot may replace the state."""
+    """A read-only view of one stream. Do not keep it across an await, because a snapshot may replace the state."""
 
     __slots__ = ("_history", "_state", "first_offset", "next_offset", "number")
 
@@ -104,7 +104,7 @@ class StreamView:
         return self._history.retention_of(self._state.streams[self.number].options)
 
     def retention_used_by_readers(self, readers: list[ReaderStats], now_ms: int) -> list[float]:
-        """Return the share of the retention that the oldest unread message of each reader has used."""
+        """Return how close each reader's oldest unread message is to deletion by retention. At 1, it is due."""
         timer_ms = now_ms + self._state.calendar.timer_offset_ms
         return self._history.retention_used_fractions(self._retention, timer_ms, [each.offset for each in readers])
 
@@ -151,8 +151,8 @@ class StreamReads:
     def find_grace_periods(self, began_by_ms: int | None) -> Iterator[int]:
         """Yield the numbers of the streams whose grace period began by the log time `began_by_ms` (None: at any time).
 
-        A grace period from an upgrade has no start time. It qualifies once its virtual host has recently rejected a
-        publish for being full.
+        A grace period that an upgrade started has no start time. Its stream is included if the virtual host has
+        recently rejected a publish for being full.
         """
 
         @cache
@@ -168,9 +168,9 @@ class StreamReads:
             ):
                 yield stream.number
 
-    def has_streams_to_hold(self, *, is_held: bool) -> bool:
-        """Return whether `HoldStreams` would change anything."""
-        return bool(rules.list_streams_to_hold(self._state, is_held=is_held))
+    def needs_low_disk_cap_change(self, *, is_held: bool) -> bool:
+        """Return whether any stream still needs its low-disk size cap set (`is_held`) or lifted."""
+        return bool(rules.streams_needing_cap_change(self._state, is_held=is_held))
 
     # --- repairs ---
     def missing_index_pages(self, stored: Container[int]) -> list[IndexPage]:

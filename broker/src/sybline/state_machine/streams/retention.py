@@ -58,7 +58,7 @@ def enforce_retention(state: State) -> None:
 
 
 def may_grow(state: State, stream: Queue) -> bool:
-    """Return whether a stream can grow: neither a low-disk hold nor its size retention caps it."""
+    """Return whether a stream can grow: it is neither capped for low disk space nor at its retention size."""
     assert stream.history is not None
     size = stream.retained_bytes + stream.history.header_bytes * stream.history.counts_headers
     return not stream.is_capped_by_low_disk and (
@@ -95,7 +95,7 @@ def begin_counting_headers(state: State) -> None:
 
 
 def end_grace_period(state: State, stream: Queue) -> None:
-    """Apply the effective retention to all messages."""
+    """End the grace period after a retention was lowered, so that the new limits apply to older messages too."""
     assert stream.history is not None
     stream.mark_dirty()
     stream.history.grace = None

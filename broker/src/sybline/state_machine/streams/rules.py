@@ -1,4 +1,4 @@
-"""Decides the commands about streams: named readers, replay, grace periods, and the hold while disk space is low."""
+"""Handles the stream commands: named readers, replay, retention grace periods, and size caps on low disk space."""
 
 from functools import partial
 from typing import Final
@@ -30,7 +30,7 @@ from sybline.state_machine.queues.dead_lettering import moving
 from sybline.state_machine.queues.leases import subscriptions
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.groups import group_number
-from sybline.state_machine.queues.structures.marks import MessageMarks
+from sybline.state_machine.queues.structures.marks import MessageAttributes
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
 from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Rejected, Reply
 from sybline.state_machine.state import State
@@ -84,14 +84,14 @@ def decide_open_reader(state: State, meta: Meta, command: OpenReader) -> Decisio
         return put
 
     def change() -> AnyReply:
-        subscriptions.renew_process(state, command.holder[-PROCESS_BYTES:])
+        subscriptions.renew_process_lease(state, command.holder[-PROCESS_BYTES:])
         return put()
 
     return change
 
 
 def decide_release_reader(state: State, meta: Meta, command: ReleaseReader) -> Decision:
-    """Decide ReleaseReader. The reader's id prefix is kept, so that its client can still resume."""
+    """Decide ReleaseReader, which frees a reader name for a standby. The previous client can still resume."""
     stream = state.streams.get(command.number)
     if stream is None or (history := stream.history) is None:
         return Done(changed=False)
@@ -179,7 +179,7 @@ def decide_delete_reader(state: State, meta: Meta, command: DeleteReader) -> Dec
 
 # --- replay ---
 def decide_replay(state: State, meta: Meta, command: Replay) -> Decision:
-    """Decide a batch of a replay. Like a redrive, it never makes its target drop a message."""
+    """Decide Replay, which copies stream messages into a queue. It stops when the queue is full, and drops nothing."""
     if (
         rejected := authorise(state, command.caller, Action.REDRIVE_QUEUE, (command.queue, command.target))
     ) is not None:
@@ -220,7 +220,7 @@ def _replay(state: State, target: Queue, command: Replay) -> AnyReply:
         if target.holds_position(each.position):  # A queue never holds a message twice (P-6).
             target.counters.merged += 1
             continue
-        marks = MessageMarks(0, each.priority, group_number(each.group), None, each.header_bytes)
+        marks = MessageAttributes(0, each.priority, group_number(each.group), None, each.header_bytes)
         moving.append_moved_message(state, target, each.position, each.size_bytes, marks, None)
         if target.options.keeps_routing_keys:
             target.keys_kept_from = max(target.keys_kept_from, each.position + 1)
@@ -229,7 +229,7 @@ def _replay(state: State, target: Queue, command: Replay) -> AnyReply:
 
 # --- grace periods ---
 def decide_trim_stream(state: State, meta: Meta, command: TrimStream) -> Decision:
-    """Decide an early end of a grace period. The reply counts the messages that ticks then delete."""
+    """Decide TrimStream, which applies a lowered retention now. The reply counts the messages to be deleted."""
     if isinstance(history := _find_history(state, command, Action.PURGE_QUEUE), Rejected):
         return history
     if history.grace is None:
@@ -265,16 +265,16 @@ def decide_end_grace_periods(state: State, meta: Meta, command: EndGracePeriods)
 
 
 # --- low disk space ---
-def list_streams_to_hold(state: State, *, is_held: bool) -> list[Queue]:
-    """Return the streams that `HoldStreams` would change."""
+def streams_needing_cap_change(state: State, *, is_held: bool) -> list[Queue]:
+    """Return the streams whose low-disk size cap must be set (`is_held`) or lifted."""
     if is_held:
         return [each for each in state.streams.values() if may_grow(state, each)]
     return [each for each in state.streams.values() if each.is_capped_by_low_disk]
 
 
 def decide_hold_streams(state: State, meta: Meta, command: HoldStreams) -> Decision:
-    """Decide to lower the limits of growing streams to their present size, or to restore them."""
-    streams = list_streams_to_hold(state, is_held=command.is_held)[:_HELD_PER_COMMAND_MAX]
+    """Decide HoldStreams, which caps growing streams at their current size on low disk space, or lifts the caps."""
+    streams = streams_needing_cap_change(state, is_held=command.is_held)[:_HELD_PER_COMMAND_MAX]
 
     def change() -> AnyReply:
         for stream in streams:

@@ -1,7 +1,7 @@
 """A segment of a stream's index: where the bodies of consecutive offsets are in the log.
 
-Apply reads only the summary of a closed segment. So its runs leave memory once a checkpoint has them, and readers and
-compaction load them from there.
+Commands need only the summary of a closed segment. Its index rows (runs) are therefore evicted from memory once they
+are checkpointed, and readers and compaction load them from disk.
 """
 
 from array import array
@@ -200,7 +200,7 @@ class IndexSegment(Paged):
 
     # --- checkpoints ---
     def dump(self) -> bytes:
-        """Return the bytes of its page."""
+        """Return the segment's index rows, encoded as a checkpoint page."""
         runs = self._load()
         return msgpack.encode(([column_bytes(each) for each in runs[:-1]], runs.dead_letters))
 

@@ -1,7 +1,8 @@
 """The wall clock of the state: log time plus an offset, which the leader corrects with `SetClock` (L-10).
 
-Log time loses the time that passes while no member runs, and idle time before a restart. That suits leases and
-sessions, which a wrong wall clock must not end. Delays, backoff and TTLs use timer time, which follows the corrections.
+Log time is the timestamp of log entries. It does not count cluster downtime, or idle time before a restart. Leases and
+sessions use log time, so a wrong wall clock cannot expire them. Delays, backoff and TTLs use timer time, which is log
+time plus the clock corrections.
 """
 
 from bisect import bisect_right
@@ -17,8 +18,8 @@ _decoder = msgpack.Decoder(tuple[int, list[tuple[int, int]]])
 class Calendar:
     """Converts log time to wall time and to timer time.
 
-    Timer time leaves out the first correction. That one covers all the time lost before state version 3, and would end
-    the pending delays of nacks early.
+    Timer time excludes the first clock correction, which makes up for all downtime before state version 3 and would end
+    pending nack delays early.
     """
 
     __slots__ = ("_first_offset_ms", "_steps", "timer_offset_ms")

@@ -1,4 +1,4 @@
-"""Tick: does what is due, in a fixed order and in bounded batches (L-4, O-3, S-4, S-9, P-8, G-4, P-9, D-4, F-2, F-4).
+"""Tick runs due timers in a fixed order and in bounded batches (L-4, O-3, S-4, S-9, P-8, G-4, P-9, D-4, F-2, F-4).
 
 The leader proposes a tick when log time reaches `next_due_ms`, and another one if work is left.
 """
@@ -61,7 +61,7 @@ def decide_tick(state: State, meta: Meta, command: Tick) -> Decision:
             overflow.drop_deferred_overflow(state)
             unparking.retry_woken_queues(state)
             vhosts.clean_up_deleted_vhost(state)
-            policy_admin.match_stale_queues(state)
+            policy_admin.refresh_policies_in_next_vhost(state)
             flow_control.apply_changed_group_limits(state)
         return Done()
 

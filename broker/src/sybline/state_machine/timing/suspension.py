@@ -52,7 +52,7 @@ class ExpiryReads:
         return self._state.is_expiry_suspended
 
     def is_affected_by_suspension(self, number: int) -> bool:
-        """Return whether the suspension affects a queue."""
+        """Return whether expiry is suspended and the queue has a TTL, queue expiry or retention that would apply."""
         if not self._state.is_expiry_suspended:
             return False
         queue = self._state.numbers[number]

@@ -1,4 +1,4 @@
-"""The commands that create and delete virtual hosts, and the claims of controllers in them (V-2 to V-4, M-7)."""
+"""The commands that manage virtual hosts, and record which controller owns a name in one (V-2 to V-4, M-7)."""
 
 from itertools import islice
 from typing import Final
@@ -19,7 +19,7 @@ _BINDINGS_PER_QUEUE: Final = 20  # Removing this many bindings takes as long as 
 
 
 def decide_put_vhost(state: State, _meta: Meta, command: PutVhost) -> Decision:
-    """Decide a new virtual host, or new settings. A lower limit removes nothing that exists."""
+    """Decide PutVhost, which creates or updates a virtual host. Lowering a limit deletes nothing."""
     rejected = authorise(state, command.caller, Action.MANAGE_CLUSTER, ())
     if rejected is not None:
         return rejected
@@ -70,7 +70,7 @@ def clean_up_deleted_vhost(state: State) -> None:
         if queue.number in state.numbers:  # A dead-letter queue may have gone with its source.
             bindings = len(queue.keys) + vhost.exchanges.count_bindings_to(queue.name)
             left -= 1 + bindings // _BINDINGS_PER_QUEUE
-            deletion.delete_with_empty_dead_letters(state, queue.source or queue)
+            deletion.delete_with_empty_dead_letter_queue(state, queue.source or queue)
     if not vhost.queues:
         del state.vhosts[vhost.number]
         state.busy_vhosts.remove(vhost.number)

@@ -29,7 +29,7 @@ def split_batch(batch: ChangeBatch) -> Iterator[ChangeBatch]:
 def check_slice(
     state: State, meta: Meta, batch: ChangeBatch, *, decide: Callable[[State, Meta, AnyCommand], Decision]
 ) -> Done | Rejected:
-    """Check that each change is valid alone. This changes nothing."""
+    """Validate each change against the current state, independently of the others, without applying any."""
     weight = 0
     for command in batch.commands:
         if command.caller != batch.caller:
@@ -39,12 +39,12 @@ def check_slice(
         if isinstance(command, PutPolicy):  # This also bounds the work of compiling.
             weight += compile_policy(command.policy, state.version).pattern.weight
             if weight > limits.POLICY_PATTERNS_WEIGHT_MAX:
-                return policy_admin.reject_pattern_weight()
+                return policy_admin.pattern_complexity_rejection()
     return Done()
 
 
 def apply_batch(state: State, meta: Meta, batch: ChangeBatch, execute: Execute) -> Generator[None, None, AnyReply]:
-    """Check all changes, and then make them. If they exceed a limit only together, the batch stops there."""
+    """Validate all changes, then apply them in order. If together they exceed a limit, the rest are not applied."""
     for part in split_batch(batch):
         if isinstance(checked := execute(state, meta, part), Rejected):
             return checked
@@ -64,7 +64,7 @@ def apply_batch(state: State, meta: Meta, batch: ChangeBatch, execute: Execute) 
             if not vhost.stale_queues:
                 break
             yield
-            policy_admin.refresh_stale_batch(state, vhost)
+            policy_admin.apply_policies_to_stale_queues(state, vhost)
     return Moved(made)
 
 

@@ -1,7 +1,7 @@
 """How a user or a queue is identified across virtual hosts (V-1).
 
 Commands, replies and per-vhost tables use plain names; only cluster-wide tables use these qualified names. In the
-default virtual host the two are equal, so data from earlier releases belongs to it.
+default virtual host the qualified name equals the plain one, so data from before virtual hosts needs no migration.
 """
 
 from functools import lru_cache
@@ -26,7 +26,7 @@ def name_of(key: QueueKey) -> str:
 
 
 def principal_of(user: str, vhost: int) -> str:
-    """Return the identity of a user that acts in a virtual host. No user has a slash in its name."""
+    """Return `user/vhost`, or just `user` in the default virtual host. User names cannot contain a slash."""
     return f"{user}/{vhost}" if vhost else user
 
 
@@ -43,5 +43,5 @@ def token_user_name(account: str, index: int) -> str:
 
 
 def account_of(user: str) -> str:
-    """Return the name that all token users of a subject share (J-2). For a stored user, return its own name."""
+    """Strip the per-session suffix from a token user's name (J-2). A stored user's name is returned unchanged."""
     return user.rpartition(":")[0] if user.count(":") == 2 else user

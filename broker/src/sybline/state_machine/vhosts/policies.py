@@ -22,7 +22,7 @@ _Key = tuple[bool, str]  # Whether it is an operator policy, and its name.
 
 
 class CompiledPolicy(NamedTuple):
-    """A valid policy."""
+    """A validated policy with its compiled pattern and parsed definition."""
 
     stored: Policy
     pattern: NamePattern
@@ -63,7 +63,7 @@ class PolicyMatch(NamedTuple):
     operator_policy: Policy | None = None
 
     def definition(self) -> dict[str, Any]:
-        """Return the effective definition."""
+        """Return the merged keys of the policy and the operator policy."""
         return policy_keys.merge_with_operator_policy(
             *(policy_keys.parse_validated_definition(each.definition) if each else {} for each in self)
         )
@@ -97,7 +97,7 @@ class Policies:
         self.alternates_cost = SearchCost()
 
     def match(self, name: str, kind: str) -> PolicyMatch:
-        """Return the policies with the highest priority that match. Of two equal ones, the first by name applies."""
+        """Return the highest-priority matching policy and operator policy. Ties go to the first by name."""
         if kind not in self._costs:
             return NO_MATCH
         levels = (self._ranked.get((kind, is_operator), ()) for is_operator in (False, True))

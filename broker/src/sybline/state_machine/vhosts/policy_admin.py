@@ -35,11 +35,11 @@ def decide_put_policy(state: State, _meta: Meta, command: PutPolicy) -> Decision
     compiled = compile_policy(policy, state.version)
     weight = vhost.policies.weight + compiled.pattern.weight - (0 if existing is None else existing.pattern.weight)
     if weight > limits.POLICY_PATTERNS_WEIGHT_MAX:
-        return reject_pattern_weight()
+        return pattern_complexity_rejection()
     return _policy_change_effect(state, vhost, partial(vhost.policies.put, compiled))
 
 
-def reject_pattern_weight() -> Rejected:
+def pattern_complexity_rejection() -> Rejected:
     """Return the rejection for policy patterns whose combined complexity exceeds the limit."""
     return Rejected(Reason.LIMIT, "characters in the patterns of a virtual host", (limits.POLICY_PATTERNS_WEIGHT_MAX,))
 
@@ -71,7 +71,7 @@ def _policy_change_effect(state: State, vhost: Vhost, mutation: Callable[..., No
 def apply_changed_policies(state: State, vhost: Vhost) -> None:
     """Apply changed policies to a first batch of a virtual host's queues, and mark the rest as stale."""
     _mark_stale(state, vhost)
-    refresh_stale_batch(state, vhost)
+    apply_policies_to_stale_queues(state, vhost)
 
 
 def _mark_stale(state: State, vhost: Vhost) -> None:
@@ -89,13 +89,13 @@ def mark_all_stale(state: State) -> None:
             _mark_stale(state, vhost)
 
 
-def match_stale_queues(state: State) -> None:
+def refresh_policies_in_next_vhost(state: State) -> None:
     """Apply changed policies to some queues of the next virtual host. This is part of a tick."""
     if numbers := [each for each in sorted(state.busy_vhosts) if not state.vhosts[each].is_deleted]:
-        refresh_stale_batch(state, state.vhosts[numbers[state.index % len(numbers)]])
+        apply_policies_to_stale_queues(state, state.vhosts[numbers[state.index % len(numbers)]])
 
 
-def refresh_stale_batch(state: State, vhost: Vhost) -> None:
+def apply_policies_to_stale_queues(state: State, vhost: Vhost) -> None:
     """Apply the current policies to a bounded number of stale queues."""
     steps = STEPS_PER_ENTRY_MAX
     while vhost.stale_queues and steps > 0:

@@ -45,7 +45,7 @@ class ChangePreview:
         matched, _ = options.match_policies(self._policies, queue, declared)
         if not queue.total or (command is None and matched == queue.policies):
             return QueuePreview(matched, {})
-        after = options.derive_effective(declared, matched)
+        after = options.derive_effective_options(declared, matched)
         old, new = (self._count_excess(queue, each) for each in (StoredOptions(queue.config, queue.options), after))
         losses: dict[Cause, int] = {"overflow" if queue.history is None else "retention": new} if new > old else {}
         expires_ms = after.features.expires_ms

@@ -1,7 +1,7 @@
 """Divides cluster-wide and per-member limits among virtual hosts (V-8, ADR-0028).
 
 A virtual host with `max_share` may use only that percentage of each limit. Each limit also has an extra reserve for
-virtual hosts with low usage, so that a leak in one without `max_share` does not block the others.
+virtual hosts with low usage, so that one virtual host that exhausts the limit does not block the others.
 """
 
 from collections.abc import Callable
@@ -22,7 +22,7 @@ def percent_of(most: int, percent: int) -> int:
 
 
 def fits_reserve(most: int, *, own: int, total: int) -> bool:
-    """Return whether a virtual host fits into the reserve that remains once a maximum is reached."""
+    """Return whether a virtual host's usage `own`, and the `total` of all, fit the reserve above the limit `most`."""
     reserve = percent_of(most, limits.RESERVE_PERCENT)
     return own <= reserve and total <= most + reserve
 
@@ -33,7 +33,7 @@ def fits_limit_or_reserve(most: int, *, own: int, total: int) -> bool:
 
 
 def check_share(what: str, most: int, max_share: int | None, own: int) -> Rejected | None:
-    """Return a rejection if `own` exceeds the share of a virtual host."""
+    """Return a rejection if a virtual host's usage `own` exceeds `max_share` percent of the limit `most`."""
     if max_share is None or own <= percent_of(most, max_share):
         return None
     return Rejected(Reason.LIMIT, f"{what} of the virtual host (max_share)", (percent_of(most, max_share),))

@@ -14,7 +14,7 @@ from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.routing.direct import Routing
 from sybline.state_machine.queues.routing.exchanges import Exchanges
 from sybline.state_machine.queues.routing.route_cache import RouteCaches
-from sybline.state_machine.queues.structures.messages import ByteCount
+from sybline.state_machine.queues.structures.messages import SharedByteCounter
 from sybline.state_machine.versions import Stored
 from sybline.state_machine.vhosts.policies import Policies
 
@@ -41,7 +41,7 @@ class VhostPages(Stored, frozen=True):
 
 
 class Vhost:
-    """A virtual host. The rules are in `admin` and `policy_admin`."""
+    """A virtual host's queues, exchanges and policies. The command handlers are in `admin` and `policy_admin`."""
 
     __slots__ = (
         "exchanges",
@@ -65,7 +65,7 @@ class Vhost:
         self.max_share: int | None = None  # See `shares`.
         self.is_deleted = False  # No caller reaches it any more, and ticks delete its queues.
         self.queues: dict[str, Queue] = {}
-        self.stored = ByteCount()  # Of the bodies and the counted headers in its queues.
+        self.stored = SharedByteCounter()  # Of the bodies and the counted headers in its queues.
         self.routing = Routing()
         self.policies = Policies()
         self.stale_queues: list[int] = []  # The numbers of those that ticks have yet to match with the policies.

@@ -17,14 +17,14 @@ _UNREAD: Final = LaneRoute()
 
 
 def _routing_data_from_log(queue: Queue, key: int) -> tuple[str | None, bytes | None]:
-    """Return the routing key and headers of a parked message that were supplied from the log."""
+    """Return a waiting dead letter's (routing key, headers) as read from the log. Each is None if unknown."""
     return queue.found_keys.get(key) or queue.parked.route_of(key) or _UNREAD
 
 
 def is_routed_by_cc(queue: Queue, key: int) -> bool:
-    """Return whether a dead letter is also routed by its CC and BCC.
+    """Return whether a dead letter is also routed by the keys in its CC and BCC headers.
 
-    They no longer apply once its routing key has been replaced (R-13).
+    Those keys stop applying once dead-lettering has replaced the message's routing key (R-13).
     """
     if not (has_cc_keys(_routing_data_from_log(queue, key)[1] or b"") and queue.options.keeps_routing_keys):
         return False
@@ -41,7 +41,7 @@ def dead_letter_routing_key(state: State, queue: Queue, key: int) -> str | None:
     """Return a message's dead-letter routing key, or None if it must first be read from the log."""
     if queue.options.dead_letter_routing_key or queue.options.empty_dead_letter_routing_key:
         return queue.options.dead_letter_routing_key
-    own = queue.marks_of(key).routing_key
+    own = queue.attributes_of(key).routing_key
     # END stands for a message that has yet to enter.
     if own is not None or state.version < versions.ORIGINAL_ROUTING_KEYS or key == END:
         return queue.name if own is None else own

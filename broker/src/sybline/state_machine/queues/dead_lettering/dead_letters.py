@@ -1,8 +1,8 @@
 """Dead-lettering: to the queue's own dead-letter queue or through an exchange (D-2 to D-5, D-8 to D-11).
 
-A dead letter moves at once, or is parked until it has a route and room. A queue may drop those without a route instead.
-These functions mutate the state while a command is applied, and cannot fail. Their callers have already taken the
-ranges out of their lists.
+A dead letter moves at once, or is parked: it waits in its source queue until it has a route and the target has room. A
+queue may drop unroutable dead letters instead. These functions mutate the state and cannot fail. The caller must first
+remove the messages from the list of their current state, such as ready or leased.
 """
 
 from collections.abc import Collection
@@ -34,7 +34,7 @@ def dead_letter_or_drop(state: State, queue: Queue, span: MessageRange, reason: 
 
 
 def dead_letter(state: State, queue: Queue, span: MessageRange, reason: str) -> None:
-    """Move messages to the queue's dead-letter target, or park them behind those that wait for room."""
+    """Move messages to the queue's dead-letter target. Those that cannot move yet wait in the queue, in order."""
     is_first = not queue.parked.has_main_fifo_messages
     moved = move_dead_letters(state, queue, span, reason, min(span.count, moves_left(state, queue))) if is_first else 0
     if moved == span.count:
@@ -42,9 +42,9 @@ def dead_letter(state: State, queue: Queue, span: MessageRange, reason: str) -> 
     span.drop_first(moved)
     removal.park(state, queue, span, reason)
     if is_first and state.version >= versions.DEAD_LETTER_LANES:
-        _advance_fifo(state, queue, moves_left(state, queue))
+        _drain_parked_fifo(state, queue, moves_left(state, queue))
     if is_first or (state.version < versions.WAIT_LISTS and queue.number not in state.unparking):
-        register_waits(state, queue)
+        register_dead_letter_waits(state, queue)
 
 
 # --- parked messages ---
@@ -53,10 +53,10 @@ def on_space_freed(state: State, queue: Queue) -> None:
     source = queue.source
     if source is not None and source.parked.messages:
         unpark(state, source, limits.MOVES_PER_COMMAND_MAX)
-        register_waits(state, source)
+        register_dead_letter_waits(state, source)
 
 
-def register_waits(state: State, queue: Queue) -> None:
+def register_dead_letter_waits(state: State, queue: Queue) -> None:
     """Register the events that can unblock a queue's parked dead letters, so that a tick then retries them."""
     if state.version < versions.WAIT_LISTS:
         if needs_polling(state, queue):
@@ -72,7 +72,7 @@ def register_waits(state: State, queue: Queue) -> None:
         queue.mark_dirty()
         queue.found_keys = {}
     was_stuck = state.waits.has_blocked_dead_letters(queue.number)
-    state.waits.set_awaited_events(queue.number, causes + passing.awaited_by_lanes(state, queue))
+    state.waits.set_awaited_events(queue.number, causes + passing.events_awaited_by_lanes(state, queue))
     if was_stuck and not state.waits.has_blocked_dead_letters(queue.number):
         state.waits.wake(queue.number)  # It can drop its oldest messages again.
 
@@ -80,7 +80,7 @@ def register_waits(state: State, queue: Queue) -> None:
 def schedule_parked_retry(state: State, queue: Queue) -> None:
     """Schedule a retry of all parked messages of a queue whose options have changed."""
     queue.parked.wake(ROUTES)
-    register_waits(state, queue)
+    register_dead_letter_waits(state, queue)
 
 
 def needs_polling(state: State, queue: Queue) -> bool:
@@ -89,7 +89,7 @@ def needs_polling(state: State, queue: Queue) -> bool:
 
 
 def can_unpark(state: State, queue: Queue) -> bool:
-    """Return whether the first parked message of the main FIFO could move."""
+    """Return whether the first waiting dead letter, not counting those in per-route lanes, could move now."""
     return (first := queue.parked.first()) is not None and not blocking_events(state, queue, first)
 
 
@@ -106,10 +106,10 @@ def unpark(state: State, queue: Queue, budget: int) -> int:
         used = passing.retry_woken_lanes(
             state, queue, (budget + 1) // 2 if queue.parked.has_main_fifo_messages else budget
         )
-    return used + _advance_fifo(state, queue, budget - used)
+    return used + _drain_parked_fifo(state, queue, budget - used)
 
 
-def _advance_fifo(state: State, queue: Queue, budget: int) -> int:
+def _drain_parked_fifo(state: State, queue: Queue, budget: int) -> int:
     left = budget
     while left > 0 and (first := queue.parked.first()) is not None:
         moved = move_dead_letters(state, queue, first.span, first.reason, min(left, first.span.count), is_parked=True)
@@ -120,7 +120,10 @@ def _advance_fifo(state: State, queue: Queue, budget: int) -> int:
 
 
 def purge_parked_heads(state: State, queue: Queue, positions: Collection[int]) -> int:
-    """Remove the named dead letters at the head of a lane or of the main FIFO, and move those that they blocked."""
+    """Purge the waiting dead letters in `positions` that are at the head of their FIFO, and return how many.
+
+    The dead letters behind them are then retried.
+    """
     routes = filter(None, (queue.parked.route_of(queue.moves.key_of(each)) for each in sorted(positions)))
     removed = 0
     for route in (*dict.fromkeys(routes), None):
@@ -137,10 +140,10 @@ def purge_parked_heads(state: State, queue: Queue, positions: Collection[int]) -
 
 
 def retry_parked(state: State, queue: Queue) -> None:
-    """Retry the parked dead letters that a removed one was blocking."""
+    """Retry a queue's waiting dead letters, after one that may have blocked them was removed."""
     queue.parked.wake(ROUTES)
     unpark(state, queue, limits.MOVES_PER_COMMAND_MAX)
-    register_waits(state, queue)
+    register_dead_letter_waits(state, queue)
 
 
 def dead_letter_overflow(state: State, published: int) -> None:
@@ -150,4 +153,4 @@ def dead_letter_overflow(state: State, published: int) -> None:
     while state.overflowed:
         queue = next(iter(state.overflowed))
         left -= unpark(state, queue, left)
-        register_waits(state, queue)
+        register_dead_letter_waits(state, queue)

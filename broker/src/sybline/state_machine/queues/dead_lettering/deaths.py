@@ -45,18 +45,19 @@ class DeadLetterInfo(Stored, frozen=True):
     }
 
     def copied_to_including(self, queue: str) -> tuple[str, ...]:
-        """Return `copied_to`, with this queue added if the dead letter has CC or BCC keys."""
+        """Return `copied_to`, adding `queue` if the message was routed there with CC or BCC keys."""
         is_new = self.has_copies and queue not in self.copied_to
         return (queue, *self.copied_to)[: limits.DEATHS_MAX] if is_new else self.copied_to
 
     def history(self) -> tuple[Death, ...]:
-        """Return all deaths, the latest first."""
+        """Return the message's dead-letter history (its `x-death` entries), newest first."""
         return self.deaths or (Death(self.queue, self.reason, 1, self.last_failed_ms),)
 
     def closes_cycle(self, target: str) -> bool:
-        """Return whether the message would re-enter a queue that it left, with no consumer's rejection in between.
+        """Return whether moving to `target` would form a dead-letter cycle that involves no consumer's rejection.
 
-        A full history without a rejection counts too, because it may have lost the beginning of a longer cycle.
+        A history of the maximum length without a rejection counts as a cycle, because older entries may have been
+        dropped.
         """
         history = self.history()
         for death in history:
@@ -68,7 +69,7 @@ class DeadLetterInfo(Stored, frozen=True):
 
 
 def add_death(earlier: DeadLetterInfo, queue: str, reason: str, at_ms: int) -> tuple[Death, ...]:
-    """Return the history of a dead letter with another death at its front."""
+    """Return the dead-letter history with this event first, merged with an entry of the same queue and reason."""
     history = earlier.history()
     same = next((each for each in history if (each.queue, each.reason) == (queue, reason)), None)
     count, route = (0, earlier.route) if same is None else (same.count, same.route)

@@ -13,7 +13,7 @@ from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo, a
 from sybline.state_machine.queues.dead_lettering.wait_lists import ROUTES, ROUTING_KEYS, TICK, Causes
 from sybline.state_machine.queues.enqueue import overflow
 from sybline.state_machine.queues.queue import Queue, add_count
-from sybline.state_machine.queues.structures.marks import UNMARKED, MessageMarks
+from sybline.state_machine.queues.structures.marks import UNMARKED, MessageAttributes
 from sybline.state_machine.queues.structures.parking import ParkedRange
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.state import State
@@ -118,7 +118,7 @@ def _route_dead_letter(
         return False
     steps, (_, routing_key) = dead_letter_routes.routing_cost(state, queue, key), dead_letter_info.route or ("", "")
     position = queue.moves.body_position(key)
-    marks = queue.marks_of(key)._replace(routing_key=None if dead_letter_info.has_copies else routing_key)
+    marks = queue.attributes_of(key)._replace(routing_key=None if dead_letter_info.has_copies else routing_key)
     if is_parked:
         queue.take_parked(key, 1)
     message = MessageRange(key, 1, span.size_bytes, 0)
@@ -164,7 +164,7 @@ def _plan_move(state: State, queue: Queue, key: int, size_bytes: int, dead_lette
 
 
 def _events_to_await_for_order(state: State, queue: Queue, key: int, takers: list[Queue]) -> Causes:
-    """Return the events that a movable dead letter must await, so that it does not overtake earlier ones (D-11)."""
+    """Return the events that a dead letter must wait for so that it does not overtake earlier ones (D-11)."""
     lanes = queue.parked.lanes
     if lanes is None or queue.parked.route_of(key) is not None:
         return ()
@@ -189,7 +189,7 @@ def _accepts(state: State, target: Queue, size_bytes: int) -> bool:
 def move_to_target(
     state: State, source: Queue, target: Queue, key: int, size_bytes: int, dead_letter_info: DeadLetterInfo | None
 ) -> bool:
-    """Add a message of the source to the target's tail, or return False if it has no room. The source is unchanged.
+    """Copy a message to the tail of `target`, or return False if it has no room. The caller removes the original.
 
     A redriven message has no `dead_letter_info`, and never makes the target drop another (D-7). A message already in
     the target is not duplicated (P-6).
@@ -205,7 +205,7 @@ def move_to_target(
     fits = target.has_room(size_bytes) if is_redrive else overflow.accepts_dead_letter(state, target, size_bytes)
     if not fits or target.next_key(state.first_free_key) is None:
         return False
-    append_moved_message(state, target, position, size_bytes, source.marks_of(key), dead_letter_info)
+    append_moved_message(state, target, position, size_bytes, source.attributes_of(key), dead_letter_info)
     if is_redrive and target.options.keeps_routing_keys:  # Its dead-letter queue has not kept the key.
         target.keys_kept_from = max(target.keys_kept_from, position + 1)
     return True
@@ -216,7 +216,7 @@ def append_moved_message(
     target: Queue,
     position: int,
     size_bytes: int,
-    marks: MessageMarks,
+    marks: MessageAttributes,
     dead_letter_info: DeadLetterInfo | None,
 ) -> None:
     """Append a message whose body is already in the log to a queue that has room for it."""

@@ -1,7 +1,7 @@
 """Sets blocked dead letters aside in lanes (per-route FIFOs) and retries them, to avoid head-of-line blocking (D-11).
 
-Every check of a dead letter counts as a move, so the budget of an entry bounds this work too. These functions mutate
-the state while a command is applied, and cannot fail.
+Every check of a dead letter is charged to the log entry's limit on moved messages, which bounds this work. These
+functions mutate the state while a command is applied, and cannot fail.
 """
 
 from typing import Final
@@ -44,7 +44,7 @@ def move_to_lane_if_blocked(state: State, queue: Queue, first: ParkedRange, budg
 
 
 def retry_woken_lanes(state: State, queue: Queue, budget: int) -> int:
-    """Retry the lanes that an event has woken, and return the budget used."""
+    """Retry the lanes whose awaited event has occurred, and return the budget used."""
     used = 0
     while used < budget and moving.moves_left(state, queue) and (lanes := queue.parked.lanes) is not None:
         if (route := lanes.next_due()) is None or (first := queue.parked.first(route)) is None:
@@ -68,8 +68,8 @@ def retry_woken_lanes(state: State, queue: Queue, budget: int) -> int:
     return used
 
 
-def awaited_by_lanes(state: State, queue: Queue) -> Causes:
-    """Return the wait lists that a queue must be on for its lanes."""
+def events_awaited_by_lanes(state: State, queue: Queue) -> Causes:
+    """Return the events that a queue's lanes wait for, plus TICK if a retry is already due."""
     if (lanes := queue.parked.lanes) is None:
         return ()
     causes = lanes.awaited_events()

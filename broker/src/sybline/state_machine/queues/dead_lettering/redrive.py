@@ -84,7 +84,7 @@ def count_already_moved(state: State, command: Redrive) -> Moved | Rejected:
 
 
 def _digest(command: Redrive) -> bytes:
-    """Return a digest of what all commands with one idempotency key must have in common."""
+    """Hash the source and target queue, which must be equal in all redrives with the same idempotency key."""
     return hashlib.sha256(f"redrive {command.queue} {command.target}".encode()).digest()
 
 
@@ -136,7 +136,7 @@ def _redrive(state: State, source: Queue, target: str, amount: int) -> int:
     moved = 0
     while moved < amount and source.ready:
         first = _first_ready(source)
-        name, asked = _next_move(source, first, target, amount - moved)
+        name, asked = _next_redrive_target_and_count(source, first, target, amount - moved)
         queue = state.vhosts[source.vhost].queues.get(name)
         if queue is None:
             break
@@ -148,7 +148,9 @@ def _redrive(state: State, source: Queue, target: str, amount: int) -> int:
     return moved
 
 
-def _next_move(source: Queue, first: MessageRange, target: str, messages_max: int) -> tuple[str, int]:
+def _next_redrive_target_and_count(
+    source: Queue, first: MessageRange, target: str, messages_max: int
+) -> tuple[str, int]:
     """Return the redrive target of a range's first message, and how many consecutive messages share that target."""
     keys = range(first.key, first.key + min(first.count, messages_max))
     name, alike = next(groupby(_target_name(source, key, target) for key in keys))

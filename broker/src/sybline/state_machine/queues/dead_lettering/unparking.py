@@ -1,4 +1,4 @@
-"""Moves parked dead letters during ticks, and supplies their missing routing keys (D-4, D-8)."""
+"""Retries parked (waiting) dead letters during ticks, and stores the routing keys that they lack (D-4, D-8)."""
 
 from typing import Final
 
@@ -23,7 +23,7 @@ def has_parked_work(state: State) -> bool:
 
 
 def retry_woken_queues(state: State) -> None:
-    """Process the queues on woken wait lists, within the budget of a tick."""
+    """Retry the parked dead letters of queues whose awaited event has occurred, within the budget of a tick."""
     waits = state.waits
     share = max(MOVES_PER_TICK_MAX // TURNS_PER_TICK_MAX, MOVES_PER_TICK_MAX // max(1, sum(waits.woken.values())))
     left = MOVES_PER_TICK_MAX
@@ -31,7 +31,7 @@ def retry_woken_queues(state: State) -> None:
         if not waits.woken or left <= 0:
             return
         cause = next(iter(waits.woken))
-        if (target := state.numbers.get(cause)) is not None and _accepts_nothing(target):
+        if (target := state.numbers.get(cause)) is not None and _is_full_and_cannot_drop(target):
             del waits.woken[cause]  # The others keep their places until there is room again.
             continue
         if not moving.moves_left(state, state.numbers[next(iter(waits.lists[cause]))]):
@@ -39,16 +39,16 @@ def retry_woken_queues(state: State) -> None:
         queue, moved_before = state.numbers[waits.next_woken_queue(cause)], state.moved_dead_letters
         queue.parked.wake(cause)
         dead_letters.unpark(state, queue, min(share, left))
-        dead_letters.register_waits(state, queue)
+        dead_letters.register_dead_letter_waits(state, queue)
         left -= state.moved_dead_letters - moved_before
 
 
-def _accepts_nothing(target: Queue) -> bool:
+def _is_full_and_cannot_drop(target: Queue) -> bool:
     return target.options.overflow != "drop_oldest" and not target.has_room(0)
 
 
 def poll_parked(state: State, budget: int) -> int:
-    """Before version 4: try every queue whose parked messages might move, and return how many did."""
+    """Poll the queues with parked dead letters, and return how many messages moved. Used before state version 4."""
     used = 0
     for number in sorted(state.unparking):
         owner = state.unparking[number]
@@ -82,7 +82,7 @@ def decide_route_dead_letters(state: State, meta: Meta, command: RouteDeadLetter
         queue.mark_dirty()
         queue.found_keys = {key: (routing_key, headers) for key, routing_key, headers in command.routing_keys}
         # Other queues that lack keys come first now.
-        state.waits.set_awaited_events(queue.number, (TICK, *passing.awaited_by_lanes(state, queue)))
+        state.waits.set_awaited_events(queue.number, (TICK, *passing.events_awaited_by_lanes(state, queue)))
         return Done()
 
     return change

@@ -1,8 +1,8 @@
 """Wait lists: the queues with parked dead letters, by the event that they await. Since state version 4 (D-4).
 
-Each such queue is on the list of every event that could let one of its dead letters move. The event wakes the list,
-and ticks then retry each queue on it. So a blocked queue costs nothing. The order of the lists decides
-which queue gets scarce room, so it is part of a checkpoint.
+A parked dead letter waits in its source queue for a route or for room in a target. The queue is listed under each event
+that could unblock it. When the event occurs, the list is woken: ticks retry its queues, so no polling is needed. List
+order decides which queue gets scarce room first, so it is checkpointed.
 """
 
 from typing import Final, TypeAlias
@@ -62,7 +62,7 @@ class WaitLists:
             self.woken[cause] = len(self.lists[cause])
 
     def next_woken_queue(self, cause: int) -> int:
-        """Return the next queue of a woken list. Lists and their queues are served round-robin."""
+        """Return the number of the next queue to retry for the event `cause`, in round-robin order."""
         waiting = self.lists[cause]
         if owed := min(self.woken.pop(cause), len(waiting)) - 1:
             self.woken[cause] = owed

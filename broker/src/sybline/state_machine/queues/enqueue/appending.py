@@ -1,4 +1,4 @@
-"""The fast path for single-run publishes that fit into all their queues (ADR-0031).
+"""The fast path for publishes with one routing key and one body size that fit into all their queues (ADR-0031).
 
 It never rejects. Any publish that it cannot store falls back to `publishing.py`, which decides rejections, skips and
 drops.
@@ -20,7 +20,7 @@ from sybline.state_machine.queues.enqueue.parts import are_options_valid, counts
 from sybline.state_machine.queues.enqueue.publishing import action_of, find_queues
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.groups import group_number
-from sybline.state_machine.queues.structures.marks import MessageMarks
+from sybline.state_machine.queues.structures.marks import MessageAttributes
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.replies import Rejected
 from sybline.state_machine.state import State
@@ -31,8 +31,8 @@ _NO_LIMIT: Final = 1 << 64
 _RouteKey: TypeAlias = tuple[object, ...]
 
 
-def count_appendable(command: Enqueue) -> int:
-    """Return the number of messages if the publish is one well-formed run that is ready at once, or else 0."""
+def count_fast_path_messages(command: Enqueue) -> int:
+    """Return the message count if the publish is eligible for the fast path, or else 0."""
     if len(command.runs) != 1 or len(command.routing_keys) != 1 or command.idempotency_key:
         return 0
     if type(command) is EnqueueFrame:
@@ -57,7 +57,7 @@ def count_appendable(command: Enqueue) -> int:
 
 
 class _Route(Struct, frozen=True, gc=False):
-    """A destination that a user may publish to."""
+    """A cached routing result for a destination that has passed the user's permission check."""
 
     user: str
     scope: str  # Of the user's producers.
@@ -111,7 +111,7 @@ class Appender:
         self._room = 0, 0, 0  # What is left of `_free_capacity`.
 
     def add(self, command: Enqueue, position: int) -> bool:
-        """Add a publish that passed `count_appendable`, or return False if the fast path cannot take it."""
+        """Add a publish that passed `count_fast_path_messages`, or return False if the fast path cannot take it."""
         state, caller, run = self._state, command.caller, command.runs[0]
         frame = command if type(command) is EnqueueFrame else None
         key = (caller.principal, command.routing_keys, frame and frame.exchanges, command.batch)
@@ -174,7 +174,9 @@ class Appender:
         group = groups[0] if groups else group_number(options.group)
         if groups and groups.count(group) == len(groups):
             groups = []
-        marks = measured = MessageMarks(options.ttl_ms, options.priority, group, route.routing_key, self._header_bytes)
+        marks = measured = MessageAttributes(
+            options.ttl_ms, options.priority, group, route.routing_key, self._header_bytes
+        )
         if self._header_bytes:
             uncounted = header_counting_threshold(state, route.vhost)
             if uncounted is None or self._header_bytes <= uncounted:  # Only a stream counts them.

@@ -32,7 +32,7 @@ def accept_what_fits(state: State, parts: Sequence[Part], loads: dict[Queue, Loa
 
 
 class _PrefixSums:
-    """Prefix sums: the load of the first N messages, for any N."""
+    """Prefix sums of a publish: the count and bytes of its first N messages, for any N."""
 
     def __init__(self, parts: Sequence[Part]) -> None:
         self._parts = parts

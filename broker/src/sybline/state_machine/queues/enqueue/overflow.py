@@ -1,8 +1,8 @@
 """Whether a queue has room for more messages, and how one with the overflow `drop_oldest` makes room (Q-2, F-7).
 
-Such a queue stores first and drops afterwards. What it dead-letters is parked until the end of the log entry, because
-moved messages need keys above those of all messages that the entry publishes. Ticks drop and move what exceeds the
-budgets of an entry.
+Such a queue stores the new messages first and then drops the excess. Dropped messages are dead-lettered only at the end
+of the log entry, because they must sort after all messages that the entry publishes. Work beyond the per-entry limits
+is left to later ticks.
 """
 
 from array import array
@@ -23,9 +23,9 @@ from sybline.state_machine.queues import removal
 from sybline.state_machine.queues.dead_lettering import dead_letter_routes
 from sybline.state_machine.queues.dead_lettering.deaths import OVERFLOW
 from sybline.state_machine.queues.enqueue import storing
-from sybline.state_machine.queues.queue import Queue, Surplus
+from sybline.state_machine.queues.queue import PendingOverflowDrops, Queue
 from sybline.state_machine.queues.structures.key_table import END
-from sybline.state_machine.queues.structures.marks import MessageMarks
+from sybline.state_machine.queues.structures.marks import MessageAttributes
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.state import State
 
@@ -67,8 +67,8 @@ class Load(Struct, frozen=True, gc=False):
 NO_LOAD: Final = Load()
 
 
-def _outgoing_parked(state: State, queue: Queue) -> tuple[int, int]:
-    """Return the parked messages and bytes that overflow ignores, because they are about to leave the queue."""
+def _outgoing_dead_letter_usage(state: State, queue: Queue) -> tuple[int, int]:
+    """Return the count and bytes of dead letters that are about to leave, and so do not count toward the limits."""
     if state.version < versions.DEFERRED_DROPS:
         return state.overflowed.get(queue, (0, 0))
     if (
@@ -86,7 +86,7 @@ def _excess(state: State, queue: Queue, load: Load) -> tuple[int, int]:
     A queue that is above a lowered limit (Q-9) drops only as much as it takes in, which bounds the work of a publish.
     """
     config = queue.config
-    leaving, leaving_bytes = _outgoing_parked(state, queue)
+    leaving, leaving_bytes = _outgoing_dead_letter_usage(state, queue)
     free_bytes = config.max_bytes - queue.bytes + queue.excluded_bytes + leaving_bytes
     over_bytes = load.body_bytes - max(0, free_bytes) if config.max_bytes else 0
     return load.messages - max(0, config.size - queue.total + queue.excluded + leaving), over_bytes
@@ -165,8 +165,8 @@ def _plan_drop(state: State, queue: Queue, load: Load, over: int, over_bytes: in
 
 
 def _can_dead_letter(state: State, queue: Queue, key: int, messages: int, body_bytes: int) -> bool:
-    """Return whether the messages that a queue would drop have a route and room."""
-    leaving, leaving_bytes = _outgoing_parked(state, queue)
+    """Return whether the messages that a queue would drop could be dead-lettered without being blocked."""
+    leaving, leaving_bytes = _outgoing_dead_letter_usage(state, queue)
     if state.version < versions.DEFERRED_DROPS and (
         queue.parked.messages > leaving or leaving + messages > limits.MOVES_PER_COMMAND_MAX
     ):
@@ -175,10 +175,10 @@ def _can_dead_letter(state: State, queue: Queue, key: int, messages: int, body_b
     if not targets:
         return targets is None or key == END or queue.options.drop_unroutable_dead_letters
     load = Load(leaving + messages, leaving_bytes + body_bytes)
-    return all(max(_excess(state, each, load)) <= 0 for each in targets if _parks_when_full(state, each))
+    return all(max(_excess(state, each, load)) <= 0 for each in targets if _blocks_dead_letters_when_full(state, each))
 
 
-def _parks_when_full(state: State, target: Queue) -> bool:
+def _blocks_dead_letters_when_full(state: State, target: Queue) -> bool:
     options = target.options
     if options.overflow == "skip":
         return state.version >= versions.SKIPPING_TARGETS_PARK and not options.skips_dead_letters_when_full
@@ -186,10 +186,13 @@ def _parks_when_full(state: State, target: Queue) -> bool:
 
 
 def _droppable_ranges(state: State, queue: Queue) -> Iterator[MessageRange]:
-    """Yield ready and blocked messages, the lowest priority first. Before version 4, blocked ones have the lowest."""
+    """Yield the ready and group-blocked messages in drop order: lowest priority first, then oldest first.
+
+    Before state version 4, all blocked messages count as lowest priority.
+    """
     for priority, level in zip(queue.priorities, queue.levels, strict=True):
         if state.version >= versions.DROPS_BY_PRIORITY:
-            blocked = queue.blocked_at(priority)
+            blocked = queue.blocked_with_priority(priority)
         else:
             blocked = None if priority or queue.marked is None else queue.marked.blocked
         if blocked is not None and blocked.messages:
@@ -214,7 +217,7 @@ def store_and_drop_excess(
     queue: Queue,
     span: MessageRange,
     own_sizes: "array[int] | None",
-    marks: MessageMarks,
+    marks: MessageAttributes,
     due_ms: int = 0,
 ) -> None:
     """Like `storing.store_messages`, and then drop what exceeds the limits if the queue has `drop_oldest`."""
@@ -246,14 +249,16 @@ def _drop_excess(state: State, queue: Queue, over: int, over_bytes: int, budget:
     used = 0
     while (over > 0 or over_bytes > 0) and (span := next(_droppable_ranges(state, queue), None)) is not None:
         if used >= budget:
-            owed = queue.surplus or Surplus(state.now_ms, 0, 0)
+            owed = queue.surplus or PendingOverflowDrops(state.now_ms, 0, 0)
             queue.mark_dirty()
-            queue.surplus = Surplus(owed.since_ms, owed.messages + max(0, over), owed.body_bytes + max(0, over_bytes))
+            queue.surplus = PendingOverflowDrops(
+                owed.since_ms, owed.messages + max(0, over), owed.body_bytes + max(0, over_bytes)
+            )
             state.timers.surpluses.arm(queue)
             break
         span.count = _count_to_drop(queue, span, over, over_bytes)
         if queue.turns is not None and queue.marked is not None:  # A range may have many groups, and each takes work.
-            used += max(0, queue.marked.count_groups(span.key, span.end) - 1)
+            used += max(0, queue.marked.count_ranges_with_group(span.key, span.end) - 1)
         over, over_bytes, used = over - span.count, over_bytes - _drop_range(state, queue, span), used + 1
     return used
 
@@ -282,7 +287,7 @@ def _usage_above_limits(queue: Queue, leaving: int, leaving_bytes: int) -> tuple
 
 def _trim_to_limits(state: State, queue: Queue, last_key: int) -> None:
     """Drop messages up to `last_key` from a queue that requeues have pushed above its limits."""
-    over, over_bytes = _usage_above_limits(queue, *_outgoing_parked(state, queue))
+    over, over_bytes = _usage_above_limits(queue, *_outgoing_dead_letter_usage(state, queue))
     left = TRIMMED_PER_ENTRY_MAX
     while left and (over > 0 or over_bytes > 0) and state.dropped_ranges < DROPPED_PER_ENTRY_MAX:
         span = next(_droppable_ranges(state, queue), None)

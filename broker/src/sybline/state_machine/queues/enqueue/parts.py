@@ -1,4 +1,4 @@
-"""The runs of a publish with their sizes and options: how they are read from a command, and stored in queues."""
+"""Reads the runs of a publish (consecutive messages with one routing key), and stores them in queues."""
 
 from array import array
 from bisect import bisect_right
@@ -26,7 +26,7 @@ from sybline.state_machine.queues.enqueue.overflow import Load
 from sybline.state_machine.queues.queue import Queue, add_count
 from sybline.state_machine.queues.routing.destinations import Destinations
 from sybline.state_machine.queues.structures.groups import group_number
-from sybline.state_machine.queues.structures.marks import MessageMarks
+from sybline.state_machine.queues.structures.marks import MessageAttributes
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.replies import KeyRejected, Reason, Rejected
 from sybline.state_machine.state import State
@@ -41,7 +41,7 @@ class Part(NamedTuple):
     own_sizes: "array[int] | None" = None  # The size of each message, unless all are equal.
     delivery_options: DeliveryOptions = NO_DELIVERY_OPTIONS
     due_ms: int = 0  # In timer time, or 0 if the messages are ready at once.
-    header_bytes: int = 0  # See `MessageMarks`.
+    header_bytes: int = 0  # See `MessageAttributes`.
 
     def head(self, messages: int) -> "Part":
         """Return a part with only the first messages of this one."""
@@ -57,7 +57,7 @@ class Part(NamedTuple):
 
 
 def load_of(parts: Iterable[Part]) -> Load:
-    """Return the load that these runs add to each of their queues."""
+    """Return the message count and bytes that these parts add to each of their queues."""
     messages = body_bytes = largest_bytes = scheduled = scheduled_bytes = 0
     for run, own_sizes, _, due_ms, _ in parts:
         run_bytes = run.count * run.size_bytes if own_sizes is None else sum(own_sizes)
@@ -148,7 +148,7 @@ def are_options_valid(options: DeliveryOptions) -> bool:
 
 
 def check_runs(command: Enqueue) -> None:
-    """Raise ValueError unless the runs of a publish that is not a frame describe the bodies exactly."""
+    """Raise ValueError unless the counts, sizes and key indexes of a unary publish are valid and match its bodies."""
     messages = total = 0
     for run in command.runs:
         if run.count <= 0 or not 0 <= run.size_bytes <= limits.BODY_BYTES_MAX:
@@ -211,7 +211,7 @@ def store_parts(
             if queue.is_plain and delivery_options is NO_DELIVERY_OPTIONS and not header_bytes:
                 queue.append_plain(position, taken, run.size_bytes, state.now_ms, sizes)
             else:
-                kept = MessageMarks(
+                kept = MessageAttributes(
                     delivery_options.ttl_ms,
                     delivery_options.priority,
                     group_number(delivery_options.group),
@@ -233,7 +233,7 @@ def store_parts(
 
 
 def _count_skips(state: State, command: Enqueue, queue: Queue, messages: int, taken: int) -> None:
-    """Count the messages that a full queue skips after accepting some. AMQP can report that only as a nack."""
+    """Count the messages that a full queue skipped. They count as rejected if the skip fails the publish."""
     session = state.sessions.get(command.caller.consumer)
     is_nacked = session is not None and session.connection is not None
     if state.version >= versions.NACKS_ARE_REJECTIONS and (is_nacked or queue.declared.type.skips_are_rejections):
@@ -244,14 +244,14 @@ def _count_skips(state: State, command: Enqueue, queue: Queue, messages: int, ta
 
 
 def _needs_keys_from_log(state: State, queue: Queue, headers: bytes) -> bool:
-    """Return whether a message's CC and BCC keys stay only in the log. Up to 100 keys are too many for the state."""
+    """Return whether dead-lettering must read a message's CC and BCC keys from the log. The state omits them."""
     return (
         has_cc_keys(headers) and queue.options.keeps_routing_keys and state.version >= versions.COPIES_TRAVEL_TOGETHER
     )
 
 
 def _try_schedule_delay_only(state: State, destinations: Destinations, parts: Sequence[Part], position: int) -> bool:
-    """Schedule delay-only messages in plain queues by a fast path. Nothing changes if it does not apply."""
+    """Fast path for messages whose only option is a delay. Return False, with no change, if it does not apply."""
     vhost = state.vhost_of(destinations.command.caller)
     routes = {number: vhost.route(*destinations.of(number)) or () for number in {part.run.key_number for part in parts}}
     rows: defaultdict[Queue, list[tuple[int, int, int, int]]] = defaultdict(list)

@@ -1,6 +1,7 @@
 """Publishing: Enqueue stores a batch in every queue of its routes, or in none (P-1 to P-8, R-1, R-7).
 
-The cost grows with the number of runs, not of messages. Bodies stay in the log entry.
+The cost grows with the number of runs (consecutive messages stored as one record), not of messages. Bodies stay in the
+log entry.
 """
 
 from collections import Counter, defaultdict
@@ -86,7 +87,7 @@ def decide_enqueue(state: State, meta: Meta, command: Enqueue) -> Decision:
 
 
 def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Decision:
-    """Decide a frame of a publish stream. Each message goes to all queues of its key, or is rejected alone."""
+    """Decide one frame (message batch) of a publish stream. Unlike Enqueue, it may be stored partially."""
     rejected = authenticate(state, command.caller)
     if rejected is not None:
         return rejected
@@ -133,8 +134,8 @@ def _rejections_by_routing_key(
 ) -> dict[int, KeyRejected]:
     """Return the rejections of a frame, by routing key number.
 
-    The first messages of a key are stored if they fit. Otherwise a queue with room for only some would reject a frame
-    that batches many callers, however often they retry.
+    If only some of a key's messages fit, those are stored. Otherwise a frame that combines many publishers' messages
+    might never fit into a small queue, however often they retry.
     """
     by_key: dict[int, list[Part]] = defaultdict(list)
     for part in parts:
@@ -194,7 +195,7 @@ def _check_quota(vhost: Vhost, body_bytes: int) -> Rejected | None:
 
 
 def _reject_from_excessive_delay(state: State, parts: list[Part]) -> KeyRejected | None:
-    """Reject a key's runs from the first one whose delay is too long, and return that rejection (F-1).
+    """Truncate `parts` at the first one whose delay exceeds the limit, and return its rejection, or None (F-1).
 
     The API cannot decide this, because a resent frame must get the same rejections at any later time (T-2).
     """
@@ -267,7 +268,7 @@ def permission_match_cost(state: State, caller: Caller, exchange: str, key: str,
 def check_run_count(runs: int) -> Rejected | None:
     """Return a rejection if a batch has too many runs.
 
-    The API checks first, counting each run once. Apply counts it once for each queue that it enters.
+    The API's early check counts each run once. The state machine counts it once per target queue.
     """
     if runs <= limits.PUBLISHED_RUNS_MAX:
         return None
@@ -275,7 +276,7 @@ def check_run_count(runs: int) -> Rejected | None:
 
 
 def run_cost(queues: Iterable[Queue], *, is_marked: bool) -> int:
-    """Estimate the work of storing one run in these queues, in units of PUBLISH_COST_MAX. No rule depends on it."""
+    """Estimate the work of storing one run in these queues, for comparison with PUBLISH_COST_MAX."""
     plain = _MARKED_COST if is_marked else 1
     return sum([plain if each.is_plain else _COST_BY_OVERFLOW[each.options.overflow] for each in queues])
 
@@ -322,7 +323,7 @@ def _queue_full_rejection(state: State, queue: Queue, load: Load) -> Rejected | 
 
 
 def _count_rejection(state: State, queue: Queue, load: Load, rejected: Rejected) -> Effect:
-    """Return an effect that counts the rejection, which shows an operator that the queue is too small."""
+    """Return a state change that adds the rejected messages to the queue's counters and replies with `rejected`."""
 
     def change() -> AnyReply:
         queue.count_rejected(rejected.reason.value, load.messages, state.now_ms)

@@ -1,6 +1,6 @@
 """Stores messages in a queue with their priority, group and TTL, at once or after a delay (F-1 to F-3, F-6, F-8).
 
-These functions mutate the state while a command is applied, and cannot fail. Their callers have checked the room.
+These functions mutate the state and cannot fail. The caller must have checked that the queue accepts the messages.
 """
 
 from array import array
@@ -15,7 +15,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.metadata.sizes import OWN_SIZES, merge_size_runs
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.key_table import Row
-from sybline.state_machine.queues.structures.marks import MessageMarks
+from sybline.state_machine.queues.structures.marks import MessageAttributes
 from sybline.state_machine.queues.structures.messages import SECOND_MAX
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.state import State
@@ -31,18 +31,18 @@ def store_messages(
     queue: Queue,
     span: MessageRange,
     own_sizes: "array[int] | None",
-    marks: MessageMarks,
+    marks: MessageAttributes,
     due_ms: int = 0,
     own_groups: Sequence[int] = (),
 ) -> None:
-    """Append messages whose keys are above all others. With `due_ms`, in timer time, they are scheduled.
+    """Append messages at the queue's tail. With `due_ms` (see `State.timer_ms`), delay them until that time.
 
     If groups are served round-robin, `own_groups` may give each message of the range its own group.
     """
     if queue.history is not None and not due_ms:
         retention.append_to_stream(state, queue, span, own_sizes, marks.header_bytes)
         return
-    span.entered_s = _entered_s(state)
+    span.entered_s = _enqueue_time_s(state)
     options = queue.options
     # A queue without levels keeps the priority if the message may move on to a queue that has them.
     keeps_priority = marks.priority and (options.max_priority or options.routes_dead_letters or queue.dead_letter_of)
@@ -51,16 +51,18 @@ def store_messages(
     kept_ttl_ms = marks.ttl_ms if due_ms else 0
     if own_groups:
         counts, ttls_ms, priorities, routing_keys = ([each] * span.count for each in (1, 0, priority, routing_key))
-        queue.ensure_mark_tables().marks.extend(
+        queue.ensure_attribute_tables().marks.extend(
             range(span.key, span.end), counts, ttls_ms, priorities, own_groups, routing_keys
         )
     elif kept_ttl_ms or priority or marks.group or routing_key is not None:
-        queue.ensure_mark_tables().marks.append(span.key, span.count, kept_ttl_ms, priority, marks.group, routing_key)
+        queue.ensure_attribute_tables().marks.append(
+            span.key, span.count, kept_ttl_ms, priority, marks.group, routing_key
+        )
     if marks.header_bytes:
-        queue.ensure_mark_tables().header_sizes.append(span.key, span.count, marks.header_bytes)
+        queue.ensure_attribute_tables().header_sizes.append(span.key, span.count, marks.header_bytes)
         queue.shared.bytes += span.count * marks.header_bytes
     if due_ms:
-        queue.ensure_mark_tables().schedule.append(span.key, span.count, due_ms, span.size_bytes, span.entered_s)
+        queue.ensure_attribute_tables().schedule.append(span.key, span.count, due_ms, span.size_bytes, span.entered_s)
         state.timers.schedules.arm(queue, due_ms)
     else:
         if own_groups:
@@ -70,7 +72,7 @@ def store_messages(
         if marks.ttl_ms or options.message_ttl_ms:
             ttl_ms = min(marks.ttl_ms or options.message_ttl_ms, options.message_ttl_ms or marks.ttl_ms)
             expires_ms = state.timer_ms + max(ttl_ms, limits.TTL_MS_MIN)
-            queue.ensure_mark_tables().expiries.append(span.key, span.count, expires_ms)
+            queue.ensure_attribute_tables().expiries.append(span.key, span.count, expires_ms)
             state.timers.expiries.arm(queue, expires_ms)
     queue.account_for_added(span.key, span.count, span.size_bytes, own_sizes)
 
@@ -78,13 +80,13 @@ def store_messages(
 def schedule_delay_only(state: State, queue: Queue, rows: Sequence[tuple[int, int, int, int]]) -> None:
     """Like `store_messages`, for (key, count, due time, size) rows of messages whose only option is a delay."""
     keys, counts, dues_ms, sizes = zip(*rows, strict=True)
-    queue.ensure_mark_tables().schedule.extend(keys, counts, dues_ms, sizes, (_entered_s(state),) * len(rows))
+    queue.ensure_attribute_tables().schedule.extend(keys, counts, dues_ms, sizes, (_enqueue_time_s(state),) * len(rows))
     state.timers.schedules.arm(queue, min(dues_ms))
     queue.add_bytes(sum(map(mul, counts, sizes)))
     queue.last_key = keys[-1] + counts[-1] - 1
 
 
-def _entered_s(state: State) -> int:
+def _enqueue_time_s(state: State) -> int:
     return min(state.now_ms // 1000, SECOND_MAX)
 
 
@@ -102,7 +104,7 @@ def release_due(state: State) -> None:
 
 
 def _release_due_in_queue(state: State, queue: Queue, budget: int) -> int:
-    tables = queue.ensure_mark_tables()
+    tables = queue.ensure_attribute_tables()
     has_marks = bool(tables.marks.messages or tables.header_sizes.messages or queue.options.message_ttl_ms)
     cost = _MARKED_COST if has_marks else 1
     rows = tables.schedule.take_due(state.timer_ms, max(1, budget // cost))
@@ -120,8 +122,8 @@ def _release_due_in_queue(state: State, queue: Queue, budget: int) -> int:
 
 
 def _append_due(state: State, queue: Queue, key: int, rows: list[Row], *, has_marks: bool) -> None:
-    """Append rows that were taken from the schedule, with consecutive keys from `key` on."""
-    entered_s = _entered_s(state)
+    """Append delayed messages that are now due to the queue's tail, with consecutive order keys from `key` on."""
+    entered_s = _enqueue_time_s(state)
     for is_separate, same in groupby(rows, lambda row: has_marks or row[3] >= OWN_SIZES):
         if is_separate:
             for row in same:
@@ -139,6 +141,6 @@ def _append_due(state: State, queue: Queue, key: int, rows: list[Row], *, has_ma
 def _store_due(state: State, queue: Queue, key: int, row: Row) -> None:
     position, messages, _, size_bytes, _ = row
     own_sizes = queue.own_sizes.sizes_of(position, messages) if size_bytes >= OWN_SIZES else None
-    marks = queue.marks_of(position)
+    marks = queue.attributes_of(position)
     queue.account_for_removed(position, messages, size_bytes)
     store_messages(state, queue, MessageRange(key, messages, size_bytes, 0), own_sizes, marks)

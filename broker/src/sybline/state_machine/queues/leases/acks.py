@@ -1,9 +1,9 @@
 """Acks, nacks and rejects of leased messages (N-1 to N-8, B-1 to B-4, L-6, G-4).
 
-Each message is classified first: leased by the caller, leased by it until the lease expired, a duplicate of its earlier
-call, leased to another session, or unknown. Whatever can be applied is, and the reply names the rest (B-4). A parked
-dead letter counts as moved, so that the reply to a late ack does not depend on how full the dead-letter queue is (L-6,
-D-4).
+Each message is first classified: leased by the caller, requeued after the caller's lease expired, already handled by an
+earlier call, leased by another session, or unknown. The valid messages are processed, and the reply lists the others
+(B-4). A dead letter that still waits for room counts as gone, so the reply to a late ack does not depend on how full
+the dead-letter queue is (L-6, D-4).
 """
 
 from bisect import bisect_right
@@ -57,22 +57,24 @@ class _AckClassifier:
                 self.leased.append(span)
                 self._named.append((key + shift, stop - key))
             else:
-                self._classify_unheld(key + shift, stop - key, Reason.LEASE_LOST)
+                self._classify_as_retry_or_failure(key + shift, stop - key, Reason.LEASE_LOST)
             key = stop
 
     def _add_unleased(self, key: int, end: int, shift: int) -> None:
         while key < end:
             stop, span = self._queue.requeued_part(key, end)
             if span is None or span.holder != self._consumer or span.avoid_until_ms:
-                self._classify_unheld(key + shift, stop - key, Reason.MESSAGE_NOT_FOUND)
+                self._classify_as_retry_or_failure(key + shift, stop - key, Reason.MESSAGE_NOT_FOUND)
             else:
                 self.former.append(span)
                 self._named.append((key + shift, stop - key))
             key = stop
 
-    def _classify_unheld(self, position: int, messages: int, reason: Reason) -> None:
+    def _classify_as_retry_or_failure(self, position: int, messages: int, reason: Reason) -> None:
         state = self._state
-        for part in state.retries.split_off(self._consumer, self._scope, position, messages, state.now_ms):
+        for part in state.retries.split_by_recent_outcome(
+            self._consumer, self._scope, position, messages, state.now_ms
+        ):
             if part.recent:
                 self._repeated += part.messages
             else:
@@ -124,7 +126,7 @@ def _find_all_leased(queue: Queue, command: Ack) -> list[MessageRange] | None:
     elif sum([each.count for each in command.ranges]) <= queue.leased.messages:
         # Moved messages have scattered positions and consecutive keys, so there are far fewer ranges of keys.
         positions = [at for each in command.ranges for at in range(each.position, each.position + each.count)]
-        bounds = queue.moves.key_spans(positions)
+        bounds = queue.moves.key_ranges_of_positions(positions)
     else:
         return None
     spans = []
@@ -254,7 +256,7 @@ def _position(range_: PositionRange) -> int:
 
 
 def _check_ranges(ranges: tuple[PositionRange, ...]) -> None:
-    """Raise ValueError unless the API has sorted the ranges, made them disjoint, and cut them at entries of the log."""
+    """Raise ValueError unless the ranges are sorted, disjoint, non-empty, and each within one log entry."""
     end = 0
     for item in ranges:
         number = item.position % limits.BATCH_MESSAGES_MAX

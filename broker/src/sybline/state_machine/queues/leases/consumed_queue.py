@@ -1,4 +1,4 @@
-"""Finds the queue of a lease, an ack or a nack. Consumers repeat these, so the verdict is cached (ADR-0042)."""
+"""Looks up the queue of a lease, ack or nack, and caches the permission check (ADR-0042)."""
 
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.permissions.access import decide, has_session

@@ -1,4 +1,4 @@
-"""Leases: what a lease command grants and renews, and how leases end without an ack or nack.
+"""Grants, renews and expires leases. A lease is a consumer's time-limited hold on an unacked message.
 
 A fetch leases ready messages in order, as many as fit into one response (L-1, L-2, L-5, O-2, Z-3). A lease ends at its
 deadline or with its session (L-4, S-4, S-5). `requeuing.handle_failed_attempt` handles a failed attempt.
@@ -63,7 +63,7 @@ class _ResponseCapacity:
         self.is_full = messages <= 0
 
     def take(self, count: int, size_bytes: int) -> int:
-        """Take as many of `count` messages as fit, and return how many. None is skipped, to keep the order."""
+        """Reserve room for up to `count` messages, and return how many fit. If any does not, the response is full."""
         each = encoded_bytes(size_bytes)
         fits = count if count < self.messages else self.messages
         if fits * each > self.bytes:
@@ -108,7 +108,7 @@ class _LeasePlan:
 
 
 def decide_lease(state: State, command: LeaseMessages, authenticated: Caller) -> Decision:
-    """Decide GetMessages (L-1, L-2). `authenticated` is the caller, or the login that its session is opened for."""
+    """Decide GetMessages (L-1, L-2). `authenticated` is the caller or, if it has no session yet, its client."""
     caller = command.caller
     queue = find_consumed_queue(state, authenticated, command.queue)
     if isinstance(queue, Rejected):
@@ -230,7 +230,7 @@ def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
 
 def decide_renew_all(state: State, meta: Meta, command: RenewAll) -> Decision:
     """Decide the renewal of the leases of many consumers. Those whose session has ended or expired are skipped."""
-    held = holdings_of_process(state, command.process, (command.first, command.last))
+    held = lease_records_of_process(state, command.process, (command.first, command.last))
     renewed = [(session, queue, holding) for session, queue, holding in held if session.live_until_ms > state.now_ms]
     if not renewed:
         return Done(changed=False)
@@ -271,7 +271,7 @@ def decide_announce_consumers(state: State, meta: Meta, command: AnnounceConsume
     return change
 
 
-def holdings_of_process(
+def lease_records_of_process(
     state: State, process: bytes, between: tuple[bytes, bytes] | None = None
 ) -> Iterator[tuple[Session, Queue, ConsumerLeases]]:
     """Yield the leases of one member process's consumers, unordered. `between` limits the consumer ids."""
@@ -338,7 +338,7 @@ def _grant_leases(state: State, queue: Queue, caller: Caller, plan: _LeasePlan, 
     if queue.excludes_leased:  # The leases have made room for parked dead letters (D-4).
         state.waits.wake(queue.number)
         if queue.source is not None and state.version < versions.WAIT_LISTS:
-            dead_letters.register_waits(state, queue.source)
+            dead_letters.register_dead_letter_waits(state, queue.source)
     return Leased(tuple(_deliveries(queue, spans)))
 
 
@@ -375,7 +375,7 @@ def _take_from_next_groups(
     queue: Queue, turns: GroupRoundRobin, priority: int, before: int, capacity: _ResponseCapacity
 ) -> MessageRange | None:
     """Take messages from the next groups in round-robin order, up to the position `before`, within one range."""
-    tables, line, limit = queue.ensure_mark_tables(), turns.lines[priority], turns.limit or 1
+    tables, line, limit = queue.ensure_attribute_tables(), turns.lines[priority], turns.limit or 1
     rows = iter(line)
     numbers = [next(rows)[2]]
     group = tables.groups[numbers[0]]
@@ -427,7 +427,7 @@ def _lease_range(
 
 
 def transfer_leases(state: State, queue: Queue, spans: list[MessageRange], consumer: bytes, lease_ms: int) -> Leased:
-    """Give leases another holder, and renew them. That does not count as a delivery, and they keep their age (L-5)."""
+    """Transfer leases to `consumer` and renew them. Delivery counts and lease start times are unchanged (L-5)."""
     deadlines = [_renewed_deadline_ms(span, lease_ms, state.now_ms) for span in spans]
     holding = ensure_lease_record(state, queue, consumer, min(deadlines))
     for span, deadline_ms in zip(spans, deadlines, strict=True):
@@ -573,7 +573,7 @@ def _fail_unacked(
 def _max_redelivery_batch(state: State, queue: Queue, unacked: int) -> int:
     """Return the largest redelivery batch for this many messages that expired together, or 0 for no limit.
 
-    Dead letters are inspected rather than processed, so their batches are never limited.
+    A dead-letter queue has no limit, because its messages are inspected rather than processed.
     """
     if state.version < versions.SHARED_FAILURES or queue.dead_letter_of:
         return 0

@@ -1,7 +1,7 @@
 """Failed attempts and requeues: the attempt limit, delays and backoff (N-3, O-3, F-4, F-5).
 
-These functions mutate the state while a command is applied, and cannot fail. Their callers have already taken the
-ranges out of their lists.
+These functions mutate the state and cannot fail. The caller must first remove the messages from the list of their
+current state, such as leased.
 """
 
 from functools import partial
@@ -93,7 +93,7 @@ def backoff_ms(options: QueueFeatures, failures: int, key: int) -> int:
 def requeue_after(state: State, queue: Queue, span: MessageRange, delay_ms: int = 0) -> None:
     """Requeue messages at their original place, at once or after a delay (O-3), unless they have expired (F-4)."""
     key = span.key
-    for overdue in () if queue.marked is None else queue.marked.overdue_between(span.key, span.end):
+    for overdue in () if queue.marked is None else queue.marked.expired_while_leased_between(span.key, span.end):
         if key < overdue.key:
             _requeue_range(state, queue, _subrange(span, key, overdue.key), delay_ms)
         key = overdue.end

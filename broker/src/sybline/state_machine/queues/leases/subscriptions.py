@@ -1,7 +1,7 @@
-"""Subscriptions, the single active consumer, and the end of temporary queues (T-9, F-9 to F-11, F-13).
+"""Subscriptions, single active consumer, and deletion of temporary queues (T-9, F-9 to F-11, F-13).
 
-A subscription is a lease of its member process, which renews all of its own in one command. Only queues whose policy
-tracks consumers have subscriptions, so the idle consumers of other queues cost the log nothing.
+Subscriptions expire unless the broker process that serves them renews them, all in one command. Only queues whose
+options need it replicate their subscriptions, so idle consumers of other queues cause no log writes.
 """
 
 from typing import Final
@@ -26,7 +26,7 @@ _UNNOTED_SHARE: Final = 4  # Empty fetches write to the log at most this often p
 
 
 def decide_subscribe(state: State, meta: Meta, command: Subscribe) -> Decision:
-    """Decide a new subscription, or the takeover of the one with the same user and name."""
+    """Decide Subscribe. A consumer with the same user and name as an existing subscription takes it over."""
     caller = command.caller
     rejected = decide(state, caller, Consume(command.queue))
     if rejected is not None:
@@ -39,7 +39,7 @@ def decide_subscribe(state: State, meta: Meta, command: Subscribe) -> Decision:
     subscribers = queue.subscribers or Subscribers(caller.account)
     subscription = Subscriber(caller.account, command.name, command.consumer, is_sole=command.is_sole)
     others = len(subscribers.line) - (subscription.identity in subscribers.line)
-    allows_one = command.is_sole or subscribers.has_exclusive or _is_exclusive_to_subscription(queue)
+    allows_one = command.is_sole or subscribers.has_exclusive_consumer or _is_exclusive_to_subscription(queue)
     if is_locked_for(queue, caller) or (allows_one and others):
         return Rejected(Reason.QUEUE_LOCKED, queue.name)
     if others >= limits.CONSUMERS_PER_QUEUE_MAX:
@@ -52,14 +52,14 @@ def decide_subscribe(state: State, meta: Meta, command: Subscribe) -> Decision:
         if former is not None:
             state.drop_subscription(former.consumer)
         state.add_subscription(command.consumer, queue)
-        renew_process(state, command.consumer[-PROCESS_BYTES:])
+        renew_process_lease(state, command.consumer[-PROCESS_BYTES:])
         return Done()
 
     return change
 
 
 def decide_unsubscribe(state: State, meta: Meta, command: Unsubscribe) -> Decision:
-    """Decide the end of a subscription. One that another consumer has taken over is left alone."""
+    """Validate Unsubscribe and return its state change. It is a no-op if another consumer took the subscription."""
     queue = state.subscribed.get(command.consumer)
     if queue is None or queue.key != command.queue:
         return Done(changed=False)
@@ -86,19 +86,19 @@ def decide_renew_subscriptions(state: State, meta: Meta, command: RenewSubscript
         return Done(changed=False)
 
     def change() -> AnyReply:
-        renew_process(state, command.process)
+        renew_process_lease(state, command.process)
         return Done()
 
     return change
 
 
-def renew_process(state: State, process: bytes) -> None:
+def renew_process_lease(state: State, process: bytes) -> None:
     """Keep the subscriptions and connections of a member process for another SUBSCRIPTION_MS."""
     state.subscribing[process] = state.now_ms + limits.SUBSCRIPTION_MS
 
 
 def expired_processes(state: State) -> list[bytes]:
-    """Return the member processes that have not renewed in time, sorted."""
+    """Return the sorted ids of the broker processes that have not renewed their subscriptions in time."""
     return sorted(process for process, until_ms in state.subscribing.items() if until_ms <= state.now_ms)
 
 
@@ -159,7 +159,7 @@ def check_fetch(queue: Queue, login: bytes = b"") -> Rejected | None:
         return Rejected(Reason.FETCH_NOT_ALLOWED, queue.name, ("exclusive",))
     if queue.options.single_active_consumer:
         return Rejected(Reason.FETCH_NOT_ALLOWED, queue.name, ("single_active_consumer",))
-    return Rejected(Reason.QUEUE_LOCKED, queue.name) if queue.subscribers.has_exclusive else None
+    return Rejected(Reason.QUEUE_LOCKED, queue.name) if queue.subscribers.has_exclusive_consumer else None
 
 
 # --- unused queues ---

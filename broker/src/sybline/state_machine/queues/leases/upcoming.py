@@ -13,9 +13,10 @@ _MESSAGE_OVERHEAD_BYTES: Final = 32  # What a cached message takes besides its b
 
 
 def predict_next_deliveries(queue: Queue, index: int, cache_bytes: int) -> list[int]:
-    """Return the sorted numbers of an entry's moved or scheduled messages that are leased or delivered next.
+    """Predict which messages of log entry `index` the queue needs next, and return their sorted indexes in it.
 
-    Each entry gets the same share of its messages, so that those of all entries fit into `cache_bytes`.
+    Only messages that were delayed or moved into the queue are considered. The same fraction is chosen from every
+    entry, so that the bodies from all entries fit into `cache_bytes`.
     """
     start, end = index * limits.BATCH_MESSAGES_MAX, (index + 1) * limits.BATCH_MESSAGES_MAX
     moves = queue.moves

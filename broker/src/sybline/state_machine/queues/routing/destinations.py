@@ -11,7 +11,7 @@ from sybline.state_machine.vhosts.vhost import Vhost
 
 
 class Destinations(NamedTuple):
-    """The destinations of a well-formed publish."""
+    """The exchange, routing key and routing-relevant headers for each key of a validated publish."""
 
     command: Enqueue
     headers: dict[int, bytes]  # By key number, where the route depends on them.

@@ -22,7 +22,7 @@ def _encode(rows: dict[str, tuple[Queue, ...]]) -> bytes:
 
 
 class Routing:
-    """The bindings of all keys."""
+    """The bindings of the default exchange: the queues of each routing key."""
 
     __slots__ = ("bindings", "keys")
 

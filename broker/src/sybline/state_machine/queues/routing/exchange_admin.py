@@ -1,6 +1,7 @@
 """Administrative commands on exchanges and their bindings (R-7, R-8).
 
-Every decision checks in the same order: session and permission, existence, limits.
+Each `decide_*` function validates a command, and returns a reply or a function that applies the change. The checks run
+in this order: session and permission, existence, limits.
 """
 
 from collections.abc import Callable
@@ -85,7 +86,7 @@ def decide_configure_exchange(state: State, _meta: Meta, command: ConfigureExcha
 
 
 def decide_keep_exchange(state: State, _meta: Meta, command: KeepExchange) -> Decision:
-    """Decide KeepExchange. It stands for a redeclaration, and so needs no permission of its own."""
+    """Decide KeepExchange, which postpones an auto-delete. Like a redeclaration, it needs only a valid session."""
     if (rejected := authenticate(state, command.caller)) is not None:
         return rejected
     exchanges = state.vhost_of(command.caller).exchanges
@@ -131,7 +132,7 @@ def decide_add_binding(state: State, _meta: Meta, command: AddBinding) -> Decisi
         return _ALREADY
     exchange = exchanges.find(binding.exchange)
     assert exchange is not None
-    if why := _explain_invalid(exchange, command):
+    if why := _explain_invalid_binding(exchange, command):
         return Rejected(Reason.INVALID_BINDING, exchange.name, (why,))
     if (known := exchanges.bindings.get(binding)) is not None:
         if len(known) >= limits.BINDING_VARIANTS_MAX:
@@ -145,10 +146,10 @@ def decide_add_binding(state: State, _meta: Meta, command: AddBinding) -> Decisi
     return rejected or _as_effect(partial(exchanges.bind, binding, variants))
 
 
-def _explain_invalid(exchange: Exchange, command: AddBinding) -> str:
+def _explain_invalid_binding(exchange: Exchange, command: AddBinding) -> str:
     if exchange.kind == "consistent_hash":
         return matching.explain_invalid_weight(command.routing_key)
-    return matching.explain_invalid_rule(command.arguments) if exchange.kind == "headers" else ""
+    return matching.explain_invalid_header_binding(command.arguments) if exchange.kind == "headers" else ""
 
 
 def _check_limits(state: State, caller: Caller, exchange: Exchange, routing_key: str) -> Rejected | None:
@@ -169,7 +170,7 @@ def _check_limits(state: State, caller: Caller, exchange: Exchange, routing_key:
 
 
 def decide_remove_binding(state: State, _meta: Meta, command: RemoveBinding) -> Decision:
-    """Decide RemoveBinding. If the binding exists with several argument tables, a given one is removed alone (R-10)."""
+    """Decide RemoveBinding. With `arguments`, only the binding with those arguments is removed (R-10)."""
     binding = _find_binding(state, command)
     if isinstance(binding, Rejected):
         return binding

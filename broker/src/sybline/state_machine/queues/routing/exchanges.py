@@ -1,6 +1,6 @@
 """The tables of exchanges and their bindings, and which queues a publish to an exchange enters (R-7).
 
-The default exchange, whose name is empty, is in `routing`. The rules are in `exchange_admin`. A route depends only on
+The default exchange is in `direct.py`, and the command handlers are in `exchange_admin.py`. A route depends only on
 which exchanges and bindings exist, never on their order or on the cache.
 """
 
@@ -122,7 +122,7 @@ class Exchange:
         return self.kind == "headers" or bool(self.hashed)
 
     def index_key(self, routing_key: str) -> str:
-        """Return the key under which a binding is found."""
+        """Return a binding's key in `self.keys`: its routing key, or "" if this exchange does not filter by key."""
         return routing_key if self.matches_keys else ""
 
     def is_pattern(self, routing_key: str) -> bool:
@@ -242,7 +242,7 @@ class Exchanges:
         return self.named.get(name) or (None if kind is None else Exchange(name, kind, ""))
 
     def route(self, exchange: str, routing_key: str, headers: bytes = b"") -> tuple[Queue, ...] | None:
-        """Return the queues that a message enters, each once and by number, or None if the exchange is unknown.
+        """Return a message's distinct target queues, sorted by queue number, or None if the exchange is unknown.
 
         A route of more than ROUTE_STEPS_MAX steps has no queues.
         """
@@ -327,11 +327,11 @@ class Exchanges:
         self.clear_cache()
 
     def postpone_auto_delete(self, name: str, until_ms: int) -> None:
-        """Set until when an auto-delete exchange outlives its last queue."""
+        """Until `until_ms`, keep an auto-delete exchange even if its last temporary queue is deleted."""
         self.named.get_for_update(name).kept_until_ms = until_ms
 
     def remove(self, name: str, now_ms: int | None = None) -> None:
-        """Remove an exchange with the bindings from it and to it, and the auto-delete exchanges that this empties."""
+        """Remove an exchange, its incoming and outgoing bindings, and auto-delete exchanges left without bindings."""
         doomed = [name]
         while doomed:
             exchange = self.named[doomed.pop()]

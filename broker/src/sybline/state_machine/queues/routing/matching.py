@@ -28,7 +28,7 @@ class HeaderRule(NamedTuple):
         return cls(mode.startswith("all"), tuple(wanted))
 
     def matches(self, headers: Mapping[str, Any]) -> bool:
-        """Return whether a message with these headers follows the binding."""
+        """Return whether a message with these headers matches the binding."""
         found = (name in headers and _header_value_matches(value, headers[name]) for name, value in self.wanted)
         return all(found) if self.needs_all else any(found)
 
@@ -37,7 +37,7 @@ def _header_value_matches(wanted: object, value: object) -> bool:
     return wanted is None or (wanted == value and isinstance(wanted, bool) == isinstance(value, bool))
 
 
-def explain_invalid_rule(stored: bytes) -> str:
+def explain_invalid_header_binding(stored: bytes) -> str:
     """Return why a headers exchange cannot have a binding with these arguments, or "" if it can."""
     arguments = read_arguments(stored)
     if DIGEST in arguments:

@@ -1,4 +1,4 @@
-"""Bounds the memory of the cached routes of all virtual hosts together. No decision depends on what is cached."""
+"""Limits the total memory of the route caches of all virtual hosts. Caching never changes a routing result."""
 
 from typing import Any, Final
 

@@ -1,1 +1,1 @@
-"""The data structures that hold the messages of a queue. They contain no rules, and their changes cannot fail."""
+"""The data structures that hold a queue's messages. They validate nothing, so their mutations cannot fail."""

@@ -1,4 +1,4 @@
-"""The messages of a queue that were nacked with a delay (O-3, F-5). They keep their keys, and so their place.
+"""The messages that were nacked with a delay (O-3, F-5). They return to their original place in the queue.
 
 Due times are kept in a separate column in memory, so ranges with different due times can share their delivery metadata.
 Checkpoint pages use the ordinary range format.
@@ -20,7 +20,7 @@ _STALE_ENTRIES: Final = 1024
 _NEVER: Final = (1 << 64, 0)
 
 
-class _DelayedChunk(RangeChunk):
+class _DelayedRangeChunk(RangeChunk):
     """A chunk of delayed ranges, whose due times are stored in a separate column."""
 
     __slots__ = ("armed", "dues")
@@ -65,7 +65,7 @@ class DelayedRanges(RangeSet):
     """Ranges that are due at their `deadline_ms`, in timer time."""
 
     __slots__ = ("_heap",)
-    _chunk_type = _DelayedChunk
+    _chunk_type = _DelayedRangeChunk
 
     def __init__(self, owner: Paged) -> None:
         super().__init__(owner, CHUNK_ROWS)
@@ -73,12 +73,12 @@ class DelayedRanges(RangeSet):
 
     def add(self, span: MessageRange) -> None:
         super().add(span)
-        chunk = cast(_DelayedChunk, self._chunks[self._find(span.key)[0]])
+        chunk = cast(_DelayedRangeChunk, self._chunks[self._find(span.key)[0]])
         if (span.deadline_ms, span.key) < chunk.armed:
             self._push(chunk, (span.deadline_ms, span.key))
 
     def remove(self, part: MessageRange) -> bool:
-        chunk = cast(_DelayedChunk, self._chunks[self._find(part.key)[0]])
+        chunk = cast(_DelayedRangeChunk, self._chunks[self._find(part.key)[0]])
         is_rest_left = super().remove(part)
         if chunk.armed[1] == part.key:
             self._index_earliest_due(chunk)
@@ -106,14 +106,14 @@ class DelayedRanges(RangeSet):
         self._index_earliest_due(self._chunks[number])
 
     def _index_earliest_due(self, chunk: RangeChunk) -> None:
-        assert isinstance(chunk, _DelayedChunk)
+        assert isinstance(chunk, _DelayedRangeChunk)
         if chunk.dues:
             due_ms = min(chunk.dues)
             self._push(chunk, (due_ms, chunk.keys[chunk.dues.index(due_ms)]))
 
-    def _push(self, chunk: _DelayedChunk, entry: tuple[int, int]) -> None:
+    def _push(self, chunk: _DelayedRangeChunk, entry: tuple[int, int]) -> None:
         chunk.armed = entry
         heappush(self._heap, entry)
         if len(self._heap) > 2 * len(self._chunks) + _STALE_ENTRIES:
-            self._heap = [cast(_DelayedChunk, each).armed for each in self._chunks]
+            self._heap = [cast(_DelayedRangeChunk, each).armed for each in self._chunks]
             heapify(self._heap)

@@ -22,7 +22,7 @@ class ConsumerLeases:
         self.messages += span.count
 
     def remove(self, part: MessageRange, *, is_rest_left: bool) -> None:
-        """Remove messages of one leased range. `is_rest_left` means that later messages of it stay leased."""
+        """Remove part of a leased range. `is_rest_left` means that the messages after `part` stay leased."""
         self.deadlines.pop(part.key, None)  # there is none if the leased range begins before the part
         if is_rest_left:
             self.deadlines[part.end] = part.deadline_ms
@@ -33,9 +33,9 @@ class ConsumerLeases:
         self.messages -= part.count
 
     def sorted_keys(self) -> list[int]:
-        """Return the keys of its ranges."""
+        """Return the first order key of each range that the consumer leases, sorted."""
         return sorted(self.deadlines)
 
     def keys_between(self, first: int, end: int) -> list[int]:
-        """Return the keys of its ranges from `first` to before `end`, sorted."""
+        """Like `sorted_keys`, but only the keys in [first, end)."""
         return sorted([key for key in self.deadlines if first <= key < end])

@@ -1,7 +1,7 @@
-"""Values for ranges of order keys, stored as columns. This module knows nothing of queues or rules.
+"""A columnar table of values for ranges of order keys, the numbers by which a queue sorts its messages.
 
-A row is (key, count, *values). Rows are appended in key order and removed anywhere. They are never merged, so every
-member has the same rows, however its chunks are cut.
+A row is (key, count, *values). Rows are appended in key order and can be removed anywhere. They are never merged, so
+all members have the same rows even if their chunk boundaries differ.
 """
 
 from array import array
@@ -72,7 +72,7 @@ class KeyTable:
     __slots__ = ("_chunks", "_codes", "_firsts", "messages", "owner")
 
     def __init__(self, owner: Paged, codes: str) -> None:
-        """`owner` is the part whose page references the pages of the rows. `codes` has the type code of each value."""
+        """`owner`'s checkpoint page references this table's pages. `codes` has an array type code per value column."""
         self.owner = owner
         self._codes = KEYS + NUMBERS + codes
         self._chunks: list[_Chunk] = []
@@ -116,7 +116,7 @@ class KeyTable:
         self._firsts.insert(number, columns[0][0])
 
     def remove(self, key: int, end: int) -> None:
-        """Remove the messages in [key, end) that have rows."""
+        """Remove the keys in [key, end) from the table, trimming or splitting rows as needed."""
         while key < end and (place := self._find(key)) is not None:
             number, at = place
             chunk = self._chunks[number]
@@ -217,7 +217,7 @@ class KeyTable:
             self.messages += sum(columns[1])
 
 
-class Timetable(KeyTable):
+class DueTimeTable(KeyTable):
     """A `KeyTable` whose first value column is a due time. Its heap has one entry per chunk, not per row."""
 
     __slots__ = ("_heap",)

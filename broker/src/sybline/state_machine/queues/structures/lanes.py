@@ -53,7 +53,7 @@ _rows_decoder = msgpack.Decoder(dict[int, _Row])
 
 
 class Lanes:
-    """The lanes of one queue. A range is identified by its end key, which is stable as its first messages leave."""
+    """One queue's lanes. Message ranges are identified by their end key, which removals at the front do not change."""
 
     def __init__(self, owner: Paged) -> None:
         """Start empty. `owner` is the parent object, whose checkpoint page references this object's pages."""
@@ -97,7 +97,7 @@ class Lanes:
         return cause in self._firsts
 
     def has_room(self, route: LaneRoute) -> bool:
-        """Return whether a route has a lane, or can get one."""
+        """Return whether a route already has a lane, or the limits allow another lane."""
         is_full = len(self._numbers) >= limits.PARKED_ROUTES_MAX or self._header_bytes >= limits.PARKED_HEADER_BYTES_MAX
         return not is_full or route in self._numbers
 
@@ -113,7 +113,7 @@ class Lanes:
         row = self._rows.get(end)
         return None if row is None else self._lanes[row.lane].route
 
-    def lanes_first_in_line(self) -> Iterator[tuple[LaneRoute, Causes]]:
+    def lanes_not_waiting_behind_others(self) -> Iterator[tuple[LaneRoute, Causes]]:
         """Yield the lanes that are not queued behind another lane for space in a target."""
         for ticket, end in self._firsts.get(ROUTES, ()):
             lane = self._lanes[self._rows[end].lane]

@@ -1,7 +1,7 @@
-"""Marks: the per-message attributes for a delay, a TTL, a priority or a group (ADR-0020).
+"""Per-message attributes ("marks"): delay, TTL, priority and group (ADR-0020).
 
-Marks are stored by key beside the lists, so they stay while a message is leased and requeued. A queue that never had a
-marked message has none of these tables.
+They are indexed by order key, apart from the ready and unacked lists, so they survive requeues. The tables are created
+lazily.
 """
 
 from collections.abc import Iterable, Iterator
@@ -10,12 +10,12 @@ from typing import Final, NamedTuple
 from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader
 from sybline.state_machine.checkpoints.rows import Expand, expand_rows
 from sybline.state_machine.queues.structures.groups import Groups
-from sybline.state_machine.queues.structures.key_table import END, OBJECTS, KeyTable, Timetable
+from sybline.state_machine.queues.structures.key_table import END, OBJECTS, DueTimeTable, KeyTable
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
 from sybline.util.binary import KEYS, NUMBERS
 
 
-class MessageMarks(NamedTuple):
+class MessageAttributes(NamedTuple):
     """The delivery attributes, such as priority and group, that consecutive messages share."""
 
     ttl_ms: int = 0  # The message's own TTL. It is stored only while the message is scheduled.
@@ -25,36 +25,38 @@ class MessageMarks(NamedTuple):
     header_bytes: int = 0  # What the headers of each add to the bytes of the virtual host (V-4).
 
 
-UNMARKED: Final = MessageMarks()
+UNMARKED: Final = MessageAttributes()
 
 
-class MarkTables:
+class MessageAttributeTables:
     """A queue's tables of per-message attributes (marks), and its lists of scheduled and blocked messages."""
 
     __slots__ = ("blocked", "blocked_by_priority", "expiries", "groups", "header_sizes", "marks", "overdue", "schedule")
 
     def __init__(self, owner: Paged) -> None:
         """Start empty. `owner` is the parent object, whose checkpoint page references this object's pages."""
-        self.marks = KeyTable(owner, KEYS + "B" + KEYS + OBJECTS)  # The values are `MessageMarks`, but for the last.
+        self.marks = KeyTable(
+            owner, KEYS + "B" + KEYS + OBJECTS
+        )  # The values are `MessageAttributes`, but for the last.
         self.header_sizes = KeyTable(owner, NUMBERS)
-        self.expiries = Timetable(owner)  # When messages expire, in timer time.
+        self.expiries = DueTimeTable(owner)  # When messages expire, in timer time.
         self.overdue = RangeSet(owner)  # Messages whose TTL ended while they were leased (F-4).
-        self.schedule = Timetable(owner, NUMBERS + NUMBERS)  # Delayed publishes: due time, size, second of entry.
+        self.schedule = DueTimeTable(owner, NUMBERS + NUMBERS)  # Delayed publishes: due time, size, second of entry.
         self.blocked = RangeSet(owner)  # Messages that have none of the slots of their group.
         self.blocked_by_priority: dict[int, RangeSet] = {}  # The same, derived, in a queue with priorities (F-7).
         self.groups = Groups()
 
-    def marks_of(self, key: int) -> MessageMarks:
+    def attributes_of(self, key: int) -> MessageAttributes:
         """Return a message's delivery attributes, such as priority and group."""
         row = self.marks.at(key)
-        marks = UNMARKED if row is None else MessageMarks(*row[2:])
+        marks = UNMARKED if row is None else MessageAttributes(*row[2:])
         return marks._replace(header_bytes=self.header_bytes(key, key + 1)) if self.header_sizes.messages else marks
 
     def header_bytes(self, key: int, end: int) -> int:
         """Return the header bytes of the messages in [key, end) that count toward limits."""
         return sum([count * size for _, count, size in self.header_sizes.between(key, end)])
 
-    def grouped_rows(self, key: int, end: int) -> Iterator[tuple[int, int, int]]:
+    def ranges_with_group(self, key: int, end: int) -> Iterator[tuple[int, int, int]]:
         """Yield group, key and count of the messages in [key, end) that have a group."""
         for keys, counts, _, _, groups, _ in self.marks.columns_between(key, end):
             for first, count, group in zip(keys, counts, groups, strict=True):
@@ -62,11 +64,11 @@ class MarkTables:
                     start = first if first > key else key
                     yield group, start, (first + count if first + count < end else end) - start
 
-    def count_groups(self, key: int, end: int) -> int:
-        """Return how many rows `grouped_rows` yields."""
-        return sum(1 for _ in self.grouped_rows(key, end))
+    def count_ranges_with_group(self, key: int, end: int) -> int:
+        """Return the number of message ranges in [key, end) that belong to a group."""
+        return sum(1 for _ in self.ranges_with_group(key, end))
 
-    def grouped_unscheduled(self) -> Iterator[tuple[int, int, int]]:
+    def unscheduled_ranges_with_group(self) -> Iterator[tuple[int, int, int]]:
         """Yield key, count and group of all messages that have a group and are not scheduled."""
         for keys, counts, _, _, groups, _ in self.marks.columns_between(0, END):
             scheduled = {key for each in self.schedule.columns_between(keys[0], keys[-1] + 1) for key in each[0]}
@@ -83,10 +85,10 @@ class MarkTables:
             self.marks.remove(key, end)
         if self.expiries.messages:
             self.expiries.remove(key, end)
-        for span in self.overdue_between(key, end) if self.overdue.messages else ():
+        for span in self.expired_while_leased_between(key, end) if self.overdue.messages else ():
             self.overdue.remove(span)
 
-    def overdue_between(self, key: int, end: int) -> list[MessageRange]:
+    def expired_while_leased_between(self, key: int, end: int) -> list[MessageRange]:
         """Return the messages in [key, end) whose TTL expired while they were leased."""
         found = []
         while self.overdue.messages and key < end:
@@ -96,11 +98,11 @@ class MarkTables:
         return found
 
     def keep_only(self, leased: Iterable[MessageRange]) -> None:
-        """Drop everything but the marks of these messages. The groups must be rebuilt afterwards."""
+        """Drop all entries except those of the `leased` messages. The caller must then rebuild the group index."""
         kept = [(span.key, span.end) for span in leased]
         for table in (self.marks, self.expiries, self.schedule, self.header_sizes):
             table.keep_only(kept)
-        overdue = [span for key, end in kept for span in self.overdue_between(key, end)]
+        overdue = [span for key, end in kept for span in self.expired_while_leased_between(key, end)]
         self.overdue.clear()
         self.blocked.clear()
         for span in overdue:

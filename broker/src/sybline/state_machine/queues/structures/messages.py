@@ -1,4 +1,4 @@
-"""The messages of a queue by state, and the transitions between states, which contain no rules and cannot fail.
+"""A queue's messages, in one list per state, and the operations that move them between states.
 
 A message is ready, leased, delayed, parked, scheduled or blocked. Each priority level has two lists of ready messages.
 Messages enter `fresh` at its tail and leave at its head. `returned` takes messages at any place: those that were
@@ -18,7 +18,7 @@ from sybline.state_machine.queues.structures.delays import DelayedRanges
 from sybline.state_machine.queues.structures.groups import Groups, MessageGroup
 from sybline.state_machine.queues.structures.holding import ConsumerLeases
 from sybline.state_machine.queues.structures.key_table import END, KeyTable
-from sybline.state_machine.queues.structures.marks import UNMARKED, MarkTables, MessageMarks
+from sybline.state_machine.queues.structures.marks import UNMARKED, MessageAttributes, MessageAttributeTables
 from sybline.state_machine.queues.structures.moves import MoveRecords
 from sybline.state_machine.queues.structures.parking import ParkedMessages, ParkedRange
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
@@ -45,8 +45,8 @@ class PriorityLevel(NamedTuple):
 _UNUSED_LEVEL: Final = PriorityLevel(Runs(Paged()), RangeSet(Paged()))
 
 
-class ByteCount:
-    """The body bytes of several queues together."""
+class SharedByteCounter:
+    """A byte counter that all queues of a virtual host share."""
 
     __slots__ = ("bytes",)
 
@@ -98,7 +98,7 @@ class QueueMessages(Paged):
         self.delayed = DelayedRanges(self)
         self.parked = ParkedMessages(self)
         self.parked_bytes = 0  # It is derived, and not checkpointed.
-        self.marked: MarkTables | None = None
+        self.marked: MessageAttributeTables | None = None
         self.turns: GroupRoundRobin | None = None  # Only with `group_max_unacked`.
         self.own_sizes = PerMessageSizes()  # The sizes of messages in runs with mixed sizes.
         self.moves = MoveRecords(self)
@@ -108,7 +108,7 @@ class QueueMessages(Paged):
         self.retained = self.retained_bytes = 0  # The messages in the history, and their part of `bytes`.
         self.holdings: dict[bytes, ConsumerLeases] = {}
         self.bytes = 0  # of the bodies of all messages
-        self.shared = ByteCount()  # That of its virtual host, once it is in the state. It includes `bytes`.
+        self.shared = SharedByteCounter()  # That of its virtual host, once it is in the state. It includes `bytes`.
         self.excludes_leased = False
         # The messages and bytes that do not count toward the limits (Q-2). They are derived, and not checkpointed.
         self.excluded = self.excluded_bytes = 0
@@ -117,16 +117,16 @@ class QueueMessages(Paged):
         # of a message in any other list, unless `live_bodies.py` learns of it.
         self.range_sets: tuple[RangeSet, ...] = (self.returned, self.leased, self.delayed, self.parked.spans)
 
-    def ensure_mark_tables(self) -> MarkTables:
+    def ensure_attribute_tables(self) -> MessageAttributeTables:
         """Return the tables of per-message attributes, creating them on first use."""
         if self.marked is None:
             self.mark_dirty()
-            self.marked = MarkTables(self)
+            self.marked = MessageAttributeTables(self)
             self.range_sets += (self.marked.blocked,)
         return self.marked
 
     def break_reference_cycles(self) -> None:
-        """Drop the references from the lists to a deleted queue, which would wait for the garbage collector."""
+        """Clear a deleted queue's back references, so that it is freed without the cyclic garbage collector."""
         self.mark_dirty()
         self.turns = None
         nobody, marked = Paged(), self.marked
@@ -155,9 +155,9 @@ class QueueMessages(Paged):
 
     @property
     def deliverable(self) -> int:
-        """The count of `ready` messages, plus blocked ones whose groups have a free slot.
+        """The number of ready messages, plus blocked ones that their group's unacked limit would let through.
 
-        Commands must not depend on it.
+        The value can differ between members, so commands must not depend on it.
         """
         return self.ready + (0 if self.turns is None else self.turns.deliverable)
 
@@ -224,13 +224,13 @@ class QueueMessages(Paged):
         """Return whether a message with this key is here in any state."""
         return next(self.ranges(key, key + 1), None) is not None
 
-    def marks_of(self, key: int) -> MessageMarks:
+    def attributes_of(self, key: int) -> MessageAttributes:
         """Return a message's delivery attributes, such as priority and group."""
-        return UNMARKED if self.marked is None else self.marked.marks_of(key)
+        return UNMARKED if self.marked is None else self.marked.attributes_of(key)
 
     def priority_of(self, key: int) -> int:
         """Return the priority of a message in this queue. All messages of a range have the same."""
-        return self.max_priority and min(self.marks_of(key).priority, self.max_priority)
+        return self.max_priority and min(self.attributes_of(key).priority, self.max_priority)
 
     def level_of(self, key: int) -> PriorityLevel:
         """Return the ready lists for a message's priority."""
@@ -246,7 +246,7 @@ class QueueMessages(Paged):
             self.range_sets += (level.returned,)
         return self.levels[at]
 
-    def higher_levels(self) -> Iterator[PriorityLevel]:
+    def priority_levels_above_zero(self) -> Iterator[PriorityLevel]:
         """Yield every priority level above 0, including unused ones, for a checkpoint. Do not modify them."""
         used = dict(zip(self.priorities, self.levels, strict=True))
         return (used.get(priority, _UNUSED_LEVEL) for priority in range(1, self.max_priority + 1))
@@ -277,14 +277,14 @@ class QueueMessages(Paged):
         self.account_for_added(key, messages, size_bytes, own_sizes)
 
     def account_for_added(self, key: int, messages: int, size_bytes: int, own_sizes: "array[int] | None") -> None:
-        """Account for messages that were added to a list with keys above all others."""
+        """Update the sizes, byte counts and `last_key` after messages were appended."""
         if own_sizes is not None:
             self.own_sizes.add(key, own_sizes)
         self.add_bytes(messages * size_bytes if own_sizes is None else sum(own_sizes))
         self.last_key = key + messages - 1
 
     def add_bytes(self, change: int) -> None:
-        """Account for bodies that enter, or that leave if the number is negative."""
+        """Add `change`, which may be negative, to the byte counts of the queue and its virtual host."""
         self.bytes += change
         self.shared.bytes += change
 
@@ -297,14 +297,14 @@ class QueueMessages(Paged):
         self.bytes += body_bytes
         self.shared.bytes += body_bytes + header_bytes
 
-    def append_ready(self, span: MessageRange, marks: MessageMarks) -> None:
+    def append_ready(self, span: MessageRange, marks: MessageAttributes) -> None:
         """Append messages to the ready list of their priority, or behind the earlier messages of their group."""
         priority = marks.priority and min(marks.priority, self.max_priority)
         level = self.level(priority) if priority else self.levels[0]
         if not (marks.group and self.orders_groups):
             level.fresh.append(span.key, span.count, span.size_bytes, span.entered_s)
             return
-        tables = self.ensure_mark_tables()
+        tables = self.ensure_attribute_tables()
         firsts = int(self.turns is None and marks.group not in tables.groups)
         group = tables.groups.add_messages(marks.group, span.key, span.count)
         if firsts:
@@ -319,7 +319,7 @@ class QueueMessages(Paged):
 
     def append_to_groups(self, span: MessageRange, numbers: Sequence[int]) -> None:
         """Like `append_ready` with round-robin groups. `numbers` gives the group of each message."""
-        tables, turns, priority = self.ensure_mark_tables(), self.turns, self.priority_of(span.key)
+        tables, turns, priority = self.ensure_attribute_tables(), self.turns, self.priority_of(span.key)
         assert turns is not None
         tables.blocked.add(span)
         self._index_blocked(tables, span)
@@ -346,14 +346,14 @@ class QueueMessages(Paged):
         if group.ticket:
             turns.remove(group)
         if group.keys and not group.slots:
-            self._unblock_first(self.ensure_mark_tables(), group)
+            self._unblock_first(self.ensure_attribute_tables(), group)
 
     def unblock_and_rotate_groups(self, numbers: Sequence[int], span: MessageRange) -> None:
         """Unblock the next groups' messages for leasing, and move those groups to the back of the round-robin.
 
         The range has one message of each group, unless there is only one group.
         """
-        tables, each = self.ensure_mark_tables(), span.count // len(numbers)
+        tables, each = self.ensure_attribute_tables(), span.count // len(numbers)
         assert self.turns is not None
         groups = [tables.groups[number] for number in numbers]
         self._unblock(tables, span)
@@ -363,14 +363,14 @@ class QueueMessages(Paged):
             if group.blocked:
                 self.update_group_schedule(number, group)
 
-    def has_free_slot(self, key: int) -> bool:
+    def is_within_group_unacked_limit(self, key: int) -> bool:
         """Return whether a blocked message's group is below its limit of unacked messages."""
         if self.turns is None or self.marked is None:
             return False
-        group = self.marked.groups[self.marks_of(key).group]
+        group = self.marked.groups[self.attributes_of(key).group]
         return group.deliverable > 0 and key <= group.key_at(group.slots + group.deliverable - 1)
 
-    def _unblock_first(self, tables: MarkTables, group: MessageGroup) -> None:
+    def _unblock_first(self, tables: MessageAttributeTables, group: MessageGroup) -> None:
         first = group.key_at(0)
         if (
             span := tables.blocked.range_or_gap_at(first, first + 1)[1]
@@ -379,7 +379,7 @@ class QueueMessages(Paged):
             (self.level_of(first) if self.max_priority else self.levels[0]).returned.add(span)
             group.slots = 1
 
-    def _index_blocked(self, tables: MarkTables, span: MessageRange) -> None:
+    def _index_blocked(self, tables: MessageAttributeTables, span: MessageRange) -> None:
         if self.max_priority:
             priority = self.priority_of(span.key)
             self.level(priority)
@@ -387,12 +387,12 @@ class QueueMessages(Paged):
                 tables.blocked_by_priority[priority] = RangeSet(Paged())
             tables.blocked_by_priority[priority].add(span)
 
-    def _unblock(self, tables: MarkTables, span: MessageRange) -> None:
+    def _unblock(self, tables: MessageAttributeTables, span: MessageRange) -> None:
         tables.blocked.remove(span)
         if self.max_priority:
             tables.blocked_by_priority[self.priority_of(span.key)].remove(span)
 
-    def blocked_at(self, priority: int) -> RangeSet | None:
+    def blocked_with_priority(self, priority: int) -> RangeSet | None:
         """Return the blocked messages of a priority, or None if it never had any."""
         if self.marked is None:
             return None
@@ -400,7 +400,7 @@ class QueueMessages(Paged):
 
     # --- parked ---
     def park(self, span: MessageRange, reason: str) -> None:
-        """Park messages that the caller has removed from their list, and remove them from their groups."""
+        """Hold detached messages as dead letters that wait to be moved, and remove them from their groups."""
         self.parked.add(ParkedRange(span, reason))
         self.parked_bytes += self.body_bytes(span.key, span.count, span.size_bytes)
         self.leave_groups(span.key, span.count)
@@ -472,7 +472,7 @@ class QueueMessages(Paged):
             level.fresh.remove(span.key, span.count)
 
     def account_for_removed(self, key: int, messages: int, size_bytes: int) -> None:
-        """Finish removing messages that are in no list any more. Use `removal.remove`, which also counts them."""
+        """Update byte counts and indexes for removed messages. Prefer `removal.remove`, which also updates counters."""
         self.mark_dirty()
         self.add_bytes(
             -(self.own_sizes.remove_messages(key, messages) if size_bytes >= OWN_SIZES else messages * size_bytes)
@@ -491,7 +491,7 @@ class QueueMessages(Paged):
         tables = self.marked
         if tables is None or not tables.groups:
             return
-        for number, start, count in tables.grouped_rows(key, key + messages):
+        for number, start, count in tables.ranges_with_group(key, key + messages):
             if (group := tables.groups.remove_messages(number, start, count)) is None:
                 continue
             if self.turns is not None and (group.keys or group.ticket):
@@ -529,13 +529,13 @@ class QueueMessages(Paged):
         return before - self.total
 
     def rebuild_groups(self) -> None:
-        """Compute the groups. Scheduled messages have not joined theirs yet, and parked ones have left."""
-        tables = self.ensure_mark_tables()
+        """Rebuild the index of message groups. It excludes scheduled messages and waiting dead letters."""
+        tables = self.ensure_attribute_tables()
         tables.groups, tables.blocked_by_priority = Groups(), {}
         for span in tables.blocked if self.max_priority else ():
             self._index_blocked(tables, span)
         if self.orders_groups and tables.marks.messages:
-            tables.groups.load(tables.grouped_unscheduled(), tables.blocked.extents())
+            tables.groups.load(tables.unscheduled_ranges_with_group(), tables.blocked.extents())
             for key, messages in self.parked.spans.extents() if tables.groups else ():
-                for grouped in tables.grouped_rows(key, key + messages):
+                for grouped in tables.ranges_with_group(key, key + messages):
                     tables.groups.remove_messages(*grouped)

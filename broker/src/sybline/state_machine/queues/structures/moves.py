@@ -1,8 +1,8 @@
-"""Moved messages: one record for each message of a queue that was not published to it (ADR-0004).
+"""Records of the messages that reached a queue's tail by dead-lettering, redrive, replay or a delay (ADR-0004).
 
-The records translate between order keys, which a queue sorts by, and positions, which clients name. The key of a
-message that was not moved is its position, so a queue without moved messages has no records. A second dead letter of
-one message is a copy: clients name it by its key with the COPY bit, and only its body is found by position (D-10).
+A queue sorts messages by order key, while clients identify them by log position. The two are equal unless the message
+was moved, in which case a record maps between them. If a message is dead-lettered into a queue that already holds it,
+the new one is a copy: its id is its order key with the COPY bit set, and it shares the body (D-10).
 """
 
 from array import array
@@ -28,7 +28,7 @@ _NOWHERE: Final = 1 << 64  # subtracted from a number to make a key that no mess
 
 
 class MoveRecord(Struct, frozen=True, gc=False, rename={"dead_letter_info": "facts"}):
-    """One moved message. Dumps keep the field name of the first release, so that their digests stay equal."""
+    """A moved message's log position and metadata. The encoded name `facts` keeps digests equal across releases."""
 
     position: int
     dead_letter_info: DeadLetterInfo | None  # It is None for a redriven message.
@@ -275,7 +275,7 @@ class MoveRecords:
         return None if record is None else record.dead_letter_info
 
     def key_of(self, position: int) -> int:
-        """Return the key of a position in this queue, or a negative number if no message here can have it."""
+        """Return the order key for a message id (log position), or a negative number if the id is impossible here."""
         key = self._keys_by_position.get(position)
         if key is not None:
             return key
@@ -304,7 +304,7 @@ class MoveRecords:
         keys = range(key, key + count)
         yield from _key_ranges(zip(keys, map(positions.get, keys, keys), strict=True))
 
-    def key_spans(self, positions: Iterable[int]) -> list[tuple[int, int]]:
+    def key_ranges_of_positions(self, positions: Iterable[int]) -> list[tuple[int, int]]:
         """Return the keys of distinct positions as ascending (key, end) ranges; see `key_of`."""
         spans: list[tuple[int, int]] = []
         start = end = 0
@@ -317,7 +317,7 @@ class MoveRecords:
         return [*spans, (start, end)] if start != end else spans
 
     def message_id_of(self, key: int) -> int:
-        """Return the id of the message with this key, which is its position unless it is a copy."""
+        """Return the message id for an order key: the log position, except for an extra dead-letter copy."""
         number, at = self._find(key)
         return key if at < 0 else self._chunks[number].positions[at]
 
@@ -329,12 +329,12 @@ class MoveRecords:
     def keys_with_bodies(self, start: int, end: int) -> Iterator[int]:
         """Yield the keys of the moved messages whose bodies are in [start, end). It may search all copies."""
         yield from map(self.key_of, self.positions_between(start, end))
-        if next(self.copied_between(start, end), None) is not None:
+        if next(self.copy_body_positions_between(start, end), None) is not None:
             yield from (
                 key for chunk in self._chunks for key, body in sorted(chunk.copies.items()) if start <= body < end
             )
 
-    def copied_between(self, start: int, end: int) -> Iterator[int]:
+    def copy_body_positions_between(self, start: int, end: int) -> Iterator[int]:
         """Like `positions_between`, for the bodies that duplicate dead letters reference."""
         return self._copied.between(start, end)
 

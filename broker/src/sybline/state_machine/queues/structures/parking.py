@@ -35,9 +35,10 @@ class ParkingPages(Stored, frozen=True):
 
 
 class ParkedMessages:
-    """Parked messages.
+    """A queue's dead letters that are waiting to be moved.
 
-    They enter one main FIFO, and from its head move to their targets or to per-route lanes (D-5, D-11).
+    They enter one main FIFO. From its head they move to their targets or, if blocked, to a per-route FIFO called a lane
+    (D-5, D-11).
     """
 
     __slots__ = ("_order", "lanes", "owner", "spans")

@@ -98,7 +98,7 @@ class RangeChunk(Paged):
         )
 
     def earliest_since_ms(self) -> int:
-        """Return the smallest `since_ms`. Every listing asks for it, so this builds no ranges."""
+        """Return the earliest lease start time, without the cost of building MessageRange objects."""
         used = {history for _, _, history in _ROW.iter_unpack(self.rows)}
         return int(min(_HISTORY.unpack(self.histories[history])[_SINCE_FIELD] for history in used))
 
@@ -206,7 +206,7 @@ class RangeChunk(Paged):
 
 
 class RangeSet:
-    """Disjoint ranges sorted by key; in chunks, so that a change moves at most one of them."""
+    """Disjoint message ranges sorted by key. They are stored in chunks to keep inserts and removals cheap."""
 
     __slots__ = ("_chunk_ranges", "_chunks", "_firsts", "messages", "owner")
     _chunk_type: ClassVar[type[RangeChunk]] = RangeChunk
@@ -262,7 +262,7 @@ class RangeSet:
         self._chunks.insert(number, chunk)
 
     def remove(self, part: MessageRange) -> bool:
-        """Remove messages of one stored range. Return whether messages after them are left in that range."""
+        """Remove `part`, which lies within one stored range. Return whether that range has messages after `part`."""
         self.owner.mark_dirty()
         number, at = self._find(part.key)
         chunk = self._chunks[number]

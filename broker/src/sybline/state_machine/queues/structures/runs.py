@@ -141,7 +141,7 @@ class Runs:
     def drop_head(self, whole_runs: int, messages: int) -> None:
         """Remove `whole_runs` runs at the head, then `messages` of the run that follows them.
 
-        The caller has taken both numbers from `iterate()`. At least one message of the run that follows stays.
+        Both numbers must be derived from `iterate()`, and `messages` must be less than the length of that next run.
         """
         self.owner.mark_dirty()
         gone = messages

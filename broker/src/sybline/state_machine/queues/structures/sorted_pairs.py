@@ -12,7 +12,7 @@ CHUNK_PAIRS: Final = 1024
 
 
 class SortedPairs:
-    """Distinct numbers in ascending order, each with a value, 16 bytes a pair. A change moves at most one chunk."""
+    """A sorted map of 64-bit integers, stored in chunked arrays to keep inserts and removals cheap."""
 
     __slots__ = ("_firsts", "_numbers", "_values")
 

@@ -23,7 +23,7 @@ class Subscriber(Stored, frozen=True):
 
 
 class SubscribersPage(Stored, frozen=True):
-    """`Subscribers` as it is stored."""
+    """The checkpoint record of a queue's subscriptions."""
 
     declared_by: str
     idle_until_ms: int
@@ -45,12 +45,12 @@ class Subscribers:
         self._ending: dict[bytes, int] = {}
 
     @property
-    def has_exclusive(self) -> bool:
+    def has_exclusive_consumer(self) -> bool:
         """Return whether the queue has an exclusive consumer (F-13)."""
         return len(self.line) == 1 and next(iter(self.line.values())).is_sole
 
     def put(self, subscription: Subscriber) -> Subscriber | None:
-        """Append a subscription, or replace the one with its identity and return that."""
+        """Add a subscription. If it replaces one with the same `identity`, return the old one."""
         former = self.line.get(subscription.identity)
         if former is not None:
             del self.by_consumer[former.consumer]
@@ -66,7 +66,7 @@ class Subscribers:
         self._ending.pop(consumer, None)
 
     def expired_consumers(self, now_ms: int) -> list[bytes]:
-        """Return the consumers whose subscriptions were not taken over in time, sorted."""
+        """Return the sorted ids of disconnected consumers whose subscriptions were not resumed in time."""
         return sorted(consumer for consumer, ends_ms in self._ending.items() if ends_ms <= now_ms)
 
     def next_due_ms(self) -> int | None:

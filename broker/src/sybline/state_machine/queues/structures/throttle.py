@@ -1,4 +1,4 @@
-"""How many messages the pause, the rate limit and `max_unacked` of a queue let through (F-14 to F-16).
+"""Computes how many deliveries a queue's `paused`, rate limit and `max_unacked` options allow (F-14 to F-16).
 
 The rate limit is a token bucket in log time, so neither a failover nor a step of the wall clock refills it.
 """
@@ -37,7 +37,7 @@ class Throttle(Stored, frozen=True):
         return free if rate is None else min(free, self.tokens(rate, now_ms))
 
     def next_batch_ms(self, rate: Rate) -> int:
-        """Return when the next lease is due. Tokens are batched, because a commit per token would flood the log."""
+        """Return when the rate limit next allows deliveries. Tokens are batched to avoid one log entry per token."""
         missing = self.spent - (rate.burst - 1) * rate.period_ms
         if missing <= 0:
             return 0

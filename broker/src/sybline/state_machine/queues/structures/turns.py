@@ -25,7 +25,7 @@ class GroupLimitProgress(Stored, frozen=True):
 
 
 class RoundRobinPages(Stored, frozen=True):
-    """`GroupRoundRobin` as it is stored."""
+    """The checkpoint record of a `GroupRoundRobin`."""
 
     issued: int
     lines: list[tuple[int, bytes]]
