@@ -46,5 +46,5 @@ async def test_commit_does_not_wake_readers_of_unchanged_streams(api: Api) -> No
             await anext(busy)
             machine, turns = api.log.machine, api.server.services.streams.turns
             assert machine.queue_number("idle") in turns._waiting
-            assert turns._list_changed(machine) == []
-            assert machine.queue_number("idle") in turns._list_changed(restarted(machine))
+            assert turns._list_changed_streams(machine) == []
+            assert machine.queue_number("idle") in turns._list_changed_streams(restarted(machine))

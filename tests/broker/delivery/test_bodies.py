@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from sybline import limits
-from sybline.api.convert import MessageIds, encode_collection, read_batch
+from sybline.api.convert import MessageIds, encode_message_collection, read_batch
 from sybline.delivery.bodies import BodyReader, EntryBodies
 from sybline.replication.calls.codec import compact_payload, decode_command, encode_request
 from sybline.state_machine.commands import (
@@ -67,7 +67,7 @@ def one_by_one(index: int, bodies: list[bytes], *numbers: int) -> list[Delivery]
 
 def read(reader: BodyReader, deliveries: list[Delivery]) -> list[tuple[bytes, bytes]]:
     async def encode() -> list[bytes]:
-        return [encode_collection(each, IDS) async for each in reader.read("q", deliveries, within_s=WAIT_S)]
+        return [encode_message_collection(each, IDS) async for each in reader.read("q", deliveries, within_s=WAIT_S)]
 
     answer = mq_pb2.MessageCollection.FromString(b"".join(asyncio.run(encode())))
     return [(message.id, message.data) for message in answer.messages]

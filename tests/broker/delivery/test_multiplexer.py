@@ -209,7 +209,7 @@ async def test_route_lookup_for_a_forwarded_frame_stops_at_the_routing_step_limi
     scene = Scene()
     scene.log.apply(DeclareExchange(scene.root, "x", "topic", ""))
     scene.log.apply(AddBinding(scene.root, "x", "#", "q", False))
-    scene.multiplexers[0].scheduler.count_consumer("q", 1)
+    scene.multiplexers[0].scheduler.adjust_consumer_count("q", 1)
     keys = ["a." * 120 + end for end in "12"]
     scene.multiplexers[0].on_proposed(frame(scene.root, *((key, b"x") for key in keys), exchanges=("x", "x")))
     assert list(scene.log.machine._state.vhosts[0].exchanges._cache) == [("x", keys[0], b"")]

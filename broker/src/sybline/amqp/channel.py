@@ -15,7 +15,7 @@ from sybline.amqp import dead_members
 from sybline.amqp.consumer import Verdict
 from sybline.amqp.consuming import ChannelConsumers
 from sybline.amqp.content import ContentReader
-from sybline.amqp.context import Client, wait_for_cluster
+from sybline.amqp.context import Client, wait_for_commit_result
 from sybline.amqp.intake import ITEM_OVERHEAD_BYTES, AmqpIntake
 from sybline.amqp.publisher import AmqpPublisher
 from sybline.amqp.receiving import ReceivingMethods
@@ -63,7 +63,7 @@ def class_and_method_ids(method_ids: bytes) -> tuple[int, int]:
 
 
 class AmqpChannel:
-    """An open channel. It exists only in this member."""
+    """An open AMQP channel. Its state is local to this member, and is not replicated."""
 
     def __init__(self, connection: ChannelOwner, number: int) -> None:
         self._connection = connection
@@ -298,7 +298,7 @@ class AmqpChannel:
         self._client.send(self.number, failure)
 
     def _on_frame_after_failure(self, kind: int, payload: bytes) -> None:
-        """Discard everything until the client has seen the close. It may have closed the channel itself meanwhile."""
+        """Discard frames after a channel error, until the client sends channel.close-ok or its own channel.close."""
         ids = payload[:ID_BYTES] if kind == METHOD_FRAME else b""
         if ids == _CLOSE_IDS:
             self._client.send(self.number, methods.ChannelCloseOk())
@@ -314,11 +314,11 @@ class AmqpChannel:
         self._free_channel_number()
 
     async def _flush_and_release(self) -> None:
-        """Confirm the earlier publishes, commit the acks, and requeue the other messages."""
+        """Wait until earlier publishes and acks are committed, then close the consumers and requeue their messages."""
         try:
             await self._wait_for_pending_commits()
             for closed in self.release(is_broken=False):
-                await wait_for_cluster(closed)
+                await wait_for_commit_result(closed)
         except FAILURES as failure:
             self._connection.fail(failure, NO_METHOD)
 

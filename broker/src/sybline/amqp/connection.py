@@ -13,7 +13,7 @@ from sybline.amqp import handshake
 from sybline.amqp.channel import NO_METHOD, AmqpChannel, class_and_method_ids
 from sybline.amqp.context import AmqpContext, Client
 from sybline.amqp.intake import AmqpIntake
-from sybline.amqp.locks import wait_for_dead_owner
+from sybline.amqp.locks import wait_for_stale_exclusive_lock
 from sybline.amqp.publisher import AmqpPublisher
 from sybline.amqp.sender import Sender
 from sybline.amqp.wire import AmqpWire
@@ -58,7 +58,9 @@ class AmqpConnection:
         self._context = context
         self._admit = admit
         self.wire = AmqpWire(self)
-        self.client = Client(context, self.wire, partial(self.fail, method_ids=NO_METHOD), wait_for_dead_owner)
+        self.client = Client(
+            context, self.wire, partial(self.fail, method_ids=NO_METHOD), wait_for_stale_exclusive_lock
+        )
         self.intake = AmqpIntake(self.client)
         self.publisher = AmqpPublisher(self.client, self.intake)
         self.sender = Sender(self.client)
@@ -93,7 +95,7 @@ class AmqpConnection:
             self._peer_closed.set()
 
     def route_frame(self, kind: int, number: int, payload: bytes) -> None:
-        """Dispatch a frame to its channel or to the connection. A closed channel's backlog also comes here."""
+        """Dispatch a frame, new or from a closed channel's backlog, to its channel or to the connection."""
         if kind == HEARTBEAT_FRAME:
             return
         if kind not in CHANNEL_FRAMES:
@@ -273,13 +275,13 @@ class AmqpConnection:
         self._start_closing(self._close_with_failure(self._failure, is_broken=not self.wire.is_open))
 
     def on_lost(self) -> None:
-        """Store what the client has sent, and requeue its messages as after a crash (T-5)."""
+        """Handle a lost socket: store the received publishes, and requeue unacked messages as after a crash (T-5)."""
         self._peer_closed.set()
-        self._context.lane.run(self._end_after_loss)
+        self._context.lane.run(self._start_closing_after_socket_loss)
 
-    def _end_after_loss(self) -> None:
+    def _start_closing_after_socket_loss(self) -> None:
         if self._ending is None:
-            self._start_closing(self._close_after_loss())
+            self._start_closing(self._close_after_socket_loss())
 
     def _start_closing(self, ending: Coroutine[Any, Any, None]) -> None:
         """Start a closing procedure. Closing with an error overrides a close that is already in progress."""
@@ -300,7 +302,7 @@ class AmqpConnection:
             await _wait_at_most(self.wire.lost, _LINGER_S)
         await self._close_socket()
 
-    async def _close_after_loss(self) -> None:
+    async def _close_after_socket_loss(self) -> None:
         if self._context.gate.publisher.find_block_reason() is not None:
             # Its publishes may wait for a minute, and other consumers must not wait for its messages that long.
             for channel in self.channels.values():

@@ -1,4 +1,4 @@
-"""One consumer of a channel, with its unsent leases and its buffered acks."""
+"""One consumer of a channel, with its leased but unsent messages and its buffered acks."""
 
 from collections import deque
 from collections.abc import Iterable, Sequence
@@ -22,7 +22,7 @@ _HEADER_SLICES: Final = 8  # Their headers may take this many times as much, so 
 
 
 class AmqpConsumer:
-    """A consumer that basic.consume has started, or the poller behind basic.get on one queue."""
+    """A consumer started by basic.consume, or the internal consumer that serves basic.get on one queue."""
 
     consumer: Consumer  # It exists once `Consumers` has opened it.
     settling: "dict[AmqpConsumer, None]"  # Its channel's consumers whose acks may not be committed yet.
@@ -83,7 +83,10 @@ class AmqpConsumer:
         return taken
 
     def put_back(self, taken: Sequence[Delivery], *, after: int | None) -> Sequence[Delivery]:
-        """Undo `take_unsent_batch` for the messages after the id `after` (None: all), and return the others."""
+        """Mark the messages in `taken` that follow the id `after` as unsent again, and return the earlier ones.
+
+        If `after` is None, all of them are marked unsent.
+        """
         kept, rest = [], list(taken)
         while after is not None:
             first = rest.pop(0)
@@ -106,7 +109,7 @@ class AmqpConsumer:
             ranges.append([position, position + messages])
 
     def requeue_unsent(self, taken: Iterable[Delivery] = ()) -> None:
-        """Requeue a cancelled consumer's unsent leases, including the batch that was already `taken`."""
+        """Requeue a cancelled consumer's unsent messages, and the batch `taken` from `take_unsent_batch`."""
         while self.consumer.has_lease:
             self._unsent += self.consumer.take_lease()
         for each in (*taken, *self._unsent):

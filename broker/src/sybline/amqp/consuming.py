@@ -9,7 +9,7 @@ from typing import Final
 
 from sybline import limits
 from sybline.amqp.consumer import AmqpConsumer, Verdict
-from sybline.amqp.context import Client, wait_for_cluster
+from sybline.amqp.context import Client, wait_for_commit_result
 from sybline.amqp.delivered import encode_messages
 from sybline.amqp.sender import Sender
 from sybline.amqp.tags import DeliveryTags, Unsettled
@@ -75,14 +75,17 @@ class ChannelConsumers:
         if not owner.no_ack:
             consumer.share_credit(self.shared_prefetch)
         call = self._client.new_call()
-        self._context.directory.stream_opened(call, consumer, partial(self._prefetch_of, owner), options)
+        self._context.directory.register_push_consumer(call, consumer, partial(self._prefetch_of, owner), options)
 
     def _prefetch_of(self, owner: AmqpConsumer) -> int:
         return min(owner.prefetch, self.shared_prefetch.limit or owner.prefetch)
 
     # --- deliveries ---
     def on_change(self, owner: AmqpConsumer) -> None:
-        """React to a lease, a commit of acks, or a failure. `Consumers` may be iterating, so closing is deferred."""
+        """Handle newly leased messages, committed acks, or a failure of a consumer.
+
+        Closing the consumer is deferred, because the caller may be iterating over all consumers.
+        """
         if owner not in self._open:
             return
         consumer = owner.consumer
@@ -134,9 +137,9 @@ class ChannelConsumers:
     def _postpone_until_repaired(
         self, owner: AmqpConsumer, deliveries: Sequence[Delivery], read: list[Rows]
     ) -> Sequence[Delivery]:
-        """Return the deliveries that were read.
+        """Postpone the deliveries from the first damaged one on, and return those that were read before it.
 
-        Postpone damaged ones until their repair, without blocking other consumers.
+        The consumer retries after REPAIR_POLL_S, so waiting for the repair does not block other consumers.
         """
 
         def resume() -> None:
@@ -192,7 +195,7 @@ class ChannelConsumers:
         self._unsettled.clear()
 
     async def wait_until_settled(self) -> None:
-        """Return once the acks and nacks so far are committed. If that fails, the channel has failed by then."""
+        """Wait until all earlier acks and nacks are committed, or their consumer has failed or closed."""
         self.flush()
         for owner in [each for each in self._settling if each.consumer.is_settled]:
             del self._settling[owner]
@@ -205,7 +208,7 @@ class ChannelConsumers:
     async def _wait_for_change(self) -> None:
         if self._changed is None:
             self._changed = asyncio.get_running_loop().create_future()
-        await wait_for_cluster(self._changed)
+        await wait_for_commit_result(self._changed)
 
     def _wake_waiters(self) -> None:
         if self._changed is not None:
@@ -259,7 +262,7 @@ class ChannelConsumers:
             del self.pollers[consumer.queue]
             return
         del self.active[owner.tag]
-        self._context.directory.stream_closed(consumer.key, consumer.holder.consumer)
+        self._context.directory.unregister_push_consumer(consumer.key, consumer.holder.consumer)
         if notifies:
             self._context.gate.consumers.unsubscribe(consumer, _ignore_unsubscribe_result)
             if self._client.supports("consumer_cancel_notify") and not self.is_stopped:
@@ -276,7 +279,7 @@ class ChannelConsumers:
         await self.wait_until_settled()
         ended: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         self._context.gate.consumers.unsubscribe(owner.consumer, partial(set_outcome, ended))
-        await wait_for_cluster(ended)
+        await wait_for_commit_result(ended)
         self._check_consumer(owner)
 
     def close_idle_pollers(self) -> None:
@@ -300,14 +303,14 @@ class ChannelConsumers:
     def drain(self) -> None:
         """Stop leasing messages that need an ack.
 
-        No-ack consumers continue, because a job may be waiting for a reply.
+        No-ack consumers keep receiving, because a client may need an RPC reply before it can ack its current message.
         """
         for owner in self._open:
             if not owner.no_ack:
                 owner.consumer.stop_leasing()
 
     @property
-    def holds_messages(self) -> bool:
+    def has_unacked_messages(self) -> bool:
         """Return whether closing the channel would requeue a message."""
         return bool(self.tags.unacked) or any(each.consumer.used_credit and not each.no_ack for each in self._open)
 
@@ -318,7 +321,7 @@ class ChannelConsumers:
             owner.consumer.stop_leasing()
 
     def close(self, *, is_broken: bool) -> "list[asyncio.Future[Outcome]]":
-        """Close all consumers and requeue their messages. With `is_broken`, treat them as expired leases (N-5)."""
+        """Close all consumers and requeue their messages. `is_broken` handles them like expired leases (N-5)."""
         self.stop()
         self.tags.unacked.clear()
         self._fail = ignore

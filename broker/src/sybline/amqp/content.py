@@ -19,7 +19,7 @@ from sybline.service.amqp_model.messages import (
     read_delivery_options,
     split_migration_header,
 )
-from sybline.service.amqp_model.names import check_utf8, stored_exchange
+from sybline.service.amqp_model.names import check_utf8, to_stored_exchange_name
 from sybline.service.header_sets import amqp_header_set
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, DeliveryOptions
 from sybline.state_machine.permissions.privileges import MOVE_MESSAGES
@@ -67,7 +67,7 @@ class PendingPublish(Struct, gc=False):
 
 
 class ContentReader:
-    """Assembles a channel's incoming message from frames, reusing a repeated method and properties."""
+    """Assembles a channel's incoming message from frames. It caches the last parsed method and properties."""
 
     target: Target  # It exists after the first `begin_message`.
 
@@ -84,7 +84,7 @@ class ContentReader:
         self._body = bytearray()
 
     def begin_message(self, payload: bytes) -> bool:
-        """Read a basic.publish, and return whether it differs from the last one."""
+        """Parse a basic.publish frame, and return whether it differs from the channel's previous one."""
         is_new = payload != self._last_method
         if is_new:
             method = decode_method(payload)
@@ -92,7 +92,7 @@ class ContentReader:
             if method.immediate:  # Clients compare this text with RabbitMQ's.
                 raise AmqpError(ReplyCode.NOT_IMPLEMENTED, "immediate=true")
             check_utf8(method.exchange, method.routing_key)
-            self.target = Target(method, (method.routing_key, stored_exchange(method.exchange)))
+            self.target = Target(method, (method.routing_key, to_stored_exchange_name(method.exchange)))
             self._last_method = payload
         self.expected = HEADER_FRAME
         return is_new
@@ -121,7 +121,7 @@ class ContentReader:
         return bytes(self._body)
 
     def take_message(self, origin: PublishingChannel, tag: int, body: bytes) -> PendingPublish:
-        """Return the message whose body `add_frame` has returned."""
+        """Return the assembled message, ready to be stored. `body` is the result of `add_frame`."""
         held_bytes = len(body) + len(self._headers) + ITEM_OVERHEAD_BYTES
         message = PendingPublish(origin, tag, self.target, self._headers, self._delivery_options, body, held_bytes)
         if self._held_bytes:
@@ -158,7 +158,7 @@ class ContentReader:
             )
 
     def _read_migrated_properties(self, values: dict[str, bytes], headers: FieldTable) -> None:
-        """Read the properties of a migrated message.
+        """Parse the properties of a message that is being migrated from another broker.
 
         Its delay has already passed, and its CC header is used only if it is dead-lettered.
         """

@@ -84,14 +84,14 @@ class Client(Actor):
         context: AmqpContext,
         wire: AmqpWire,
         fail: Callable[[Failure], None],
-        wait_for_dead_owner: Callable[["Client", QueueKey], Awaitable[None]],
+        wait_for_stale_exclusive_lock: Callable[["Client", QueueKey], Awaitable[None]],
     ) -> None:
         """Bind the client to its socket. The callback `fail` closes the connection with an error."""
         super().__init__(context.api_context, context.gate, context.directory)
         self.context = context
         self.wire = wire
         self.fail = fail
-        self._outwait_owner = wait_for_dead_owner
+        self._outwait_owner = wait_for_stale_exclusive_lock
         self.properties: Mapping[str, Any] = {}
         self.tasks: set[asyncio.Task[None]] = set()
 
@@ -125,11 +125,11 @@ class Client(Actor):
         call.caller, call.login = self.login, self.machine().login_of(self.login.consumer)
         return call
 
-    async def wait_for_dead_owner(self, queue: QueueKey) -> None:
+    async def wait_for_stale_exclusive_lock(self, queue: QueueKey) -> None:
         await self._outwait_owner(self, queue)
 
 
-async def wait_for_cluster(outcome: "asyncio.Future[Any]") -> None:
+async def wait_for_commit_result(outcome: "asyncio.Future[Any]") -> None:
     """Wait for a result that depends on a commit.
 
     Raises:

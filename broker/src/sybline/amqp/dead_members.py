@@ -1,7 +1,7 @@
 """Cleans up after a member process that has died, so that its clients can recover at other members (S-13).
 
-A timeout is not enough: a partitioned member still serves its connections for AMQP_LEADERLESS_S_MAX, so its locks must
-outlast that. They end early only if the process is known to have exited.
+Its locks (exclusive queues and consumers) cannot have a short timeout, because a partitioned member still serves its
+connections for AMQP_LEADERLESS_S_MAX. They are released early only if the process is known to have exited.
 """
 
 import asyncio
@@ -25,13 +25,13 @@ _PROBE_S: Final = 1.0
 
 
 def is_renewal_overdue(api_context: ApiContext, process: bytes) -> bool:
-    """Return whether a member process has failed to renew its connections on time."""
+    """Return whether a member process is late with the periodic command that keeps its connections' sessions alive."""
     renewed_ms = api_context.machine().last_renewal_ms(process)
     return renewed_ms is not None and api_context.log.now_ms() - renewed_ms > _OVERDUE_MS
 
 
 def release_if_exited(context: AmqpContext, process: bytes) -> None:
-    """Begin to release the locks of a process if it has exited. All clients that wait for them share one task."""
+    """Start a background task that releases a process's locks if it has exited, unless such a task is running."""
 
     async def release() -> None:
         if await _has_exited(context.api_context, context.machine().member_of_process(process)):
@@ -78,7 +78,10 @@ async def _release_lock(api_context: ApiContext, queue: QueueKey, process: bytes
 
 
 async def release_locks_of_previous_processes(context: AmqpContext) -> None:
-    """Release the locks of this member's earlier processes. The other members do not, because they see it as alive."""
+    """Release the locks left over from before this member restarted.
+
+    Other members do not release them, because they see this member as alive.
+    """
     api_context = context.api_context
     with suppress(SyblineError):  # They lapse instead.
         await api_context.log.barrier(deadline_s=limits.SUBSCRIPTION_MS / 1000)

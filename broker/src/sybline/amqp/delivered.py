@@ -23,7 +23,7 @@ _COUNT_MAX: Final = (1 << 32) - 1
 
 
 def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: AmqpConsumer, read: Rows) -> bytes:
-    """Give each message a delivery tag, and return the frames. A poller's message is a basic.get-ok."""
+    """Assign delivery tags, and encode the messages as basic.deliver frames, or as basic.get-ok for a basic.get."""
     head, tail = _DELIVER + owner.encoded_tag, b""
     if owner.consumer.is_poller:
         head, tail = _GET_OK, min(client.machine().ready_messages(owner.consumer.key) or 0, _COUNT_MAX).to_bytes(4)

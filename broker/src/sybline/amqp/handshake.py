@@ -79,7 +79,7 @@ async def log_in(client: Client, method: methods.ConnectionStartOk) -> Credentia
 
 
 async def update_secret(client: Client, method: methods.ConnectionUpdateSecret) -> VerifiedIdentity:
-    """Renew the connection with a newer token (J-4)."""
+    """Handle connection.update-secret: extend the connection's lifetime with a new JWT (J-4)."""
     try:
         token = method.new_secret.decode(errors="replace")
         return await client.context.gate.identities.renew_connection(client.new_call(), token)
@@ -130,7 +130,8 @@ def _build_open_session_command(
 ) -> OpenSession | OpenIdentitySession:
     """Build the command that opens the session.
 
-    The session id acts as the token, which no client receives. It cannot collide with a token hash, which is longer.
+    The session id is stored in place of a token hash, because AMQP clients get no token. No real token can match it,
+    because token hashes are longer.
     """
     if isinstance(credential, VerifiedIdentity):
         return client.context.gate.identities.build_open_session_command(credential, info, vhost, consumer)
@@ -142,7 +143,7 @@ async def open_session(
 ) -> Caller:
     """Open the connection's session (S-13).
 
-    Some clients send an empty virtual host name if their URL ends with a slash.
+    An empty virtual host name selects the default one. Some clients send it if their URL ends with a slash.
     """
     context = client.context
     client.vhost_name = method.virtual_host or context.api_context.default_vhost

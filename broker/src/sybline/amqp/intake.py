@@ -74,8 +74,8 @@ class AmqpIntake:
     def _should_release_reservation(self) -> bool:
         """Return whether to release the memory reservation to the next connection.
 
-        It is kept while a message is partly read; otherwise every waiting connection would buffer one. This has a time
-        limit, because a client that interleaves messages always has a partly read one.
+        It is kept while a message is partly read; otherwise every waiting connection would buffer a partial message.
+        That exception is limited in time, because a client that interleaves channels always has a partial message.
         """
         if not self._has_progressed:
             return False
@@ -85,7 +85,7 @@ class AmqpIntake:
 
     @property
     def _memory_owner(self) -> MemoryHolder:
-        """Return the user to charge for memory. One user gets at most half of it, across all connections."""
+        """Return the user to charge for receive memory. All of a user's connections get at most half of that memory."""
         return self._client.context.api_context.memory_holder(self._client.login, by_user=True)
 
     def _hold_reservation(self, share: Reservation | None) -> None:

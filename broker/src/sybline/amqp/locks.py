@@ -23,13 +23,13 @@ _HOLD_S_MAX: Final = 2 * limits.SUBSCRIPTION_MS / 1000  # An election delays the
 
 
 class _LockHolder(NamedTuple):
-    """The member process that serves the owner of a lock."""
+    """The member process that serves the client holding an exclusive queue or consumer."""
 
     process: bytes
     member: int | None
 
 
-async def wait_for_dead_owner(client: Client, queue: QueueKey) -> None:
+async def wait_for_stale_exclusive_lock(client: Client, queue: QueueKey) -> None:
     """Wait while a queue is exclusive to a connection that may be dead, or that has ended and is being cleaned up."""
 
     async def find_holders() -> Collection[_LockHolder]:
@@ -43,7 +43,7 @@ async def wait_for_dead_owner(client: Client, queue: QueueKey) -> None:
                 await asyncio.sleep(_POLL_S)
 
 
-async def wait_for_dead_consumers(client: Client, queue: QueueKey, *, is_exclusive: bool) -> None:
+async def wait_for_stale_consumer_locks(client: Client, queue: QueueKey, *, is_exclusive: bool) -> None:
     """Wait while possibly dead consumers block a new one, because either they or the new one are exclusive."""
 
     async def find_holders() -> Collection[_LockHolder]:

@@ -41,12 +41,12 @@ _UNROUTABLE: Final = (Reason.UNROUTABLE, Reason.KEY_NOT_FOUND)
 
 
 class _Batch:
-    """The messages of one command."""
+    """The published messages that are proposed together as one command."""
 
     __slots__ = ("bytes", "command", "key_numbers", "memory", "messages")
 
     def __init__(self, client: Client, waiting: deque[PendingPublish]) -> None:
-        """Take as many messages as one batch can hold."""
+        """Remove as many messages from `waiting` as fit into one batch, and build their command."""
         self.messages: list[PendingPublish]
         self.key_numbers: list[int]  # Of each message.
         self.memory: Reservation | None = None  # A large batch holds it during its first attempt.
@@ -132,9 +132,10 @@ class _Batch:
         *,
         has_options: bool,
     ) -> None:
-        """Build the command.
+        """Build the command that enqueues the batch.
 
-        `starts` has the first message of each row; a row's messages differ only in body content.
+        `starts` has the index at which each row begins. A row is a run of messages with the same destination, headers,
+        options and body size.
         """
         messages, bounds = self.messages, pairwise([*starts, len(self.messages)])
         rows = [EnqueueRun(self.key_numbers[at], end - at, len(messages[at].body)) for at, end in bounds]
@@ -147,7 +148,7 @@ class _Batch:
 
 
 class AmqpPublisher:
-    """The publishes of all channels of a connection, in the order of their arrival."""
+    """Batches, stores and confirms the publishes of all channels of a connection, in arrival order."""
 
     def __init__(self, client: Client, intake: AmqpIntake) -> None:
         self._client = client

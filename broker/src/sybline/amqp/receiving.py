@@ -9,7 +9,7 @@ from sybline.amqp.consumer import AmqpConsumer
 from sybline.amqp.consuming import ChannelConsumers
 from sybline.amqp.content import ContentReader
 from sybline.amqp.context import Client
-from sybline.amqp.locks import wait_for_dead_consumers
+from sybline.amqp.locks import wait_for_stale_consumer_locks
 from sybline.amqp.streams import read_options
 from sybline.amqp_codec import methods
 from sybline.delivery.consumer_reports import ConsumeOptions
@@ -112,7 +112,7 @@ class ReceivingMethods:
             return owner
         with translate_argument_errors(subject):
             arguments.check_queue_consumer(method.arguments)
-        await wait_for_dead_consumers(client, key, is_exclusive=method.exclusive)
+        await wait_for_stale_consumer_locks(client, key, is_exclusive=method.exclusive)
         is_in_use = method.exclusive and await self._context.directory.count_push_consumers(client.new_call(), key)
         self._check_access(queue)  # An auto-delete queue may have gone with its consumers.
         if is_in_use:

@@ -108,7 +108,7 @@ class AmqpServer:
         """Close the connections without unacked messages, and return how many stay open."""
         busy = 0
         for connection in self._connections:
-            if any(each.consumers.holds_messages for each in connection.channels.values()):
+            if any(each.consumers.has_unacked_messages for each in connection.channels.values()):
                 busy += 1
             else:
                 _request_reconnect(connection)
@@ -123,7 +123,7 @@ class AmqpServer:
             self._releasing.cancel()
         ended = [each.ended for each in (*self._connections, *self._logging_in)]
         while self._logging_in:
-            self._drop_oldest_login()
+            self._abort_oldest_handshake()
         for connection in self._connections:
             _request_reconnect(connection)
         if ended:
@@ -148,7 +148,7 @@ class AmqpServer:
 
     def _accept(self, accepted: socket.socket) -> None:
         if len(self._logging_in) >= self._logins_max:
-            self._drop_oldest_login()
+            self._abort_oldest_handshake()
         connection = AmqpConnection(self._context, self._admit)
         connection.ended.add_done_callback(lambda _: self._remove_connection(connection))
         attaching = asyncio.create_task(self._attach_socket(connection, accepted))
@@ -166,7 +166,7 @@ class AmqpServer:
             accepted.close()
             connection.on_lost()
 
-    def _drop_oldest_login(self) -> None:
+    def _abort_oldest_handshake(self) -> None:
         connection, (_, attaching) = self._logging_in.popitem(last=False)
         attaching.cancel()
         connection.wire.abort()
@@ -188,7 +188,7 @@ class AmqpServer:
     def _tick(self) -> None:
         self._timer = asyncio.get_running_loop().call_later(_TICK_S, self._tick)
         while self._logging_in and self._oldest_login_age_s() > limits.AMQP_LOGIN_S_MAX:
-            self._drop_oldest_login()
+            self._abort_oldest_handshake()
         has_leader = self._context.api_context.log.status().leader is not None
         self._leaderless_s = 0.0 if has_leader else self._leaderless_s + _TICK_S
         self._context.is_cut_off = self._leaderless_s >= limits.AMQP_LEADERLESS_S_MAX

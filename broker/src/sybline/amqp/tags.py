@@ -1,4 +1,4 @@
-"""The delivery tags of a channel that the client has not acked yet, and how long it has had them."""
+"""Tracks the unacked delivery tags of a channel, and their age for the ack timeout."""
 
 from bisect import bisect_left
 from collections.abc import Iterator

@@ -1,7 +1,7 @@
-"""The publishes and acks of a channel between two commits.
+"""AMQP transactions, which buffer a channel's publishes and acks until tx.commit.
 
-A commit stores the messages first, and only then passes the acks on. So a failure in between can duplicate work, but
-loses none. As in RabbitMQ, it is not atomic.
+A commit stores the messages first, and then proposes the acks. As in RabbitMQ, it is not atomic: a failure in between
+can cause duplicates, but no loss.
 """
 
 from sybline.amqp.consumer import Verdict

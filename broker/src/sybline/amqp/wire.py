@@ -82,7 +82,7 @@ class AmqpWire(asyncio.Protocol):
     def eof_received(self) -> None:
         """Close the connection when the client half-closes it.
 
-        A transport would stay open until the client has read everything, and drop all deliveries meanwhile.
+        Otherwise the transport would stay open until the client has read everything, and drop deliveries meanwhile.
         """
         asyncio.get_running_loop().call_soon(self.abort)  # TLS does not expect an abort within this callback.
 

@@ -26,7 +26,7 @@ class MalformedData(ValueError):
 
 
 class Timestamp(int):
-    """Unix time in seconds, which has a type code of its own."""
+    """Unix time in seconds. It is a distinct class because AMQP encodes timestamps differently from integers."""
 
     __slots__ = ()
 
@@ -41,7 +41,7 @@ def read_exactly(data: bytes, at: int, size: int) -> bytes:
 
 
 def read_length_prefixed(data: bytes, at: int, length_bytes: int) -> tuple[bytes, int]:
-    """Return the bytes that follow a length of 1 or 4 bytes, and the offset after them."""
+    """Read a field whose length prefix has `length_bytes` bytes. Return its content and the offset after it."""
     start = at + length_bytes
     end = start + int.from_bytes(data[at:start])
     if end > len(data):
@@ -59,7 +59,7 @@ def decode_short_string(data: bytes) -> str:
 
 
 def decode_table(data: bytes, depth: int = 1) -> FieldTable:
-    """Decode the entries of a table, without its length. A string that is not UTF-8 becomes bytes."""
+    """Decode a field table without its length prefix. String values that are not UTF-8 are returned as bytes."""
     table: FieldTable = {}
     at = 0
     while at < len(data):
@@ -98,10 +98,10 @@ def _decode_value(data: bytes, at: int, depth: int) -> tuple[Any, int]:
             raise MalformedData(f"tables and arrays are nested deeper than the limit of {limits.AMQP_TABLE_DEPTH_MAX}")
         raw, at = read_length_prefixed(data, at, 4)
         return (decode_table if code == _TABLE else _decode_array)(raw, depth + 1), at
-    return _decode_rare_value(code, data, at)
+    return _decode_bytes_timestamp_or_decimal(code, data, at)
 
 
-def _decode_rare_value(code: int, data: bytes, at: int) -> tuple[Any, int]:
+def _decode_bytes_timestamp_or_decimal(code: int, data: bytes, at: int) -> tuple[Any, int]:
     if code == _BYTES:
         return read_length_prefixed(data, at, 4)
     if code == _TIME:
@@ -146,7 +146,7 @@ def encode_short_string(name: str) -> bytes:
 
 
 def encode_table(table: Mapping[str, Any]) -> bytes:
-    """Encode the entries of a table, without its length. Integers get 64 bits."""
+    """Encode a field table without its length prefix. Integers are encoded with 64 bits."""
     return b"".join([encode_short_string(name) + _encode_value(value) for name, value in table.items()])
 
 

@@ -61,7 +61,7 @@ def append_deliveries(
 ) -> None:
     """Append messages that differ only in their delivery tag and in the content of their equally long bodies.
 
-    `method` has the encoded method before the tag, the tags, and the rest of the method.
+    `method` is (encoded method bytes before the delivery tag, the delivery tags, encoded bytes after the tag).
     """
     head, tags, tail = method
     size = len(bodies) // len(tags)

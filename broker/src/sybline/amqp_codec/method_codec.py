@@ -23,7 +23,7 @@ _BITS: Final = 8
 
 
 class UnknownMethod(MalformedData):
-    """The ids of a method frame name no method that this module knows."""
+    """A method frame has an unknown combination of class id and method id."""
 
 
 def _encode_ids(method: type[AmqpMethod]) -> bytes:
@@ -33,7 +33,7 @@ def _encode_ids(method: type[AmqpMethod]) -> bytes:
 
 
 def _list_field_types(method: type[AmqpMethod]) -> tuple[Any, ...]:
-    """Return the type of each field, or for an integer its size."""
+    """Return the type of each field of a method. An integer field is represented by its size in bytes."""
     hints = get_type_hints(method, include_extras=True)
     return tuple(getattr(hints[name], "__metadata__", (hints[name],))[0] for name in method.__struct_fields__)
 

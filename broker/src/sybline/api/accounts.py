@@ -76,12 +76,12 @@ class AccountMethods:
         raise user_exists_error()
 
     async def _hash_new_user_password(self, call: Call, request: mq_pb2.UserCreds) -> tuple[PasswordHash, int]:
-        """Return the password hash, and the user's credential epoch if it exists with this password (else 0)."""
+        """Return the password hash, and the epoch (password version) of an existing user with this password, or 0."""
         username, password = request.username, request.password
         credential = self._credentials.credential_of(username)
         if credential is None:
             return await self._credentials.hash(call, password), 0
-        if not self._credentials.has_created(call.caller, username):
+        if not self._credentials.recently_created_user(call.caller, username):
             raise user_exists_error()  # Comparing passwords would let an administrator guess that of a ROOT user.
         if not await self._credentials.verify(call, username, password, credential):
             self._credentials.record_failure(call, username, credential, password)
@@ -105,7 +105,7 @@ class AccountMethods:
         return OK_STATUS
 
     def pepper_ids(self) -> list[str]:
-        """Return the ids of the peppers whose hashes `create_user_from_hash` accepts."""
+        """Return the ids of the peppers (secret hashing keys) that an imported password hash may have used."""
         return self._credentials.pepper_ids()
 
     def _is_user_unchanged(self, username: str, epoch: int) -> bool:
@@ -143,7 +143,10 @@ class AccountMethods:
     async def _build_password_change(
         self, call: Call, request: mq_pb2.ChangeCredentials, credential: Credential
     ) -> ChangePassword:
-        """Build the command. If only the new password matches, the state machine checks for a retry (G-4)."""
+        """Verify the old password and build the ChangePassword command.
+
+        If only the new password matches, the state machine decides whether this retries an earlier change (G-4).
+        """
         username, passwords = request.username, self._credentials
         if await passwords.match_password(call, username, request.oldPassword, credential) is not None:
             passwords.record_success(call, username)
@@ -156,7 +159,7 @@ class AccountMethods:
     def _record_failed_password_change(
         self, call: Call, request: mq_pb2.ChangeCredentials, credential: Credential
     ) -> CallError:
-        """Return the error for a failed password change, and count both the old and new password as guesses."""
+        """Count the old and the new password toward the login throttle, and return the error to raise."""
         old, new = request.oldPassword, request.newPassword
         return self._credentials.record_failure(call, request.username, credential, old, new)
 

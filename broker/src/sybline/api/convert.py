@@ -33,7 +33,7 @@ Content: TypeAlias = tuple[tuple[str, ...], tuple[EnqueueRun, ...], bytes]
 
 # --- message ids ---
 class MessageIds:
-    """Encodes the 16-byte message ids of one cluster: the cluster's tag followed by the position."""
+    """Encodes 16-byte message ids: 8 bytes hashed from the cluster id, then the message's position in the log."""
 
     def __init__(self, cluster_id: str) -> None:
         self.tag = hashlib.sha256(cluster_id.encode()).digest()[:_TAG_BYTES]
@@ -157,7 +157,7 @@ class BatchReader:
         self._bodies.append(b"".join(bodies))
 
     def content(self) -> Content:
-        """Return the parts of an Enqueue with all messages read so far."""
+        """Return the content of an Enqueue command for all messages read so far."""
         return tuple(self._numbers), tuple(self._runs), b"".join(self._bodies)
 
 
@@ -183,7 +183,7 @@ def content_digest(content: Content) -> bytes:
 
 
 # --- responses ---
-def encode_collection(rows: Rows, ids: MessageIds) -> bytes:
+def encode_message_collection(rows: Rows, ids: MessageIds) -> bytes:
     """Return the messages as an encoded MessageCollection."""
     chunks: list[bytes | memoryview] = []
     size, head, middle = -1, b"", b""
@@ -199,7 +199,10 @@ def encode_collection(rows: Rows, ids: MessageIds) -> bytes:
 
 
 def encode_message_framing(tag: bytes, size_bytes: int) -> tuple[bytes, bytes]:
-    """Return the bytes before and after the position, for messages of one size in a MessageCollection."""
+    """Return the constant protobuf bytes that surround each message's position in an encoded MessageCollection.
+
+    They are the same for all messages with a body of `size_bytes`.
+    """
     middle = b"\x12" + encode_varint(size_bytes) if size_bytes else b""
     inner = 2 + limits.MESSAGE_ID_BYTES + len(middle) + size_bytes
     return b"\x0a" + encode_varint(inner) + b"\x0a\x10" + tag, middle
@@ -207,7 +210,7 @@ def encode_message_framing(tag: bytes, size_bytes: int) -> tuple[bytes, bytes]:
 
 # --- sessions ---
 def read_session_id(text: str, *, field: str) -> bytes:
-    """Parse a session id from a listing into a consumer id.
+    """Parse a hexadecimal session id, as shown by ListSessions, into the session's binary consumer id.
 
     Raises:
         CallError: the text is not a session id.

@@ -28,7 +28,7 @@ def fill_response(read: Rows, response: pb.ConsumeResponse, to_wall: ToWall) -> 
         response.published_ms.extend([wall_ms[each] for each in times_ms])
     for row in rows:
         if row.delivery.failures or row.delivery.acquired_count > 1:
-            _add_attempts(rows, response)
+            _add_failure_and_delivery_counts(rows, response)
             break
     if any(read.headers):
         sets = response.headers
@@ -45,7 +45,7 @@ def fill_response(read: Rows, response: pb.ConsumeResponse, to_wall: ToWall) -> 
         _add_dead_letters(read, response, to_wall)
 
 
-def _add_attempts(rows: Sequence[Row], response: pb.ConsumeResponse) -> None:
+def _add_failure_and_delivery_counts(rows: Sequence[Row], response: pb.ConsumeResponse) -> None:
     failures = [row.delivery.failures for row in rows]
     if any(failures):
         response.failures.extend(failures)

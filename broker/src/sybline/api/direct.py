@@ -1,6 +1,7 @@
 """Reads and writes the messages of a call without waking a task, if the gRPC engine supports that.
 
-An engine on the event loop has `try_read`, `try_write` and `read_each`. For any other, these fall back to awaiting.
+The call context of the nghttp2 engine has `try_read`, `try_write` and `read_each`. With any other context, the ordinary
+`read` and `write` must be awaited.
 """
 
 from collections.abc import Awaitable, Callable
@@ -15,15 +16,15 @@ Take: TypeAlias = Callable[[bytes], bool]  # Handles a request, and returns whet
 
 
 def try_read(context: Context) -> bytes | None:
-    """Return the next request if it is known to have arrived."""
+    """Return the next request without waiting, or None if none is available or the engine lacks `try_read`."""
     read: Callable[[], bytes | None] | None = getattr(context, "try_read", None)
     return None if read is None else read()
 
 
-def find_try_write(context: Context) -> Callable[[bytes], bool] | None:
-    """Return a non-blocking send function, which returns False if the caller must await `write` instead.
+def get_nonblocking_writer(context: Context) -> Callable[[bytes], bool] | None:
+    """Return the engine's non-blocking write function, or None if it has none.
 
-    It must not be called while a write is pending.
+    That function returns False if the caller must await `write` instead. Do not call it while a write is pending.
     """
     return getattr(context, "try_write", None)
 

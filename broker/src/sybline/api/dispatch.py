@@ -89,7 +89,9 @@ class Dispatcher:
         """Execute a call and return its response or error. REST calls enter here too."""
         self._begun += 1
         method = self._methods[path]
-        response = await self._serve_guarded(path, context, partial(self._serve_unary, path, method))
+        response = await self._serve_with_metrics_and_error_mapping(
+            path, context, partial(self._serve_unary, path, method)
+        )
         if not self._may_respond.is_set():
             await self._may_respond.wait()
         return response
@@ -100,7 +102,7 @@ class Dispatcher:
         """Return the gRPC handler of a bidirectional streaming method. `serve` returns when the stream ends."""
 
         async def handle(_: AsyncIterator[bytes], context: Context) -> None:
-            error = await self._serve_guarded(path, context, partial(self._serve_stream, serve))
+            error = await self._serve_with_metrics_and_error_mapping(path, context, partial(self._serve_stream, serve))
             if isinstance(error, CallError):
                 await abort_call(context, error)
 
@@ -130,7 +132,7 @@ class Dispatcher:
         """Send the responses that were held back."""
         self._may_respond.set()
 
-    async def _serve_guarded(
+    async def _serve_with_metrics_and_error_mapping(
         self, path: str, context: Context, serve: Callable[[Call], Awaitable[bytes]]
     ) -> bytes | CallError:
         """Serve a call, record its metrics, and return its response or error."""

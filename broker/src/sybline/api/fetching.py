@@ -37,7 +37,7 @@ class Fetcher:
     """Leases and delivers messages for one unary fetch RPC."""
 
     def __init__(self, services: MemberServices, encode: Callable[[Rows], bytes], *, lease_bytes: int) -> None:
-        """Responses concatenate the output of `encode`, up to `lease_bytes` of bodies or one larger message."""
+        """`encode` serializes messages. A response has up to `lease_bytes` of bodies, or one larger message."""
         api_context, gate = services.api_context, services.gate
         self._log = api_context.log
         self._machine = api_context.machine
@@ -56,7 +56,7 @@ class Fetcher:
         self._unread = ByteSemaphore("large responses", sys.maxsize, per_session=limits.LARGE_ANSWERS_PER_SESSION_MAX)
 
     async def fetch(self, call: Call, queue: str, amount: int) -> bytes:
-        """Lease up to `amount` ready messages. A retried call first gets those that the session already holds."""
+        """Lease up to `amount` ready messages. A retried call first gets the session's unacked messages again."""
         is_repeated = read_flag(call.headers, REPEATED_KEY)
         wait_ms = read_wait_ms(call.headers.get(WAIT_KEY, "0"))
         caller, key = call.caller, call.caller.queue_key(queue)
@@ -219,13 +219,13 @@ class Fetcher:
         return encode_poll_note(key, caller.consumer)
 
     def _can_lease_or_renew(self, queue: str, caller: Caller, *, is_repeated: bool) -> bool | None:
-        """Return whether the local state has something to lease or renew, or None for an unknown queue."""
+        """Return whether local state has messages to lease or leases to renew, or None if the queue is unknown."""
         return self._machine().has_leasable_messages(
             caller.queue_key(queue), caller.consumer, self._log.now_ms(), is_repeated=is_repeated
         )
 
     async def _catch_up_and_check_leasable(self, call: Call, queue: str, note: bytes, *, is_repeated: bool) -> bool:
-        """Return whether there is something to lease or renew, after the leader confirmed the state."""
+        """After a read barrier, return whether there are messages to lease or leases to renew."""
         await self._gate.catch_up(call, note=note)
         self._gate.check_permission(call, Consume(queue))
         machine, caller = self._machine(), call.caller

@@ -92,8 +92,8 @@ def _count_jwt_bytes(metadata: Sequence[tuple[str, str]]) -> int:
 class PendingRequests:
     """Bounds the unauthenticated requests that have not fully arrived, across all methods.
 
-    Each can buffer up to the maximum request size. A normal request arrives at once, so the oldest is evicted first. It
-    still gets UNAUTHENTICATED_REQUEST_S_MIN, because a busy member may read late.
+    Each can buffer up to the maximum request size. Legitimate requests arrive quickly, so the oldest is evicted first,
+    but only after UNAUTHENTICATED_REQUEST_S_MIN, because a busy member may be slow to read it.
     """
 
     def __init__(self, request_bytes_max: int) -> None:
@@ -132,7 +132,7 @@ class UnauthenticatedCalls:
         self._pending = pending
 
     def admit(self, context: Any) -> None:
-        """Count a call until its client has read the response.
+        """Count a call toward the limit of open calls, until its client has read the response.
 
         Raises:
             CallError: UNAUTHENTICATED_CALLS_MAX calls are open already.
@@ -172,7 +172,7 @@ class UnauthenticatedCalls:
 
 
 class UnauthenticatedServices(grpc.GenericRpcHandler):
-    """Applies these limits to the library services that need no session: health and reflection.
+    """Applies the limits for unauthenticated clients to gRPC's health and reflection services.
 
     Pass this object instead of the server to their `add_…_to_server` functions.
     """
@@ -195,7 +195,7 @@ class UnauthenticatedServices(grpc.GenericRpcHandler):
         return None if handler is None else self._wrap_with_limits(handler)
 
     def _wrap_with_limits(self, handler: Any) -> Any:
-        """Wrap a handler in the limits. The wrapper is a bidirectional stream, which fits every kind of call."""
+        """Wrap a handler to enforce the limits. The wrapper is a stream-stream handler, which can serve any RPC."""
 
         async def handle(_: AsyncIterator[Any], context: Any) -> None:
             try:

@@ -14,7 +14,7 @@ _DOMAIN: Final = "sybline"
 
 
 def code_of(error: CallError) -> grpc.StatusCode:
-    """Return the gRPC code."""
+    """Return the gRPC status code of an error."""
     return grpc.StatusCode[error.code]
 
 

@@ -1,4 +1,4 @@
-"""Reads the options of a stream's reader from requests, and serves the unary fetch from a stream."""
+"""Parses the options for reading a stream queue, and serves FetchMessages on such a queue."""
 
 import asyncio
 import re
@@ -58,8 +58,8 @@ class _Cursor(NamedTuple):
         return f"{self.number}-{offset}-{self.token.hex()}"
 
 
-class _Poll:
-    """A long poll that is scheduled like a stream reader."""
+class _StreamLongPoll:
+    """A long poll for new messages. It has a stream reader's interface, so that their scheduler can wake it."""
 
     is_catching_up = False
 
@@ -142,7 +142,7 @@ class StreamFetch:
         return read, read.rows[-1].position + read.rows[-1].count if read.rows else end
 
     async def _wait_for_new_messages(self, cursor: _Cursor, until_s: float) -> None:
-        poll, turns = _Poll(cursor.number), self._streams.turns
+        poll, turns = _StreamLongPoll(cursor.number), self._streams.turns
         with self._services.long_calls.track_call(self._call.caller, poll.woken.set), suppress(TimeoutError):
             turns.schedule_at_offset(poll, cursor.offset)
             try:

@@ -302,7 +302,7 @@ class MemberProcess:
         """Register the components whose state the metrics report."""
         self._metrics.watch_member(self._member)
         self._metrics.watch_resumes(lambda: self._api.services.gate.consumers.resumes)
-        self._metrics.watch_consumers(self._api.services.directory.count_local)
+        self._metrics.watch_consumers(self._api.services.directory.count_local_push_consumers)
         if self._tls is not None:
             self._metrics.watch_tls(self._tls.stores)
         self._metrics.set_grpc_engine(self._api.engine.name, self._api.engine.version)

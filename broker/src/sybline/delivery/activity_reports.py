@@ -25,7 +25,7 @@ Report: TypeAlias = tuple[bytes, int, bytes]  # A key, the member that reports, 
 
 
 class Backup(Struct, array_like=True, order=True):
-    """A backup that was completed. Members exchange it, so add fields only at the end."""
+    """The time and id of a completed backup. It is sent between members as an array, so only append fields."""
 
     completed_ms: int = 0  # In log time; 0 if none is known.
     id: str = ""
@@ -48,7 +48,7 @@ def encode_query_note(keys: Iterable[bytes]) -> bytes:
 
 
 def decode_query_response(note: bytes) -> list[list[bytes]]:
-    """Decode the leader's response to a query, which may cover only its first keys. An old leader sends none."""
+    """Decode the reported values per queried key. The list may be truncated, and is empty from an old leader."""
     return _values.decode(note) if note else []
 
 
@@ -74,14 +74,14 @@ class ReportedActivity:
             if kind == _QUERY:
                 return self._query(_keys.decode(body))
             if kind == _BACKUP:
-                self.learn_backup(body)
+                self.record_backup_if_newer(body)
                 return msgpack.encode(self.backup)
             self._store(_reports.decode(body))
         except (DecodeError, UnicodeDecodeError):
             pass  # An exception in this hook would stop the leader.
         return b""
 
-    def learn_backup(self, encoded: bytes) -> None:
+    def record_backup_if_newer(self, encoded: bytes) -> None:
         """Record a reported backup if it is the newest so far. Older leaders send an empty `encoded`."""
         if encoded:
             self.backup = max(self.backup, _backups.decode(encoded))

@@ -65,7 +65,7 @@ class Batcher:
         self._in_flight: dict[object, Sequence[OnOutcome]] = {}  # By the future of the reply.
 
     def add(self, command: AnyCommand, on_outcome: OnOutcome, deadline_s: float, weight: int, size: int = 0) -> None:
-        """Add a command. If its weight or size in bytes exceeds that of a batch, it gets an entry of its own."""
+        """Add a command to a batch. `weight` estimates its apply cost; an oversized command gets its own entry."""
         deadline_class = _deadline_bucket(deadline_s)
         batch = self._open.get(deadline_class)
         if batch is None or batch.weight + weight > BATCH_WEIGHT_MAX or batch.bytes + size > BATCH_BYTES_MAX:
@@ -109,7 +109,7 @@ class Batcher:
         return bool(self._in_flight)
 
     def complete(self, reply: object) -> None:
-        """Deliver the outcome of a completed future, unless it belongs to another caller or was already delivered."""
+        """Run the callbacks of a completed proposal's future. This is a no-op if it is unknown or already handled."""
         callbacks = self._in_flight.pop(reply, None)
         if callbacks is not None:
             _distribute_outcome(callbacks, cast("asyncio.Future[AnyReply]", reply))

@@ -59,7 +59,7 @@ class MemoryRequest(NamedTuple):
 
 
 class EntryBodies:
-    """The concatenated bodies, the headers and the labels of one log entry."""
+    """The concatenated bodies, the headers and the labels (routing metadata) of one log entry's messages."""
 
     __slots__ = (
         "_count",
@@ -75,7 +75,7 @@ class EntryBodies:
     )
 
     def __init__(self, command: Enqueue, published_ms: int = 0, numbers: Sequence[int] | None = None) -> None:
-        """`published_ms` is in log time. An excerpt has only the messages with these ascending `numbers`."""
+        """`published_ms` is in log time. For a partial entry, `numbers` has its messages' sorted indexes."""
         self.numbers = None if numbers is None else array(NUMBERS, numbers)
         self.published_ms = published_ms
         headers = command.headers if isinstance(command, EnqueueFrame) else NO_HEADERS
@@ -104,7 +104,7 @@ class EntryBodies:
         self.cost_bytes += len(self._sizes) * _RUN_OVERHEAD_BYTES + len(numbers or ()) * self._sizes.itemsize
 
     def rows(self, part: _Part) -> Iterator[Row]:
-        """Yield the rows of a delivery part whose bodies are still in this log entry."""
+        """Yield the messages of `part` as rows, skipping those whose bodies were removed by compaction."""
         delivery, first_id, messages, position = part
         number, bodies = position % _PER_ENTRY, memoryview(self.bodies)
         for first, count, offset, size in self.find(number, messages, delivery.size_bytes):
@@ -116,7 +116,10 @@ class EntryBodies:
                 id_, offset = id_ + here, end
 
     def find(self, number: int, count: int, size_bytes: int) -> Iterator[tuple[int, int, int, int]]:
-        """Yield (first message number, count, byte offset, size) for the runs in a range that compaction kept."""
+        """Yield (first index, count, byte offset, body size) for each run among `count` messages from index `number`.
+
+        Messages that compaction has removed are skipped.
+        """
         any_size = has_mixed_sizes(size_bytes)
         end = min(number + count, self._count)
         run = bisect_right(self._firsts, number) - 1
@@ -175,7 +178,9 @@ class BodyReader:
         within_s: float,
         repair_s: float = REPAIR_S,
     ) -> AsyncGenerator[Rows, None]:
-        """Yield the messages that still exist, split at RESPONSE_BYTES. Without `memory`, the caller bounds the memory.
+        """Read the leased messages that still exist, and yield them in batches of about RESPONSE_BYTES.
+
+        With `memory`, a large read first reserves memory. Without it, the caller must bound the memory use.
 
         Raises:
             Overloaded: the memory was not free in time. The bodies stay in the log while it waits.
@@ -241,7 +246,10 @@ class BodyReader:
         return self._machine().with_dead_letter_info(queue, deliveries)
 
     def _locate_bodies(self, queue: QueueKey, deliveries: Sequence[Delivery]) -> list[_Part]:
-        """Map message ids to the log positions of their bodies. They differ only for duplicate dead letters (D-10)."""
+        """Map message ids to the log positions of their bodies.
+
+        An id equals that position, except for additional copies of a dead letter (D-10).
+        """
         parts: list[_Part] = []
         for each in deliveries:
             if each.position < COPY:
@@ -319,7 +327,7 @@ class BodyReader:
             payload = self._payload(index)
         except KeyError:
             return None
-        numbers = self._excerpt_numbers(queue, index)
+        numbers = self._message_indexes_to_cache(queue, index)
         excerpt = (
             compact_payload(payload, [(each, 1) for each in numbers])
             if _contains_range(numbers, number, part[2])
@@ -334,11 +342,11 @@ class BodyReader:
         self._add_to_cache((queue, index) if excerpt else index, entry)
         return entry
 
-    def _excerpt_numbers(self, queue: QueueKey, index: int) -> Sequence[int]:
-        """Return the message numbers to cache from a log entry, or none if the whole entry should be cached.
+    def _message_indexes_to_cache(self, queue: QueueKey, index: int) -> Sequence[int]:
+        """Return the indexes of the messages to cache from a log entry, or () to cache the whole entry.
 
-        A queue that reads an entry from start to end misses it only once. A second miss shows that its messages are
-        due in a scattered order, and that the whole entries do not fit.
+        A queue that reads an entry sequentially has only one cache miss for it. A second miss shows that its messages
+        are delivered in a scattered order, and that the whole entries do not fit into the cache.
         """
         machine = self._machine()
         if not machine.has_delayed_dead_lettered_or_redriven_messages(queue):
@@ -362,5 +370,5 @@ class BodyReader:
 
 
 def _contains_range(numbers: Sequence[int], first: int, count: int) -> bool:
-    """Return whether distinct ascending numbers include `count` consecutive ones from `first` on."""
+    """Return whether the sorted, distinct `numbers` contain all of range(first, first + count)."""
     return bisect_left(numbers, first + count) - bisect_left(numbers, first) == count

@@ -67,8 +67,8 @@ class _Settlement:
 class _RateEstimate:
     """Estimates how many messages a consumer processes during the round trip of one lease command.
 
-    An idle consumer may take that many at once, even if others are idle too. It saves a lease and a response for each
-    further message, and delays it by less than another lease would. A slow consumer gets only its equal share.
+    An idle consumer may lease that many at once, even if others are idle too. This saves commands and responses, and
+    the extra messages wait less than a separate lease would take. A slow consumer gets only its equal share.
     """
 
     __slots__ = ("_asked_s", "_clock", "_lease_s", "_leased_s", "_messages", "messages_per_lease")
@@ -144,7 +144,7 @@ class Consumer:
 
     # --- credit and leases ---
     def add_credit(self, messages: int, body_bytes: int = 0) -> None:
-        """Allow more deliveries. Bytes count only if `credit_bytes` was set before."""
+        """Grant credit for more deliveries. `body_bytes` is ignored unless byte credit (`credit_bytes`) is enabled."""
         self.credit += messages
         if self.credit_bytes is not None:
             self.credit_bytes += body_bytes
@@ -164,7 +164,7 @@ class Consumer:
 
     def _free_shared_credit(self) -> None:
         if self._shared is not None:
-            self._shared.on_freed()
+            self._shared.on_credit_freed()
 
     @property
     def has_lease(self) -> bool:
@@ -206,7 +206,7 @@ class Consumer:
         return deliveries
 
     def sent(self, body_bytes: int, missing: int) -> None:
-        """Account for a lease that was delivered, except for `missing` messages that were deleted meanwhile."""
+        """Update the credit after a delivery. `missing` counts leased messages that were deleted before being sent."""
         self._is_sending = False
         if missing or self.credit_bytes is not None:
             self.unacked = max(0, self.unacked - missing)
@@ -286,7 +286,10 @@ class Consumer:
 
     # --- acks and nacks ---
     def settle(self, tag: int, acked: Sequence[PositionRange], others: Sequence[Nack | Discard] = ()) -> None:
-        """Ack, nack or reject messages. `tag` must increase with each call; `settled_tag` reaches it on commit."""
+        """Ack, nack or reject messages.
+
+        `tag` is a sequence number that must increase with each call. `settled_tag` reaches it on commit.
+        """
         ranges = [*acked, *(each for command in others for each in command.ranges)] if others else acked
         messages = sum([each.count for each in ranges])
         self.unacked = max(0, self.unacked - messages)
@@ -328,7 +331,7 @@ class Consumer:
                 self._submit(settlement, command, weight)
 
     def _split_commands(self, command: Ack | Nack | Discard) -> list[tuple[Ack | Nack | Discard, int]]:
-        """Split an ack or nack into commands of bounded cost, each with the number of extra ranges it may touch."""
+        """Split an ack or nack into commands of bounded cost, and return (command, extra batch weight) pairs."""
         if sum([each.count for each in command.ranges]) <= BATCH_WEIGHT_MAX:
             return [(command, 0)]
         held = len(self._machine().leased_keys(self.key, self.holder.consumer))
@@ -389,7 +392,7 @@ class Consumer:
         self.failure = self.failure or outcome
         self.stop_leasing()
 
-    def keep_session(self) -> None:
+    def keep_leases_on_close(self) -> None:
         """Make `close` keep the leases, so that the client's next RPC can resume them."""
         self._has_session = self._has_asked = False
 

@@ -27,7 +27,7 @@ _BATCH_BYTES_MAX: Final = 4_000  # A note has at most 4 KiB, including its kind 
 
 
 class ConsumeOptions(Struct, array_like=True, frozen=True):
-    """The options of an AMQP consumer. Members exchange it, so add fields only at the end."""
+    """The options of an AMQP consumer. It is sent between members as an array, so only append fields."""
 
     tag: str = ""
     channel: int = 0
@@ -38,7 +38,7 @@ class ConsumeOptions(Struct, array_like=True, frozen=True):
 
 
 class ConsumerInfo(Struct, array_like=True):
-    """A member's report on one consumer of a queue. Members exchange it, so add fields only at the end."""
+    """A member's report on one consumer. It is sent between members as an array, so only append fields."""
 
     queue: QueueKey
     consumer: bytes
@@ -73,7 +73,7 @@ def encode_report_notes(consumers: Iterable[ConsumerInfo]) -> Iterator[bytes]:
 
 
 def encode_query_note(queue: str, after: bytes) -> bytes:
-    """Return the note that asks for the next consumers of a queue, in the order of their ids, after the id `after`."""
+    """Encode a query for the next page of a queue's consumers, whose ids are greater than `after`."""
     return _QUERY + msgpack.encode((queue, after))
 
 
@@ -98,7 +98,7 @@ def decode_query_response(note: bytes) -> list[ConsumerInfo]:
 
 
 def encode_batches(items: Iterable[_T]) -> Iterator[bytes]:
-    """Yield lists of the items, each encoded and small enough for a note."""
+    """Split the items into MessagePack-encoded lists that each fit into one note."""
     batch: list[_T] = []
     size = 0
     for item in items:

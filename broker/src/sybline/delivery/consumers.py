@@ -72,8 +72,8 @@ class Consumers:
     ) -> Consumer | Rejected:
         """Return a new consumer without credit, or a rejection. The adapter must `close` the consumer.
 
-        If the queue tracks its consumers, this one takes over the subscription of the same name, if there is one.
-        With `is_sole`, it is an exclusive consumer (F-13).
+        If the queue's subscriptions are replicated, the consumer takes over any existing one named `subscription`. With
+        `is_sole`, it is an exclusive consumer (F-13).
 
         Raises:
             SyblineError: there is no leader, or some members are too old for consumers.
@@ -93,7 +93,7 @@ class Consumers:
         if not subscribes and (rejected := self._machine().check_fetch(login.queue_key(queue))) is not None:
             return rejected
         consumer = self._register_consumer(ConsumerIdentity(queue, login, holder, has_session, subscription), on_change)
-        self._multiplexer.scheduler.count_consumer(login.queue_key(queue), 1)
+        self._multiplexer.scheduler.adjust_consumer_count(login.queue_key(queue), 1)
         self.counts.add(login.vhost, 1)
         if subscribes:
             return await self._subscribe(consumer, is_sole=is_sole) or consumer
@@ -121,10 +121,10 @@ class Consumers:
         return None
 
     def suspend(self, consumer: Consumer, on_closed: OnOutcome) -> None:
-        """Close a consumer, but leave its leases to its client's next RPC. If none comes, the leases expire."""
+        """Close a consumer without requeuing, so that its client can resume. Otherwise its leases expire."""
         self._suspended[consumer.holder.consumer] = self._clock.monotonic_s()
         consumer.may_resume = True
-        consumer.keep_session()
+        consumer.keep_leases_on_close()
         self.close(consumer, on_closed, is_broken=False)
 
     def open_poller(self, login: Caller, queue: str, on_change: Callable[[], None]) -> Consumer:
@@ -202,7 +202,7 @@ class Consumers:
         del self._open[consumer.holder.consumer]
         if not consumer.is_poller:
             if consumer.uses_leases:
-                self._multiplexer.scheduler.count_consumer(consumer.key, -1)
+                self._multiplexer.scheduler.adjust_consumer_count(consumer.key, -1)
             self.counts.add(consumer.login.vhost, -1)
         if not consumer.is_subscribed:
             consumer.close(on_closed, is_broken=is_broken)
@@ -215,7 +215,7 @@ class Consumers:
     def _linger_ms(self, consumer: Consumer, *, is_broken: bool) -> int:
         """Return how long a closed consumer's subscription is kept for its client to reconnect.
 
-        A broken connection does not delay a standby consumer.
+        After a broken connection, it is normally kept only on temporary queues, so that a standby takes over at once.
         """
         features = self._machine().queue_options(consumer.key)
         may_return = consumer.may_resume or consumer.is_draining or consumer.failure is not None
@@ -291,9 +291,9 @@ class Consumers:
             ):  # Its options have changed. A drain would end an AMQP consumer.
                 self._subscribing.add(holder)
                 command = Subscribe(consumer.login, consumer.queue, holder, consumer.subscription)
-                self._multiplexer.submit(command, partial(self._on_subscribed_late, consumer), RENEW_S)
+                self._multiplexer.submit(command, partial(self._on_running_consumer_subscribed, consumer), RENEW_S)
 
-    def _on_subscribed_late(self, consumer: Consumer, outcome: Outcome) -> None:
+    def _on_running_consumer_subscribed(self, consumer: Consumer, outcome: Outcome) -> None:
         """Handle the outcome of a running consumer's Subscribe. The next renewal retries or cancels it if needed."""
         self._subscribing.discard(consumer.holder.consumer)
         if consumer.holder.consumer in self._open and not consumer.is_draining:
@@ -325,7 +325,7 @@ class Consumers:
         self._spread_renewals(renewals)
 
     def _spread_renewals(self, renewals: list[RenewAll]) -> None:
-        """Propose renewals over half their period, so that the commands of clients are applied between them."""
+        """Spread the renewal commands over half of RENEW_S, so that client commands are applied between them."""
         for number, command in enumerate(renewals):
             begin = partial(self._multiplexer.submit_unbatched, command, _ignore_outcome, RENEW_S)
             if number:

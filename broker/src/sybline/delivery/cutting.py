@@ -30,8 +30,8 @@ def split_by_consumers(held: Sequence[tuple[bytes, int]]) -> Iterator[tuple[byte
 def split_by_keys(keys: Collection[int]) -> Iterator[tuple[int, int]]:
     """Split one consumer's leased ranges into batches, and yield each batch's first key and end key.
 
-    Batches have equal sizes, to avoid a final batch of one message. If its lease expired, that message would count as
-    delivered alone, and so as a failed attempt (N-5).
+    Batches have equal sizes, to avoid a final batch of one message. If a lease expires for a single message, that
+    message is blamed, and gets a failed attempt (N-5).
     """
     ordered, parts = sorted(keys), -(-len(keys) // BATCH_WEIGHT_MAX)
     # An ack of the beginning of the last range moves its key, so the last interval is open.
@@ -39,7 +39,10 @@ def split_by_keys(keys: Collection[int]) -> Iterator[tuple[int, int]]:
 
 
 def split_by_messages(command: Ack | Nack | Discard) -> Iterator[Ack | Nack | Discard]:
-    """Split a command by message count, because one of its ranges may span many ranges in the state."""
+    """Split an ack, nack or reject into commands of at most BATCH_WEIGHT_MAX messages.
+
+    Messages are counted rather than ranges, because one requested range may cover many stored ranges.
+    """
     delays = command.delays_ms if isinstance(command, Nack) else ()
     parts: list[list[tuple[PositionRange, int]]] = []  # With the number of the range that each comes from.
     room = 0

@@ -53,7 +53,7 @@ async def supply_routing_keys(replicated: ReplicatedLog, machine: Callable[[], S
 async def _read_keys(
     replicated: ReplicatedLog, wanted: list[tuple[int, int]], version: int
 ) -> tuple[tuple[int, str, bytes], ...]:
-    """Read (order key, routing key, headers) from the log for each parked message, skipping unreadable entries."""
+    """Read (sort key, routing key, headers) from the log for each pending dead letter, skipping unreadable entries."""
     found: list[tuple[int, str, bytes]] = []
     header_bytes = 0
     for index, of_entry in groupby(wanted, lambda each: each[1] // limits.BATCH_MESSAGES_MAX):

@@ -1,10 +1,10 @@
 """Shares the messages of a queue fairly between the consumers of different members (T-8).
 
-The member that receives a publish can lease it first, and the leader is next, so the consumers of the third member
-would starve. A member whose consumers wait while others get messages therefore announces them in the log. From these
-announcements each member knows its share, and leaves the messages beyond it to the others. If they do not take them in
-time, it ignores their announcements until they make new ones. It leaves them all messages if their consumers have a
-higher priority (T-11).
+The member that receives a publish can lease it first, and the leader next, so consumers on other members would starve.
+A member whose consumers wait while others get messages therefore announces its consumer count in the log. Each member
+computes its share from these announcements, and leaves the remaining messages to the other members. If those do not
+lease them within YIELD_S, their announcements are ignored until renewed. A member leases nothing while another one has
+consumers of a higher priority (T-11).
 """
 
 import math
@@ -34,7 +34,7 @@ class FairShare:
     )
 
     def __init__(self, process: bytes, delivered: int) -> None:
-        """`delivered` is the queue's counter of leased messages, here and in the other methods."""
+        """`delivered` is the queue's cumulative delivery count over all members, in every method."""
         self._process = process
         self.leased = 0  # The messages that this member's consumers have leased.
         self._delivered, self._own = delivered, 0  # Both counters as of the last `allowance`.
@@ -47,7 +47,7 @@ class FairShare:
     def should_announce(self, delivered: int, now_ms: int, priority: int = 0) -> bool:
         """Return whether to announce waiting consumers, and record it if so.
 
-        That is the case if other members have received messages, or do not know this priority.
+        One is due if other members have leased messages since the last one, or if `priority` needs to be reported.
         """
         age_ms = now_ms - self._announced_ms
         is_news = priority != self._priority or (priority != 0 and age_ms > limits.ANNOUNCEMENT_MS // 2)
@@ -66,7 +66,8 @@ class FairShare:
     ) -> int:
         """Return how many of the available messages this member may lease.
 
-        `own` is (local consumer count, their highest priority). `announced` is `Queue.announced`.
+        `own` is (local consumer count, their highest priority). `announced` maps each member process to its (consumer
+        count, announcement time, priority).
         """
         consumers, priority = own
         total, leased = max(0, delivered - self._delivered), self.leased - self._own
@@ -87,6 +88,6 @@ class FairShare:
         # One message for each consumer is tolerated. Otherwise chance alone would cost many a second commit.
         return max(0, min(messages, math.floor(share * messages + consumers - self._surplus)))
 
-    def stop_yielding(self, now_ms: int) -> None:
+    def ignore_earlier_announcements(self, now_ms: int) -> None:
         """Ignore earlier announcements, because those members did not lease the messages reserved for them."""
         self._ignored_until_ms = now_ms

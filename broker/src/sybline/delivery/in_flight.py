@@ -1,8 +1,9 @@
 """Bounds the bytes of large publishes and deliveries in flight on a member, for all adapters together (Z-7).
 
-A message passes up to three stages, each with its own `ByteSemaphore`. Clients set the pace of the first and the last,
-so one session gets only half of those, and a client that stalls there cannot block the others. Virtual hosts
-share these two by the rule of `shares`, and one that holds nothing gets a reservation even beyond the reserve (V-8).
+A message passes up to three stages (receiving, replicating, sending), each with its own `ByteSemaphore`. Clients
+control how long receiving and sending take, so one session gets at most half of each, and a stalled client cannot block
+the others. Those two stages also have reserve capacity for virtual hosts that use little (`shares`), and a virtual host
+without any reservation may exceed even that (V-8).
 """
 
 import asyncio
@@ -62,7 +63,7 @@ class Reservation:
 
 
 class ByteSemaphore:
-    """A semaphore of bytes that serves the waiting virtual hosts round-robin, and likewise the sessions of each."""
+    """A semaphore that counts bytes. Waiters are served round-robin by virtual host, and then by session."""
 
     def __init__(
         self, name: str, capacity: int, *, per_session: int, waiting_max: int = sys.maxsize, has_reserve: bool = False

@@ -77,7 +77,7 @@ class Multiplexer:
     # --- for adapters ---
     @property
     def is_busy(self) -> bool:
-        """Return whether consumers keep this member busy, so that saving work matters more than a prompt response."""
+        """Return whether consumer load is high enough to favor batching over latency."""
         return self._clock.monotonic_s() < self._busy_until_s
 
     def publish(self, command: Enqueue, on_outcome: OnOutcome, deadline_s: float = _DEADLINE_S) -> None:
@@ -136,7 +136,7 @@ class Multiplexer:
     def submit(
         self, command: ConsumerCommand, on_outcome: OnOutcome, deadline_s: float = _DEADLINE_S, *, weight: int = 0
     ) -> None:
-        """Replicate a consumer's command. `weight` is the number of ranges that it affects without naming them."""
+        """Replicate a consumer's command. `weight` adds the cost of affected ranges that the command does not list."""
         if self._submit_if_version_unsupported(self._machine().version, command, on_outcome, deadline_s):
             return
         if type(command) is LeaseMessages:
@@ -167,7 +167,10 @@ class Multiplexer:
     def _submit_if_version_unsupported(
         self, version: int, command: AnyCommand, on_outcome: OnOutcome, deadline_s: float
     ) -> bool:
-        """Pass a command that the cluster does not support yet to the log, which waits briefly or rejects it."""
+        """Submit a command unbatched and return True if it needs a newer state version than the cluster has.
+
+        The log then waits briefly for the upgrade, or rejects the command.
+        """
         if version >= versions.KNOWN or versions.required_state_version(command) <= version:
             return False
         self.submit_unbatched(command, on_outcome, deadline_s)
@@ -176,7 +179,7 @@ class Multiplexer:
     def defer(self, submit: Callable[[], None]) -> None:
         """Call `submit` at the start of the next flush, at the latest after ACK_LINGER_S.
 
-        An application rarely waits for its acks, and a commit of their own costs every member as much as a publish.
+        This is for acks: clients rarely wait for them, and a separate commit would cost as much as a publish.
         """
         self._deferred.append(submit)
         if self._linger is None and not self._is_due:
@@ -207,7 +210,7 @@ class Multiplexer:
 
     # --- for the log ---
     def _on_applied(self) -> None:
-        """Pass on the replies that have just arrived. Their futures would do so only in the next loop iteration."""
+        """Run the callbacks of just-applied commands, one event loop iteration earlier than their futures would."""
         replies, self._replies = self._replies, []
         for reply in replies:
             self._publishes.complete(reply)
@@ -240,7 +243,7 @@ class Multiplexer:
 
 
 def set_outcome(reply: "asyncio.Future[Outcome]", outcome: Outcome) -> None:
-    """Pass an outcome to a caller that waits for it, unless the caller has gone. Its command may still apply (C-4)."""
+    """Resolve `reply` with a command's outcome, unless its waiter was cancelled (C-4)."""
     if not reply.done():
         reply.set_result(outcome)
 

@@ -20,7 +20,7 @@ _size_bytes = attrgetter("size_bytes")
 
 
 class EntryBudget:
-    """Tracks the cost of applying one log entry, as runs are added to it."""
+    """Estimates the cost of applying one log entry, as runs of messages are added to it."""
 
     __slots__ = ("_caller", "_costs", "_is_marked", "_steps", "_vhost", "cost")
 
@@ -31,7 +31,10 @@ class EntryBudget:
         self.cost = 0.0
 
     def spend(self, destination: tuple[str, str, bytes], runs: float) -> bool:
-        """Charge for `runs` runs to (exchange, key, headers), and return whether the entry is still in budget."""
+        """Add the cost of `runs` message runs to a destination, and return whether the entry is still within budget.
+
+        `destination` is (exchange, routing key, headers).
+        """
         cost = self._costs.get(destination)
         if cost is None:
             exchange, key, headers = destination

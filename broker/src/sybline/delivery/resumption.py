@@ -23,9 +23,9 @@ class Resumption(NamedTuple):
     failed: tuple[NackedStreamMessage, ...] = ()
 
     def pending_offsets(self) -> set[int]:
-        """Return the messages that a named reader has received and not acked."""
+        """Return the offsets that a named stream reader has received but not acked, including nacked ones."""
         return self.held_offsets() | {each.offset for each in self.failed}
 
     def held_offsets(self) -> set[int]:
-        """Return the messages that the client will ack or nack."""
+        """Return the offsets of the messages that the client is still processing."""
         return {offset for each in self.held for offset in range(each.position, each.position + each.count)}

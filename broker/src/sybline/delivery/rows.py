@@ -18,7 +18,7 @@ _GROWTH_MAX: Final = 6  # In JSON, one byte of those may become `null, ` or `\u0
 
 
 class Row(Struct, gc=False):
-    """Consecutive messages of a delivery that share their size, headers and label."""
+    """Consecutive messages of a delivery with the same body size, headers and label (routing metadata)."""
 
     position: int  # The id of the first message.
     count: int
@@ -31,7 +31,7 @@ class Row(Struct, gc=False):
 
 
 class Rows:
-    """The rows of one response."""
+    """The messages of one response to a consumer, grouped into `Row`s."""
 
     __slots__ = (
         "_bytes",

@@ -41,7 +41,7 @@ _SCAN_PAUSE_FACTOR: Final = 20  # The pause after such a scan, as a multiple of 
 
 
 def ready_runs(command: Enqueue) -> list[tuple[tuple[str, str], int]]:
-    """Return the routing key and exchange of each run, and how many of its messages are ready at once.
+    """Return ((routing key, exchange), message count) for each run of a publish. Delayed runs have the count 0.
 
     Raises:
         IndexError: the command is malformed.
@@ -76,7 +76,7 @@ class LeaseRequester(Protocol):
         """Handle the outcome of a lease command for `amount` messages. The amount is 0 if the queue was deleted."""
 
 
-class _Demand:
+class _QueueConsumers:
     """This member's consumers of one queue."""
 
     __slots__ = (
@@ -128,14 +128,14 @@ class LeaseScheduler:
         self._submit = submit
         self.process = new_consumer_id()[:PROCESS_BYTES]  # Identifies this member process in the log.
         self.consumers = 0  # The open consumers of all queues.
-        self._demands: dict[QueueKey, _Demand] = {}
+        self._demands: dict[QueueKey, _QueueConsumers] = {}
         # The queues to serve in the next flush, each with the messages that it gains or loses ahead of that flush.
         self._due: dict[QueueKey, int] = {}
         self._next_scan_s = 0.0
         self._is_scan_scheduled = False
 
     def has_consumers(self) -> bool:
-        """Return whether this member must learn of commits promptly. A consumer without credit may soon get some."""
+        """Return whether this member has any consumers, even without credit, and so must learn of commits promptly."""
         return bool(self._demands)
 
     def count_waiting_consumers(self, queue: QueueKey) -> int:
@@ -144,20 +144,20 @@ class LeaseScheduler:
         return 0 if demand is None else len(demand.takers)
 
     def is_stalled(self, queue: QueueKey) -> bool:
-        """Return whether a queue has messages for the next flush, and all its consumers here wait for them."""
+        """Return whether all local consumers of a queue are waiting for messages that the next flush would lease."""
         demand = self._demands.get(queue)
         return demand is not None and len(demand.takers) >= demand.consumers and queue in self._due
 
-    def count_consumer(self, queue: QueueKey, change: int) -> None:
+    def adjust_consumer_count(self, queue: QueueKey, change: int) -> None:
         """Count a consumer that opens (1) or closes (-1)."""
-        demand = self._demand_for(queue)
+        demand = self._get_or_create_queue_consumers(queue)
         demand.consumers += change
         self.consumers += change
         self._drop_if_idle(demand)
 
     def register_waiting_consumer(self, queue: QueueKey, taker: LeaseRequester) -> None:
         """Register a consumer for available messages, until it wants no more or is withdrawn."""
-        demand = self._demand_for(queue)
+        demand = self._get_or_create_queue_consumers(queue)
         demand.takers[taker] = None
         if taker.priority:
             demand.has_priorities = True
@@ -179,15 +179,15 @@ class LeaseScheduler:
             demand.takers.pop(taker, None)
             self._drop_if_idle(demand)
 
-    def _demand_for(self, queue: QueueKey) -> _Demand:
+    def _get_or_create_queue_consumers(self, queue: QueueKey) -> _QueueConsumers:
         demand = self._demands.get(queue)
         if demand is None:
             supply = self._machine().lease_scheduling_info(queue)
             fair_share = FairShare(self.process, 0 if supply is None else supply[1])
-            demand = self._demands[queue] = _Demand(queue, fair_share)
+            demand = self._demands[queue] = _QueueConsumers(queue, fair_share)
         return demand
 
-    def _drop_if_idle(self, demand: _Demand) -> None:
+    def _drop_if_idle(self, demand: _QueueConsumers) -> None:
         if not (demand.consumers or demand.takers or demand.in_flight):
             self._demands.pop(demand.queue, None)
             if demand.refill is not None:
@@ -221,12 +221,12 @@ class LeaseScheduler:
             if demand.takers:
                 self._schedule_if_messages_ready(demand, machine)
 
-    def _activate_standby(self, demand: _Demand, active: bytes | None) -> None:
+    def _activate_standby(self, demand: _QueueConsumers, active: bytes | None) -> None:
         for consumer in list(demand.standby) if active is None else (active,):
             if (taker := demand.standby.pop(consumer, None)) is not None:
                 demand.takers[taker] = None
 
-    def _schedule_if_messages_ready(self, demand: _Demand, machine: StateMachine) -> None:
+    def _schedule_if_messages_ready(self, demand: _QueueConsumers, machine: StateMachine) -> None:
         supply = machine.lease_scheduling_info(demand.queue)
         if supply is None or (
             supply[0] > demand.requested and (not supply[3] or self._flow_control_allowance(demand, machine) > 0)
@@ -237,10 +237,10 @@ class LeaseScheduler:
             return  # With lease commands in flight, it is not yet known whose leases the queue has counted.
         self._announce_if_due(demand, supply[1], machine)
 
-    def _flow_control_allowance(self, demand: _Demand, machine: StateMachine) -> int:
+    def _flow_control_allowance(self, demand: _QueueConsumers, machine: StateMachine) -> int:
         """Return how many more messages flow control lets this member ask for.
 
-        A rate limit refills without a log entry, so a timer checks again.
+        If the rate limit is exhausted, also set a timer to check again, because no log entry signals its refill.
         """
         allowed, wait_ms = machine.allowed_deliveries(demand.queue, self._log_time_ms())
         if wait_ms:
@@ -249,15 +249,15 @@ class LeaseScheduler:
             if demand.refill is not None and demand.refill.when() > due_s + _REFILL_SLACK_S:  # The rate was raised.
                 demand.refill.cancel()
                 demand.refill = None
-            demand.refill = demand.refill or loop.call_at(due_s, self._on_refill, demand)
+            demand.refill = demand.refill or loop.call_at(due_s, self._on_rate_limit_refill, demand)
         return max(0, allowed - demand.requested)
 
-    def _on_refill(self, demand: _Demand) -> None:
+    def _on_rate_limit_refill(self, demand: _QueueConsumers) -> None:
         demand.refill = None
         if demand.takers:
             self._schedule_if_messages_ready(demand, self._machine())
 
-    def _announce_if_due(self, demand: _Demand, delivered: int, machine: StateMachine) -> None:
+    def _announce_if_due(self, demand: _QueueConsumers, delivered: int, machine: StateMachine) -> None:
         priority = demand.top_priority() if machine.version >= AnnouncePriority.since else 0
         if demand.fair_share.should_announce(delivered, machine.now_ms, priority):
             fields = self.process, demand.queue, max(demand.consumers, len(demand.takers))
@@ -326,18 +326,18 @@ class LeaseScheduler:
                     asyncio.get_running_loop().call_later(YIELD_S, self._reclaim_reserved_messages, demand, taken)
             self._drop_if_idle(demand)
 
-    def _reclaim_reserved_messages(self, demand: _Demand, taken: int) -> None:
+    def _reclaim_reserved_messages(self, demand: _QueueConsumers, taken: int) -> None:
         """Lease the messages that were reserved for other members, unless they have leased them by now."""
         demand.is_yielding = False
         machine = self._machine()
         supply = machine.lease_scheduling_info(demand.queue)
         if supply is not None and supply[1] < taken:
-            demand.fair_share.stop_yielding(machine.now_ms)
+            demand.fair_share.ignore_earlier_announcements(machine.now_ms)
         if demand.takers:
             self._schedule_if_messages_ready(demand, machine)
 
-    def _share_among_consumers(self, demand: _Demand, ready: int, messages: int) -> None:
-        """Give the consumers of each priority equal shares, round-robin."""
+    def _share_among_consumers(self, demand: _QueueConsumers, ready: int, messages: int) -> None:
+        """Divide `messages` among the waiting consumers: highest priority first, and equally within a priority."""
         takers = demand.takers
         sizes = _sort_by_priority(takers) if demand.has_priorities and messages > 0 else (len(takers),)
         for waiting in chain.from_iterable([range(size, 0, -1) for size in sizes]):
@@ -356,7 +356,9 @@ class LeaseScheduler:
             if taker.wants_more():
                 takers[taker] = None
 
-    def _on_lease(self, demand: _Demand, requested: int, taker: LeaseRequester, amount: int, outcome: Outcome) -> None:
+    def _on_lease(
+        self, demand: _QueueConsumers, requested: int, taker: LeaseRequester, amount: int, outcome: Outcome
+    ) -> None:
         demand.in_flight -= 1
         demand.requested -= requested
         if type(outcome) is Leased:

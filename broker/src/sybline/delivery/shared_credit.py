@@ -26,14 +26,14 @@ class SharedCredit:
     def set_limit(self, messages: int) -> None:
         """Change the limit. Messages that are already leased are not affected."""
         self.limit = messages
-        self.on_freed()
+        self.on_credit_freed()
 
     def add(self, sharer: CreditSharer) -> None:
         self._sharers[sharer] = None
 
     def remove(self, sharer: CreditSharer) -> None:
         del self._sharers[sharer]
-        self.on_freed()
+        self.on_credit_freed()
 
     def take(self, sharer: CreditSharer, wanted: int) -> int:
         """Return how many messages a consumer may request. If any, it moves to the back of the round-robin order."""
@@ -48,7 +48,7 @@ class SharedCredit:
     def _available_credit(self) -> int:
         return self.limit - sum([each.used_credit for each in self._sharers])
 
-    def on_freed(self) -> None:
+    def on_credit_freed(self) -> None:
         """Reschedule the consumers round-robin if credit is available.
 
         Call this whenever credit may have been freed.

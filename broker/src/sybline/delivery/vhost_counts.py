@@ -25,9 +25,12 @@ class VhostCounts:
             del self._counts[vhost]
 
     def check_share(self, vhost: int, most: int) -> Rejected | None:
-        """Return a rejection if one more would exceed the virtual host's share of `most`."""
+        """Return a rejection if one more resource would exceed the virtual host's share of the limit `most`."""
         return shares.check_share(self._what, most, self._machine().vhost(vhost).max_share, self._counts[vhost] + 1)
 
     def has_room(self, vhost: int, most: int) -> bool:
-        """Return whether the virtual host may open one more, within the limit `most` or the reserve for light users."""
+        """Return whether the virtual host may open one more resource.
+
+        Above the member-wide limit `most`, reserve capacity remains for virtual hosts that use few.
+        """
         return shares.fits_limit_or_reserve(most, own=self._counts[vhost] + 1, total=self._total + 1)

@@ -127,7 +127,7 @@ class VhostScheduler:
     def detect_active_vhosts(self) -> None:
         """Detect the active virtual hosts from the replicated traffic counters, which cover all members.
 
-        Call it often.
+        Frequent calls are cheap, because it checks at most once per _SURVEY_S.
         """
         if (now_s := self._now_s()) < self._survey_s:
             return
@@ -152,7 +152,7 @@ class VhostScheduler:
         self._publish(command, on_outcome, deadline_s)
 
     def schedule_read(self, vhost: int, read: Callable[[], None]) -> None:
-        """Call `read` later; see `_AdmissionQueue.add_read`."""
+        """Queue `read`, which parses a slice of socket input, behind the virtual host's other deferred reads."""
         self._queue_of(vhost).add_read(read)
 
     def _queue_of(self, vhost: int) -> _AdmissionQueue:

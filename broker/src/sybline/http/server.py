@@ -49,7 +49,7 @@ def has_certificate(request: Request) -> bool:
 
 
 def take_slot(request: Request) -> bool:
-    """Return whether the connection of a request has a client slot. An overflow connection takes one if it can."""
+    """Return whether a request's connection is within the connection limit, claiming a slot for it if possible."""
     return bool(getattr(request.state, _TAKE_SLOT)())
 
 
@@ -108,7 +108,7 @@ class _Connection(H11Protocol):
 
     @property
     def is_still_idle(self) -> bool:
-        """Return whether it has had no request since the last check."""
+        """Return whether the connection has had no request since the last `check_progress`."""
         return self._idle_timer is not None and self._idle_timer is self.timeout_keep_alive_task
 
     @property
@@ -125,7 +125,7 @@ class _Connection(H11Protocol):
 
 
 class _ConnectionSlots:
-    """The connections of one listener: those with a client slot, and the overflow."""
+    """Tracks a listener's connections: those within the connection limit, and the overflow beyond it."""
 
     def __init__(self, capacity: int) -> None:
         self._capacity = capacity
@@ -137,7 +137,7 @@ class _ConnectionSlots:
         self._next_log_s = 0.0
 
     def has_room(self) -> bool:
-        """Return whether to accept a connection now. In a burst, waiting overflow connections are served first."""
+        """Return whether to accept a connection: there is room, or the oldest overflow connection may be evicted."""
         if len(self._taken) < self._capacity or len(self._overflow) < limits.HTTP_CONNECTIONS_MAX:
             return True
         return self._now_s() - next(iter(self._overflow.values())) >= limits.HTTP_OVERFLOW_S_MIN
@@ -180,7 +180,7 @@ class _ConnectionSlots:
 
 
 def _take_slot(slots: _ConnectionSlots, reference: "weakref.ref[_Connection]") -> bool:
-    """Take a slot through a weak reference, because a connection keeps the state of its last request."""
+    """Claim a slot for a connection. The reference is weak to avoid a cycle through the request's state."""
     connection = reference()
     return connection is not None and slots.take(connection)
 
@@ -279,8 +279,8 @@ class HttpServer:
     async def _finish_pending_accepts(self) -> None:
         """Wait until accepted sockets have become connections, which the server then closes. Cancel the slow ones.
 
-        The others must not be cancelled: uvloop does not notify the protocol of a connection that is cancelled while it
-        opens, so the server would wait for it.
+        Cancelling is a last resort: uvloop does not notify a connection that is cancelled while it opens, so the server
+        could wait for it.
         """
         if not self._openings:
             return

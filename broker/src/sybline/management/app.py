@@ -191,7 +191,7 @@ def build_routes(
 ) -> list[BaseRoute]:
     """Return the routes. The application that has them must be wrapped by `route_by_raw_path`.
 
-    The importer is passed in, because it is in a higher layer, which the command line shares.
+    `import_definitions` is injected because it belongs to a higher layer, which this package may not import.
     """
     served = [
         Route(f"/api{path}", _Endpoint(context, requests, handler), methods=[method])

@@ -94,7 +94,7 @@ async def find_bindings_from(request: ManagementRequest, sources: Iterable[str])
         if ROUTING_KEYS_ALIAS in batch:
             async for queues in request.context.batches(request.names.queue_names()):
                 found += await _filter_visible_bindings(
-                    request, (each for name in queues for each in _find_key_bindings(request, name))
+                    request, (each for name in queues for each in _find_routing_key_bindings(request, name))
                 )
     return found
 
@@ -105,7 +105,7 @@ def _find_by_source(request: ManagementRequest, source: str) -> Iterable[Binding
     return (Binding("", name, name, to_exchange=False) for name in request.names.queue_names())
 
 
-def _find_key_bindings(request: ManagementRequest, queue: str) -> list[Binding]:
+def _find_routing_key_bindings(request: ManagementRequest, queue: str) -> list[Binding]:
     """Return a queue's routing key bindings, except its own name, which is listed under the default exchange."""
     keys = request.names.routing_keys_of(queue)
     return [Binding(ROUTING_KEYS_ALIAS, key, queue, to_exchange=False) for key in keys if key != queue]
@@ -119,7 +119,11 @@ async def _find_bindings_to(request: ManagementRequest) -> list[BindingWithArgum
         request.gate.check_permission(request.call, SeeInListing("queue", queue))
         exists = request.machine.queue_number(names.queue_key(queue))
         implicit = [Binding("", queue, queue, to_exchange=False)] if exists else []
-        bindings = [*implicit, *names.bindings_to(queue, to_exchange=False), *_find_key_bindings(request, queue)]
+        bindings = [
+            *implicit,
+            *names.bindings_to(queue, to_exchange=False),
+            *_find_routing_key_bindings(request, queue),
+        ]
     if "source" in request.path:
         source = exchange_name_in_path(request, "source")
         bindings = [each for each in bindings if each.exchange == source]
@@ -129,7 +133,7 @@ async def _find_bindings_to(request: ManagementRequest) -> list[BindingWithArgum
 async def _filter_visible_bindings(
     request: ManagementRequest, bindings: Iterable[Binding]
 ) -> list[BindingWithArguments]:
-    """Return the bindings of the exchanges that the user manages, and of the queues that it sees."""
+    """Return the bindings whose source the user may manage, or whose destination it may see or manage."""
     is_managed = cache(lambda name: name not in DEFAULTS and request.may(SeeInListing("bindings", name)))
     is_seen = cache(partial(is_listed, request))
 
@@ -144,7 +148,7 @@ async def _filter_visible_bindings(
 
 
 def binding_to_json(request: ManagementRequest, variant: BindingWithArguments) -> Json:
-    """Return the fields of a binding."""
+    """Return a binding in RabbitMQ's JSON format."""
     binding = variant.binding
     return {
         "source": binding.exchange,

@@ -51,7 +51,7 @@ async def read_body(request: ManagementRequest, kind: type[_B], bytes_max: int =
 
 
 def decode(text: bytes | bytearray | msgspec.Raw, kind: type[_B], what: str) -> _B:
-    """Parse JSON. As in RabbitMQ, a flag or a number may be a string."""
+    """Decode JSON as `kind`. As in RabbitMQ, booleans and numbers may be given as strings."""
     try:
         return msgspec.json.decode(text, type=kind, strict=False)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
@@ -73,7 +73,7 @@ def read_table(table: Table, what: str) -> FieldTable:
 
 
 def read_tags(tags: Tags) -> tuple[str, ...]:
-    """Return distinct tags in their order."""
+    """Parse a list or comma-separated string of tags, dropping duplicates."""
     listed = tags.split(",") if isinstance(tags, str) else tags or ()
     return tuple(dict.fromkeys(filter(None, map(str.strip, listed))))
 

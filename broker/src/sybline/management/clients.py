@@ -1,4 +1,4 @@
-"""Connections and consumers. As with sessions, seeing those of others needs ListAccounts or the tag `monitoring`."""
+"""The connection and consumer routes. Seeing other users' clients needs ListAccounts or the tag `monitoring`."""
 
 from functools import partial
 from typing import Final
@@ -95,7 +95,7 @@ def _format_endpoints(nodes: dict[int, str], address: str, member: int) -> str:
 
 
 def connection_to_json(request: ManagementRequest, nodes: dict[int, str], session: bytes) -> Json | None:
-    """Return a connection, or None if it has closed."""
+    """Return a connection in RabbitMQ's JSON format, or None if it has closed."""
     if (connection := request.machine.connection_of(session)) is None:
         return None
     info = connection.info
@@ -152,7 +152,7 @@ async def list_consumers(request: ManagementRequest) -> Response:
 
 
 def _consumer_channel_to_json(nodes: dict[int, str], info: ConsumerInfo, *, is_visible: bool) -> Json:
-    """Return the channel of a consumer. Typed clients need every field, so a hidden or unknown one is empty."""
+    """Return a consumer's `channel_details`. Hidden or unknown fields are empty, because clients require them all."""
     host, port = host_and_port(info.address) if is_visible else ("", 0)
     connection = _format_endpoints(nodes, info.address, info.member) if is_visible and info.protocol else ""
     number = info.options.channel if connection and info.options else 0

@@ -41,7 +41,7 @@ class ListeningPort:
 
 @dataclass(frozen=True, slots=True)
 class ManagementContext:
-    """The member's components."""
+    """The services, settings and locks that all management requests share."""
 
     services: MemberServices
     version: str
@@ -143,7 +143,7 @@ class ManagementRequest:
         return self.may(USE_VHOST_ROUTES)
 
     def check_tag(self, routes: Privilege) -> None:
-        """Check the tag that RabbitMQ requires for a route. A user with roles needs none."""
+        """Check that the user has the tag that RabbitMQ requires for a route. Users with Sybline roles are exempt."""
         if not self.may(routes):
             raise ManagementError(401, "user {} needs the tag {}", self.account, routes.name)
 
@@ -219,5 +219,5 @@ class RequestActor(Actor):
     def new_call(self) -> Call:
         return self._request.new_call()
 
-    async def wait_for_dead_owner(self, queue: QueueKey) -> None:
+    async def wait_for_stale_exclusive_lock(self, queue: QueueKey) -> None:
         """Return immediately: a request never owns a queue, so it has nothing to wait for."""

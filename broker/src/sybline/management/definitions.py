@@ -54,7 +54,7 @@ async def export_definitions(request: ManagementRequest) -> Response:
     scopes = await request.list_vhost_scopes()
     head: Json = dict.fromkeys(("rabbit_version", "rabbitmq_version"), COMPATIBLE_VERSION)
     head |= {"product_name": "Sybline", "product_version": request.context.version}
-    omitted = {item for scope in scopes for item in _find_omitted(scope)}
+    omitted = {item for scope in scopes for item in _find_unexportable_settings(scope)}
     lists = await _export_contents(scopes, omitted)
     # This list is built while it is sent, after the queues have added to the set.
     lists["sybline_omissions"] = ({"item": item, "reason": why} for item, why in _OMISSIONS.items() if item in omitted)
@@ -74,7 +74,7 @@ async def export_definitions(request: ManagementRequest) -> Response:
     return respond_with_sections(request, head, lists)
 
 
-def _find_omitted(scope: ManagementRequest) -> Iterator[str]:
+def _find_unexportable_settings(scope: ManagementRequest) -> Iterator[str]:
     if scope.names.settings.max_bytes is not None or scope.names.max_share is not None:
         yield "max_bytes and max_share of virtual hosts"
     if any(each and each.alternate for each in map(scope.names.exchange, PREDECLARED)):
@@ -146,7 +146,7 @@ def _export_queues(names: Iterable[Scoped[str]], omitted: set[str]) -> Iterator[
 
 
 def _with_retention(arguments: Json, options: Json) -> Json:
-    """Return a stream's arguments with the retention of its explicit options. RabbitMQ takes whole seconds."""
+    """Return a stream's arguments, overridden by its explicit retention options. Ages are rounded up to seconds."""
     changes: Json = {}
     if (age_ms := options.get("retention_ms")) is not None:
         changes[MAX_AGE] = f"{math.ceil(age_ms / 1000)}s" if age_ms else None

@@ -1,4 +1,4 @@
-"""Exchanges, with the names that AMQP clients use (R-9)."""
+"""The exchange routes. Exchanges appear under the names that AMQP clients use (R-9)."""
 
 from functools import partial
 from operator import itemgetter

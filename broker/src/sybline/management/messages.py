@@ -26,7 +26,7 @@ from sybline.management.exchanges import exchange_name_in_path
 from sybline.management.responses import respond
 from sybline.service.amqp_model import messages
 from sybline.service.amqp_model.exchanges import check_destination
-from sybline.service.amqp_model.names import stored_exchange
+from sybline.service.amqp_model.names import to_stored_exchange_name
 from sybline.service.errors import TrustedText
 from sybline.service.header_sets import amqp_header_set
 from sybline.service.validation import check_body_size
@@ -110,7 +110,7 @@ async def _publish_message(request: ManagementRequest, asked: _PublishBody) -> R
         (key,),
         (EnqueueRun(0, 1, len(body)),),
         memoryview(body),
-        exchanges=(stored_exchange(exchange),),
+        exchanges=(to_stored_exchange_name(exchange),),
         headers=(stored,),
         delivery_options=() if delivery_options is NO_DELIVERY_OPTIONS else (delivery_options,),
     )

@@ -1,4 +1,4 @@
-"""Members as RabbitMQ's nodes, and its health checks. A member measures only its own resources.
+"""The node and health check routes. Each member appears as a RabbitMQ node, and reports only its own resource use.
 
 These routes need no leader, because they matter most when there is none.
 """
@@ -31,7 +31,7 @@ def list_node_names(request: ManagementRequest) -> dict[int, str]:
 
 
 def node_of(names: dict[int, str], member: int) -> str:
-    """Return the node name of a member, which may have been removed."""
+    """Return a member's node name, or a name built from its id if it has been removed."""
     return names.get(member) or f"{_PREFIX}{member}"
 
 
@@ -40,8 +40,8 @@ def own_node(request: ManagementRequest) -> str:
     return node_of(list_node_names(request), request.log.status().member)
 
 
-def show_cluster_state(request: ManagementRequest) -> dict[str, str]:
-    """Return the state of a virtual host on each node. Every member runs all of them."""
+def cluster_state_to_json(request: ManagementRequest) -> dict[str, str]:
+    """Return a virtual host's `cluster_state`: whether each node is up, since all nodes serve all virtual hosts."""
     names, own = list_node_names(request), request.log.status().member
     members = request.log.membership().members
     return {names[each.info.id]: "running" if each.connected or each.info.id == own else "nodedown" for each in members}
@@ -65,7 +65,7 @@ async def get_node(request: ManagementRequest) -> Response:
 
 
 async def get_memory(request: ManagementRequest) -> Response:
-    """Return the memory of a member, if it is this one. Telegraf cannot parse RabbitMQ's "not_available"."""
+    """Return this member's memory use, or {} for another member: Telegraf cannot parse "not_available"."""
     used = (await _describe_node_in_path(request)).get("mem_used")
     return respond(request, {} if used is None else {"memory": {"total": {"rss": used}}})
 
@@ -78,9 +78,10 @@ async def _describe_node_in_path(request: ManagementRequest) -> Json:
 
 
 def _node_to_json(request: ManagementRequest, name: str, member: MemberView) -> Json:
-    """Return a node's fields.
+    """Return a member as a node in RabbitMQ's JSON format.
 
-    Another member counts as running while this one is connected to it. Raft has no split brain to report.
+    Another member counts as running while this one is connected to it. `partitions` is always empty, because Raft
+    prevents split brain.
     """
     shown: Json = {"name": name, "type": "disc", "running": member.connected, "partitions": [], "being_drained": False}
     if member.info.id != request.log.status().member:
@@ -118,7 +119,7 @@ async def check_service(request: ManagementRequest) -> Response:
 
 
 async def check_node(request: ManagementRequest) -> Response:
-    """Report whether a member is running. This older check of RabbitMQ has the status 200 either way."""
+    """Report whether a member is running. As in RabbitMQ, the HTTP status is 200 even if the check fails."""
     is_running = (await _describe_node_in_path(request))["running"]
     return respond(request, _OK if is_running else {"status": "failed", "reason": "nodedown"})
 
@@ -126,8 +127,8 @@ async def check_node(request: ManagementRequest) -> Response:
 async def check_quorum(request: ManagementRequest) -> Response:
     """Fail unless this member can stop safely. All queues share one quorum, so the response lists no queues.
 
-    As in RabbitMQ, a cluster of one passes, because waiting would not help it. So does a leader with a
-    successor, because it transfers its leadership when it stops.
+    As in RabbitMQ, a single-voter cluster passes, because it could never stop safely. A leader also passes if it can
+    transfer leadership to another voter at shutdown.
     """
     view, own = await request.log.ask_leader_membership(deadline_s=limits.LEADER_WAIT_S), request.log.status().member
     verdict = may_stop(own, view, is_confirmed=True, heard_s=request.api_context.election_s)
@@ -148,12 +149,12 @@ async def check_listener(request: ManagementRequest) -> Response:
 
 
 async def check_local_alarms(request: ManagementRequest) -> Response:
-    """Fail on an alarm of this member."""
+    """Respond with 503 if this member has a resource alarm."""
     return _report_alarms(request, _find_local_alarms(request))
 
 
 async def check_alarms(request: ManagementRequest) -> Response:
-    """Fail on an alarm of this member, or on one of another member that blocks publishes."""
+    """Respond with 503 if this member has a resource alarm, or if another member's alarm blocks publishes."""
     alarms = _find_local_alarms(request)
     if (alarm := request.log.resource_alarm()) is not None:
         alarms.add((node_of(list_node_names(request), alarm.member), alarm.resource.value))

@@ -10,7 +10,7 @@ from sybline.management.clients import find_connections
 from sybline.management.context import Json, ManagementRequest, collect_from_vhosts
 from sybline.management.errors import ManagementError
 from sybline.management.exchanges import list_exchange_names
-from sybline.management.nodes import own_node, show_cluster_state
+from sybline.management.nodes import cluster_state_to_json, own_node
 from sybline.management.queues import QueueRoutes, list_queue_names
 from sybline.management.responses import respond, respond_to_change, respond_with_items, respond_with_list
 from sybline.management.vhosts import vhost_to_json
@@ -39,7 +39,7 @@ class OverviewRoutes:
         )
         queues = await collect_from_vhosts(scopes, list_queue_names)
         consumers = await context.services.directory.count_all_push_consumers(request.call)
-        counts, stats = await self._queues.sum_queues(request, queues)
+        counts, stats = await self._queues.sum_queue_statistics(request, queues)
         consumer_sums = [
             sum([consumers(scope.call.caller.queue_key(name)) for scope, name in batch])
             async for batch in context.batches(queues)
@@ -80,18 +80,20 @@ class OverviewRoutes:
         return respond(request, await self._vhost_with_totals_to_json(request))
 
     async def _vhost_with_totals_to_json(self, request: ManagementRequest) -> Json:
-        counts, stats = await self._queues.sum_queues(request, await collect_from_vhosts([request], list_queue_names))
-        state = show_cluster_state(request)
+        counts, stats = await self._queues.sum_queue_statistics(
+            request, await collect_from_vhosts([request], list_queue_names)
+        )
+        state = cluster_state_to_json(request)
         return {**vhost_to_json(request), "tracing": False, "cluster_state": state, **counts, "message_stats": stats}
 
 
 async def get_cluster_name(request: ManagementRequest) -> Response:
-    """Return `member.cluster_id`."""
+    """Return the setting `member.cluster_id` as the cluster name."""
     return respond(request, {"name": request.context.services.api_context.cluster_id})
 
 
 async def list_feature_flags(request: ManagementRequest) -> Response:
-    """List the flags that tools require."""
+    """List the RabbitMQ feature flags that client tools check for. All are reported as enabled."""
     flags = [{"name": name, "desc": text, **_ALWAYS_ENABLED} for name, text in _FEATURE_FLAGS.items()]
     return await respond_with_items(request, flags)
 

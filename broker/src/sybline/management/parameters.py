@@ -29,5 +29,5 @@ async def _find_parameters(scope: ManagementRequest) -> list[Json]:
 
 
 async def list_global_parameters(request: ManagementRequest) -> Response:
-    """List the only global parameter that a cluster has."""
+    """List the global parameters. The only one is `cluster_name`."""
     return await respond_with_items(request, [{"name": "cluster_name", "value": request.api_context.cluster_id}])

@@ -52,7 +52,7 @@ def _iterate_users(
 def iterate_permissions(
     request: ManagementRequest, scopes: Sequence[ManagementRequest], users: Sequence[str]
 ) -> Iterator[Json]:
-    """Yield the users' permission patterns in these virtual hosts, or the patterns behind their translated roles."""
+    """Yield the users' permission regexes in these virtual hosts, including those that a role emulates."""
     translated = {each.name: Expressions(*each.expressions) for each in request.machine.roles() if each.expressions}
     for user, vhost in _iterate_users(request, scopes, users):
         if expressions := user.permissions.expressions or next(filter(None, map(translated.get, user.roles)), None):
@@ -94,7 +94,7 @@ async def get_permissions(request: ManagementRequest) -> Response:
     return respond(request, found[0])
 
 
-async def _find_topics_of_user(request: ManagementRequest) -> list[Json]:
+async def _find_topic_permissions_of_user(request: ManagementRequest) -> list[Json]:
     if not (found := await _find_permissions(request, iterate_topic_permissions)):
         raise not_found("topic permissions in this virtual host for user", request.path["user"])
     return found
@@ -102,7 +102,7 @@ async def _find_topics_of_user(request: ManagementRequest) -> list[Json]:
 
 async def get_topic_permissions(request: ManagementRequest) -> Response:
     """List the topic permissions of a user in a virtual host."""
-    return await respond_with_list(request, await _find_topics_of_user(request), dict)
+    return await respond_with_list(request, await _find_topic_permissions_of_user(request), dict)
 
 
 # --- changes ---
@@ -161,7 +161,7 @@ async def delete_permissions(request: ManagementRequest) -> Response:
 
 async def delete_topic_permissions(request: ManagementRequest) -> Response:
     """Remove the topic permissions of a user on one exchange, or on all of a virtual host."""
-    for each in await _find_topics_of_user(request):
+    for each in await _find_topic_permissions_of_user(request):
         if request.path.get("exchange") in (None, each["exchange"]):
             await request.permissions.set_topic_permissions(request.new_call(), each["user"], each["exchange"], None)
     return respond_to_change()

@@ -35,7 +35,7 @@ def _is_operator_policy_route(request: ManagementRequest) -> bool:
 
 
 def policy_to_json(request: ManagementRequest, policy: Policy) -> Json:
-    """Return the fields of a policy."""
+    """Return a policy in RabbitMQ's JSON format."""
     return {
         "vhost": request.vhost,
         "name": policy.name,

@@ -81,7 +81,7 @@ class QueueRoutes:
             "node": node,  # Every member has every queue.
             "state": "running",
             **declaration_to_json(queue),
-            "delivery_limit": _show_delivery_limit(queue.effective_options),
+            "delivery_limit": _delivery_limit_to_json(queue.effective_options),
             **policy_names_to_json(queue.policies),
             "effective_policy_definition": queue.policies.definition(),
             "consumers": consumers(queue.key),
@@ -92,7 +92,7 @@ class QueueRoutes:
             "message_stats": message_stats_to_json(totals_of(queue.counters), self._rates.rates_of(queue.number)),
         }
 
-    async def sum_queues(self, request: ManagementRequest, queues: list[Scoped[str]]) -> tuple[Json, Json]:
+    async def sum_queue_statistics(self, request: ManagementRequest, queues: list[Scoped[str]]) -> tuple[Json, Json]:
         """Return the message counts and the `message_stats` of some queues together."""
         counts = Counter(messages=0, messages_ready=0, messages_unacknowledged=0)
         totals = NO_MESSAGES
@@ -109,7 +109,7 @@ class QueueRoutes:
 
 
 def _count_messages(queue: QueueStats) -> dict[str, int]:
-    """Count messages, including parked and retained ones as RabbitMQ does.
+    """Return a queue's message counts. As in RabbitMQ, they include pending dead letters and stream messages.
 
     Delayed ones are excluded, so that autoscalers do not scale up for them.
     """
@@ -126,12 +126,12 @@ def policy_names_to_json(matched: PolicyMatch) -> Json:
 
 
 def declaration_to_json(queue: QueueStats) -> Json:
-    """Return what a queue was declared with. Terraform replaces a queue whose arguments read back differently."""
+    """Return a queue's type, flags and arguments as declared. Terraform recreates the queue if they differ."""
     return _definition_to_json(queue.declared.definition, queue.effective_options)
 
 
 @lru_cache(maxsize=1_000)
-def _show_delivery_limit(effective: StoredOptions) -> int | str:
+def _delivery_limit_to_json(effective: StoredOptions) -> int | str:
     attempts: int = effective.by_name()["max_attempts"]
     return attempts - 1 if attempts else "unlimited"
 

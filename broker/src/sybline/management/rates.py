@@ -1,4 +1,4 @@
-"""The message rates of queues, from samples of their replicated counters. They are those of the whole cluster."""
+"""Computes each queue's cluster-wide message rates by sampling its replicated counters."""
 
 import asyncio
 from typing import Final
@@ -15,7 +15,7 @@ _IDLE: Final[Rates] = (0.0,) * len(_NAMES)
 
 
 class MessageRates:
-    """The rates between the last two samples."""
+    """The message rates of all queues, measured between the last two samples of their counters."""
 
     def __init__(self, context: ManagementContext) -> None:
         self._context = context

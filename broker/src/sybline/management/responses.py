@@ -44,7 +44,7 @@ async def respond_with_items(request: ManagementRequest, items: Sequence[Json]) 
 
 
 def respond_with_sections(request: ManagementRequest, head: Json, lists: Mapping[str, Iterable[Json]]) -> Response:
-    """Return the response with one object that has long lists. Their items are built while they are sent."""
+    """Stream a JSON object with the fields of `head`, and one lazily encoded array per entry of `lists`."""
 
     async def encode() -> AsyncIterator[bytes]:
         yield json.encode(head)[:-1]
@@ -62,7 +62,7 @@ async def respond_with_list(
     show: Callable[[K], Json | None],
     name_of: Callable[[K], str] | None = None,
 ) -> Response:
-    """Return the response with a list. `show` returns None for an item that has gone in the meantime.
+    """Stream a JSON list with the item `show(key)` for each key. `show` returns None for a deleted item.
 
     Pagination requires `name_of`. As in RabbitMQ, the name filter applies only to paginated requests.
     """

@@ -38,7 +38,7 @@ class UserBody(msgspec.Struct, kw_only=True):
             self.password_hash = None
 
     def check(self, name: str) -> commands.PasswordHash | None:
-        """Validate the user, and return its hash if it has one."""
+        """Validate the user name and this body, and return the parsed `password_hash`, if one was given."""
         check_user_name(name)
         check_metadata_size(read_tags(self.tags), what="tags", field="tags")
         if self.password and self.password_hash:
@@ -143,8 +143,8 @@ async def set_user(request: ManagementRequest, name: str, body: UserBody) -> boo
 def _should_have_root(request: ManagementRequest, name: str, tags: tuple[str, ...]) -> bool:
     """Return whether a user should have ROOT.
 
-    The `administrator` tag preserves an existing ROOT role. It grants ROOT only in state versions that do not evaluate
-    tags.
+    The `administrator` tag preserves an existing ROOT role. It grants ROOT only while the cluster's state version is
+    too old to derive permissions from tags.
     """
     machine = request.machine
     was_root = request.names.may(name, ACT_AS_ROOT)

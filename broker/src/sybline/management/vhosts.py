@@ -21,7 +21,7 @@ _LIMITS: Final = {"max-connections": "max_connections", "max-queues": "max_queue
 
 
 class VhostBody(msgspec.Struct, kw_only=True):
-    """The body of a PUT. As in RabbitMQ, it replaces these fields, and keeps the limits."""
+    """The JSON body that creates or updates a virtual host. As in RabbitMQ, it leaves the limits unchanged."""
 
     description: str | None = None
     tags: Tags = None
@@ -98,7 +98,7 @@ async def list_limits(request: ManagementRequest) -> Response:
 
 
 async def set_limits(request: ManagementRequest, values: Mapping[str, int]) -> None:
-    """Change some limits. A negative value removes one."""
+    """Set the named limits of the request's virtual host. A negative value removes that limit."""
     for name, value in values.items():
         if name not in _LIMITS:
             raise ManagementError(

@@ -1,7 +1,7 @@
-"""The channels of connections, the rates of exchanges and the last backup, for the whole cluster.
+"""Cluster-wide statistics: the channels of each connection, the message rates of exchanges, and the last backup.
 
-None of it is in the replicated state. Each member reports its part to the leader (`activity_reports.py`), so a figure
-is at most REPORT_INTERVAL_S old. Callers check permissions: they ask only about what their user may see.
+These are not replicated. Each member reports its own to the leader (`activity_reports.py`), so they are up to
+REPORT_INTERVAL_S old. This module checks no permissions; its callers must.
 """
 
 import asyncio
@@ -36,7 +36,7 @@ ChannelMode = Literal["", "confirm", "transaction"]
 
 
 class ChannelInfo(Struct, array_like=True):
-    """One AMQP channel. Members exchange it, so add fields only at the end."""
+    """The statistics of one AMQP channel. It is sent between members as an array, so only append fields."""
 
     number: int
     prefetch: int  # Of each consumer; 0 if it is not set.
@@ -48,14 +48,14 @@ class ChannelInfo(Struct, array_like=True):
 
 
 class ClientDetails(Struct, array_like=True, frozen=True):
-    """The client details from a connection's handshake. Members exchange it, so add fields only at the end."""
+    """Client details from a connection's handshake. It is sent between members as an array, so only append fields."""
 
     connected_ms: int = 0  # Wall time.
     properties: dict[str, str] = {}
 
 
 class ConnectionChannels(Struct, array_like=True):
-    """The channels and the client of a connection. Members exchange it, so add fields only at the end."""
+    """A connection's channels and client details. It is sent between members as an array, so only append fields."""
 
     total: int
     listed: list[ChannelInfo]  # Those with the lowest numbers.
@@ -69,19 +69,19 @@ class ExchangeRates(NamedTuple):
     unroutable: float
 
 
-class DescribedChannel(Protocol):
+class ListableChannel(Protocol):
     """A local AMQP channel that can describe itself for connection listings."""
 
     def describe(self) -> ChannelInfo: ...
 
 
-class DescribedConnection(Protocol):
+class ListableConnection(Protocol):
     """A local AMQP connection, with the details that connection listings need."""
 
     details: ClientDetails
 
     @property
-    def channels(self) -> Mapping[int, DescribedChannel]: ...
+    def channels(self) -> Mapping[int, ListableChannel]: ...
 
 
 _channels: Final = msgpack.Decoder(ConnectionChannels)
@@ -89,7 +89,7 @@ _rates: Final = msgpack.Decoder(ExchangeRates)
 
 
 class ActivityDirectory:
-    """Reports the activity of this member, and reads that of the cluster."""
+    """Reports this member's channel and exchange statistics to the leader, and queries those of the cluster."""
 
     def __init__(self, api_context: ApiContext, traffic: ExchangeTraffic) -> None:
         self._log = api_context.log
@@ -100,7 +100,7 @@ class ActivityDirectory:
         self._sampled_s = api_context.clock.monotonic_s()
         self._rates: dict[ExchangeKey, bytes] = {}  # Encoded; empty for an exchange that has just become idle.
         # The AMQP listener sets this. It returns the connections of this member, by their sessions.
-        self.list_connections: Callable[[], Mapping[bytes, DescribedConnection]] = dict
+        self.list_connections: Callable[[], Mapping[bytes, ListableConnection]] = dict
 
     # --- reporting ---
     async def keep_reporting(self) -> None:
@@ -117,7 +117,7 @@ class ActivityDirectory:
                     await self.report()
 
     def sample(self) -> None:
-        """Compute the rates since the last sample. Some time must have passed since then."""
+        """Compute each exchange's message rates since the last call. The clock must have advanced since then."""
         now_s = self._clock.monotonic_s()
         seconds, self._sampled_s = now_s - self._sampled_s, now_s
         self._rates = {key: b"" for key, value in self._rates.items() if value}
@@ -126,7 +126,7 @@ class ActivityDirectory:
         self._reported.expire()  # A former leader gets no more notes.
 
     async def report(self) -> None:
-        """Send this member's statistics to the leader, and exchange the last backup with it.
+        """Send this member's statistics to the leader, and synchronize the record of the latest backup.
 
         Raises:
             NoLeader: No leader responded in time.
@@ -168,7 +168,7 @@ class ActivityDirectory:
         return found
 
     async def find_rates(self, call: Call, exchanges: Sequence[str]) -> dict[str, ExchangeRates]:
-        """Return the rates of exchanges in the caller's virtual host; none while some members do not report them.
+        """Return the message rates of exchanges, or nothing while some members are too old to report them.
 
         Raises:
             NoLeader: No leader responded in time.
@@ -199,7 +199,7 @@ class ActivityDirectory:
         return self._reported.backup if self._reported.backup.completed_ms else None
 
     async def record_backup(self, call: Call, backup_id: str) -> None:
-        """Note that a backup has just been completed.
+        """Record that a backup has just completed, and report it to the leader.
 
         Raises:
             NoLeader: No leader responded in time.
@@ -208,10 +208,12 @@ class ActivityDirectory:
         await self._sync_last_backup(call.remaining_s())
 
     async def _sync_last_backup(self, deadline_s: float) -> None:
-        self._reported.learn_backup(await self._ask_leader(encode_backup_note(self._reported.backup), deadline_s))
+        self._reported.record_backup_if_newer(
+            await self._ask_leader(encode_backup_note(self._reported.backup), deadline_s)
+        )
 
 
-def _describe_connection(connection: DescribedConnection) -> ConnectionChannels:
+def _describe_connection(connection: ListableConnection) -> ConnectionChannels:
     channels = connection.channels
     numbers = heapq.nsmallest(CHANNELS_LISTED_MAX, channels)
     return ConnectionChannels(len(channels), [channels[number].describe() for number in numbers], connection.details)

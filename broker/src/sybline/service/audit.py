@@ -126,16 +126,22 @@ def audit_change(call: Call, command: commands.AnyCommand, reply: AnyReply, vhos
 
 
 def _describe_queue(command: commands.AnyCommand) -> dict[str, object]:
-    """Return every limit that a command gives a queue, with 0 for no limit, and its features if it has any."""
+    """Return audit fields for the limits (0 is unlimited) and other queue options that a command sets."""
     if isinstance(command, commands.DeclareQueue):
         options = QueueOptions.from_stored(command, dead_letters=command.dead_letter)
-        return {**options.specified(), "dead_letters": command.dead_letter, **_describe_features(command.features)}
+        return {
+            **options.specified(),
+            "dead_letters": command.dead_letter,
+            **_describe_non_limit_options(command.features),
+        }
     if isinstance(command, commands.ConfigureQueue):
-        return QueueOptions.from_stored(command, dead_letters=False).specified() | _describe_features(command.features)
+        return QueueOptions.from_stored(command, dead_letters=False).specified() | _describe_non_limit_options(
+            command.features
+        )
     return {}
 
 
-def _describe_features(features: QueueFeatures | None) -> dict[str, object]:
+def _describe_non_limit_options(features: QueueFeatures | None) -> dict[str, object]:
     return {} if features is None else QueueOptions.from_features(features).specified()
 
 

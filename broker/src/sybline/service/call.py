@@ -102,7 +102,7 @@ class Call:
         return None
 
     def secret(self) -> str:
-        """Return the token or else the password as it was sent, or "". Either may be a JWT."""
+        """Return the unhashed token, or else the password, or "" if the call has neither. Either may be a JWT."""
         authorization = self.headers.get(_AUTHORIZATION_KEY, "")
         if TOKEN_KEY in self.headers:
             return self.headers[TOKEN_KEY]

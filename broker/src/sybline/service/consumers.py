@@ -65,7 +65,7 @@ class _ReadRateMeter:
         return self._rate
 
 
-class _Stream(NamedTuple):
+class _PushConsumer(NamedTuple):
     info: ConsumerInfo
     prefetch: Callable[[], int]
     meter: _ReadRateMeter | None
@@ -84,7 +84,7 @@ class ConsumerDirectory:
         self._machine = api_context.machine
         self._clock = api_context.clock
         self._reported = api_context.polls.consumers
-        self._streams: dict[_Key, _Stream] = {}
+        self._streams: dict[_Key, _PushConsumer] = {}
         self._stream_counts = Counter[QueueKey]()  # By queue.
         self._pollers: OrderedDict[_Key, _Poller] = OrderedDict()  # The oldest fetch is first.
         self._unreported: set[_Key] = set()
@@ -92,14 +92,14 @@ class ConsumerDirectory:
         self._is_stopping = False
 
     # --- tracking ---
-    def stream_opened(
+    def register_push_consumer(
         self,
         call: Call,
         consumer: Consumer,
         prefetch: Callable[[], int],
         options: ConsumeOptions | None = None,
     ) -> None:
-        """Track a push consumer until `stream_closed`. `prefetch` returns its current prefetch."""
+        """Track a push consumer until `unregister_push_consumer`. `prefetch` returns its current prefetch."""
         key = queue, holder = consumer.key, consumer.holder.consumer
         info = self._describe_consumer(call, key, is_stream=True, prefetch=0)
         info.options = options
@@ -107,12 +107,12 @@ class ConsumerDirectory:
         meter = None
         if isinstance(consumer, StreamReader):
             info.reader, meter = consumer.name, _ReadRateMeter(consumer, self._clock.monotonic_s())
-        self._streams[key] = _Stream(info, prefetch, meter)
+        self._streams[key] = _PushConsumer(info, prefetch, meter)
         self._stream_counts[queue] += 1
         self._unreported.add(key)
 
-    def stream_closed(self, queue: QueueKey, consumer: bytes) -> None:
-        """Stop tracking a push consumer. It may have failed before `stream_opened`."""
+    def unregister_push_consumer(self, queue: QueueKey, consumer: bytes) -> None:
+        """Stop tracking a push consumer. This is a no-op if it was never registered."""
         key = (queue, consumer)
         stream = self._streams.pop(key, None)
         if stream is None:
@@ -127,7 +127,7 @@ class ConsumerDirectory:
             self._closed.append(stream.info)
 
     def record_poll(self, call: Call, queue: QueueKey, amount: int) -> None:
-        """Track the caller of a fetch that asks for `amount` messages."""
+        """Track the caller as a polling consumer that has just requested `amount` messages."""
         key, now_s = (queue, call.caller.consumer), self._clock.monotonic_s()
         known = self._pollers.get(key)
         if known is None:
@@ -148,7 +148,7 @@ class ConsumerDirectory:
         return info
 
     def _local_consumers(self) -> dict[_Key, ConsumerInfo]:
-        """Return the consumers of this member, including stalled pollers that no longer fetch."""
+        """Return this member's consumers, after dropping idle polling consumers that have no unacked messages."""
         machine, idle_s = self._machine(), self._clock.monotonic_s() - POLLER_IDLE_S
         for key in [key for key, each in self._pollers.items() if each.polled_s < idle_s]:
             if not machine.has_unacked(*key):
@@ -166,7 +166,7 @@ class ConsumerDirectory:
 
     # --- reporting ---
     async def keep_reporting(self) -> None:
-        """Report new consumers soon, and all of them periodically and to each new leader. Runs until cancelled."""
+        """Report consumers to the leader until cancelled: changes promptly, all periodically and after elections."""
         term, due_s = 0, 0.0
         while True:
             await asyncio.sleep(_NEW_REPORTED_S)
@@ -186,7 +186,7 @@ class ConsumerDirectory:
                         await self._ask_leader(note, REPORT_INTERVAL_S)
 
     async def report_all_closed(self) -> None:
-        """Report all consumers as closed, before their clients move to other members. If that fails, reports expire."""
+        """At shutdown, report all local consumers as closed. If this fails, the leader's entries expire instead."""
         self._is_stopping = True
         closed = [structs.replace(each, is_closed=True) for each in (*self._local_consumers().values(), *self._closed)]
         with suppress(SyblineError, TimeoutError):
@@ -201,14 +201,14 @@ class ConsumerDirectory:
         return self._reported.on_note(note)
 
     # --- listing ---
-    def count_local(self, queue: QueueKey) -> int:
-        """Return the number of this member's consumers of a queue that do not poll."""
+    def count_local_push_consumers(self, queue: QueueKey) -> int:
+        """Return the number of a queue's push consumers on this member."""
         return self._stream_counts[queue]
 
     async def count_push_consumers(self, call: Call, queue: QueueKey) -> int:
-        """Catch up with the leader, and return the number of consumers of a queue that do not poll.
+        """After a read barrier, return a queue's push consumer count.
 
-        Unless the queue tracks its consumers, those of other members count as of their last report.
+        Unless the queue's subscriptions are replicated, the counts of other members come from their last reports.
 
         Raises:
             NoLeader: No leader responded in time.
@@ -242,7 +242,7 @@ class ConsumerDirectory:
         return elsewhere + self._stream_counts[queue]
 
     async def sample_remote_push_consumers(self, call: Call, queue: QueueKey) -> list[ConsumerInfo]:
-        """Return some of a queue's streaming consumers that are known only from other members' reports.
+        """Return the first page of a queue's push consumers that are known only from other members' reports.
 
         Raises:
             NoLeader: No leader responded in time.
@@ -251,14 +251,14 @@ class ConsumerDirectory:
         return [each for each in reported if each.is_counted and each.member != self._log.status().member]
 
     def local_push_consumers_by_queue(self) -> dict[QueueKey, list[ConsumerInfo]]:
-        """Return the consumers of this member that do not poll, by queue."""
+        """Return this member's push consumers, by queue."""
         grouped: dict[QueueKey, list[ConsumerInfo]] = {}
         for key in self._streams:
             grouped.setdefault(key[0], []).append(self._current_info(key))
         return grouped
 
     async def list_remote_push_consumers(self, call: Call, queue: QueueKey) -> list[ConsumerInfo]:
-        """Return the consumers of a queue that other members have reported, and that do not poll."""
+        """Return a queue's push consumers as reported by other members."""
         reported, own = await self._list_reported(call, queue), self._log.status().member
         return [each for each in reported.values() if each.is_stream and not each.is_closed and each.member != own]
 
@@ -307,7 +307,7 @@ class ConsumerDirectory:
     def _describe_lease_holder(
         self, holder: Caller, listed: dict[bytes, pb.Consumer], members: Mapping[int, str]
     ) -> pb.Consumer:
-        """Describe a consumer that is known only from its leases.
+        """Describe a consumer that no member has reported, but that has unacked messages in the replicated state.
 
         A connection uses separate sessions for polling and for leases, so its polling entry is removed from `listed`
         and merged into the result.

@@ -1,4 +1,4 @@
-"""Verifies passwords: throttled, off the event loop, and in the same time for an unknown user (U-5)."""
+"""Verifies passwords off the event loop, with throttling. Timing does not reveal whether a user exists (U-5)."""
 
 import asyncio
 import hmac
@@ -52,7 +52,7 @@ class Credentials:
         """Return whether this member has the pepper that a hash was made with."""
         return self._hasher.knows_pepper_of(password)
 
-    def has_created(self, caller: Caller, username: str) -> bool:
+    def recently_created_user(self, caller: Caller, username: str) -> bool:
         """Return whether the caller's session recently created this user (G-4)."""
         return self._machine().recently_created_user(caller, username)
 
@@ -82,7 +82,7 @@ class Credentials:
             )
 
     async def verify(self, call: Call, username: str, password: str, stored: Credential | None) -> bool:
-        """Return whether the password is correct. Without a credential, return False after the same time.
+        """Return whether the password is correct. If `stored` is None, return False after an equally slow hash.
 
         A password that recently failed against the same credential is not hashed again, because clients often keep
         retrying an old password.
@@ -105,7 +105,7 @@ class Credentials:
     async def is_current_password(self, call: Call, password: str, stored: Credential) -> bool:
         """Return whether `password` matches the current hash.
 
-        It is not throttled, as the caller may reset it anyway.
+        The check is not throttled, because the caller is allowed to reset that password anyway.
         """
         return await self._hasher.verify(password, stored.password, deadline_s=call.remaining_s())
 
@@ -128,16 +128,16 @@ class Credentials:
     ) -> str | None:
         await UNDER_WAY.wait_for_turn()
         if stored is not None and stored.previous is None and rabbitmq_hashes.is_rabbitmq_hash(stored.password):
-            return await self._match_imported(call, password, stored)
+            return await self._match_imported_hash(call, password, stored)
         for meant in self.list_password_variants(password):
             if await self.verify(call, username, meant, stored):
                 return meant
         return None
 
-    async def _match_imported(self, call: Call, password: str, stored: Credential) -> str | None:
-        """Verify an imported RabbitMQ hash.
+    async def _match_imported_hash(self, call: Call, password: str, stored: Credential) -> str | None:
+        """Return the password variant that matches an imported RabbitMQ hash, or None.
 
-        Success is immediate, so that many users can migrate at once; failure takes the full time.
+        A match returns at once, so that many migrated users can log in together. A mismatch takes as long as scrypt.
         """
         username, spellings = stored.username, self.list_password_variants(password)
         self.check_throttle(call, username)
@@ -169,7 +169,7 @@ class Credentials:
     def list_password_variants(self, password: str) -> tuple[str, ...]:
         """Return the password variants to try: as sent, trimmed, and as release 0.1.0 may have hashed it.
 
-        The last one exists only for the password in the settings, so a wrong guess costs no extra hash.
+        The 0.1.0 variant is added only for the configured administrator password, so wrong guesses cost no extra hash.
         """
         trimmed = trim(password)
         earlier = (each for each in self._earlier_admin_passwords if trim(each) == trimmed)
@@ -198,8 +198,8 @@ class Credentials:
     def rehash_in_background(self, credential: Credential, password: str) -> None:
         """Rehash a verified password in the background if its hash is weaker than the current parameters.
 
-        Only one rehash runs at a time, so that a hashing thread stays free for logins. The others wait, because a
-        client may keep its connection for months.
+        Only one rehash runs at a time, so that a hashing thread stays free for logins. The others are queued rather
+        than dropped, because their users may not log in again for months.
         """
         # The hash of an owned user is renewed by a rotation only: the verified password may be its previous one.
         is_wanted = self._hasher.is_outdated(credential.password) and not self._machine().user_owner(

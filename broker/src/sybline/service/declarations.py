@@ -136,7 +136,7 @@ class QueueDeclarations:
     def _needs_explicit_overflow_reject(self, queue: QueueStats, request: QueueRequest) -> bool:
         """Return whether a requested overflow `reject` must be stored explicitly.
 
-        A policy could override the default.
+        `reject` is also the default, but a policy can override a default.
         """
         is_default = "overflow" not in dict(queue.declared.definition.options)
         is_reject = request.options.overflow == queue.declared.own.features.overflow == "reject"
@@ -145,7 +145,7 @@ class QueueDeclarations:
         )
 
     async def reset_idle_expiry(self, queue: QueueStats) -> None:
-        """Restart the idle time of a queue that expires (F-10), if the user may declare it.
+        """Reset a queue's idle-expiry timer by redeclaring it (F-10), if the user has the permission.
 
         If the queue is deleted meanwhile, this creates it again, without an administrator's changes.
         """
@@ -198,7 +198,7 @@ class QueueDeclarations:
         return ConfigureQueue(self._caller, queue.name, config.size, config.retry_limit, config.max_bytes, features)
 
     async def redefine(self, queue: QueueStats, request: QueueRequest) -> AnyReply:
-        """Replace the whole definition of a queue, and keep its messages. The errors are those of `declare`."""
+        """Replace the whole definition of a queue, keeping its messages. Raises the same errors as `declare`."""
         if _is_dead_letter_queue(queue):
             raise InvalidOption("type", "a dead-letter queue has no definition to replace; change its options instead")
         definition = self._build_definition(replace(request, dead_letters=bool(queue.dead_letters)))
@@ -241,7 +241,9 @@ def _queue_exists_reply(queue: QueueStats, difference: Difference) -> Rejected:
 
 
 def compare_arguments(queue: QueueStats, request: QueueRequest) -> Difference | None:
-    """Return how a typed declaration differs from a queue, unless it matches the queue's original declaration.
+    """Return the first difference between a redeclaration and a queue's current definition.
+
+    Return None if the redeclaration matches either the current or the original definition.
 
     Raises:
         InvalidOption: an argument is invalid.

@@ -160,7 +160,7 @@ def _key_not_found(rejected: Rejected) -> CallError:
 def _queue_exists(rejected: Rejected) -> CallError:
     """Return the error for a conflicting redeclaration.
 
-    Its text has the option's documented name, its metadata the stored one.
+    The message uses the option's documented name, while the metadata uses its stored name.
     """
     what, present, asked = rejected.values
     text = "failed to create new queue: {} has {}; you asked for {}"
@@ -193,7 +193,7 @@ def _format_limit(what: str | int, stored: str | int) -> str:
 
 
 def _format_value(what: str | int, value: str | int) -> str | int:
-    """Prepare a value for an error text. Only names are client-supplied and need quoting."""
+    """Mark an option value as trusted error text, unless it is a client-supplied name, which needs quoting."""
     is_name = what in ("routingKey", "dead_letter_exchange", "dead_letter_routing_key")
     return value if is_name or isinstance(value, int) else TrustedText(value)
 
@@ -241,7 +241,7 @@ def _message_limit_error(rejected: Rejected) -> CallError:
 
 
 def _byte_limit_error(rejected: Rejected) -> CallError:
-    """Return the error for a queue's byte limit. It is not retryable if the messages exceed even the empty queue."""
+    """Return the error for a queue's byte limit. It is retryable only if the messages would fit into an empty queue."""
     most, _, asked = rejected.values
     if int(asked) <= int(most):
         return _queue_full_mapper("bytes")(rejected)
@@ -281,7 +281,7 @@ def _owner_conflict_error(rejected: Rejected) -> CallError:
 
 
 def _option_mapper(template: str) -> _Mapper:
-    """Return the mapper for a rejection whose subject is a queue, and whose value is one of its options."""
+    """Return a function that builds the error for a rejection, filling `template` with its queue and option."""
 
     def build(rejected: Rejected) -> CallError:
         (option,) = rejected.values

@@ -28,7 +28,7 @@ class ExchangeRecord(NamedTuple):
 
     @classmethod
     def from_amqp(cls, type_name: str, arguments: Mapping[str, Any], *, durable: bool) -> "ExchangeRecord":
-        """Return the record of a declaration in RabbitMQ's terms.
+        """Build the record from an AMQP exchange type and arguments.
 
         Raises:
             ValueError: the type or an argument is invalid or not supported.
@@ -49,7 +49,7 @@ class ExchangeRecord(NamedTuple):
         )
 
     @property
-    def is_plain(self) -> bool:
+    def has_only_type_and_alternate(self) -> bool:
         """Return whether the declaration specifies only the exchange type and the alternate exchange."""
         return self.durable is None and not (self.hashed or self.others or self.is_delayed)
 
@@ -65,7 +65,7 @@ class ExchangeRecord(NamedTuple):
     def _encode(self, state_version: int) -> bytes:
         """Encode the record for a command's `declaration`.
 
-        Extra arguments are omitted while members of 0.4.0 remain.
+        Arguments without an effect are omitted until no member runs release 0.4.0 or older.
         """
         others = write_arguments(self.others) if state_version >= versions.EXCHANGE_ARGUMENTS else b""
         named = self._replace(others={}).amqp_arguments
@@ -76,7 +76,8 @@ class ExchangeRecord(NamedTuple):
     ) -> DeclareExchange:
         """Return the command that declares this exchange. The caller must have validated the names.
 
-        A plain exchange stores no record, so that AMQP clients may redeclare it with any flags.
+        If only the type and alternate exchange are set, no record is stored, so AMQP clients may redeclare the exchange
+        with any flags.
         """
-        declaration = b"" if self.is_plain and not auto_delete else self._encode(state_version)
+        declaration = b"" if self.has_only_type_and_alternate and not auto_delete else self._encode(state_version)
         return DeclareExchange(caller, name, self.kind, self.alternate, auto_delete, internal, declaration)

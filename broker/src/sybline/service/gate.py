@@ -145,7 +145,9 @@ class Gate:
     async def catch_up_and_authorize(
         self, call: Call, operation: GuardedOperation, names: Sequence[str] = ()
     ) -> VhostReads:
-        """Catch up, check a permission, and return the caller's virtual host. Do not keep that across an await.
+        """After a read barrier, check a permission, and return a view of the caller's virtual host.
+
+        The view must not be kept across an await.
 
         Raises:
             CallError: It is denied, or the caller's session or virtual host has just ended.
@@ -161,7 +163,9 @@ class Gate:
             raise rejection_error(Rejected(rejected.reason, names[0], rejected.values) if is_unnamed else rejected)
 
     async def catch_up(self, call: Call, *, note: bytes = b"") -> bytes:
-        """Wait until this member has applied everything committed so far, and return the leader's reply to `note`.
+        """Run a read barrier: wait until this member has applied everything committed so far.
+
+        `note` is an optional request that is piggybacked to the leader. The leader's reply to it is returned.
 
         Raises:
             NoLeader: no leader confirmed in time (C-2).

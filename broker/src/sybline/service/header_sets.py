@@ -1,6 +1,6 @@
 """Header sets: the stored headers of a message, in either gRPC or AMQP form.
 
-Consumers of the publisher's protocol get the bytes that were published. For the others, a set is translated.
+Consumers that use the publisher's protocol get the published bytes. For other consumers, the headers are translated.
 """
 
 import json

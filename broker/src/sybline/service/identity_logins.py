@@ -91,7 +91,7 @@ class IdentityLogins:
         )
 
     def compare_claims(self, token: "VerifiedToken") -> str:
-        """Describe a token's actual and expected claims, if they determine its permissions. This never raises."""
+        """Describe a token's actual and expected claims, or return "" if they are not used. This never raises."""
         if (claimed := token.claimed) is None or self._machine().is_bound(token.identity):
             return ""
         return "; ".join((claimed.comparison, *(self.list_unresolved_groups(claimed) if claimed.roles else ())))
@@ -134,7 +134,7 @@ class IdentityLogins:
     async def _authorize_login(
         self, call: Call, proof: VerifiedIdentity, *, needs_permissions: bool = False
     ) -> VerifiedIdentity:
-        """Reject a login without permissions.
+        """Return `proof` if its identity may log in, and otherwise raise CallError.
 
         An issuer also gives valid tokens to unrelated clients, which must not use up sessions.
         """
@@ -181,7 +181,7 @@ class IdentityLogins:
     def build_open_session_command(
         self, proof: VerifiedIdentity, info: ConnectionInfo, vhost: int, consumer: bytes
     ) -> OpenIdentitySession:
-        """Return the command that opens the session of a connection, whose id acts as its token."""
+        """Return the command that opens a connection's session. The session id is stored in place of a token hash."""
         valid_ms = _FOREVER_MS if proof.outlives_token else self._remaining_validity_ms(proof)
         return OpenIdentitySession(proof.login, valid_ms, consumer, consumer, _FOREVER_MS, b"", info, vhost)
 

@@ -87,7 +87,7 @@ class PasswordCallers:
         return credential
 
     def _check_cache(self, call: Call, username: str, password: str) -> Credential | None:
-        """Return the user's credential if this password was verified against it."""
+        """Return the user's credential if the password is in the cache of verified ones, or else None."""
         credential = self._credentials.credential_of(username)
         if credential is None or not (digests := self._find_digests(credential)):
             return None

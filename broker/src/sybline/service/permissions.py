@@ -65,7 +65,7 @@ class PermissionOperations:
         """Replace or remove a user's permission regexes, and unassign the roles that emulated earlier ones."""
         command = SetPermissions(call.caller, name, expressions)
         user = await self._find_user(call, command)
-        roles = [] if keeps_roles else self._find_translated_roles(user)
+        roles = [] if keeps_roles else self._find_permission_emulating_roles(user)
         had_some = bool(roles) or user.permissions.expressions is not None
         if expressions is not None:
             with translate_permission_regex_errors(name):
@@ -108,7 +108,7 @@ class PermissionOperations:
         return user
 
     # --- translated roles ---
-    def _find_translated_roles(self, user: ListedUser) -> list[ListedRole]:
+    def _find_permission_emulating_roles(self, user: ListedUser) -> list[ListedRole]:
         roles = self._machine().roles() if user.roles else ()
         return [each for each in roles if each.expressions and each.name in user.roles]
 
@@ -127,10 +127,10 @@ class PermissionOperations:
                 raise call_error("FAILED_PRECONDITION", text, role.name, reason=HIDDEN_TOPICS)
 
     async def emulate_permissions_with_role(self, call: Call, name: str, expressions: Expressions) -> bool:
-        """Assign a role that approximates the permission regexes, for use while a member cannot evaluate them."""
+        """Assign a role that approximates the permission regexes, while some member is too old to evaluate them."""
         async with self._changing_roles:
             user = await self._find_user(call, SetPermissions(call.caller, name, expressions))
-            earlier = self._find_translated_roles(user)
+            earlier = self._find_permission_emulating_roles(user)
             self._check_no_embedded_topic_permissions(call, user, earlier)
             with translate_permission_regex_errors(name):
                 role = build_shared_role(expressions)
@@ -156,7 +156,10 @@ class PermissionOperations:
                 await self._accounts.unassign_role(call, user, role.name)
 
     async def delete_unused_roles(self, call: Call) -> None:
-        """Delete unassigned shared roles, if the caller may, so that they do not accumulate up to the role limit."""
+        """Delete the unassigned roles that emulated permission regexes, if the caller has the permission.
+
+        They would otherwise accumulate up to the role limit.
+        """
         caller, clock = call.caller.in_vhost(DEFAULT_VHOST), self._api_context.clock
         if self._machine().decide(caller, PerformAction(Action.DELETE_ROLE)) is not None:
             return

@@ -17,7 +17,7 @@ from sybline.util.port_slots import PortSlot
 
 
 class PortShares:
-    """Counts authenticated calls and their connections."""
+    """Counts authenticated calls and their connections per virtual host, and rejects those beyond its share."""
 
     def __init__(self, machine: Callable[[], StateMachine]) -> None:
         self._machine = machine
@@ -32,7 +32,7 @@ class PortShares:
         vhost = call.caller.vhost
         slot: PortSlot | None = getattr(call.context, "port_slot", None)  # grpcio does not expose its connections.
         if vhost == DEFAULT_VHOST and slot is not None and slot.vhost != vhost:
-            vhost = self._find_own_vhost(call.caller)
+            vhost = self._find_vhost_to_charge(call.caller)
         max_share = self._machine().vhost(vhost).max_share
         if slot is not None and slot.vhost != vhost:
             usage = slot.usage
@@ -50,8 +50,8 @@ class PortShares:
             self._calls.add(vhost, 1)
             call.on_done(lambda: self._calls.add(vhost, -1))
 
-    def _find_own_vhost(self, caller: Caller) -> int:
-        """Find the virtual host to charge for a call that names none, so that it counts toward a tenant's share."""
+    def _find_vhost_to_charge(self, caller: Caller) -> int:
+        """Return the virtual host to charge for a call that names none: the first that the caller may access."""
         machine, caller = self._machine(), caller.in_vhost(DEFAULT_VHOST)
         if not machine.decide(caller, Connect(DEFAULT_VHOST, is_call=True)):
             return DEFAULT_VHOST

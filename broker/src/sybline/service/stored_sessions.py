@@ -55,7 +55,7 @@ class StoredSessions:
 
     @property
     def is_in_use(self) -> bool:
-        """Return whether new sessions go to the store, which all members must support."""
+        """Return whether new sessions are stored in Redis. That requires all members to support it."""
         return self._machine().version >= versions.EXTERNAL_SESSIONS
 
     async def close(self) -> None:
@@ -64,7 +64,7 @@ class StoredSessions:
 
     # --- lookup ---
     async def caller_of(self, token_hash: bytes, user: str | None) -> Caller | None:
-        """Return the caller of a valid token, or None. `user` is as in `StateMachine.caller_of`.
+        """Return the caller of a valid token, or None. If `user` is given, the token must belong to that user.
 
         Raises:
             CallError: UNAVAILABLE if the store does not respond and the token is not cached.
@@ -199,7 +199,7 @@ class StoredSessions:
 
 
 def store_unreachable_error() -> CallError:
-    """Return the error for an unreachable store. It must not make clients log in again (S-3)."""
+    """Return the error for an unreachable store. It is UNAVAILABLE, so that clients do not log in again (S-3)."""
     return call_error(
         "UNAVAILABLE", "session store is unreachable", reason="SESSION_STORE_UNREACHABLE", retry_after_s=1.0
     )

@@ -13,7 +13,7 @@ from sybline import limits
 from sybline.auth.tokens import new_consumer_id
 from sybline.delivery.resumption import Resumption
 from sybline.delivery.streams.bodies import StreamBodies
-from sybline.delivery.streams.named_reader import OffsetStoringReader, release_name
+from sybline.delivery.streams.named_reader import OffsetStoringReader, release_reader_name
 from sybline.delivery.streams.reader import ReaderStart, StreamReader
 from sybline.delivery.streams.turns import ReaderScheduler
 from sybline.errors import SyblineError
@@ -102,7 +102,7 @@ class StreamOperations:
         *,
         may_stand_by: bool = False,
     ) -> StreamReader:
-        """Like `Consumers.open`, for a stream. The errors are those of `start`."""
+        """Open a stream reader without credit, which the adapter must close. Raises the same errors as `start`."""
         if (rejected := self._consumers.counts.check_share(caller.vhost, limits.AMQP_CONSUMERS_MAX)) is not None:
             raise rejection_error(rejected)
         if not options.name:
@@ -121,7 +121,7 @@ class StreamOperations:
         except (SyblineError, asyncio.CancelledError):
             if is_renewed:  # It may have got the name all the same.
                 release = ReleaseReader(command.number, command.name, command.holder, limits.SUBSCRIPTION_LINGER_MS)
-                release_name(self._multiplexer, release)
+                release_reader_name(self._multiplexer, release)
             raise
         reader = self._consumers.open_reader(caller, name, on_change, partial(OffsetStoringReader, start))
         reader.begin(command.holder, may_stand_by=may_stand_by)
@@ -130,7 +130,7 @@ class StreamOperations:
         return reader
 
     def _build_reconnect_command(self, command: OpenReader, stream: StreamView, resumption: Resumption) -> OpenReader:
-        """Return the command that reconnects a resumable named reader, or raise CallError if it must stand by."""
+        """Return the command that reconnects a named reader. Raise CallError if another instance holds its name."""
         if (known := stream.reader(command.name)) is None or not command.is_reconnect:
             return command
         command = structs.replace(command, is_reconnect=False, replaces=lineage.prefix_of(known.holder), offset=0)
@@ -147,7 +147,7 @@ class StreamOperations:
         return command
 
     async def limit_streams_on_low_disk(self) -> None:
-        """While this member leads, end retention grace periods, and stop stream growth if a disk alarm is near.
+        """On the leader, periodically end retention grace periods, and stop stream growth if disk space is low.
 
         Never returns.
         """
@@ -161,7 +161,7 @@ class StreamOperations:
             ):
                 continue
             if self._log.status().role == "leader":
-                await self._propose_hold_streams(is_held=is_held)
+                await self._propose_stream_growth_limit(is_held=is_held)
 
     async def end_grace_periods(self, *, is_disk_low: bool) -> None:
         """On the leader, end the expired retention grace periods, or all of them if disk space is low."""
@@ -178,7 +178,7 @@ class StreamOperations:
         else:
             log.info("grace_periods_ended", streams=len(numbers), is_disk_low=is_disk_low)
 
-    async def _propose_hold_streams(self, *, is_held: bool) -> None:
+    async def _propose_stream_growth_limit(self, *, is_held: bool) -> None:
         try:
             await self._log.propose(HoldStreams(is_held), deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
         except SyblineError as error:  # This member or the next leader tries again.

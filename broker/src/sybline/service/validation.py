@@ -52,7 +52,7 @@ def check_known_fields(message: Message, field: str) -> None:
 
 # --- names ---
 def check_queue_name(name: str, *, field: str = "queueName", dead_letter: bool = False) -> None:
-    """Check the name of a queue. If it has a dead-letter queue, there must be room for the suffix."""
+    """Validate a queue name. With `dead_letter`, it must leave room for the dead-letter queue's name suffix."""
     if _PLAIN_NAME.fullmatch(name):
         return
     if not name:
@@ -115,7 +115,7 @@ def check_policy_name(name: str) -> None:
 
 
 def check_metadata_size(texts: Iterable[str], *, what: str, field: str) -> None:
-    """Check the size of texts that are only stored, such as tags."""
+    """Check the combined size of descriptive strings, such as tags."""
     _check_byte_length(",".join(texts), what, field, limits.NOTES_BYTES_MAX)
 
 
@@ -143,7 +143,7 @@ def check_user_name(name: str, *, field: str = "username") -> None:
 
 
 def check_account_name(name: str) -> None:
-    """Check a name that sessions are listed under: that of a user, or that of a token's subject."""
+    """Validate an account name, which is a user name or the prefixed subject of a JWT."""
     if name.startswith(TOKEN_ACCOUNT_PREFIX):
         _check_byte_length(name, "username", "username", limits.JWT_BYTES_MAX)
     else:
@@ -151,7 +151,7 @@ def check_account_name(name: str) -> None:
 
 
 def check_identities(identities: Sequence[ClientIdentity | accounts_pb2.Identity]) -> None:
-    """Check the identities that are to log in as one user."""
+    """Validate the external identities (issuer and subject) that may log in as one user."""
     field = "identities"
     if len(identities) > limits.IDENTITIES_PER_USER_MAX:
         raise invalid(field, "a user may have at most {} identities", limits.IDENTITIES_PER_USER_MAX)
@@ -323,7 +323,7 @@ def check_role_document(document: str) -> None:
 
 
 def check_role_name(name: str, *, field: str) -> None:
-    """Check a role name that is only looked up, so that only its size matters."""
+    """Validate the length of a role name. Its characters are not checked, because it is only looked up."""
     if not name:
         raise invalid(field, "role name cannot be empty")
     _check_byte_length(name, "role name", field, limits.ROLE_NAME_BYTES_MAX)

@@ -1,4 +1,4 @@
-"""Limits the number of long-lived calls, which are streams and long polls, and ends them at shutdown.
+"""Limits the number of long-lived calls (streaming RPCs and long polls), and ends them at shutdown.
 
 Their clients then move to another member without an error.
 """
@@ -19,7 +19,7 @@ _RETRY_AFTER_S: Final = 1.0
 
 
 class LongCalls:
-    """The open streams and long polls of this member."""
+    """The open streaming RPCs and long polls of this member."""
 
     def __init__(self, machine: Callable[[], StateMachine]) -> None:
         self._counts = VhostCounts("streaming RPCs and long polls", machine)

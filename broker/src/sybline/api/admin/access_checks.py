@@ -32,7 +32,7 @@ def parse_access_check(request: pb.CheckAccessRequest) -> AccessQuery:
 
 
 def explain_verdict(user: ListedUser, question: AccessQuery, denial: Verdict) -> pb.CheckAccessResponse:
-    """Return a verdict with its reason as a sentence."""
+    """Build the CheckAccess response: whether the action is allowed, and a sentence that explains why."""
     if denial is None:
         text = format_error_text("user {} may do it", user.name)
     elif denial.reason is Reason.VHOST_NOT_FOUND:

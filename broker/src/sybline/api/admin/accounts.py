@@ -96,7 +96,7 @@ class AccountAdministration:
         return verdicts
 
     async def renew_session(self, call: Call, _: pb.RenewSessionRequest) -> bytes:
-        """Extend the call's token to the lifetime of a new one (S-12)."""
+        """Reset the expiry of the caller's token to a full token lifetime from now (S-12)."""
         if self._stored is not None and is_external(call.caller.consumer):
             until_ms = await self._stored.renew(require_token(call), self._token_ms())
             return pb.RenewSessionResponse(token_ends_in_ms=self._remaining_ms(until_ms)).SerializeToString()
@@ -166,7 +166,7 @@ class AccountAdministration:
         return shown
 
     async def create_user(self, call: Call, request: pb.CreateUserRequest) -> bytes:
-        """Create a user and assign its roles. A retry assigns the roles that an earlier call did not reach.
+        """Create a user and assign its roles. A retry assigns any roles that are still missing.
 
         The roles are validated first. Otherwise a mistyped role would leave a user without any.
         """
@@ -263,7 +263,10 @@ class AccountAdministration:
         return pb.ListSessionsResponse(sessions=shown, next_page_token=following, total=len(found)).SerializeToString()
 
     async def _find_sessions(self, call: Call, user: str) -> Iterable[ListedSession]:
-        """Return the sessions that the caller may see. Monitoring users see only connections and lease holders."""
+        """Return the sessions that the caller may see.
+
+        A monitoring user sees another user's session only if it belongs to a connection or has unacked messages.
+        """
         await self._gate.catch_up(call)
         machine = self._machine()
         if user == call.caller.user or machine.decide(call.caller, PerformAction(Action.LIST_ACCOUNTS)) is None:
@@ -293,7 +296,7 @@ class AccountAdministration:
     def _session_to_proto(
         self, session: ListedSession, members: Mapping[int, str], vhosts: Mapping[int, str]
     ) -> pb.Session:
-        """Convert a session to protobuf, with its leases in these virtual hosts."""
+        """Convert a session to protobuf. Its unacked messages are listed only for queues in `vhosts`."""
         now_ms, connection = self._log.now_ms(), session.connection
         return pb.Session(
             id=session.consumer.hex(),
@@ -321,7 +324,7 @@ class AccountAdministration:
 
 
 def parse_role_permissions(role: str, rights: Iterable[pb.Right]) -> tuple[str, RoleDocument]:
-    """Validate the permissions of a role like a role document, and return its text and content."""
+    """Validate a role's permissions, and return its role document both as JSON and parsed."""
     permissions = [Permission(each.action, tuple(each.allow), tuple(each.deny)) for each in rights]
     if unknown := [each.action for each in permissions if each.action not in _ACTIONS]:
         raise invalid("rights", "invalid field found: {}; `sybline roles --help` lists the actions", unknown[0])

@@ -58,7 +58,7 @@ class BackupsService(grpc.GenericRpcHandler):
         try:
             with contextlib.closing(await self._open_snapshot()) as snapshot:
                 audit_backup(call, snapshot.index)
-                await self._serve_while_pinned(call, snapshot)
+                await self._serve_while_snapshot_valid(call, snapshot)
         finally:
             self._streams -= 1
 
@@ -77,12 +77,12 @@ class BackupsService(grpc.GenericRpcHandler):
             raise
         return opening.result()
 
-    async def _serve_while_pinned(self, call: Call, snapshot: PinnedSnapshot) -> None:
+    async def _serve_while_snapshot_valid(self, call: Call, snapshot: PinnedSnapshot) -> None:
         serving = asyncio.ensure_future(self._serve_read_requests(call, snapshot))
         try:
             while not (await asyncio.wait({serving}, timeout=_CHECK_S))[0]:
                 self._check_running()
-                _check_pinned(snapshot)
+                _check_snapshot_still_valid(snapshot)
         finally:
             serving.cancel()
         serving.result()
@@ -106,9 +106,9 @@ class BackupsService(grpc.GenericRpcHandler):
             try:
                 response = await asyncio.to_thread(_read_file_range, snapshot, request)
             except OSError as error:
-                _check_pinned(snapshot)
+                _check_snapshot_still_valid(snapshot)
                 raise _snapshot_lost_error(f"{request.file} cannot be read: {error.strerror}") from error
-            _check_pinned(snapshot)  # otherwise the file may have changed during the read
+            _check_snapshot_still_valid(snapshot)  # otherwise the file may have changed during the read
 
     def _describe_snapshot(self, snapshot: PinnedSnapshot) -> pb.SnapshotDescription:
         machine, origin = self._api_context.machine(), snapshot.origin
@@ -157,7 +157,7 @@ def _read_file_range(snapshot: PinnedSnapshot, request: pb.ReadSnapshotRequest) 
     return pb.ReadSnapshotResponse(sha256=digest.digest()).SerializeToString()
 
 
-def _check_pinned(snapshot: PinnedSnapshot) -> None:
+def _check_snapshot_still_valid(snapshot: PinnedSnapshot) -> None:
     if reason := snapshot.invalidation_reason():
         raise _snapshot_lost_error(reason)
 

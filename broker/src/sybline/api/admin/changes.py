@@ -1,4 +1,7 @@
-"""Vhosts.ApplyChanges: each change is validated by its usual handler, and `Gate` collects the commands into a batch."""
+"""Vhosts.ApplyChanges, which applies several topology changes as one batch.
+
+Each change is validated by the handler of its own RPC, but `Gate` collects the commands instead of proposing them.
+"""
 
 import asyncio
 from collections import Counter, defaultdict

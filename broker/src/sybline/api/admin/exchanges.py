@@ -152,7 +152,7 @@ class ExchangeAdministration:
         return pb.CreateExchangeResponse(unchanged=reply == Done(changed=False)).SerializeToString()
 
     async def update_exchange(self, call: Call, request: pb.UpdateExchangeRequest) -> bytes:
-        """Change or remove the alternate of an exchange."""
+        """Change or remove an exchange's alternate exchange, which receives its unroutable messages."""
         _check_names(request)
         if not request.HasField("alternate"):
             raise invalid("alternate", "alternate is required; send an empty string to remove the alternate exchange")
@@ -184,7 +184,7 @@ class ExchangeAdministration:
 
 
 def describe_exchange(vhost: VhostReads, name: str) -> pb.Exchange:
-    """Return an exchange, or raise the error that it does not exist."""
+    """Return an exchange as protobuf. Raise a CallError if it does not exist."""
     found, declared = vhost.exchange(name), vhost.declared_exchange(name)
     if found is None or declared is None:
         raise rejection_error(Rejected(Reason.EXCHANGE_NOT_FOUND, name))
@@ -214,7 +214,7 @@ def _parse_exchange_record(request: pb.CreateExchangeRequest) -> ExchangeRecord:
     hashed, others = _read_hash_source(request, kind), read_json_object(request.arguments, field="arguments")
     durable = request.durable if request.HasField("durable") else None
     record = ExchangeRecord(kind, request.alternate, hashed, durable, request.delayed, others)
-    if record.is_plain and not request.auto_delete:
+    if record.has_only_type_and_alternate and not request.auto_delete:
         return record
     try:
         declared = ExchangeRecord.from_amqp(record.amqp_type, record.amqp_arguments, durable=True)
@@ -283,7 +283,10 @@ def _binding_to_proto(binding: Binding, arguments: bytes) -> pb.Binding:
 
 
 def _encode_page_token(last: Binding) -> str:
-    """Join a binding's fields into a page token: with commas, as 0.3.0 expects, or line feeds if one has a comma."""
+    """Encode the last binding of a page as a page token.
+
+    Fields are separated by commas, as release 0.3.0 expects, or by line feeds if a field contains a comma.
+    """
     fields = last.exchange, last.routing_key, last.destination, str(int(last.to_exchange))
     return ("\n" if any("," in each for each in fields) else ",").join(fields)
 

@@ -16,13 +16,13 @@ _LISTED_MAX: Final = 100
 
 
 class ExpiryMethods:
-    """The handlers for suspended expiry."""
+    """The handlers of GetExpiry and ResumeExpiry."""
 
     def __init__(self, api_context: ApiContext, gate: Gate) -> None:
         self._context, self._gate = api_context, gate
 
     async def get_expiry(self, call: Call, _: pb.GetExpiryRequest) -> bytes:
-        """Return whether expiry is suspended, and what it would delete now."""
+        """Return whether expiry is suspended, and how many messages resuming it now would delete."""
         await self._gate.authorize(call, Action.MANAGE_CLUSTER)
         await self._gate.catch_up(call)
         context, found = self._context, list[Expiring]()

@@ -1,4 +1,4 @@
-"""The methods of sybline.v1.Accounts that bind identities to users, and explain tokens."""
+"""The methods of sybline.v1.Accounts that map JWT or certificate identities to users, and explain a JWT's access."""
 
 from collections.abc import Mapping, Sequence
 
@@ -20,13 +20,13 @@ from sybline.v1 import accounts_pb2 as pb
 
 
 class IdentityMethods:
-    """The handlers for identities and token explanations."""
+    """The handlers of SetIdentities and ExplainToken."""
 
     def __init__(self, services: MemberServices) -> None:
         self._api_context, self._gate, self._accounts = services.api_context, services.gate, services.accounts
 
     async def set_identities(self, call: Call, request: pb.SetIdentitiesRequest) -> bytes:
-        """Replace the identities that log in as a user (J-1)."""
+        """Replace the external identities (issuer and subject) that may log in as a user (J-1)."""
         check_user_name(request.username)
         command = SetIdentities(call.caller, request.username, read_identities(self._api_context, request.identities))
         if request.username == call.caller.user:  # A stolen session must not suffice to take over the account.

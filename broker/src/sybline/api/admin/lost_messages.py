@@ -22,7 +22,7 @@ _TURN_S: Final = 0.01
 
 
 class LostMessageMethods:
-    """The handlers for lost messages. They use the results of this member's last repair."""
+    """The handlers for lost messages: those that this member's last repair of damaged files could not recover."""
 
     def __init__(self, api_context: ApiContext, gate: Gate) -> None:
         self._log = api_context.log
@@ -40,7 +40,7 @@ class LostMessageMethods:
         ).SerializeToString()
 
     async def discard_lost_messages(self, call: Call, request: admin.DiscardLostMessagesRequest) -> bytes:
-        """Discard the messages that the caller has listed."""
+        """Discard the lost messages, provided that they still match the fingerprint from ListLostMessages."""
         lost, messages = await self._authorize_and_get_lost_data(call), 0
         if request.fingerprint != _fingerprint(lost):
             text = "the fingerprint does not match the current list of lost messages; list them again"

@@ -59,7 +59,7 @@ _BACKUP_ID_MAX: Final = 100  # characters
 
 
 class Members:
-    """The membership methods."""
+    """The RPC handlers that inspect and change the cluster's membership."""
 
     def __init__(
         self, api_context: ApiContext, gate: Gate, credentials: Credentials, activity: ActivityDirectory
@@ -76,7 +76,7 @@ class Members:
     async def list_members(self, call: Call, request: admin.ListMembersRequest) -> bytes:
         """Return the membership as the leader sees it or, with `own_view`, as this member does."""
         if request.own_view:
-            await self._authorize_leaderless(call)
+            await self._authorize_by_session_or_admin_password(call)
             view = self._log.membership()
         else:
             await self._gate.authorize_operation(call, SEE_CLUSTER)
@@ -86,7 +86,7 @@ class Members:
 
     async def member_status(self, call: Call, _: admin.MemberStatusRequest) -> bytes:
         """Return the local status of this member."""
-        await self._authorize_leaderless(call)
+        await self._authorize_by_session_or_admin_password(call)
         view, status, health_info = self._log.membership(), self._log.status(), self._health_info()
         configuration = view.configuration
         own = configuration.get(view.member)
@@ -137,7 +137,7 @@ class Members:
         return admin.RecordedBackup(id=backup.id, age_ms=max(0, self._log.now_ms() - backup.completed_ms))
 
     async def record_backup(self, call: Call, request: admin.RecordBackupRequest) -> bytes:
-        """Note that a backup has been completed."""
+        """Record a completed backup, so that MemberStatus can report its id and age."""
         if not 0 < len(request.id) <= _BACKUP_ID_MAX or not request.id.isprintable():
             raise invalid("id", "id must have 1 to {} printable characters: {}", _BACKUP_ID_MAX, request.id)
         await self._gate.catch_up_and_authorize(call, PerformAction(Action.MANAGE_CLUSTER))
@@ -145,8 +145,8 @@ class Members:
         return b""
 
     async def may_stop(self, call: Call, request: admin.MayStopRequest) -> bytes:
-        """Return whether a member can be stopped safely. Without a leader, it cannot."""
-        await self._authorize_leaderless(call)
+        """Return whether a member can be stopped safely. The answer is always no while there is no leader."""
+        await self._authorize_by_session_or_admin_password(call)
         check_member_id(request.id)
         is_confirmed = True
         try:
@@ -230,10 +230,10 @@ class Members:
         return admin.TransferLeadershipResponse(leader=after.leader or 0).SerializeToString()
 
     # --- helpers ---
-    async def _authorize_leaderless(self, call: Call) -> None:
-        """Check that the caller may see the members, by its session or by the first administrator's password.
+    async def _authorize_by_session_or_admin_password(self, call: Call) -> None:
+        """Authorize a membership read, by the caller's session or by the first administrator's password.
 
-        The password is compared with the settings, because a login needs a leader.
+        The password is compared with the configured one, because a regular login would need a leader.
         """
         shown = call.password()
         if call.uses_password_auth and shown is not None:

@@ -97,7 +97,7 @@ class MessageAdministration:
     async def _read_contents(
         self, call: Call, queue: QueueKey, page: Sequence[PeekedMessage]
     ) -> dict[int, tuple[bytes, bytes, Label]]:
-        """Return bodies, headers and labels by id, skipping messages that have left the queue in the meantime."""
+        """Return (body, headers, routing metadata) by message id, skipping messages that have since left the queue."""
         deliveries = [Delivery(each.position, 1, each.size_bytes, each.failures, each.acquired_count) for each in page]
         read = self._bodies.read(queue, deliveries, within_s=call.remaining_s())
         return {row.position: (bytes(row.bodies), row.headers, row.label) async for each in read for row in each.rows}
@@ -138,7 +138,8 @@ class MessageAdministration:
     async def redrive_messages(self, call: Call, request: pb.RedriveMessagesRequest) -> bytes:
         """Redrive dead letters (D-7) with as many commands as needed, for up to half of the call's deadline.
 
-        With an idempotency key, a retry moves no more than was requested in total. A full redrive ignores the key.
+        With an idempotency key, a call and its retries together move at most the requested number of messages. The key
+        is ignored if the request has neither ids nor a count.
         """
         check_queue_name(request.name, field="name")
         if request.target:
@@ -190,7 +191,7 @@ class MessageAdministration:
         return moved
 
     async def _redrive(self, call: Call, command: Redrive, moved: int, wanted: int) -> int:
-        """Move messages until the total, now `moved`, reaches `wanted`. Return the new total."""
+        """Execute one Redrive command for up to `wanted - moved` messages, and return the new total moved."""
         uncounted = 0 if command.idempotency_key else moved  # With a key, the state machine keeps the total.
         reply = await self._gate.execute(call, replace(command, amount=wanted - uncounted))
         assert isinstance(reply, Moved)
@@ -199,9 +200,9 @@ class MessageAdministration:
     def _scan_dead_letters(
         self, queue: QueueKey, reason: str, after: int, amount: int
     ) -> tuple[tuple[PositionRange, ...], int]:
-        """Scan for ready dead letters after the key `after`, and return their ranges and a cursor (0 at the end).
+        """Return up to `amount` ready dead letters after the cursor `after`, and the next cursor (0 at the end).
 
-        An empty `reason` matches all.
+        Only messages dead-lettered for `reason` are included, unless it is empty.
         """
         found: list[int] = []
         if self._machine().queue(queue) is None:

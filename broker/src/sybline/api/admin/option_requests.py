@@ -18,7 +18,7 @@ from sybline.v1 import queues_pb2 as pb
 
 @contextmanager
 def translate_option_errors() -> Iterator[None]:
-    """Turn an InvalidOption into the API's error for its field."""
+    """Convert an InvalidOption to an INVALID_ARGUMENT error that names the request field."""
     try:
         yield
     except InvalidOption as error:
@@ -73,7 +73,7 @@ def read_create_queue_limits(request: pb.CreateQueueRequest) -> QueueOptions:
 
 
 def read_limits(limits: pb.QueueLimits) -> QueueOptions:
-    """Validate the message QueueLimits and return its options."""
+    """Validate a QueueLimits protobuf message, and convert it to queue options."""
     present = {field.name: value for field, value in limits.ListFields()}
     for each in LIMITS:
         key, value = each.key, present.get(each.key)

@@ -46,7 +46,7 @@ class OwnerMethods:
         return b""
 
     async def delete_owned_queue(self, call: Call, request: queues_pb2.DeleteOwnedQueueRequest) -> bytes:
-        """Delete a queue and its dead letters if it has this owner, and optionally only if it is empty (M-2)."""
+        """Delete a queue and its dead letters if its owner is `expected_owner`, optionally only if empty (M-2)."""
         check_queue_name(request.name, field="name")
         _check_printable_ascii(request.expected_owner, field="expected_owner", is_required=True)
         command = DeleteOwnedQueue(call.caller, request.name, request.expected_owner, request.if_empty)
@@ -98,7 +98,7 @@ class OwnerMethods:
         return await self._credentials.hash(call, password)
 
     async def release_user(self, call: Call, request: accounts_pb2.ReleaseUserRequest) -> bytes:
-        """Remove the owner of a user, or delete the user, if it has this owner (M-5)."""
+        """Remove a user's owner, or delete the user, provided that the owner is `expected_owner` (M-5)."""
         check_user_name(request.username)
         _check_printable_ascii(request.expected_owner, field="expected_owner", is_required=True)
         command = ReleaseUser(call.caller, request.username, request.expected_owner, request.delete)

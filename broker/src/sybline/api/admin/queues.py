@@ -140,7 +140,7 @@ class QueueAdministration:
         ).SerializeToString()
 
     async def create_queue(self, call: Call, request: pb.CreateQueueRequest) -> bytes:
-        """Create a queue whose only options are its limits."""
+        """Create a queue from a CreateQueue request, which can set limits but no other queue options."""
         await self._declare(call, request, _read_request(request, read_create_queue_limits(request)))
         return pb.CreateQueueResponse(queue=self._describe_queue(call, request.name)).SerializeToString()
 
@@ -175,7 +175,7 @@ class QueueAdministration:
         request: pb.DeclareQueueRequest | pb.CreateQueueRequest | pb.DefineQueueRequest,
         requested: QueueRequest,
     ) -> None:
-        """Create a queue with its bindings. A retry adds the bindings that an earlier call did not reach."""
+        """Create a queue with its bindings. A retry adds any bindings that are still missing."""
         check_queue_name(request.name, field="name", dead_letter=request.dead_letters)
         keys = request.routing_keys or (request.name,)
         for key in keys:
@@ -348,7 +348,7 @@ def _read_request(request: pb.DeclareQueueRequest | pb.CreateQueueRequest, optio
 
 
 def _age_ms(at_ms: int | None, now_ms: int) -> int:
-    """Return the time since an event as the API shows it: 0 means that there was none."""
+    """Return the milliseconds since `at_ms`, at least 1, or 0 if the event never happened."""
     return 0 if at_ms is None else max(1, now_ms - at_ms)
 
 

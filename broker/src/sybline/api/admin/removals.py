@@ -8,5 +8,5 @@ from sybline.state_machine.replies import AnyReply, Done
 
 
 def encode_delete_response(response: Callable[..., Message], reply: AnyReply) -> bytes:
-    """Return the encoded response, which is empty unless there was nothing to remove."""
+    """Encode a response of type `response`, with `unchanged` set if the command had no effect."""
     return response(unchanged=True).SerializeToString() if reply == Done(changed=False) else b""

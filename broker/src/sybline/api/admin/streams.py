@@ -89,7 +89,7 @@ class StreamAdministration:
         )
 
     async def replay_stream(self, call: Call, request: pb.ReplayStreamRequest) -> bytes:
-        """Copy one batch of a stream's offset range to a queue. The bodies stay in place in the log."""
+        """Replay the next batch of a stream's offset range into a queue. Bodies are referenced rather than copied."""
         check_queue_name(request.target, field="target")
         places = read_start(request.start, "start"), read_start(request.end or "next", "end")
         stream = await self._find_stream(call, request.name, Action.REDRIVE_QUEUE)
@@ -112,7 +112,7 @@ class StreamAdministration:
         return response.SerializeToString()
 
     async def trim_stream(self, call: Call, request: pb.TrimStreamRequest) -> bytes:
-        """Apply a stream's lowered retention now, instead of after the grace period."""
+        """Delete the messages outside a stream's reduced retention now, instead of after the grace period."""
         stream = await self._find_stream(call, request.name, Action.PURGE_QUEUE)
         reply = await self._gate.execute(call, TrimStream(call.caller, request.name, stream.number))
         assert isinstance(reply, Moved)
@@ -152,7 +152,7 @@ class StreamAdministration:
 
 
 def describe_retention_risks(stream: StreamView, now_ms: int, grace_ms: int) -> pb.StreamCounts:
-    """Return the fields that describe the messages which retention is about to delete."""
+    """Return a stream's pending retention deletion, and the named reader that is furthest behind."""
     shown = pb.StreamCounts()
     if (pending := stream.pending_deletion(now_ms)) is not None:
         shown.pending_deletion.messages = pending.messages

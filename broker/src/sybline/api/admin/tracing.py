@@ -37,7 +37,7 @@ _OVERFLOWS: Final = {
 def explain_route(
     machine: StateMachine, caller: Caller, exchange: str, routing_key: str, headers: bytes
 ) -> pb.TraceRouteResponse:
-    """Return the part of a route that a user may see."""
+    """Trace how a message would be routed, omitting the queues and exchanges that the caller may not see."""
     vhost, user = machine.vhost(caller.vhost), caller.user
     hops, is_complete = vhost.trace(exchange, routing_key, headers)
     shown = list(_visible_hops(vhost, user, hops))

@@ -11,7 +11,7 @@ from sybline.v1 import admin_pb2
 _PRINTABLE: Final = re.compile(r"[!-~]+( [!-~]+)*")
 
 
-class _ExpectsVersion(Protocol):
+class _RequestWithExpectedVersion(Protocol):
     @property
     def expected_version(self) -> int: ...
 
@@ -27,7 +27,7 @@ def check_member_id(member: int, *, field: str = "id") -> None:
         raise invalid(field, "id {} exceeds the maximum member id, {}", member, most)
 
 
-def require_expected_version(request: _ExpectsVersion) -> None:
+def require_expected_version(request: _RequestWithExpectedVersion) -> None:
     """Reject a change that does not name the configuration version it is based on."""
     if not request.HasField("expected_version"):
         text = "expected_version is required: pass the configuration version from ListMembers"

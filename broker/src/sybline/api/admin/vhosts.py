@@ -93,7 +93,7 @@ class VhostAdministration:
         return pb.ListClaimsResponse(claims=shown, next_page_token=following).SerializeToString()
 
     async def set_claim(self, call: Call, request: pb.SetClaimRequest) -> bytes:
-        """Compare and set the owner of a name (M-7)."""
+        """Set the controller that owns an object name, provided that the current owner is `expected_owner` (M-7)."""
         if not request.name:
             raise invalid("name", "the name of an ownership claim cannot be empty")
         check_metadata_size((request.name,), what="name", field="name")

@@ -58,7 +58,7 @@ def _to_ms(seconds: float) -> int:
 
 
 class GrpcioEngine:
-    """Implements `GrpcEngine`."""
+    """The `GrpcEngine` that uses grpcio's asyncio server."""
 
     name = "grpcio"
     version = grpc.__version__

@@ -59,4 +59,4 @@ class GrpcEngine(Protocol):
 
 
 class EngineUnavailableError(OSError):
-    """An engine cannot run on this system. The text says why."""
+    """An engine cannot run on this system. The error message gives the reason."""

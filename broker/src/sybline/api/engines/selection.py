@@ -10,7 +10,7 @@ EngineName: TypeAlias = Literal["auto", "nghttp2", "grpcio"]
 
 
 def select_engine(name: EngineName) -> tuple[GrpcEngine, str]:
-    """Return the engine, and why `auto` fell back to grpcio, or "".
+    """Return (engine, fallback reason). The reason is "" unless `auto` had to fall back to grpcio.
 
     Raises:
         EngineUnavailableError: nghttp2 was selected explicitly but cannot be used.

@@ -3,7 +3,7 @@
 from functools import partial
 
 from sybline import limits
-from sybline.api.convert import MessageIds, encode_collection
+from sybline.api.convert import MessageIds, encode_message_collection
 from sybline.api.fetching import Fetcher
 from sybline.service.call import Call
 from sybline.service.member import MemberServices
@@ -15,7 +15,7 @@ class FetchMethod:
     """The method GetMessages, for consumers that poll."""
 
     def __init__(self, services: MemberServices) -> None:
-        encode = partial(encode_collection, ids=MessageIds(services.api_context.cluster_id))
+        encode = partial(encode_message_collection, ids=MessageIds(services.api_context.cluster_id))
         self._fetcher = Fetcher(services, encode, lease_bytes=limits.MESSAGE_BYTES_MAX)
 
     async def get_messages(self, call: Call, request: mq_pb2.RequestMessageData) -> bytes:

@@ -27,7 +27,7 @@ class LeaderMethod:
         self._has_shared_address = api_context.has_shared_address
 
     async def is_leader_node(self, call: Call, _: mq_pb2.LeaderNodeRequest) -> bytes:
-        """Return whether the caller should stay with this member."""
+        """Return whether this member is the leader. Behind a shared address, every current member returns true."""
         if self._has_shared_address():
             # Return true even without a leader: the login that follows waits for one, and false would be final.
             return FALSE_STATUS if self._log.status().removed else OK_STATUS

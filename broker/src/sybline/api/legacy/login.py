@@ -92,7 +92,7 @@ class SessionMethods:
     ) -> bool:
         """Open a session. Return False if the password has changed in the meantime and must be verified again.
 
-        `is_in_log` keeps the session in the log even if a session store is configured.
+        With `is_in_log`, the session is stored in the Raft log even if an external session store is configured.
         """
         older_hash = _older_token_hash(call, credential.username)
         if self._stored is not None and self._stored.is_in_use and not is_in_log:
@@ -116,7 +116,7 @@ class SessionMethods:
 
 
 def _older_token_hash(call: Call, username: str) -> bytes:
-    """Return the hash of the token to resume, if the caller sent an older token of the same user (S-6)."""
+    """Return the hash of the user's previous token, sent to resume its session, or b"" if there is none (S-6)."""
     if call.headers.get(USERNAME_KEY) != username:
         return _NO_TOKEN
     token = call.headers.get(TOKEN_KEY)

@@ -45,7 +45,7 @@ class PublishMethods:
         return await self._publish(call, content, Action.SUBMIT_BATCHED_MESSAGES)
 
     async def _read_large_batch(self, messages: Sequence[mq_pb2.MessageInfo]) -> Content:
-        """Read a batch in slices, yielding to other calls. Any session can get here: authorization comes later."""
+        """Read a batch in slices, yielding to the event loop, because the caller has not been authorized yet."""
         reader = BatchReader(self._body_bytes_max)
         for start in range(0, len(messages), limits.MESSAGES_READ_AT_ONCE):
             reader.read(messages[start : start + limits.MESSAGES_READ_AT_ONCE])

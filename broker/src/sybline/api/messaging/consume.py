@@ -13,7 +13,7 @@ from typing import Final
 import grpc
 
 from sybline.api.delivery_columns import fill_response
-from sybline.api.direct import find_try_write, read_each
+from sybline.api.direct import get_nonblocking_writer, read_each
 from sybline.api.messaging.consume_request import (
     CREDIT_MAX,
     encode_session_id,
@@ -70,7 +70,7 @@ class ConsumeStream:
         self._long_calls = services.long_calls
         self._is_resumable = False
         self._session: pb.ConsumerSession | None = None  # Until the first response has carried it.
-        self._try_write = find_try_write(call.context)
+        self._try_write = get_nonblocking_writer(call.context)
         self._work: Callable[[], Awaitable[None]] | None = None  # What the writer must do before anything else.
         self._requests = 0
         self._answered = 0  # The value of `answered` that the client has.
@@ -104,7 +104,7 @@ class ConsumeStream:
         resumption = await self._read_resumption(first)
         consumer = await self._open_consumer(first, resumption)
         if resumption is not None and (consumer.uses_leases or consumer.is_named):
-            self._announce_session(first, consumer)
+            self._prepare_resumable_session_response(first, consumer)
         consumer.priority = first.priority
         self._consumer = consumer
         consumer.credit_bytes = 0 if first.credit_bytes else None
@@ -113,7 +113,7 @@ class ConsumeStream:
         closed: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         is_broken = is_interrupted = False
         try:
-            self._directory.stream_opened(self._call, consumer, lambda: self._prefetch)
+            self._directory.register_push_consumer(self._call, consumer, lambda: self._prefetch)
             await asyncio.create_task(
                 self._write_responses()
             )  # Each wakeup would otherwise resume the whole call stack.
@@ -133,7 +133,7 @@ class ConsumeStream:
             reading.cancel()
             if self._answer_timer is not None:
                 self._answer_timer.cancel()
-            self._directory.stream_closed(consumer.key, consumer.holder.consumer)
+            self._directory.unregister_push_consumer(consumer.key, consumer.holder.consumer)
             if is_interrupted and self._is_resumable:
                 self._consumers.suspend(consumer, partial(set_outcome, closed))
             else:
@@ -157,7 +157,7 @@ class ConsumeStream:
             )
         return None
 
-    def _announce_session(self, first: pb.ConsumeRequest, consumer: Consumer) -> None:
+    def _prepare_resumable_session_response(self, first: pb.ConsumeRequest, consumer: Consumer) -> None:
         holder = consumer.token if isinstance(consumer, OffsetStoringReader) else consumer.holder.consumer
         self._session = pb.ConsumerSession(id=encode_session_id(first, self._call.caller, holder))
         self._is_resumable = self._is_keepalive_due = True
@@ -342,7 +342,7 @@ class ConsumeStream:
         return response
 
     def _send_now(self) -> Callable[[], Awaitable[None]] | None:
-        """Send the next lease immediately, or return the remaining work if that requires waiting."""
+        """Send the next leased messages now and return None, or return an async function that finishes the send."""
         deliveries = self._consumer.take_lease()
         rows = self._bodies.read_now(self._consumer.key, deliveries)
         if rows is None:

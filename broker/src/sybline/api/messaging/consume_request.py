@@ -89,7 +89,7 @@ def encode_session_id(first: pb.ConsumeRequest, caller: Caller, holder: bytes) -
 
 
 def read_resumption(first: pb.ConsumeRequest, caller: Caller) -> Resumption:
-    """Validate the first request of a client that can resume."""
+    """Validate the `resume` field of a stream's first request, and return the state to resume from, if any."""
     own, given = encode_session_id(first, caller, b""), first.resume
     if not first.HasField("resume"):
         return Resumption(own)

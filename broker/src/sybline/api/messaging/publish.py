@@ -21,7 +21,7 @@ from google.protobuf.message import DecodeError
 from msgspec import structs
 
 from sybline import limits
-from sybline.api.direct import find_try_write, read_each
+from sybline.api.direct import get_nonblocking_writer, read_each
 from sybline.api.messaging.publish_frame import FrameContent, RejectedMessages, read_frame
 from sybline.api.messaging.publish_outcome import SkippedMessages, find_rejected_and_skipped
 from sybline.api.messaging.publish_parts import find_split_point, is_cheap_frame, slice_frame, split_by_headers
@@ -75,7 +75,7 @@ class PublishStream:
         self._publisher = services.gate.publisher
         self._frames_bytes_max = self._api_context.in_flight.budget.stream_bytes
         self._call = call
-        self._try_write = find_try_write(call.context)
+        self._try_write = get_nonblocking_writer(call.context)
         self._work: Awaitable[None] | None = None  # It must end before the next frame is read.
         self._frames: deque[_UnconfirmedFrame] = deque()
         self._frames_max = limits.FRAMES_IN_HAND_MAX
@@ -142,7 +142,10 @@ class PublishStream:
                 undo.pop_all()
 
     def _propose_frame(self, raw: bytes, reservation: Reservation | None = None) -> Awaitable[None] | None:
-        """Propose a frame, or return an awaitable that proposes it in parts and must finish before the next frame."""
+        """Propose a frame and return None.
+
+        If the frame must be split, return an awaitable that proposes its parts. Await it before reading the next frame.
+        """
         try:
             request, data, start, end = _BODIES.decode(raw)
         except DecodeError as error:
@@ -184,7 +187,7 @@ class PublishStream:
     async def _propose_parts(
         self, request: pb.PublishRequest, bodies: memoryview, content: FrameContent, frame: _UnconfirmedFrame
     ) -> None:
-        """Store a frame part by part. Each waits for the one before, so that the event loop runs in between."""
+        """Propose a frame in parts, each after the previous one has committed, so that other work runs in between."""
         firsts = list(accumulate((row.count for row in content.rows), initial=frame.first))
         rejected: dict[int, PartRejected] = {}  # By `after`. A later reply may repeat or extend one.
         outcome: Outcome = _NOT_PROPOSED
@@ -232,7 +235,7 @@ class PublishStream:
         return request.sequence
 
     def _on_outcome(self, frame: _UnconfirmedFrame, outcome: Outcome) -> None:
-        """Record the outcome of a frame. A client that waits for each confirm gets it directly from this callback."""
+        """Record a frame's outcome. As a fast path, confirm it inline if it is the only frame in flight."""
         frame.outcome = outcome
         if frame.memory is not None:
             frame.memory.release()

@@ -1,4 +1,4 @@
-"""Validates the columns of a publish frame and converts them to a command.
+"""Validates the columns (parallel repeated fields) of a publish frame, and converts them to a command.
 
 The cost barely grows with the number of messages, because the columns are checked and joined in C. An invalid message
 is rejected individually (T-1), while inconsistent columns end the stream.
@@ -73,7 +73,8 @@ def read_frame(
 ) -> FrameContent:
     """Parse a frame whose first message has the sequence number `first`.
 
-    `is_split` marks a frame that this member derived from a valid one, so the destination limit is not checked.
+    With `is_split`, this member built the frame by splitting a validated one, so the limit on the number of
+    destinations is not checked.
 
     Raises:
         CallError: the columns are inconsistent, or a field is unknown.
@@ -127,7 +128,8 @@ def _read_single_message(
 ) -> EnqueueFrame | None:
     """Fast path: return the command for a frame with one valid message and no option other than a group.
 
-    It needs none of the column checks. Listing the fields that are set is faster than testing each of the others.
+    Return None for any other frame, which needs full validation. One ListFields call is faster than checking that each
+    other field is unset.
     """
     fields: dict[object, Any] = dict(request.ListFields())
     size, sizes, counts = len(bodies), fields.get(_SIZES, ()), fields.get(_COUNTS, (1,))
@@ -155,7 +157,7 @@ def _read_single_message(
 
 
 def _read_single_header_set(fields: Mapping[object, Any]) -> bytes | None:
-    """Return the headers of a frame's only message, or None if the column checks will reject them."""
+    """Return the encoded headers of a frame's only message, or None if they are invalid."""
     sets, numbers = fields.get(_HEADERS, ()), fields.get(_NUMBERS, (0,))
     if not (len(numbers) == 1 and numbers[0] < len(sets) <= limits.HEADER_SETS_MAX):
         return None
@@ -169,7 +171,10 @@ def _read_single_header_set(fields: Mapping[object, Any]) -> bytes | None:
 
 
 def _check_keys(keys: Sequence[str], exchanges: Sequence[str], field: str) -> None:
-    """Reject keys that would take too much memory. The state machine rejects unknown keys individually."""
+    """Check the number and length of a frame's routing keys and exchange names, to bound memory use.
+
+    Whether they exist is checked later, by the state machine.
+    """
     if len(keys) > ROUTING_KEYS_MAX:
         raise invalid(field, "publish frame has {} routing keys; the limit is {}", len(keys), ROUTING_KEYS_MAX)
     most = limits.QUEUE_NAME_BYTES_MAX

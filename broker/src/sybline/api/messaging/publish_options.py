@@ -27,7 +27,7 @@ class RowOptions(NamedTuple):
 
 
 def has_options(request: pb.PublishRequest) -> bool:
-    """Return whether a frame has an option column."""
+    """Return whether a frame sets any delay, delivery time, TTL, priority or group."""
     return bool(request.delays_ms or request.deliver_at_ms or request.ttls_ms or request.priorities or request.groups)
 
 

@@ -17,7 +17,7 @@ _first = attrgetter("first")
 
 
 class SkippedMessages(NamedTuple):
-    """A range of stored messages that one full queue has missed (F-7)."""
+    """A range of published messages that one queue did not receive because it was full (F-7)."""
 
     first: int  # The sequence number of the first message.
     messages: int
@@ -29,7 +29,8 @@ def find_rejected_and_skipped(
 ) -> tuple[list[RejectedMessages], list[SkippedMessages]]:
     """Return all rejected and all skipped messages of a frame, in order.
 
-    `first` is the sequence number of the frame's first message. The `invalid` rows were not proposed.
+    `first` is the sequence number of the frame's first message. `invalid` lists the messages that failed validation and
+    were never proposed.
     """
     firsts = list(accumulate((row.count for row in rows), initial=first))
     left_out = {each.first for each in invalid}
@@ -79,7 +80,7 @@ def _slice_ranges(ranges: Iterable[tuple[int, int]], start: int, stop: int) -> I
 
 
 def _merge_adjacent_ranges(ranges: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
-    """Join adjacent (first, count) ranges, because each queue that skips them repeats them in the response."""
+    """Merge adjacent (first, count) ranges to shrink the response, which lists them once per full queue."""
     joined: list[tuple[int, int]] = []
     for first, count in ranges:
         if joined and sum(joined[-1]) == first:

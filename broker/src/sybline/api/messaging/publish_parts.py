@@ -1,6 +1,7 @@
 """Splits a publish frame that is too expensive for one log entry into parts (T-10).
 
-Only the member knows what a frame costs, because that depends on the queues it is routed to. A part is a range of rows.
+Clients cannot do this, because a frame's cost depends on the queues that it is routed to. A part is a range of the
+frame's rows.
 """
 
 from collections.abc import Sequence
@@ -25,7 +26,7 @@ _ROW_FIELDS: Final = tuple(
 
 
 def split_by_headers(machine: StateMachine, request: pb.PublishRequest, content: FrameContent) -> bool:
-    """Split destinations by header set where routing depends on headers (R-11), and return whether any were split.
+    """Give each header set its own destination where routing uses headers (R-11). Return whether `request` changed.
 
     Raises:
         CallError: the split yields too many destinations.

@@ -26,7 +26,7 @@ def max_stream_lifetime_s(age_s: float) -> float:
 
 
 class StreamsService(grpc.GenericRpcHandler):
-    """Finds the handler of a stream by its path, and enforces the maximum stream age."""
+    """The gRPC service sybline.v1.Streams, which also ends each streaming call at its maximum age."""
 
     def __init__(self, services: MemberServices, dispatcher: Dispatcher, *, age_s: float) -> None:
         """A stream ends after `age_s` seconds, with 10% jitter, and the client opens another one."""

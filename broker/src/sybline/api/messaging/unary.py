@@ -122,7 +122,7 @@ class _Messaging:
 
 
 def _as_frame(request: pb.PublishMessageRequest, size: int) -> streams_pb2.PublishRequest:
-    """Return the frame of one message, without its body."""
+    """Convert a unary publish request to a single-message publish frame, without the body."""
     return streams_pb2.PublishRequest(
         destinations=[streams_pb2.Destination(exchange=request.exchange, routing_key=request.routing_key)],
         sizes=[size],

@@ -15,7 +15,7 @@ from sybline.state_machine.vhosts.names import QueueKey
 
 
 class StreamBodies(BodyReader):
-    """Reads `Retained` deliveries through a separate cache, so that a replay evicts nothing that queues need."""
+    """Reads the bodies of stream messages. It has its own cache, so that a replay evicts nothing that queues need."""
 
     decoding_s = 0.0  # The time that it has spent on entries that were not cached.
 

@@ -31,7 +31,7 @@ _NACKED_MAX: Final = 10_000  # With this many messages that wait for their redel
 
 
 class OffsetStoringReader(StreamReader):
-    """A named reader.
+    """A named stream reader, whose offset is stored in the replicated state.
 
     Nacked messages are redelivered, and the stored offset stops at them until they are acked or rejected.
     """
@@ -113,11 +113,13 @@ class OffsetStoringReader(StreamReader):
     def _release_reader_name(self) -> None:
         if self._machine().version >= versions.STANDBY_READERS:
             linger_ms = limits.SUBSCRIPTION_LINGER_MS if self.may_resume else 0
-            release_name(self._multiplexer, ReleaseReader(self.number, self._options.name, self.token, linger_ms))
+            release_reader_name(
+                self._multiplexer, ReleaseReader(self.number, self._options.name, self.token, linger_ms)
+            )
 
     # --- deliveries ---
     def _advance_cursor(self, stream: StreamView, messages: int, body_bytes: int) -> list[RetainedRange]:
-        missed, deliveries = self.missed, self._take_nacked(stream)
+        missed, deliveries = self.missed, self._take_due_redelivery(stream)
         if not deliveries and len(self._nacked) < _NACKED_MAX:
             deliveries = super()._advance_cursor(stream, messages, body_bytes)
             self._pending.update(range(deliveries[0].position, self._cursor) if deliveries else ())
@@ -125,7 +127,7 @@ class OffsetStoringReader(StreamReader):
             self._schedule_offset_store()
         return deliveries
 
-    def _take_nacked(self, stream: StreamView) -> list[RetainedRange]:
+    def _take_due_redelivery(self, stream: StreamView) -> list[RetainedRange]:
         loop = asyncio.get_running_loop()
         while self._nacked and self._nacked[0][0] <= loop.time():
             found = stream.read(self._nacked[0][1], 1, 1)  # First, because it fails while the index is damaged.
@@ -228,15 +230,17 @@ class OffsetStoringReader(StreamReader):
             on_stored(Done(changed=False))
 
 
-def release_name(multiplexer: Multiplexer, command: ReleaseReader, attempts: int = _RELEASE_ATTEMPTS) -> None:
-    """Release a reader's name for a standby.
+def release_reader_name(multiplexer: Multiplexer, command: ReleaseReader, attempts: int = _RELEASE_ATTEMPTS) -> None:
+    """Release a named reader's name, so that a standby reader can take over.
 
-    This retries through an outage, because renewals would keep the name taken.
+    It retries during an outage, because this process's periodic renewals would otherwise keep the name claimed.
     """
 
     def on_outcome(outcome: Outcome) -> None:
         if isinstance(outcome, SyblineError) and attempts > 1:
-            asyncio.get_running_loop().call_later(_RELEASE_RETRY_S, release_name, multiplexer, command, attempts - 1)
+            asyncio.get_running_loop().call_later(
+                _RELEASE_RETRY_S, release_reader_name, multiplexer, command, attempts - 1
+            )
 
     multiplexer.submit_unbatched(command, on_outcome)
 

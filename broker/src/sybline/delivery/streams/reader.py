@@ -37,7 +37,7 @@ class ReaderStart(NamedTuple):
 
 
 class StreamReader(Consumer):
-    """A reader without a name. Its acks and nacks only free credit."""
+    """A stream reader that stores no offset. Its acks and nacks only free credit."""
 
     uses_leases = False
 
@@ -94,7 +94,10 @@ class StreamReader(Consumer):
         return taken
 
     def _track_lag(self, stream: StreamView, deliveries: Sequence[RetainedRange]) -> None:
-        """Track the lag. Only catching up is throttled, because publishers could otherwise outrun a reader forever."""
+        """Set `is_catching_up` if the reader is in a backlog and its lag is shrinking.
+
+        Only such readers are throttled. A throttled reader whose lag grows might never reach the end of the stream.
+        """
         now_ms = self._turns.now_ms() + self._machine().log_time_converter.timer_offset_ms
         if deliveries and deliveries[-1].entered_ms < now_ms - _TAIL_MS:
             lag = stream.next_offset - self._cursor
@@ -118,7 +121,10 @@ class StreamReader(Consumer):
         return self._find_stream() is not None
 
     def _find_stream(self) -> StreamView | None:
-        """Return the stream, or close the reader. Reads bypass the state machine, so this check is authoritative."""
+        """Return the stream, or stop the reader and return None if the stream is gone or access is denied.
+
+        Reads propose no command, so no later permission check follows.
+        """
         found = self._machine().find_stream(self.login, self.queue, Action.GET_MESSAGES, self.number)
         if not isinstance(found, Rejected):
             return found

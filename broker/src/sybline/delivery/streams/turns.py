@@ -1,4 +1,4 @@
-"""Schedules this member's stream readers: immediately at the tail, and within a time budget in a backlog."""
+"""Schedules this member's stream readers. Those that catch up on a backlog are throttled while the log is busy."""
 
 import asyncio
 from collections import Counter
@@ -43,7 +43,11 @@ class ReaderScheduler:
         self._retrying: dict[ScheduledReader, None] = {}
         self._resting: dict[ScheduledReader, None] = {}
         self._waiting: dict[int, dict[ScheduledReader, int]] = {}  # By stream, with the offset that each awaits.
-        self._seen: tuple[Callable[[], StateMachine | None], int, int] = (lambda: None, 0, 0)  # See `_list_changed`.
+        self._seen: tuple[Callable[[], StateMachine | None], int, int] = (
+            lambda: None,
+            0,
+            0,
+        )  # See `_list_changed_streams`.
         self._timer: asyncio.TimerHandle | None = None
         self._window = (0.0, 0)  # When it began, and how many entries of others there were by then.
         self._is_contended = False
@@ -73,7 +77,7 @@ class ReaderScheduler:
             self.offer(self._retrying.popitem()[0])
 
     def withdraw(self, reader: ScheduledReader) -> None:
-        """Forget a reader, and the counters of deleted streams."""
+        """Unschedule a reader, and prune the counters of deleted streams."""
         self._stop_waiting(reader)
         self._resting.pop(reader, None)
         if len(self.delivered) > 2 * self._machine().queue_count():
@@ -88,14 +92,14 @@ class ReaderScheduler:
 
     def _on_applied(self) -> None:
         machine = self._machine()
-        for number in self._list_changed(machine) if self._waiting else ():
+        for number in self._list_changed_streams(machine) if self._waiting else ():
             stream = machine.stream(number)
             for reader, offset in list(self._waiting[number].items()):
                 if stream is None or stream.next_offset > offset:
                     self._stop_waiting(reader)
                     self.offer(reader)
 
-    def _list_changed(self, machine: StateMachine) -> list[int]:
+    def _list_changed_streams(self, machine: StateMachine) -> list[int]:
         """Return the awaited streams that have grown, or all of them after a snapshot or a deletion."""
         seen, deleted, appends = self._seen
         self._seen = ref(machine), machine.deleted_queues, machine.stream_appends

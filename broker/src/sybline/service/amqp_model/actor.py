@@ -1,4 +1,4 @@
-"""The user on whose behalf declarations run."""
+"""The base class through which AMQP connections and management requests run commands as their user."""
 
 from abc import ABC, abstractmethod
 
@@ -40,7 +40,7 @@ class Actor(ABC):
         """Return a `Call` with the default deadline, as the protocol-independent services expect."""
 
     @abstractmethod
-    async def wait_for_dead_owner(self, queue: QueueKey) -> None:
+    async def wait_for_stale_exclusive_lock(self, queue: QueueKey) -> None:
         """Wait while a queue is exclusive to a possibly dead connection, such as this client's previous one."""
 
     async def catch_up(self) -> None:

@@ -13,7 +13,7 @@ _MISSING: Final = (Reason.QUEUE_NOT_FOUND, Reason.BIND_QUEUE_NOT_FOUND, Reason.E
 
 
 def _encode_arguments(client: Actor, arguments: FieldTable) -> bytes | None:
-    """Return the stored form of arguments, or None while the cluster cannot store them."""
+    """Encode binding arguments for storage, or return None if the cluster's state version does not support them."""
     return write_arguments(arguments) if client.machine().version >= AddBinding.fields_since["arguments"] else None
 
 

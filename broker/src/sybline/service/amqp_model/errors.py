@@ -64,12 +64,12 @@ def precondition_failed(text: str) -> AmqpError:
 
 
 def no_leader_error() -> AmqpError:
-    """Return the error of a member that is cut off from its cluster."""
+    """Return the error that closes connections when this member cannot reach a leader."""
     return AmqpError(ReplyCode.CONNECTION_FORCED, "this member has no leader; connect again")
 
 
 def token_expired_error() -> AmqpError:
-    """Return the error of a connection that was not renewed in time (J-3). Clients reconnect after this code."""
+    """Return the error for an expired token or certificate (J-3). Its reply code makes clients reconnect."""
     return AmqpError(ReplyCode.CONNECTION_FORCED, "the token or certificate has expired; connect with a new one")
 
 

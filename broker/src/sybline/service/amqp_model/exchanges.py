@@ -8,7 +8,12 @@ from sybline.service.amqp_model.actor import Actor
 from sybline.service.amqp_model.bindings import add_binding, remove_binding
 from sybline.service.amqp_model.declarations import check_equivalent
 from sybline.service.amqp_model.errors import AmqpError, ReplyCode, precondition_failed, translate_argument_errors
-from sybline.service.amqp_model.names import check_not_reserved, check_utf8, reject_default_exchange, stored_exchange
+from sybline.service.amqp_model.names import (
+    check_not_reserved,
+    check_utf8,
+    reject_default_exchange,
+    to_stored_exchange_name,
+)
 from sybline.service.exchange_records import ExchangeRecord
 from sybline.service.validation import check_binding_key, check_exchange_name
 from sybline.state_machine import commands
@@ -68,7 +73,7 @@ async def check_destination(client: Actor, method: methods.BasicPublish) -> None
     """Fail a publish to a missing or internal exchange at once, so that the channel stores no later publish."""
     await client.catch_up()
     client.check_permission(
-        Publish(Action.SUBMIT_BATCHED_MESSAGES, stored_exchange(method.exchange), method.routing_key)
+        Publish(Action.SUBMIT_BATCHED_MESSAGES, to_stored_exchange_name(method.exchange), method.routing_key)
     )
     if not accepts_publishes(client, method.exchange):
         raise client.error(Rejected(Reason.EXCHANGE_NOT_FOUND, method.exchange))
@@ -91,7 +96,7 @@ def _build_declaration(client: Actor, method: methods.ExchangeDeclare) -> comman
 def _check_redeclaration(client: Actor, found: DeclaredExchange, method: methods.ExchangeDeclare) -> None:
     """Check that a redeclaration matches the existing exchange.
 
-    If an administrator has created it, only the requested values are compared.
+    If the exchange has no stored AMQP declaration, only its type and the options that the client sets are compared.
     """
     wanted, traits = _build_declaration(client, method), found.traits
     received: dict[str, object] = {"type": AMQP_TYPES[wanted.kind]}

@@ -26,7 +26,7 @@ from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.service.amqp_model.actor import Actor
 from sybline.service.amqp_model.errors import precondition_failed
 from sybline.service.amqp_model.misspellings import DELAY_MISSPELLINGS, warn_of_misspelled_delay_header
-from sybline.service.amqp_model.names import stored_exchange
+from sybline.service.amqp_model.names import to_stored_exchange_name
 from sybline.service.errors import quote
 from sybline.service.header_sets import read_properties
 from sybline.service.wall_time import ToWall
@@ -62,7 +62,7 @@ def check_cc_headers(state_version: int, headers: FieldTable) -> bool:
 
 
 def check_user_id(values: dict[str, bytes], client: Actor) -> bool:
-    """Return whether the property `user-id` names another user, which requires the tag `impersonator`."""
+    """Return whether the property `user-id` names another user. Raise AmqpError if impersonation is not permitted."""
     user = client.login.account
     if "user-id" not in values or (claimed := values["user-id"].decode(errors="replace")) == user:
         return False
@@ -83,7 +83,7 @@ def split_migration_header(values: dict[str, bytes], origin: object) -> tuple[tu
             rest = values | {"headers": table}
             if not (table or had_table):
                 del rest["headers"]
-            return (key, stored_exchange(exchange)), join_properties(rest)
+            return (key, to_stored_exchange_name(exchange)), join_properties(rest)
     raise precondition_failed(
         f"the header {ORIGIN_HEADER} must be an array: [exchange, routing key, whether the original had headers]"
     )
@@ -171,7 +171,7 @@ def amend_properties(
     published: Route,
     to_wall: ToWall,
 ) -> bytes:
-    """Add the broker's metadata to a message's properties. Its own headers keep their encoding."""
+    """Add the priority, delivery count and x-death headers to encoded properties. Other headers stay byte-identical."""
     values = split_properties(properties)
     if priority:
         values["priority"] = bytes((priority,))

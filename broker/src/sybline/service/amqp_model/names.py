@@ -31,8 +31,8 @@ def strip_line_breaks(method: methods.AmqpMethod) -> methods.AmqpMethod:
     return structs.replace(method, **names) if names else method
 
 
-def stored_exchange(name: str) -> str:
-    """Return the name that an exchange has in the log."""
+def to_stored_exchange_name(name: str) -> str:
+    """Convert an AMQP exchange name to its stored name, which differs only for two built-in exchanges."""
     return _STORED.get(name, name)
 
 

@@ -1,6 +1,6 @@
 """Handlers for AMQP's queue.declare, queue.bind, queue.unbind, queue.purge and queue.delete.
 
-A declaration or a binding that changes nothing writes nothing to the log, and needs only some permission on the queue.
+A declaration or binding that changes nothing is not written to the log, and any permission on the queue suffices.
 """
 
 from sybline import limits
@@ -17,7 +17,7 @@ from sybline.service.amqp_model.names import (
     check_utf8,
     random_name,
     reject_default_exchange,
-    stored_exchange,
+    to_stored_exchange_name,
 )
 from sybline.service.declarations import compare_arguments
 from sybline.service.validation import check_binding_key, check_queue_name, check_routing_key
@@ -86,7 +86,7 @@ class QueueMethods:
             if queue is not None and is_reply_queue:  # A responder checks whether its requester still waits.
                 return methods.QueueDeclareOk(name, 0, consumers)
             if queue is not None and queue.options.exclusive:
-                await self._client.wait_for_dead_owner(queue.key)
+                await self._client.wait_for_stale_exclusive_lock(queue.key)
                 queue = self._find_queue(name)
             if queue is not None or method.passive or is_reply_queue:
                 await self._redeclare(name, queue, method)
@@ -168,7 +168,9 @@ class QueueMethods:
         self._client.check_permission(DeclarePassively("queue", name))
         source = key if exchange == ROUTING_KEYS_ALIAS else exchange
         client.check_permission(
-            SendAmqpMethod(Action.ADD_ROUTING_KEY, permissions_to_bind(source, name), (stored_exchange(exchange), key))
+            SendAmqpMethod(
+                Action.ADD_ROUTING_KEY, permissions_to_bind(source, name), (to_stored_exchange_name(exchange), key)
+            )
         )
         client.check_exclusive_owner(name)
         if exchange != ROUTING_KEYS_ALIAS:
@@ -189,7 +191,7 @@ class QueueMethods:
 
     # --- purge and delete ---
     async def _check_may_modify(self, action: Action, name: str) -> int:
-        """Catch up, check that the client may change the queue, and return the number of its consumers."""
+        """After a read barrier, check that the client may change the queue, and return its consumer count."""
         consumers = await self._count_consumers(name)
         self._client.check_permission(PerformAction(action, (name,)))
         self._client.check_exclusive_owner(name)

@@ -33,7 +33,7 @@ def request_too_large_error(bytes_max: int) -> StatusError:
 
 
 class Decompressor:
-    """Decompresses the requests of all connections, and the large ones one at a time."""
+    """Decompresses the requests of all connections. Only one large request is decompressed at a time."""
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max

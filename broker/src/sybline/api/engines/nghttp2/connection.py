@@ -38,7 +38,7 @@ _PING_ACK_BYTES: Final = 16 * limits.KIB
 
 
 class Connection:
-    """Implements `WireEvents`, `SessionEvents` and `StreamOwner`."""
+    """One client connection. It handles the events of its socket and HTTP/2 session, and owns its calls."""
 
     session: Http2Session  # It exists while `_is_serving`.
 
@@ -137,7 +137,7 @@ class Connection:
         if session.is_finished():
             self._close()
         elif self._held_ping and session.sent - self._sent_at_ping >= _PING_ACK_BYTES:
-            self._ack_held_ping()
+            self._send_delayed_ping_ack()
 
     def _close_on_error(self, error: Exception) -> None:
         if isinstance(error, SessionError):
@@ -161,7 +161,7 @@ class Connection:
         self.wire.close()
         if self._is_serving:
             self._is_serving = False
-            self.shared.timers.discard(self._held_ping_slot, self._ack_held_ping)
+            self.shared.timers.discard(self._held_ping_slot, self._send_delayed_ping_ack)
             with closing(self.session):
                 while self._streams:
                     self._streams.popitem()[1].close()
@@ -202,7 +202,7 @@ class Connection:
             self._set_timer("overhead", 0.0, self._request_reconnect)
 
     def _request_reconnect(self) -> None:
-        """Move the client's next calls to a new connection.
+        """Send GOAWAY to a client that sends too many control frames, so that it reconnects for its next calls.
 
         Open calls continue, because mass cancellation can be legitimate.
         """
@@ -223,7 +223,7 @@ class Connection:
             elif payload == _KEEPALIVE_PING and not self.wire.is_blocked:
                 self._set_timer("alive", limits.GRPC_KEEPALIVE_S, self._keep_alive)
             return
-        self._ack_held_ping()
+        self._send_delayed_ping_ack()
         now_s, sent = self._loop.time(), self.session.sent - self._sent_at_ping
         if sent:
             self._ping_strikes = 0
@@ -234,14 +234,14 @@ class Connection:
             self._violation = b"too_many_pings"  # Clients recognise this text, and ping less often.
         elif 0 < sent < _PING_ACK_BYTES:
             self._held_ping = payload
-            self._held_ping_slot = self.shared.timers.add(now_s + _PING_ACK_DELAY_S, self._ack_held_ping)
+            self._held_ping_slot = self.shared.timers.add(now_s + _PING_ACK_DELAY_S, self._send_delayed_ping_ack)
         else:
             self.session.ping(payload, is_ack=True)
 
-    def _ack_held_ping(self) -> None:
+    def _send_delayed_ping_ack(self) -> None:
         payload, self._held_ping = self._held_ping, b""
         if payload and self._is_serving:
-            self.shared.timers.discard(self._held_ping_slot, self._ack_held_ping)
+            self.shared.timers.discard(self._held_ping_slot, self._send_delayed_ping_ack)
             try:
                 self.session.ping(payload, is_ack=True)
             except SessionError:
@@ -250,7 +250,7 @@ class Connection:
 
     # --- keepalive ---
     def _keep_alive(self) -> None:
-        """Ping a client that has been silent or has not read, because a node that loses power closes no connection."""
+        """Ping a client that has stopped sending or reading, to detect a host that died without closing its socket."""
         heard_s = self._heard_s
         left_s = heard_s + limits.GRPC_KEEPALIVE_S - self._loop.time()
         if left_s > limits.TIMER_S_MIN:
@@ -275,7 +275,8 @@ class Connection:
     def go_away(self, within_s: float) -> None:
         """Ask the client to reconnect, and close the connection after its last call.
 
-        Calls are accepted until a ping shows that the client has seen the request, or for `within_s` (RFC 9113 §6.8).
+        New calls are accepted until a ping ack proves that the client has seen the GOAWAY, but for at most `within_s`
+        (RFC 9113 §6.8).
         """
         self.wire.extra_linger_s = 0.0  # A shutdown does not wait for it.
         if not self._is_serving:

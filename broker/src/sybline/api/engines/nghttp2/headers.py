@@ -34,7 +34,7 @@ class StatusError(Exception):
 
 
 def check_request(headers: dict[bytes, bytes]) -> None:
-    """Reject a request that is not gRPC with an HTTP error, so that no other client takes it for a success.
+    """Reject a non-gRPC request with an HTTP error status, because a plain HTTP client would take 200 for success.
 
     Raises:
         StatusError: the method or the content type is wrong, or a field is malformed.

@@ -64,7 +64,7 @@ class RequestReader(ABC):
 
     # --- for the handler ---
     def try_read(self) -> bytes | None:
-        """Return the next request if it has arrived, is uncompressed and fits the limit. Otherwise await `read`."""
+        """Return the next request if it is complete, uncompressed and within the size limit; otherwise None."""
         buffer = self._buffer
         if len(buffer) < _PREFIX_BYTES:
             return None
@@ -117,7 +117,7 @@ class RequestReader(ABC):
 
     # --- waiting ---
     def _must_wait(self) -> bool:
-        """Return whether the reader has to wait for more bytes. If so, the client gets the credit to send them."""
+        """Return whether the reader must wait for more bytes. If so, extend the flow-control window as needed."""
         if self._is_half_closed or self._is_ended:
             return False
         buffer = self._buffer

@@ -23,7 +23,7 @@ _POLL_S: Final = 0.005
 
 
 class Nghttp2Engine:
-    """Implements `GrpcEngine`."""
+    """The `GrpcEngine` that serves HTTP/2 on the event loop, using libnghttp2."""
 
     name = "nghttp2"
     _shared: PortState  # It exists after `start`.
@@ -97,7 +97,7 @@ class Nghttp2Engine:
 
 
 def _listen_on_all_addresses(host: str, port: int) -> list[socket.socket]:
-    """Listen on each address of a host that this machine has, as grpcio does: `localhost` usually has two."""
+    """Listen on every local address that `host` resolves to, as grpcio does. `localhost` usually has two."""
     found = () if host in EVERY_ADDRESS else socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     sockets: list[socket.socket] = []
     with ExitStack() as undo:

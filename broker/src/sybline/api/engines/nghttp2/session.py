@@ -57,7 +57,7 @@ class SessionError(Exception):
 
 
 class HeaderBlock:
-    """Header fields in the library's layout. A block can be sent any number of times."""
+    """Header fields as a C array for libnghttp2. A block can be sent any number of times."""
 
     __slots__ = ("_array", "address", "count")
 
@@ -83,7 +83,7 @@ class SessionEvents(Protocol):
     """The session's callbacks to its connection. They run inside libnghttp2."""
 
     def on_request(self, stream_id: int, fields: Fields | None) -> StreamEvents:
-        """Open a stream. `fields` is None if they exceed REFUSED_METADATA_BYTES_MAX."""
+        """Open a stream for a new request. `fields` is None if the headers exceed REFUSED_METADATA_BYTES_MAX."""
 
     def on_stream_closed(self, stream_id: int) -> None: ...
 
@@ -99,7 +99,7 @@ class Http2Session:
     """The server side of one connection. Its owner must call `close`."""
 
     def __init__(self, events: SessionEvents, streams: Mapping[int, StreamEvents]) -> None:
-        """Queue the server's settings. `events` keeps the open streams in `streams`."""
+        """Create the session and queue its SETTINGS frame. The caller keeps `streams` up to date."""
         self._events = events
         self._streams = streams
         self._error: BaseException | None = None
@@ -176,16 +176,16 @@ class Http2Session:
         _raise_on_error(_lib.nghttp2_submit_rst_stream(self._handle, 0, stream_id, code))
 
     def consume(self, stream_id: int, size: int) -> None:
-        """Let the client send this many further bytes on a stream."""
+        """Mark `size` received bytes as consumed, which reopens the stream's flow-control window."""
         _raise_on_error(_lib.nghttp2_session_consume_stream(self._handle, stream_id, size))
 
     def set_window(self, stream_id: int, size: int) -> None:
-        """Set how many unconsumed bytes the client may send."""
+        """Set the receive window of a stream, or of the connection if `stream_id` is 0."""
         _raise_on_error(_lib.nghttp2_session_set_local_window_size(self._handle, 0, stream_id, size))
 
     # --- the connection ---
     def ping(self, payload: bytes, *, is_ack: bool) -> None:
-        """Queue a ping of eight bytes. It overtakes all other frames.
+        """Queue a PING frame with an eight-byte payload. It is sent ahead of other queued frames.
 
         Raises:
             SessionError: the client has left a thousand acks unread.

@@ -1,4 +1,4 @@
-"""State shared by the connections of one port: the handlers, the open calls, the timers and the flush."""
+"""State shared by the connections of one port: handlers, open calls, timers and scheduled socket flushes."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -44,7 +44,7 @@ class PortState:
         self._flushes: list[Callable[[], None]] = []
 
     def find_route(self, path: bytes) -> MethodRoute:
-        """Return the route of a method.
+        """Return the handler and receive window size of the method at `path`.
 
         Raises:
             StatusError: no service implements the method.

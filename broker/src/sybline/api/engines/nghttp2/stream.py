@@ -35,7 +35,7 @@ _pack_prefix = PREFIX.pack
 
 
 class Stream(RequestReader):
-    """Implements `service.call.Context` for the handler, and `StreamEvents` for the session."""
+    """One gRPC call. It is the `service.call.Context` of its handler, and receives the session's `StreamEvents`."""
 
     has_status = False
     _metadata: tuple[tuple[str, str], ...] = ()
@@ -212,7 +212,7 @@ class Stream(RequestReader):
 
     # --- the end ---
     def _end_with_status(self, error: Fields | None, http_status: int = 200) -> None:
-        """Send the status after the responses, unless the call has ended already. No error means OK."""
+        """Send the status after the queued responses, unless the call has ended. An `error` of None sends OK."""
         if self._is_ended:
             return
         self._is_ended = self.has_status = True

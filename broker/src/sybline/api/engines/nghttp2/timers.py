@@ -1,4 +1,4 @@
-"""Coarse timers for deadlines. Most never expire, and one asyncio timer each would cost as much as the call."""
+"""Coarse timers for call deadlines, which rarely expire. An asyncio timer per call would cost as much as the call."""
 
 import asyncio
 from collections.abc import Callable
@@ -8,7 +8,7 @@ _SLOT_S: Final = 0.05
 
 
 class CoarseTimers:
-    """Calls back up to _SLOT_S late. All callbacks of a slot share one timer of the loop."""
+    """Groups callbacks into time slots that share one asyncio timer, so each may run up to _SLOT_S late."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
