@@ -176,7 +176,7 @@ class MemberProcess:
             *(supervise(run(), name="HTTP background work", die=end_process) for run in self._http.background),
         ]
         log.info("member_ready", member=self._member.status().member)
-        await self._administrator.compare()
+        await self._administrator.warn_if_password_differs()
 
     async def _report_health(self) -> None:
         """Report readiness to the gRPC health service, ignoring a leader change that calls can wait out (C-2)."""

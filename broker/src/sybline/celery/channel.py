@@ -31,7 +31,7 @@ _tags = itertools.count(1)
 
 
 class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not checked
-    """Queues, bindings, consumers, and their unacked messages."""
+    """A kombu channel, which declares queues and bindings, publishes, and tracks consumers and unacked messages."""
 
     supports_fanout = True
     do_restore = False  # members requeue unacked messages
@@ -81,7 +81,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
 
     @contextmanager
     def _declared_queue_client(self, queue: str) -> Iterator[BlockingBroker]:
-        """Provide the client for calls on a queue that was declared earlier.
+        """Yield the client for calls on an already declared queue, and detect that the queue has been deleted.
 
         Raises:
             ConnectionError: the cluster has deleted the temporary queue meanwhile. Celery then declares it again.
@@ -121,7 +121,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
             return broker.purge(self._cluster_queue_name(queue))
 
     def queue_delete(self, queue: str, if_unused: bool = False, if_empty: bool = False, **_: Any) -> None:
-        """Delete a queue. With `if_unused` it stays, because the consumers of other processes are not known."""
+        """Delete a queue. With `if_unused`, do nothing, because consumers in other processes cannot be detected."""
         with self._shared.use_client() as broker:
             if not (if_unused or (if_empty and _has_messages(broker.queue_info(self._cluster_queue_name(queue))))):
                 broker.delete_queue(self._cluster_queue_name(queue))
@@ -138,7 +138,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
 
     # --- publishing ---
     def basic_publish(self, message: dict[str, Any], exchange: str, routing_key: str, **_: Any) -> None:
-        """Return once the message is stored. A transient message is dropped if it is unroutable, as in AMQP."""
+        """Publish a message and wait until it is stored. An unroutable transient message is dropped, as in AMQP."""
         self._inplace_augment_message(message, exchange, routing_key)
         with self._shared.use_client() as broker:
             self.connection.publisher.publish(broker, message, exchange, self._exchange_type(exchange), routing_key)
@@ -155,7 +155,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
     ) -> None:
         """Subscribe to a queue. `drain_events` passes its messages to the callback.
 
-        A task that should not wait for its eta in this process is requeued until then.
+        A task with a future eta may be requeued with a delay instead; see `countdowns.requeue_delay_s`.
         """
         declared = self._declared[queue]
         with self._declared_queue_client(queue) as broker:
@@ -216,7 +216,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         return next(filter(None, (inbox.take(name) for inbox in self._shared.inboxes())), None)
 
     def _fetch(self, name: str) -> Lease | FetchedMessage | None:
-        """Lease one ready message. All unacked messages of a queue share one stream, which ends with the last ack."""
+        """Lease one ready message, or return None. Gets on a queue share one consume RPC until all are acked."""
         with self._shared.use_client() as broker:
             info = broker.queue_info(name)
             _reject_stream(name, info, (60, 70), "Channel.basic_get")

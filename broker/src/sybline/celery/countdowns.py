@@ -1,6 +1,6 @@
 """Decides where a task waits for its eta: in a worker, where `inspect scheduled` shows it, or in its queue.
 
-A task that waits in a worker uses up prefetch, of which a consumer has 10,000 at most, and has a lease of an hour.
+A task that waits in a worker takes one of at most 10,000 prefetch slots, and its lease expires after an hour.
 """
 
 from collections.abc import Mapping
@@ -29,7 +29,7 @@ def seconds_until_due(headers: Mapping[str, Any]) -> float:
 
 
 def can_requeue(queue: QueueInfo) -> bool:
-    """Return whether a nack with a delay is harmless: it uses up no limited attempts, and the task does not expire."""
+    """Return whether a delayed nack is harmless, which requires a queue with no attempt limit and no message TTL."""
     return queue.max_attempts is None and not queue.effective_options.message_ttl_ms
 
 
@@ -39,7 +39,7 @@ def can_hold_until_eta(queue: QueueInfo) -> bool:
 
 
 def requeue_delay_s(due_in_s: float, queue: QueueInfo, *, unacked: int, failures: int) -> float:
-    """Return for how long a consumer requeues a task, or 0 if it keeps the task.
+    """Return the delay with which a consumer should requeue a task that is not due, or 0 to keep the task.
 
     Args:
         due_in_s: The time until its eta.

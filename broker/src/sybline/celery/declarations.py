@@ -43,7 +43,7 @@ class KombuDeclaration:
 
 
 class Declarations:
-    """The declarations of one connection."""
+    """The queues and bindings that one kombu connection has declared."""
 
     def __init__(self, queue_size: int | None) -> None:
         self._queue_size = queue_size  # None: the cluster's default
@@ -68,7 +68,7 @@ class Declarations:
         self._bound.setdefault(exchange, set()).add(queue)
 
     def declare(self, broker: BlockingBroker, declared: KombuDeclaration) -> None:
-        """Create a queue unless it exists. If its options cannot be applied, use it without them, as 0.2.0 did."""
+        """Create a queue unless it exists. Options that cannot be applied are logged and ignored, for compatibility."""
         self._queues[declared.queue] = declared
         options, size = declared.options, self._length_limit_kwargs(broker, declared)
         if declared.is_auto_delete and not declared.holds_results:
@@ -86,12 +86,12 @@ class Declarations:
             )
         else:
             if options and not is_as_declared:
-                _report_differences(broker, declared, options)
+                _log_option_mismatches(broker, declared, options)
         if declared.holds_results:
             results.delete_at_exit(declared.name, broker)
 
     def _length_limit_kwargs(self, broker: BlockingBroker, declared: KombuDeclaration) -> dict[str, Any]:
-        """Return the `create_queue` keyword for the length limit. Only `queue_size` counts as set by the user."""
+        """Return the `create_queue` arguments for the length limit: explicit with `queue_size`, else a default."""
         if declared.is_auto_delete and not declared.holds_results:
             return {"defaults": {"max_messages": TEMPORARY_QUEUE_SIZE}}
         if self._queue_size is None and broker.queue_defaults().max_messages == limits.QUEUE_MESSAGES_DEFAULT:
@@ -127,7 +127,7 @@ def _try_create_queue(broker: BlockingBroker, declared: KombuDeclaration, option
     return True
 
 
-def _report_differences(broker: BlockingBroker, declared: KombuDeclaration, options: dict[str, Any]) -> None:
+def _log_option_mismatches(broker: BlockingBroker, declared: KombuDeclaration, options: dict[str, Any]) -> None:
     try:
         actual = broker.queue_info(declared.name).options
     except BrokerError as error:

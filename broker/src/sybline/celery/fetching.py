@@ -1,6 +1,6 @@
-"""Fetches a message without a consumer, because the end of a consumer would delete an auto-delete queue.
+"""Fetches a message without a consumer, because closing a consumer would delete an auto-delete queue.
 
-The Python client has only consumers, so this uses the original API.
+The Python client has no fetch method, so this calls GetMessages of the original unary API directly.
 """
 
 import logging
@@ -15,7 +15,7 @@ log = logging.getLogger(__name__)
 
 
 class FetchedMessage:
-    """An unacked message that is leased to the client's session, for `queues.lease_s`."""
+    """A fetched, unacked message. It is leased to the client's session for `queues.lease_s` seconds."""
 
     def __init__(self, broker: BlockingBroker, queue: str, message: mq_pb2.MessageData) -> None:
         self.body = message.data

@@ -19,7 +19,7 @@ Deliver = Callable[[Lease], None]
 
 
 class Inbox:
-    """Messages and errors, in the order of their arrival. The prefetch of each subscription bounds them."""
+    """A FIFO buffer of received messages and consumer errors. The subscriptions' prefetch limits bound its size."""
 
     def __init__(self) -> None:
         self._process = os.getpid()
@@ -34,7 +34,7 @@ class Inbox:
         return self._process != os.getpid()
 
     def receive(self, subscription: Subscription, deliver: Deliver) -> None:
-        """Collect the messages of a subscription for `deliver`, until its consumer ends."""
+        """Start a thread that buffers a subscription's messages, which `dispatch` later passes to `deliver`."""
         name = f"sybline {subscription.queue}"
         threading.Thread(target=self._receive, args=(subscription, deliver), name=name, daemon=True).start()
 
@@ -86,7 +86,7 @@ class Inbox:
             raise ConnectionError(f"queue {subscription.queue!r}: {arrived}") from arrived
 
     def take(self, queue: str) -> Lease | None:
-        """Remove and return the oldest message of a queue, or None if there is none."""
+        """Remove and return the oldest buffered message from `queue`, or None if there is none."""
         with self._changed:
             for place, (subscription, arrived, _) in enumerate(self._arrived):
                 if subscription.queue == queue and isinstance(arrived, Lease) and not arrived.is_lost:

@@ -68,7 +68,7 @@ class Lease:
         return True
 
     def check_before_start(self, *, may_requeue: bool) -> bool:
-        """Return whether enough of an unacked task's lease is left to start it. If not, its queue delivers it again."""
+        """Return whether an unacked task may start. If its lease is lost or too old, nack it and return False."""
         wait_s_max = limits.LEASE_S_MAX if self.subscription.has_attempt_limit else WAIT_S_MAX
         self.message._wait_for_resume()
         if self.is_lost or (may_requeue and clock.monotonic_s() - self.since_s > wait_s_max):
@@ -96,7 +96,7 @@ class Subscription:
         return len(self._leases)
 
     def add(self, message: BlockingMessage) -> Lease | None:
-        """Return the lease of a delivered message, or None if the program already has it and must not get it twice."""
+        """Register a delivery and return its lease, or None for a redelivery of a message the program already has."""
         if message.id in self.unconfirmed:
             message.ack()
             return None
@@ -131,7 +131,7 @@ class Subscription:
             lease.settle(BlockingMessage.nack)
 
     def resume(self) -> bool:
-        """Undo `cancel` and request one more message. Return False if closed, without leases, or at the lease limit."""
+        """Undo `cancel` and request one more message. Return False if closed, or holding no or too many leases."""
         with self._lock:
             if self.is_closed or not 0 < len(self._leases) < PREFETCH_MAX:
                 return False

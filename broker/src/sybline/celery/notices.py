@@ -1,4 +1,4 @@
-"""Logs each unsupported request only once, because kombu repeats declarations, in some cases for every task."""
+"""Logs each warning only once, because kombu repeats declarations, in some cases for every task."""
 
 import itertools
 import logging

@@ -41,7 +41,7 @@ class Publisher:
     def publish(
         self, broker: BlockingBroker, message: dict[str, Any], exchange: str, kind: str | None, routing_key: str
     ) -> None:
-        """Return once the message is stored. A transient message is dropped if it is unroutable, as in AMQP.
+        """Publish a message and wait until it is stored. An unroutable transient message is dropped, as in AMQP.
 
         Raises:
             InconsistencyError: a persistent message is unroutable.
@@ -74,7 +74,7 @@ class Publisher:
         _raise_if_temporary_queue_skipped(self._publish_with_fallback(broker, Destination(routing_key), body, options))
 
     def _delay_s(self, broker: BlockingBroker, message: dict[str, Any], exchange: str, routing_key: str) -> float:
-        """Return how long a task waits in its queue. One that is due soon waits in a worker, if its queues allow it."""
+        """Return the broker-side delay for a task's eta, or 0 if the task is due soon and may wait in a worker."""
         due_in_s = countdowns.seconds_until_due(message["headers"]) if "task" in message["headers"] else 0.0
         may_hold = 0 < due_in_s <= countdowns.HELD_S and DELAY not in message["headers"]
         if may_hold and self._declarations.can_hold_until_eta(broker, exchange, routing_key):

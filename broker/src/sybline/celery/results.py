@@ -30,20 +30,20 @@ def is_result_queue(queue: str) -> bool:
 
 
 def delete_at_exit(name: str, broker: BlockingBroker) -> None:
-    """Delete a queue when this process exits, unless the process that forked it has declared that queue too."""
+    """Register a queue for deletion when this process exits, unless the parent process registered it first."""
     process, _ = _owned.get(name, (os.getpid(), None))
     if name in _owned or len(_owned) < limits.QUEUES_MAX:
         _owned[name] = process, broker
 
 
 def close_at_exit(name: str, consumer: BlockingConsumer) -> None:
-    """Close a consumer before its queue is deleted at exit. Otherwise the client warns of a broken stream."""
+    """Register a consumer to be closed at exit, before its queue is deleted. This avoids a broken-stream warning."""
     _consumers[name] = consumer
 
 
 @atexit.register
 def delete_own_result_queues() -> None:
-    """Delete the result queues of this process. Those that are left after a few seconds expire."""
+    """Delete this process's result queues. Any that cannot be deleted within a few seconds are left to expire."""
     ends_s = monotonic() + _EXIT_S
     for name, (process, broker) in list(_owned.items()):
         del _owned[name]

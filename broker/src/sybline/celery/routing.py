@@ -22,7 +22,7 @@ class Destination(NamedTuple):
 
 
 def binding_of(exchange: str, kind: str | None, routing_key: str) -> Destination:
-    """Return what a queue is bound to. `kind` is the exchange's type, or None if it was not declared."""
+    """Map a kombu binding to a Sybline key and exchange. `kind` is the exchange type, or None if undeclared."""
     has_wildcard = not {"*", "#"}.isdisjoint(routing_key.split("."))
     if kind == "topic" and has_wildcard and routing_key not in (_ANY_KEY, _WORKER_EVENTS):
         return Destination(routing_key, exchange)
@@ -30,7 +30,7 @@ def binding_of(exchange: str, kind: str | None, routing_key: str) -> Destination
 
 
 def destinations_of(exchange: str, kind: str | None, routing_key: str) -> list[Destination]:
-    """Return where a message is published to. An exchange that was not declared may be a topic exchange."""
+    """Return the destinations to publish a message to. An undeclared exchange is treated like a topic exchange."""
     if not exchange:
         return [Destination(routing_key)]
     destinations = [Destination(f"{exchange}/{'' if kind == 'fanout' else routing_key}")]

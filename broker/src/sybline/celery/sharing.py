@@ -1,6 +1,6 @@
 """One client for all of a process's connections to a cluster.
 
-kombu opens connections for each thread that sends a task. A login costs members a password hash, and one client batches
+kombu opens connections for each thread that sends a task. Sharing saves a slow login for each, and one client batches
 what its threads publish. In a forked process, the client reconnects by itself.
 """
 
@@ -31,13 +31,13 @@ _Key = tuple[Access, float]
 
 
 @dataclass
-class _Shared:
+class _SharedClientEntry:
     broker: BlockingBroker
     inboxes: set[Inbox] = field(default_factory=set)  # one for each connection
 
 
 _lock = threading.Lock()  # never held during I/O
-_shared: dict[_Key, _Shared] = {}
+_shared: dict[_Key, _SharedClientEntry] = {}
 _timeouts: dict[_Key, float] = {}  # when the last call timed out
 _accepted: set[tuple[Sequence[str], Path | None]] = set()  # The members and the renewed file of each login that worked.
 
@@ -66,13 +66,15 @@ class SharedBroker:
             UnavailableError: the login timed out.
         """
         self._key = access, timeout_s
-        self._login = access.addresses, access.renewed_file
+        self._login = access.addresses, access.rotated_credential_file
         self._ping_s = min(_PING_S_MAX, timeout_s / 10)
         forks.detect_fork()
         self.inbox = Inbox()
         with _lock:
             if self._key not in _shared:
-                _shared[self._key] = _Shared(Broker(access, timeout=timeout_s, open_channel=Http2Channel).blocking())
+                _shared[self._key] = _SharedClientEntry(
+                    Broker(access, timeout=timeout_s, open_channel=Http2Channel).blocking()
+                )
             self._shared = _shared[self._key]
             self._shared.inboxes.add(self.inbox)
         self.client = self._shared.broker
@@ -83,7 +85,7 @@ class SharedBroker:
                 with self.use_client() as client:
                     client.ping()
             undo.pop_all()
-        if access.renewed_file is not None:
+        if access.rotated_credential_file is not None:
             _accepted.add(self._login)
 
     @contextmanager
@@ -93,7 +95,7 @@ class SharedBroker:
         Raises:
             UnavailableError: a call timed out, or the renewal of a credential is late.
         """
-        with self._late_renewal_as_outage():
+        with self._treat_late_credential_renewal_as_outage():
             if self._timed_out_recently():
                 self.client.ping(timeout=self._ping_s)
                 _timeouts.pop(self._key, None)
@@ -104,8 +106,11 @@ class SharedBroker:
                 raise
 
     @contextmanager
-    def _late_renewal_as_outage(self) -> Iterator[None]:
-        """Report a late credential renewal as an outage, because a worker exits after a rejected login."""
+    def _treat_late_credential_renewal_as_outage(self) -> Iterator[None]:
+        """Convert a rejected login to UnavailableError if its credential file worked before, and may be renewed.
+
+        A Celery worker exits after a rejected login, but retries after an outage.
+        """
         try:
             yield
         except AuthenticationError as error:
@@ -124,7 +129,7 @@ class SharedBroker:
             return [inbox for inbox in self._shared.inboxes if not inbox.is_inherited]
 
     def close(self) -> None:
-        """Close the inbox, and log out after the last connection."""
+        """Close this connection's inbox. If no other connection uses the shared client, log out."""
         self.inbox.close()
         forks.detect_fork()
         with _lock:

@@ -98,7 +98,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]  # kombu is not checke
         self.shared.inbox.watch(loop)
 
     def as_uri(self, uri: str, include_password: bool = False, mask: str = "**") -> str:
-        """Return the URL for a log."""
+        """Return the connection URL for logging, with the password masked unless `include_password` is set."""
         return urls.format_url(self.client, None if include_password else mask)
 
     def driver_version(self) -> str:

@@ -20,7 +20,7 @@ _NO_VHOST: Final = "/"  # With None, a failover would keep the virtual host of t
 
 
 def patch_kombu_url_parser() -> None:
-    """Let kombu parse URLs with several members: when it connects, fails over, and masks passwords."""
+    """Patch kombu's URL parser, so that it accepts `sybline://` URLs with several comma-separated hosts."""
     parse_other: Callable[[str], Any] = kombu_url._parse_url
 
     def parse(text: str) -> Any:

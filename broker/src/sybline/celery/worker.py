@@ -1,6 +1,6 @@
-"""Adapts a Celery worker whose broker is Sybline, where the transport interface has no hook.
+"""Patches Celery workers that use Sybline, for behaviour that kombu's transport interface cannot change.
 
-Other workers stay as they are.
+Workers with another broker are not affected. The patches address these problems:
 
 - Celery starts Mingle and Gossip only for the transports that it knows. Without Mingle, a new worker does not learn
   which tasks are revoked.
@@ -28,7 +28,7 @@ log = logging.getLogger(__name__)
 
 
 def adapt_workers() -> None:
-    """Adapt the workers that this process starts. A worker loads its transport before it sends `worker_init`."""
+    """Patch workers on `worker_init`. A worker loads its transport, which calls this, before it sends that signal."""
     signals.worker_init.connect(_on_worker_init)
 
 
@@ -96,7 +96,7 @@ def _build_guarded_consumers(get_consumers: Callable[[Any], list[Any]], channel:
 
 
 def _reject_undecodable(log_and_ack: Callable[[Any, Exception], None], message: Any, error: Exception) -> None:
-    """Reject the message, so that a dead-letter queue keeps it. Celery's ack has no effect then."""
+    """Reject an undecodable message so that it can be dead-lettered, before Celery's handler logs and acks it."""
     message.channel.basic_reject(message.delivery_tag)
     _handle_or_reject_malformed(lambda _: log_and_ack(message, error), message)
 
@@ -134,7 +134,7 @@ def _check_task(headers: Mapping[str, Any], payload: Any) -> None:
 
 # --- the start of a task ---
 def _may_start(request: Any, *, may_ack: bool = True) -> bool:
-    """Return whether a task may start, after sending its early ack or checking its lease. If not, it is redelivered."""
+    """Send a task's early ack or check its lease, and return whether it may start. If not, it is redelivered."""
     from celery.worker import state
 
     channel, tag = request.message.channel, request.message.delivery_tag
@@ -161,7 +161,7 @@ def _request_of(accept_callback: Any) -> Any:
 
 
 def _apply_if_leased(apply: Callable[..., Any], target: Callable[..., Any], *args: Any, **options: Any) -> Any:
-    """Submit a task to a pool in this process. The pool's thread decides whether it starts."""
+    """Submit a task to an in-process pool, wrapped so that it runs only if `_may_start` allows it at that time."""
     request = _request_of(options.get("accept_callback"))
     if request is None:
         return apply(target, *args, **options)
@@ -193,7 +193,7 @@ def _start_prefork(pool: Any, start: Callable[[], None]) -> None:
 
 
 class _OutboundJobs(deque[Any]):
-    """The jobs of a prefork pool that wait for a child process. The pool pops one just before it writes it to a child.
+    """A prefork pool's buffer of waiting jobs. It acks or checks the lease just as a job is popped for a child.
 
     An ack at any earlier point would lose tasks, because a worker that shuts down discards this buffer.
     """
@@ -208,7 +208,7 @@ class _OutboundJobs(deque[Any]):
             request = _request_of(job._accept_callback)
             if request is None or job._accepted or hasattr(job, "passed_lease_check"):  # back from a child that died
                 return job
-            may_ack = not (request.task.acks_late or self._may_be_recycling())
+            may_ack = not (request.task.acks_late or self._may_child_be_exiting())
             if _may_start(request, may_ack=may_ack):
                 job.passed_lease_check = True
                 if may_ack:
@@ -219,8 +219,8 @@ class _OutboundJobs(deque[Any]):
             job.discard()
             self._pool._putlock.release()
 
-    def _may_be_recycling(self) -> bool:
-        """Return whether a child may be exiting. The pool still writes jobs to it, and a shutdown discards them."""
+    def _may_child_be_exiting(self) -> bool:
+        """Return whether a child may be exiting at its task or memory limit, so a job sent to it might not run."""
         pool = self._pool
         tasks_max = 1 if pool._max_memory_per_child else pool._maxtasksperchild
         return bool(tasks_max) and any(done.value >= tasks_max for done in pool._on_ready_counters.values())

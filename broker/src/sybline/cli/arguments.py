@@ -1,4 +1,4 @@
-"""Building blocks of the parsers: value types, commands and groups, and the arguments that load a member's settings.
+"""Shared argparse helpers: value parsers, commands and groups, and the arguments that load a member's settings.
 
 An error about a value says which values are allowed. Commands accept no abbreviated options.
 """
@@ -33,7 +33,7 @@ _SECRET_IN_WORD: Final = re.compile(
 
 
 def redact_secrets(message: str, words: Sequence[str]) -> str:
-    """Mask the passwords in a usage error. No option takes one, but users type them by mistake."""
+    """Mask secrets from the command line `words` in a usage error. No option takes one, but users try it."""
     secrets = [word for before, word in pairwise(words) if _SECRET_OPTION.fullmatch(before) and word[:2] != "--"]
     secrets += [found[1] or found[2] for word in words if (found := _SECRET_IN_WORD.search(word))]
     for secret in filter(None, secrets):
@@ -56,7 +56,7 @@ def require_utf8(text: str) -> str:
 
 
 def parse_text(text: str) -> str:
-    """Parse a text and trim surrounding white space, as the settings do."""
+    """Check that an argument is UTF-8, and trim surrounding whitespace, as is done for settings."""
     return trim(require_utf8(text))
 
 
@@ -103,7 +103,7 @@ def seconds(text: str) -> float:
 
 
 def warn_of_missing_unit(text: str) -> None:
-    """Warn about a large number of seconds, which a RabbitMQ user probably meant as milliseconds."""
+    """Warn about a large duration without a unit: it is read as seconds, but RabbitMQ uses milliseconds."""
     number = trim(text)
     if number.isascii() and number.isdecimal() and int(number) >= _LOOKS_LIKE_MS:
         print_diagnostics(
@@ -112,7 +112,7 @@ def warn_of_missing_unit(text: str) -> None:
 
 
 def one_of(choices: Sequence[str]) -> dict[str, Any]:
-    """Return the arguments of `add_argument` for an enumeration."""
+    """Return the `add_argument` keyword arguments for an option whose value is one of `choices`."""
     return {"choices": choices, "type": lambda text: to_choice(text, choices)}
 
 

@@ -21,7 +21,7 @@ AddArguments: TypeAlias = Callable[[Any], object]  # Takes a parser, or a group 
 
 
 def argument(*names: str, **options: Any) -> AddArguments:
-    """Declare an argument, as `add_argument` takes it."""
+    """Declare a command-line argument. The parameters are those of argparse's `add_argument`."""
     return lambda parser: parser.add_argument(*names, **options)
 
 
@@ -51,9 +51,9 @@ class AdminCommand:
     Attributes:
         work: Makes the calls.
         arguments: The command-specific arguments.
-        may_watch: It has --watch.
-        in_vhost: It has --vhost. Otherwise it concerns the whole cluster.
-        confirm: The question to ask first; see `add_confirmation`.
+        may_watch: Whether the command accepts --watch.
+        in_vhost: Whether the command accepts --vhost. If not, it applies to the whole cluster.
+        confirm: The confirmation prompt to show before running; see `add_confirmation`.
         preview: Describes what would be destroyed.
     """
 
@@ -64,7 +64,7 @@ class AdminCommand:
     confirm: str = ""
     preview: Preview | None = None
 
-    def fill(self, parser: ArgumentParser) -> None:
+    def add_arguments(self, parser: ArgumentParser) -> None:
         """Add the arguments to the command's parser."""
         configure_admin_command(parser, lambda: (self.work, self.preview), may_watch=self.may_watch)
         if self.in_vhost:
@@ -76,7 +76,7 @@ class AdminCommand:
 
 
 class CommandGroup:
-    """The commands under one name, in the order of their declaration."""
+    """A group of subcommands, such as those of `sybline queues`, in declaration order."""
 
     def __init__(self, examples: str, *, in_vhost: bool = True) -> None:
         self._examples = examples
@@ -95,7 +95,7 @@ class CommandGroup:
         confirm: str = "",
         preview: Preview | None = None,
     ) -> Callable[[Work], Work]:
-        """Return a decorator that declares an `AdminCommand`. `text` is its summary. Every `list` has --watch."""
+        """Return a decorator that declares an `AdminCommand` with the help `text`. A `list` command gets --watch."""
 
         def declare(work: Work) -> Work:
             has_vhost = self._in_vhost if in_vhost is None else in_vhost
@@ -105,9 +105,9 @@ class CommandGroup:
 
         return declare
 
-    def fill(self, parser: ArgumentParser) -> None:
+    def add_arguments(self, parser: ArgumentParser) -> None:
         """Add the commands to the group's parser."""
         parser.epilog = self._examples
         actions = parser.add_subparsers(title="commands", metavar="COMMAND", required=True)
         for name, aliases, text, examples, command in self._commands:
-            command.fill(add_command(actions, name, text, examples=examples, aliases=aliases))
+            command.add_arguments(add_command(actions, name, text, examples=examples, aliases=aliases))

@@ -66,7 +66,7 @@ class LocalMember:
 
 
 def find_local_member(environment: Mapping[str, str]) -> tuple[LocalMember | None, str]:
-    """Return the local member, or the reason why its settings are invalid. Both are empty if there is no member."""
+    """Return (local member, ""), or (None, error) if its settings are invalid, or (None, "") if there is no member."""
     file = OPERATOR_CONFIG if "SYBLINE_CONFIG" not in environment and OPERATOR_CONFIG.exists() else None
     if file is None and not any(map(_MEMBER_VARIABLE.fullmatch, environment)):
         return None, ""
@@ -174,7 +174,7 @@ def add_server_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def add_vhost_argument(parser: Any, *, default: str = "the cluster's default one") -> None:
-    """Add --vhost. A command without it concerns the whole cluster, and ignores the virtual host of the environment."""
+    """Add --vhost. Commands that lack this option are cluster-wide, and ignore a virtual host in the environment."""
     parser.add_argument(
         "--vhost",
         dest="in_vhost",
@@ -210,7 +210,7 @@ def load_access(arguments: argparse.Namespace) -> Access:
         UsageError: there is no password or token and no terminal to prompt at, or a file is unusable.
         ProfileError: the saved login cannot be read.
     """
-    own, problem, profile, url = _find_defaults(arguments)
+    own, problem, profile, url = _find_connection_defaults(arguments)
     access = _load_login(arguments, own, problem, profile, url)
     return _with_vhost(access, arguments, profile, url)
 
@@ -303,13 +303,15 @@ def load_servers(arguments: argparse.Namespace) -> Access:
         UsageError: a file cannot be used.
         ProfileError: the saved login cannot be read.
     """
-    own, _, profile, url = _find_defaults(arguments)
+    own, _, profile, url = _find_connection_defaults(arguments)
     tls = _load_tls(arguments, own.tls if own else None, may_use_variable=not (own or profile))
     return Access(_choose_servers(arguments, own, profile, url), "", "", tls=tls, uses_proxy=True)
 
 
-def _find_defaults(arguments: argparse.Namespace) -> tuple[LocalMember | None, str, Profile | None, Url | None]:
-    """Return the local member, why its settings are invalid, the saved login, and the URL. Each may be missing.
+def _find_connection_defaults(
+    arguments: argparse.Namespace,
+) -> tuple[LocalMember | None, str, Profile | None, Url | None]:
+    """Return (local member, error in its settings, saved login, $SYBLINE_URL). A missing item is None or "".
 
     The saved login's certificates fill in for missing arguments. With --server and without a profile name, no saved
     login is used, because the address may belong to another cluster, which must not see the token.
@@ -456,7 +458,7 @@ def _use_profile_certificates(arguments: argparse.Namespace, profile: Profile) -
 def _load_tls(
     files: argparse.Namespace | Profile, own: TlsPaths | None, *, may_use_variable: bool = False
 ) -> Certificates | None:
-    """Return the certificates of the arguments or a saved login, else of the environment or the local member."""
+    """Load the TLS files named in `files`, falling back to those of the environment or the local member."""
     ca, cert, key = files.ca, files.cert, files.key
     is_in_variable = ca is None and may_use_variable and variables.has_ca()
     if (cert is None) != (key is None) or (cert is not None and ca is None and not is_in_variable):
@@ -476,7 +478,7 @@ def _load_tls(
 
 
 def _read_server_name(path: Path) -> str:
-    """Return a name from the local member's certificate, which need not include the loopback address."""
+    """Return a host name to verify the local member's certificate against, since it may not cover loopback."""
     from cryptography.x509 import DNSName, IPAddress
 
     from sybline.tls.certificates import parse_certificates

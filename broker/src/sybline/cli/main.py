@@ -49,9 +49,11 @@ class _LazyCommand(NamedTuple):
     def add_to(self, commands: Any) -> None:
         add_command(commands, self.name, self.text).deferred = self
 
-    def fill(self, parser: argparse.ArgumentParser) -> None:
+    def add_arguments(self, parser: argparse.ArgumentParser) -> None:
         silence_grpc()
-        getattr(import_module(f"sybline.cli.commands.{self.module}"), self.name.upper().replace("-", "_")).fill(parser)
+        getattr(
+            import_module(f"sybline.cli.commands.{self.module}"), self.name.upper().replace("-", "_")
+        ).add_arguments(parser)
 
 
 _COMMANDS: tuple[Any, ...] = (
@@ -111,10 +113,10 @@ class _Parser(argparse.ArgumentParser):
         self._words: list[str] = []
 
     def add_deferred_arguments(self) -> None:
-        """Add the arguments that were deferred."""
+        """Import the module of a lazily loaded command and add its arguments, unless that is already done."""
         deferred, self.deferred = self.deferred, None
         if deferred is not None:
-            deferred.fill(self)
+            deferred.add_arguments(self)
 
     def add_subparsers(self, **more: Any) -> Any:
         """Add commands. Arguments after the name of a command are checked by the parser of that command."""
@@ -169,7 +171,7 @@ def build_parser(*, is_lazy: bool = False) -> argparse.ArgumentParser:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the command that the arguments (default: the process's) name; return the exit status."""
+    """Parse `arguments` (default: `sys.argv`), run the command, and return the exit status."""
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):  # a path may have characters that the terminal's encoding lacks
             stream.reconfigure(errors="backslashreplace")

@@ -80,7 +80,7 @@ class MemberClient:
     """A session on one member that lasts as long as a command. Use `connected` to create it."""
 
     def __init__(self, access: Access, *, ends_s: float) -> None:
-        """`ends_s` is the command's deadline, on the event loop's clock."""
+        """Create a client whose deadline is `ends_s`, on the event loop's clock."""
         self.access = access
         self.has_lost_response = False  # A call was retried after an attempt that may have taken effect.
         self._connection = Connection(access, call_s=CALL_S, is_in_order=True)
@@ -123,10 +123,10 @@ class MemberClient:
                 raise SessionEnded(self.access.if_session_ended) from error
             raise CallFailed(self.access, self._connection.members.address, error) from None
 
-    async def call_once(self, method: str, request: Any) -> Any:
+    async def call_at_most_once(self, method: str, request: Any) -> Any:
         """Make a call that takes effect at most once, by retrying it under one idempotency key.
 
-        The retries stop before the cluster may forget the key (P-8).
+        The retries stop before the cluster's deduplication window for the key ends (P-8).
 
         Raises:
             CallFailed: the call was rejected, or the deadline passed and nothing was done.
@@ -140,7 +140,7 @@ class MemberClient:
     ) -> Any:
         """Retry a call after transient errors until its outcome is known.
 
-        `repeated_for_s` limits the retries after an attempt that may have taken effect; see `call_once`.
+        `repeated_for_s` limits the retries after an attempt that may have taken effect; see `call_at_most_once`.
 
         Raises:
             CallFailed: the call was rejected, or the deadline passed.
@@ -169,7 +169,7 @@ class MemberClient:
             raise CommandFailed(f"{error}; the outcome is unknown") from error
 
     async def call_version_gated(self, method: str, request: Any) -> Any:
-        """Like `call_with_retries`, for a method that members of an earlier release lack."""
+        """Like `call_with_retries`, but report UNIMPLEMENTED as a member that is too old for the method."""
         try:
             return await self.call_with_retries(method, request)
         except CallFailed as error:
@@ -245,7 +245,7 @@ class MemberClient:
             self._connection.login.forget_session()
 
     async def close(self) -> None:
-        """Log out with one short attempt and close the connection. A session that is left behind expires."""
+        """Make one quick logout attempt and close the connection. If the logout fails, the session expires later."""
         await self._connection.close()
 
 

@@ -35,7 +35,7 @@ class CommandResult(NamedTuple):
 def add_output_arguments(
     parser: Any, *, may_watch: bool, has_json_flag: bool = False, outputs: Sequence[str] = OUTPUTS
 ) -> None:
-    """Add --output, and optionally --watch for read-only commands and --json for the commands of 0.1.0."""
+    """Add --output, and optionally --watch (for read-only commands) and the legacy --json flag of release 0.1.0."""
     parser.add_argument("--output", **one_of(outputs), default=outputs[0], help="output format (default: %(default)s)")
     if has_json_flag:
         parser.add_argument(
@@ -165,7 +165,7 @@ def format_duration(milliseconds: int) -> str:
 
 
 def format_body_preview(data: bytes, characters_max: int) -> str:
-    """Return bytes as text on one line, cut to this length."""
+    """Return a message body as one line of escaped text, truncated to `characters_max`."""
     text = data.decode(errors="backslashreplace")
     shown = "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text[:characters_max])
     return shown if len(shown) < characters_max else shown[: characters_max - 1] + "…"
@@ -182,7 +182,7 @@ def as_json(message: "Message") -> str:
 
 
 def as_dict(message: "Message") -> dict[str, Any]:
-    """Return a message as plain data. Numbers stay numbers, and bytes become text, or base64 if they are not UTF-8."""
+    """Convert a protobuf message to a dict. Integers stay numbers; bytes become text, or base64 if not UTF-8."""
     plain: dict[str, Any] = {}
     for field in message.DESCRIPTOR.fields:
         value = getattr(message, field.name)
@@ -210,7 +210,7 @@ def _to_plain(field: Any, value: Any) -> Any:
 
 
 def with_owner_column(rows: Sequence[tuple[str, ...]], listed: Iterable[Any]) -> Sequence[tuple[str, ...]]:
-    """Return a table of queues or users with the column OWNER, if a controller manages any of them."""
+    """Append an OWNER column to a table of queues or users, if a controller such as the operator manages any."""
     owners = [each.owner.name for each in listed]
     if not any(owners):
         return rows

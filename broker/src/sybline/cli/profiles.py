@@ -54,7 +54,7 @@ def parse_profile_name(text: str) -> str:
     """Validate a profile name and return it without surrounding white space.
 
     Raises:
-        argparse.ArgumentTypeError: it cannot be the name of a file.
+        argparse.ArgumentTypeError: the name is too long, or not safe as a file name.
     """
     name = trim(text)
     if not _NAME.fullmatch(name):

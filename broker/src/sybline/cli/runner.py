@@ -45,7 +45,7 @@ def add_client_arguments(parser: Any, *, timeout_s: float, is_login: bool = Fals
 
 
 def silence_grpc() -> None:
-    """Keep gRPC from logging each failed handshake. Call this before it is imported."""
+    """Keep gRPC from logging each failed handshake. Call this before importing `grpc`."""
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
 
 
@@ -107,7 +107,7 @@ def add_lazy_admin_command(
 
     Args:
         actions: The group to add it to.
-        module: It has `COMMANDS[action]`, and may have `PREVIEWS[action]`. It is imported when the command runs.
+        module: The module to import when the command runs. It defines `COMMANDS` and optionally `PREVIEWS`.
         action: The key in `COMMANDS`.
         text: The summary for --help.
         name: The command's name. Default: `action`.
@@ -135,14 +135,14 @@ def configure_admin_command(
     outputs: Sequence[str] = OUTPUTS,
     has_steps: bool = False,
 ) -> None:
-    """Configure a parser as an administrative command, whose functions `load` returns. See `add_lazy_admin_command`."""
+    """Add the common arguments of an administrative command. `load` returns its work and preview functions."""
     add_output_arguments(parser, may_watch=may_watch, outputs=outputs)
     add_client_arguments(parser, timeout_s=_TIMEOUT_S, has_steps=has_steps)
     parser.set_defaults(run=_run, load=load, confirm="", prepare=None)
 
 
 def add_confirmation(parser: Any, question: str) -> None:
-    """Make the command ask for confirmation. `{name}` in the question is replaced by that argument."""
+    """Add --yes, and make the command ask `question` without it. `{name}` expands to the parsed argument `name`."""
     parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
     parser.set_defaults(confirm=question)
 

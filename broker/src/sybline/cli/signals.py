@@ -27,7 +27,7 @@ class StoppedBySignal(Exception):
 def run_until_stopped(work: Coroutine[Any, Any, T], *, end_early: Callable[[], bool | None] = lambda: False) -> T:
     """Run a coroutine in a new event loop and return its result.
 
-    `end_early` is called when a signal arrives. If it returns true, the work ends by itself; otherwise it is cancelled.
+    `end_early` is called when a signal arrives. If it returns true, the work is left to finish, and is not cancelled.
 
     Raises:
         StoppedBySignal: a signal cancelled the work.
@@ -57,7 +57,7 @@ async def _run(work: Coroutine[Any, Any, T], end_early: Callable[[], bool | None
 
 @contextlib.contextmanager
 def on_interrupt(callback: Callable[[], None]) -> Iterator[None]:
-    """Call a function before Ctrl-C raises KeyboardInterrupt, so that it can wake threads that block clean-up."""
+    """Within the block, call `callback` on Ctrl-C before raising KeyboardInterrupt, to wake blocked threads."""
 
     def interrupt(*_: object) -> None:
         callback()
@@ -70,7 +70,7 @@ def on_interrupt(callback: Callable[[], None]) -> Iterator[None]:
 
 
 def _signals_to_handle() -> Iterator[signal.Signals]:
-    """Yield the termination signals that are not ignored, as SIGHUP is under `nohup`."""
+    """Yield the termination signals to handle. Ignored ones, such as SIGHUP under `nohup`, are skipped."""
     if threading.current_thread() is threading.main_thread():  # Python lets no other thread set handlers
         yield from (number for number in SIGNALS if signal.getsignal(number) is not signal.SIG_IGN)
 
@@ -78,7 +78,7 @@ def _signals_to_handle() -> Iterator[signal.Signals]:
 async def run_shielded(work: Coroutine[Any, Any, T]) -> T:
     """Shield a coroutine from cancellation, and let the cancellation take effect after it has finished.
 
-    The coroutine needs a deadline of its own.
+    The coroutine needs its own timeout, because the caller cannot cancel it.
     """
     task = asyncio.ensure_future(work)
     is_cancelled = False

@@ -71,7 +71,7 @@ class OutputWriter:
 
 
 class _Backoff:
-    """Exponential backoff between two polls of the reader."""
+    """Exponential backoff for polling whether the other end of the pipe has read the output."""
 
     def __init__(self) -> None:
         self._spins = _SPINS
@@ -87,7 +87,7 @@ class _Backoff:
 
 
 def _find_unread_ioctl(mode: int) -> int | None:
-    """Return the ioctl that counts unread bytes, or None if there is nothing to count.
+    """Return the ioctl that counts unread bytes for a file of this `st_mode`, or None if there is no such ioctl.
 
     Only Linux counts them at the writing end. Elsewhere a body counts as read once it is written.
     """

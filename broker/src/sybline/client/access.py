@@ -73,24 +73,24 @@ class Access:
             raise ValueError(f"a virtual host name must be at most {limits.VHOST_NAME_BYTES_MAX} bytes, not {size}")
 
     @property
-    def renewed_file(self) -> Path | None:
-        """The path of the token or certificate used to log in, which an external program renews."""
+    def rotated_credential_file(self) -> Path | None:
+        """The token or certificate file used to log in, which an external program may rotate; None if there is none."""
         pair = self.tls.pair if self.tls and self.is_certificate_login else None
         return self.token_file or (pair[0] if pair else None)
 
     def for_administration(self) -> "Access":
-        """Return a copy for commands that must work while Redis is unavailable."""
+        """Return a copy whose session is stored in the Raft log, so that logins work while Redis is down."""
         return replace(self, is_for_administration=True)
 
 
 def check_token_path(path: Path) -> None:
-    """Raise ValueError for a JWT in place of its path, because the error for a missing file would leak the token."""
+    """Raise ValueError if `path` is a JWT instead of a file name. A file-not-found error would leak the token."""
     if is_jwt(str(path)) and not os.access(path, os.F_OK):
         raise ValueError("there is no such token file; give its path, and not the token itself")
 
 
 def reject_bearer_prefix(token: str, source: Path | str) -> None:
-    """Raise ValueError for a token that was copied with the scheme of its Authorization header."""
+    """Raise ValueError if the token starts with "Bearer ", as when it was copied from an Authorization header."""
     if token.lower().startswith("bearer "):
         raise ValueError(f'{source}: remove "Bearer " from the start, so that only the token is left')
 
@@ -144,7 +144,7 @@ def load_certificates(ca: Path, pair: tuple[Path, Path] | None, *, server_name: 
 def parse_client_certificates(
     ca: bytes, source: Path, pair: tuple[Path, Path] | None, *, server_name: str = ""
 ) -> Certificates:
-    """Like `load_certificates`, for CAs that were read from `source` already."""
+    """Like `load_certificates`, but `ca` is PEM data. `source` names its origin in error messages."""
     from sybline.tls.certificates import check_key_matches_certificate, encode_certificates, parse_certificates
     from sybline.tls.files import read_file
 

@@ -1,4 +1,4 @@
-"""The asyncio broker, which both `Broker` and `BlockingBroker` use."""
+"""The asyncio implementation of the client, on which both `Broker` and `BlockingBroker` are built."""
 
 import asyncio
 import warnings
@@ -62,7 +62,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
 
     @property
     def is_connected(self) -> bool:
-        """Whether the latest attempt reached a member that has a leader. It does no I/O, so it suits health probes."""
+        """Whether the latest call reached a member that knows a leader. This does no I/O, so it suits health probes."""
         connection = self._connection
         is_usable = not (connection.is_closed or connection.is_login_rejected or connection.is_inherited)
         return is_usable and connection.status.is_connected
@@ -86,7 +86,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
         return self
 
     async def ping(self, *, timeout: float | None = None) -> None:
-        """Return once the cluster has responded to a call that needs its leader.
+        """Check that the cluster is available, by making a call that needs a leader.
 
         Args:
             timeout: Seconds for the whole call.
@@ -103,7 +103,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
         idempotency_key: str | None = None,
         **options: Unpack[PublishKeywords],
     ) -> Skipped | None:
-        """Return once the message is fsynced on a majority of members. Concurrent publishes are batched.
+        """Publish a message and wait until a majority of members has fsynced it. Concurrent publishes are batched.
 
         Args:
             key: The routing key.
@@ -141,7 +141,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
         timeout: float | None = None,
         **options: Unpack[PublishKeywords],
     ) -> dict[int, Skipped] | None:
-        """Return once all messages are fsynced on a majority of members.
+        """Publish a batch of messages, and wait until a majority of members has fsynced all of them.
 
         Args:
             key: The routing key.
@@ -215,7 +215,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
             prefetch: Maximum number of unacked messages. By default it adapts to about 50 ms of work, or to the number
                 of messages that the program processes concurrently, up to 100.
             prefetch_bytes: Delivery pauses while the unacked messages total this many bytes. 0 means no limit.
-            priority: This consumer gets messages only while those with a higher priority have their prefetch full.
+            priority: This consumer gets messages only while those with a higher priority are at their prefetch limit.
             start: Where to begin in a stream: `"first"`, `"last"`, `"next"` (the default), an offset, a datetime, or an
                 age such as `"1h"`. Every consumer of a stream gets every message.
             reader: A name under which the cluster stores the progress in a stream. If it has a stored offset, `start`
@@ -259,9 +259,9 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
             dead_letters: Also create the dead-letter queue `NAME-dlq`.
             queue_type: `classic` or `quorum`, for a queue with RabbitMQ's defaults instead, as AMQP declares it.
                 `stream` for one that keeps its messages after they are read.
-            arguments: RabbitMQ's arguments, such as `{"x-max-length": 10}`. They need a type.
+            arguments: RabbitMQ's arguments, such as `{"x-max-length": 10}`. They require `queue_type`.
             defaults: Limits in place of the cluster's defaults, such as `{"max_messages": 500}`. A policy may raise
-                them, and an existing queue need not have them.
+                them, and they are not compared with those of an existing queue.
             timeout: Seconds for the whole call.
 
         Keyword Args:
@@ -316,7 +316,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
     async def update_queue(self, name: str, *, timeout: float | None = None, **options: Unpack[QueueKeywords]) -> None:
         """Change options of a queue, and keep the others. Its messages are kept, even above a new limit.
 
-        Programs that declare the queue with the options that it was created with keep working.
+        Redeclaring the queue with its original options still succeeds afterwards.
 
         Args:
             name: The name of the queue.
@@ -337,7 +337,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
             log.warning("queue %s: %s", name, warning)
 
     def _calls_with_shared_timeout(self, timeout: float | None) -> Callable[[str, object], Awaitable[Any]]:
-        """Return a function for several calls that share one timeout."""
+        """Return a function that makes RPCs. All its calls share one deadline, `timeout` seconds from now."""
         loop = asyncio.get_running_loop()
         ends_s = loop.time() + self._timeout_s(timeout)
 
@@ -408,7 +408,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
         """Flush buffered messages, stop all consumers, log out, and close the connection.
 
         Raises:
-            BrokerError: a message passed to a publisher's `send` was not confirmed, and nothing has raised that yet.
+            BrokerError: a message passed to a publisher's `send` was not confirmed, and no `flush` reported it.
         """
         await self._resources.close()
 

@@ -44,7 +44,7 @@ class BlockingPublisher:
 
     @property
     def skipped(self) -> Counter[str]:
-        """How many of the confirmed messages each full queue has skipped, by the name of the queue."""
+        """The number of confirmed messages that a queue did not store because it was full, by queue name."""
         return self._publisher.skipped.copy()
 
     def send(self, key: str, body: Body, headers: Headers = NO_HEADERS, **options: Unpack[PublishKeywords]) -> None:
@@ -71,7 +71,7 @@ class BlockingPublisher:
         self._loop.call(partial(_put_or_record_error, self._publisher, key, body, headers, chosen))
 
     def flush(self, *, timeout: float | None = None) -> None:
-        """Wait until all messages sent so far are confirmed, or raise the first error since the last call.
+        """Wait until all messages sent so far are confirmed. Raise the first publish error since the last flush.
 
         Args:
             timeout: Seconds to wait. Default: until each message is confirmed or has reached the broker's timeout.
@@ -99,8 +99,8 @@ def _put_or_record_error(
         publisher.keep_error(error)
 
 
-class _Runtime:
-    """The thread and the asyncio broker of one process."""
+class _ProcessRuntime:
+    """The event loop thread and the asyncio broker behind a `BlockingBroker`. Each forked process gets its own."""
 
     def __init__(self, broker: BaseBroker) -> None:
         self.broker = broker
@@ -136,7 +136,7 @@ class _Runtime:
                 self.loop.join()
 
 
-_runtimes: set[_Runtime] = set()
+_runtimes: set[_ProcessRuntime] = set()
 
 
 @atexit.register
@@ -174,12 +174,12 @@ class BlockingBroker(compat.BrokerAliases):
     def __init__(self, broker: BaseBroker) -> None:
         self._broker = broker
         self._process = forks.detect_fork()
-        self._runtimes: dict[int, _Runtime] = {}  # by process id
+        self._runtimes: dict[int, _ProcessRuntime] = {}  # by process id
         self._is_closed = False
         self._start_runtime(broker)
 
-    def _start_runtime(self, broker: BaseBroker) -> _Runtime:
-        runtime = _Runtime(broker)
+    def _start_runtime(self, broker: BaseBroker) -> _ProcessRuntime:
+        runtime = _ProcessRuntime(broker)
         winner = self._runtimes.setdefault(forks.process, runtime)  # no lock: it might be held at a fork
         if winner is runtime:
             finalize(self, runtime.abandon).atexit = False
@@ -188,7 +188,7 @@ class BlockingBroker(compat.BrokerAliases):
         return winner
 
     @property
-    def _runtime(self) -> _Runtime:
+    def _runtime(self) -> _ProcessRuntime:
         runtime = self._runtimes.get(forks.detect_fork())
         if runtime is None and self._is_closed:
             raise ClosedError
@@ -209,7 +209,7 @@ class BlockingBroker(compat.BrokerAliases):
 
     @property
     def is_connected(self) -> bool:
-        """Whether the latest attempt reached a member that has a leader. It never blocks, so it suits health probes."""
+        """Whether the latest call reached a member that knows a leader. Non-blocking, so it suits health probes."""
         if self._is_closed:
             return False
         if forks.detect_fork() not in self._runtimes:
@@ -243,7 +243,7 @@ class BlockingBroker(compat.BrokerAliases):
         idempotency_key: str | None = None,
         **options: Unpack[PublishKeywords],
     ) -> Skipped | None:
-        """Return once the message is fsynced on a majority of members, or raise as `Broker.publish` does."""
+        """Publish a message and wait until a majority of members has fsynced it. See `Broker.publish`."""
         runtime = self._runtime
         return runtime.loop.run(
             runtime.broker.publish, key, body, headers, timeout=timeout, idempotency_key=idempotency_key, **options
@@ -258,7 +258,7 @@ class BlockingBroker(compat.BrokerAliases):
         timeout: float | None = None,
         **options: Unpack[PublishKeywords],
     ) -> dict[int, Skipped] | None:
-        """Return once all messages are fsynced on a majority of members, or raise as `Broker.publish_many` does."""
+        """Publish a batch and wait until a majority of members has fsynced it. See `Broker.publish_many`."""
         return self._loop.run(
             self._async_broker.publish_many, key, to_batch(bodies), headers, timeout=timeout, **options
         )

@@ -49,9 +49,9 @@ class BlockingMessage(Delivered):
         return self._message.is_lost
 
     def _wait_for_resume(self) -> None:
-        """After a broken RPC, wait until reconnecting shows whether the lease survived.
+        """If the consume RPC has broken, block until the reconnect shows whether this message is still leased.
 
-        For a queue, that takes at most `SUSPENDED_S`.
+        For an ordinary queue (not a stream), this takes at most `SUSPENDED_S`.
         """
         while self._message._is_awaiting_resume:
             time.sleep(RESUME_POLL_S)
@@ -75,7 +75,7 @@ class BlockingMessage(Delivered):
         self._send_ack_or_nack(self._message.ack, wait, timeout)
 
     def nack(self, *, delay: Duration | None = 0.0, wait: bool = False, timeout: float | None = None) -> None:
-        """Requeue the message at its place in the queue. This counts toward the queue's `max_attempts`.
+        """Requeue the message at its original position. This counts toward the queue's `max_attempts`.
 
         Args:
             delay: Seconds before it is redelivered, up to 7 days. Default: the queue's retry backoff, if it has one.
@@ -151,7 +151,7 @@ class BlockingConsumer:
 
     @property
     def missed(self) -> int:
-        """The number of stream messages that were trimmed or lost before this consumer got them."""
+        """The number of stream messages that retention deleted, or that were lost, before this consumer read them."""
         return self._consumer.missed
 
     def __iter__(self) -> "BlockingConsumer":
@@ -275,7 +275,7 @@ class BlockingConsumer:
             self._loop.call(self._consumer.stop)
 
     def set_prefetch(self, prefetch: int) -> None:
-        """Change the maximum number of unacked messages. More may already be in flight.
+        """Change the maximum number of unacked messages. Messages already in flight may exceed a lowered limit.
 
         Args:
             prefetch: From 0 to 10,000. With 0, no further messages are requested.
@@ -295,7 +295,7 @@ class BlockingConsumer:
 
     def __enter__(self) -> "BlockingConsumer":
         if self._consumer.subscription.cursor.awaits_start:
-            self._loop.run(self._consumer.subscription.open_reader)
+            self._loop.run(self._consumer.subscription.wait_for_start_offset)
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -87,7 +87,7 @@ def connect(
 
 
 def _read_addresses(addresses: tuple[str, ...], *, has_login: bool) -> url.Url:
-    """Return the addresses passed to `connect`, and the other parts of the given or the environment's URL."""
+    """Resolve the `addresses` of `connect` to a URL. Plain addresses replace the hosts of $SYBLINE_URL."""
     for address in addresses:
         if not isinstance(address, str):
             raise TypeError(f"an address must be a string, not {type(address).__name__}")

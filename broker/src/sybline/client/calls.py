@@ -124,7 +124,7 @@ class Channel(ABC):
         metadata: tuple[tuple[str, str], ...],
         timeout_s: float | None,
     ) -> Call:
-        """Begin a call."""
+        """Start an RPC to the method at `path`, and return it."""
 
     @abstractmethod
     async def close(self) -> None:

@@ -1,4 +1,4 @@
-"""Opens a channel to a member, with the gRPC library or, where that cannot work, with `http2.py`."""
+"""Opens a channel to a member with grpcio, or with `http2.py` after a fork and under gevent or eventlet."""
 
 import gc
 import os
@@ -37,7 +37,7 @@ _uses_grpc = _parent_used_grpc = False
 def _disable_grpc_after_fork() -> None:
     """Stop using the gRPC library in a forked child if the parent process used it.
 
-    Its calls hang in the child, and cleaning up the parent's channels may abort the process. So they are leaked on
+    gRPC calls hang in the child, and cleaning up the parent's channels may abort the process. So they are leaked on
     purpose: a frozen list that refers to itself is never freed.
     """
     global _parent_used_grpc
@@ -59,13 +59,13 @@ def open_channel(address: str, access: Access) -> Any:
     # gRPC's own fork support does not cover asyncio, and aborts some children.
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
     _uses_grpc = True
-    _keep_frames_in_heap()
+    _raise_malloc_trim_threshold()
     return _open_grpc_channel(address, access)
 
 
 @cache  # once in a process: a second buffer would come from the heap, and stay there
-def _keep_frames_in_heap() -> None:
-    """Make glibc reuse the memory of one frame for the next, which raises the throughput of large messages by 10 %.
+def _raise_malloc_trim_threshold() -> None:
+    """Allocate and free one large buffer, so that glibc keeps freed memory. Large messages get 10 % faster.
 
     glibc returns free memory to the system once it exceeds twice the largest buffer freed so far, and a frame is in
     memory twice. Without this buffer, whose pages are never touched, each frame would need new pages.

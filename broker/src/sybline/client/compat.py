@@ -1,4 +1,4 @@
-"""The names of version 0.2.0, as aliases of today's names. Programs that use them keep working, without a warning."""
+"""Backward-compatible aliases for the names of release 0.2.0. Using them raises no warning."""
 
 from collections.abc import Callable, Iterable, Mapping
 from functools import wraps
@@ -43,7 +43,7 @@ class MessageAliases:
     facts = _alias("_info")
 
     def leave_block(self: Any, kind: type[BaseException] | None) -> None:
-        """Ack or nack as at the end of `async with message`. This is an old name."""
+        """Ack or nack as at the end of `async with message`. Kept for backward compatibility."""
         self._leave_block(kind)
 
     def give_back(self: Any, *, after_s: float = 0.0) -> None:
@@ -80,7 +80,7 @@ def _rename_legacy_kwargs(options: dict[str, Any], old_names: Iterable[str]) -> 
 
 
 def rename_queue_options(options: Mapping[str, Any], *, dead_letters: bool) -> dict[str, Any]:
-    """Return the options of `create_queue` under today's names.
+    """Return the options of `create_queue`, with deprecated keyword names replaced by the current ones.
 
     With dead letters, `retry_limit=0` means one attempt, whereas `max_attempts=0` means no limit.
     """

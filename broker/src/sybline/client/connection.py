@@ -163,7 +163,7 @@ class Connection(LoopBound):
         """Make an idempotent call, and retry it until it succeeds.
 
         Args:
-            method: A method of the original API or of Admin, or `Service.Method`.
+            method: `Service.Method`, or a bare method name of the MQEndpoints or Admin service.
             request: Its request.
             more: Metadata in addition to the session's.
             at: The address of a specific member.
@@ -206,7 +206,7 @@ class Connection(LoopBound):
             raise
 
     async def _probe(self) -> None:
-        """Update `status` by one call that needs a leader. It needs no valid session, so it never triggers a login."""
+        """Update `status` with a WhoAmI call, which needs a leader. An expired session does not trigger a login."""
         member = self.members.get()
         try:
             ask = member.method("Accounts.WhoAmI")
@@ -256,7 +256,7 @@ class Connection(LoopBound):
         return await ask(request, metadata=(*(login.metadata or ()), *more), timeout=self._attempt_timeout_s(ends_s))
 
     async def _confirm_vhost(self, vhost: str, ends_s: float, at: str = "", more: Metadata = ()) -> None:
-        """Raise AioRpcError unless a member confirms that calls run in this virtual host."""
+        """Raise AioRpcError unless WhoAmI reports `vhost`. Old members would silently use the default virtual host."""
         request, metadata = accounts_pb2.WhoAmIRequest(), (*more, *vhost_metadata(vhost))
         try:
             reported = (await self._ask("Accounts.WhoAmI", request, metadata, ends_s, at)).vhost
@@ -267,13 +267,13 @@ class Connection(LoopBound):
         self._vhosts.confirm(vhost, reported)
 
     async def log_in(self, *, ends_s: float = math.inf) -> None:
-        """Make one attempt at `Login.log_in`, on the current member."""
+        """Make one attempt to log in on the current member; see `Login.log_in`."""
         await self.login.log_in(self.members, partial(self._attempt_timeout_s, ends_s))
 
     async def open_session(
         self, credentials: mq_pb2.Credentials, *, at: str = "", ends_s: float = math.inf
     ) -> Metadata:
-        """Make one attempt at `Login.open_session`, for another user than this connection's."""
+        """Make one attempt to log in with another user's credentials, and return that session's metadata."""
         return await self.login.open_session(self.members.get(at), credentials, (), self._attempt_timeout_s(ends_s))
 
     def recover(self, session: SessionChannel, error: grpc.aio.AioRpcError) -> None:
@@ -310,7 +310,7 @@ class Connection(LoopBound):
             raise self._timeout_error(error) from error
 
     async def retry_with_failover(self, ask: Callable[[], Awaitable[T]], is_retried: IsRetried, *, ends_s: float) -> T:
-        """Retry `ask` or `open_session` with failover, for a caller that acts on behalf of other users.
+        """Call `ask`, failing over and retrying while `is_retried` accepts the error. Used on behalf of other users.
 
         Raises:
             AioRpcError: The error of the last attempt.
@@ -335,7 +335,7 @@ class Connection(LoopBound):
         )
 
     def _timeout_error(self, error: grpc.aio.AioRpcError | None) -> UnavailableError:
-        """Return the exception for a call that timed out. `error` is that of its last attempt, if it made one."""
+        """Return the exception for a call that timed out. `error` is the error of the last attempt, if any."""
         if error is None:
             text = f"no member completed the call in time: {self.status.last_failure}"
             return UnavailableError(text, "DEADLINE_EXCEEDED", retryable=True)

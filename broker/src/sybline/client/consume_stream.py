@@ -1,7 +1,7 @@
 """The client's side of one consume stream: it sends acks, credit and keepalives, and tracks which acks are stored.
 
 Here "ack" also covers nacks and rejects, which travel the same way. A stream whose RPC breaks is suspended
-until another one resumes it. Its messages then find that successor through `locate`.
+until another one resumes it. `locate` then maps its messages to the new stream.
 """
 
 import asyncio
@@ -87,7 +87,7 @@ class ConsumeStream:
 
     @property
     def unsent(self) -> int:
-        """The number of acks that wait for the next request."""
+        """The number of acks that are buffered for the next request."""
         return len(self.done) + len(self.returned) + len(self.rejected)
 
     @property
@@ -103,7 +103,7 @@ class ConsumeStream:
     async def send_acks(self, call: Any, first: pb.ConsumeRequest, pass_credit_on: Callable[[], None]) -> None:
         """Run the stream's writer: send acks with replacement credit, and half-close the stream once it is drained.
 
-        When this stream delivers no further messages, `pass_credit_on` is called instead of granting credit.
+        While this stream drains, it grants no credit; `pass_credit_on` gives the freed prefetch to the next stream.
         """
         self._schedule_keepalive(call)
         await call.write(first)
@@ -113,7 +113,7 @@ class ConsumeStream:
             if self.is_paused:
                 continue
             lists, delays_ms = (self.done, self.returned, self.rejected), self.delays_ms
-            self.done, self.returned, self.rejected = map(_take_duplicates, lists)
+            self.done, self.returned, self.rejected = map(_pop_duplicate_ids, lists)
             self.delays_ms = {}
             if self.unsent:
                 self.has_pending.set()
@@ -198,14 +198,17 @@ class ConsumeStream:
         self._has_stored.set()
 
     def locate(self, id_: int, request: int) -> "tuple[ConsumeStream, int]":
-        """Return the stream that now owns a message, and the request that carries its ack. Any thread may call this."""
+        """Follow resumes to the stream that now owns a message. Any thread may call this.
+
+        Return that stream and the number of the request that carries the message's ack there (0 if not acked yet).
+        """
         stream = self
         while stream.successor is not None and stream._moved.get(id_) == request:
             stream, request = stream.successor, request and _FIRST_ACKS
         return stream, request
 
     def claim(self, id_: int, body_bytes: int) -> "ConsumeStream":
-        """Return the stream on which one of this stream's messages must be acked."""
+        """Return the stream on which a message must be acked after a resume, and adjust that stream's credit."""
         stream, _ = self.locate(id_, 0)
         if stream is not self:
             stream.acked_bytes -= body_bytes  # The message has used none of its credit.
@@ -245,7 +248,7 @@ class ConsumeStream:
             self.on_silence()
 
     def note_response(self, response: pb.ConsumeResponse) -> None:
-        """Record which acks the member has stored. The response counts acks of expired leases, without ids."""
+        """Record which acks the member has stored. Acks that came after lease expiry are reported only as a count."""
         self._silent_keepalives = 0
         self._responses += 1
         if not response.answered:
@@ -263,7 +266,7 @@ class ConsumeStream:
         self._has_stored.set()
 
     def end(self) -> None:
-        """Mark the stream as ended, and log the redeliveries that this causes."""
+        """Mark the stream as ended, and log a warning if messages will be redelivered as a result."""
         self.is_over, self.is_suspended = True, False
         self._has_stored.set()
         if self._keepalive is not None:
@@ -324,8 +327,8 @@ def _unconfirmed_ack_error(why: str, reason: str, *, is_certain: bool) -> AckErr
     )
 
 
-def _take_duplicates(ids: list[int]) -> list[int]:
-    """Remove and return duplicate ids, for the next request.
+def _pop_duplicate_ids(ids: list[int]) -> list[int]:
+    """Remove repeated ids from `ids` and return them, so that they can be sent in the next request.
 
     A message whose lease has expired may come twice on one stream, and members reject a request that names it twice.
     """

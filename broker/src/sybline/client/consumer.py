@@ -58,7 +58,7 @@ class Consumer:
 
     @property
     def missed(self) -> int:
-        """The number of stream messages that were trimmed or lost before this consumer got them."""
+        """The number of stream messages that retention deleted, or that were lost, before this consumer read them."""
         return self.subscription.cursor.missed
 
     def __aiter__(self) -> "Consumer":
@@ -158,7 +158,7 @@ class Consumer:
         self.subscription.stop()
 
     def set_prefetch(self, prefetch: int) -> None:
-        """Change the maximum number of unacked messages. More may already be in flight.
+        """Change the maximum number of unacked messages. Messages already in flight may exceed a lowered limit.
 
         Args:
             prefetch: From 0 to 10,000. With 0, no further messages are requested.
@@ -172,7 +172,7 @@ class Consumer:
 
     async def __aenter__(self) -> "Consumer":
         if self.subscription.cursor.awaits_start:
-            await self.subscription.open_reader()
+            await self.subscription.wait_for_start_offset()
         return self
 
     async def __aexit__(self, *_: object) -> None:

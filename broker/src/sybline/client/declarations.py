@@ -1,4 +1,4 @@
-"""Creates and changes queues, also on members of earlier releases."""
+"""Creates and updates queues, falling back to older RPCs for members of earlier releases."""
 
 import json
 from collections.abc import Awaitable, Callable, Iterable, Mapping
@@ -17,7 +17,7 @@ _Call = Callable[[str, object], Awaitable[Any]]
 
 
 async def read_defaults(call: _Call) -> QueueOptions:
-    """Return the cluster's defaults for new queues. Members of release 0.1.0 have the built-in ones."""
+    """Return the cluster's defaults for new queues, or the built-in defaults if the member runs release 0.1.0."""
     try:
         settings = (await call("ListSettings", admin_pb2.ListSettingsRequest())).settings
     except BrokerError as error:
@@ -66,7 +66,7 @@ async def declare_queue(
 def build_definition(
     queue_type: str, arguments: Mapping[str, Any] | None, options: QueueOptions, defaults: QueueOptions
 ) -> queues_pb2.QueueDefinition:
-    """Return the definition of a queue with a type or arguments."""
+    """Build the QueueDefinition for a queue that is declared with a RabbitMQ queue type or arguments."""
     text = json.dumps(dict(arguments or {}))
     return queues_pb2.QueueDefinition(
         type=queue_type, arguments=text, options=options.specified(), defaults=defaults.limits()
@@ -78,7 +78,7 @@ def plan_declaration(
 ) -> tuple[str, queues_pb2.DeclareQueueRequest | queues_pb2.CreateQueueRequest]:
     """Return the method and the request that declare a queue. For `defaults`, see `QueueOptions.to_request`.
 
-    The older RPC is used unless an option needs the newer one.
+    CreateQueue, which older members have too, is used unless an option other than a limit needs DeclareQueue.
     """
     fields: dict[str, Any] = {"name": name, "routing_keys": keys, "dead_letters": dead_letters}
     if options.features():
@@ -87,7 +87,7 @@ def plan_declaration(
 
 
 async def update_queue(call: _Call, name: str, options: QueueOptions) -> queues_pb2.Queue:
-    """Change the specified options of a queue and return it. The method is chosen as in `plan_declaration`.
+    """Update a queue's options and return the queue. A change of limits alone goes through `update_limits`.
 
     Raises:
         InvalidOption: a limit has no meaning for this queue.
@@ -121,7 +121,7 @@ async def update_limits(call: _Call, queue: queues_pb2.Queue, options: QueueOpti
 
 
 def build_zero_max_messages_request(name: str, options: QueueOptions) -> queues_pb2.ConfigureQueueRequest:
-    """Return the request that sets limits with `max_messages=0`, which UpdateQueue would take for the default."""
+    """Build a ConfigureQueue request for limits with `max_messages=0`. UpdateQueue would read 0 as "default"."""
     chosen: dict[str, Any] = {each.name: getattr(options, each.name) for each in LIMITS}
     return queues_pb2.ConfigureQueueRequest(name=name, options=chosen | {"limits_exclude_unacked": True})
 
@@ -129,9 +129,9 @@ def build_zero_max_messages_request(name: str, options: QueueOptions) -> queues_
 async def _create_with_legacy_fallback(
     call: _Call, name: str, key: str, options: QueueOptions, defaults: QueueOptions, *, dead_letters: bool
 ) -> None:
-    """Create a queue with the service Queues, and fall back to the original API where members need that.
+    """Create a queue with the Queues service, falling back to the original API (MQEndpoints) for old members.
 
-    Members of release 0.1.0 have only the original API. Those of 0.2.0 report a difference if the queue was created
+    Members of release 0.1.0 have only the original API. Those of 0.2.0 report QUEUE_EXISTS if the queue was created
     through it with the same options, because they compare encodings.
 
     Raises:

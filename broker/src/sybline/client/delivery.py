@@ -121,7 +121,7 @@ class Delivered(MessageAliases):
 
 
 def read_rows(response: pb.ConsumeResponse, queue: str) -> Iterator[tuple[int, int, int, DeliveryInfo]]:
-    """Yield the rows of a response: first message id, number of messages, size of each, and their metadata."""
+    """Yield (first id, count, body size, metadata) for each run of similar messages in a ConsumeResponse."""
     ids = response.ids
     none = [0] * len(ids)
     sets = [decode_headers(headers) for headers in response.headers] or [NO_HEADERS]

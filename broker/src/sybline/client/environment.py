@@ -1,4 +1,4 @@
-"""The environment variables that configure a client. The Secret of a SyblineUser uses them as its keys."""
+"""The environment variables that configure a client. They are also the keys of a SyblineUser's Kubernetes Secret."""
 
 import os
 from pathlib import Path
@@ -43,7 +43,7 @@ def read_vhost() -> str:
 
 
 def has_ca() -> bool:
-    """Return whether the environment has CAs, which turn TLS on."""
+    """Return whether $SYB_CA contains CA certificates, which enables TLS."""
     return bool(trim(os.environ.get(CA_VARIABLE, "")))
 
 

@@ -68,7 +68,7 @@ class BatchPublishError(BrokerError):
 class AckError(BrokerError):
     """An ack, nack or reject was not confirmed, because the lease expired or the streaming RPC ended.
 
-    The message will be redelivered, or, if `outcome_unknown` is set, may be.
+    The message will be redelivered. If `outcome_unknown` is set, the ack may have been stored after all.
     """
 
 
@@ -89,7 +89,7 @@ class AuthenticationError(AccessError):
 
 
 class TokenExpiredError(AuthenticationError):
-    """The token file has not been renewed in time. Running consumers and Celery workers wait for the renewal."""
+    """The JWT in the token file has expired. Running consumers and Celery workers wait for a new one."""
 
 
 class PermissionDeniedError(AccessError):
@@ -128,7 +128,7 @@ def make_rpc_error(code: grpc.StatusCode, reason: str, text: str) -> grpc.aio.Ai
 
 
 def read_reason(error: grpc.aio.AioRpcError) -> str:
-    """Return the reason that the member attached to an error, or "" if no member responded."""
+    """Return the error code that the member attached, such as QUEUE_FULL, or "" if no member responded."""
     return classify(error).reason
 
 

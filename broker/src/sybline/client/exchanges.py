@@ -24,13 +24,13 @@ class ExchangeInfo:
         name: Its name.
         kind: `direct`, `fanout`, `topic`, `headers` or `consistent_hash`.
         alternate: The exchange that gets the messages which match no binding, or "".
-        bindings: The number of bindings whose source it is.
+        bindings: The number of bindings that have this exchange as their source.
         auto_delete: Whether it is deleted when its last binding is removed.
         internal: Whether it rejects publishes, and gets messages only from other exchanges and from dead-lettering.
         hash_header: The header that a consistent-hash exchange hashes instead of the routing key, or "".
         hash_property: The AMQP property that it hashes instead of the routing key, or "".
         policy: The name of the policy that matches it, or "".
-        effective_alternate: `alternate`, or else that of the policy.
+        effective_alternate: `alternate` if set, otherwise the alternate exchange from the policy.
     """
 
     name: str
@@ -114,7 +114,7 @@ class ExchangeMethods(ABC):
                 matches the arguments of bindings, and `consistent_hash` selects one binding by the routing key.
             alternate: The exchange that gets the messages which match no binding.
             hash_header: With `consistent_hash`, hash this header instead of the routing key.
-            hash_property: Or hash this AMQP property: `message_id`, `correlation_id` or `timestamp`.
+            hash_property: Alternatively, hash this AMQP property: `message_id`, `correlation_id` or `timestamp`.
             timeout: Seconds for the whole call.
 
         Raises:
@@ -252,7 +252,7 @@ class ExchangeMethods(ABC):
         arguments: BindingArguments | None = None,
         timeout: float | None = None,
     ) -> None:
-        """Bind an exchange to another one, so that it routes the matching messages further.
+        """Bind `destination` to `exchange`, so that matching messages are also routed through `destination`.
 
         Args:
             destination: The exchange that gets the messages.

@@ -1,4 +1,4 @@
-"""Notices forks by the process id, because servers such as uWSGI fork in C and run none of Python's hooks."""
+"""Detects forks by comparing process ids, because servers such as uWSGI fork in C and skip Python's fork hooks."""
 
 import os
 from collections.abc import Callable
@@ -14,7 +14,7 @@ def on_fork(callback: Callable[[], None]) -> Callable[[], None]:
 
 
 def detect_fork() -> int:
-    """Return the process id. If it has changed, call the registered functions first."""
+    """Return the current process id. If the process has forked since the last call, run the `on_fork` callbacks."""
     global process
     current = os.getpid()
     if current != process:

@@ -32,7 +32,7 @@ Confirm: TypeAlias = "asyncio.Future[Skipped | None]"
 class Frame:
     """A batch of messages that is sent as one request.
 
-    A frame is extended if a message needs members of release 0.3.0, because it has options or an empty body. Such a
+    A frame is "extended" if a message has options or an empty body, which needs release 0.3.0 or later. Such a
     frame names its routing keys in `destinations`, which makes older members reject it.
     """
 
@@ -98,7 +98,11 @@ class Frame:
         return number
 
     def request(self, producer: bytes) -> bytes:
-        """Encode the frame. A run of equally sized messages becomes one row; any other run gets one row per message."""
+        """Encode the frame as a PublishRequest.
+
+        Consecutive messages with the same key, headers and options share one row if all their bodies have the same
+        size. Otherwise each of them gets its own row.
+        """
         sizes = list(map(len, self.bodies))
         counts: list[int] = []
         row_sizes: list[int] = []
@@ -150,7 +154,7 @@ class Frame:
         """Resolve the callers' futures from the response that confirms this frame.
 
         Returns:
-            For the messages that no caller awaits: the first error, and the name of a queue for each skip.
+            For messages that no caller awaits: the first error, and a queue name each time a full queue skipped one.
         """
         self.is_done = True
         errors = self._read_errors(refusals) if refusals else {}
@@ -166,8 +170,8 @@ class Frame:
                 future.set_exception(error)
         return next(iter(errors.values()), None), chain.from_iterable(skipped.values())
 
-    def has_stored(self, refusals: Sequence[pb.PublishRefusal]) -> bool:
-        """Return whether at least one message of this frame is not covered by `refusals`."""
+    def has_stored_any_message(self, refusals: Sequence[pb.PublishRefusal]) -> bool:
+        """Return whether at least one message of this frame was stored, given the rejected ranges in `refusals`."""
         return sum(len(self._to_message_indexes(refusal)) for refusal in refusals) < len(self.bodies)
 
     def _to_message_indexes(self, messages: pb.PublishRefusal | pb.PublishSkip) -> range:
@@ -197,7 +201,7 @@ class Frame:
                 yield from range(start, end)
 
     def fail(self, error: BrokerError) -> bool:
-        """Fail all messages. Return whether any of them has no waiting caller."""
+        """Fail all messages with `error`. Return whether some have no waiting caller to receive it."""
         for _, future, _ in self.waiting:
             if not future.done():
                 future.set_exception(error)

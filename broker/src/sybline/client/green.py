@@ -47,7 +47,7 @@ def start_native_thread(function: Callable[[], object]) -> None:
 
 
 class GreenQueue(Generic[T]):
-    """A `SimpleQueue` into which a native thread may put, and whose `get` lets other greenlets run."""
+    """Like `SimpleQueue`, but a native thread may `put`, and a blocked `get` yields to other greenlets."""
 
     def __init__(self) -> None:
         self._items: deque[T] = deque()
@@ -88,7 +88,7 @@ class GreenQueue(Generic[T]):
             self._wakers.remove(wake)
 
     def _wait_in_eventlet(self, timeout_s: float) -> None:
-        """Poll, because nothing but a file descriptor for each waiter can wake eventlet's hub from another thread."""
+        """Poll for an item. Waking eventlet's hub from another thread would need a file descriptor per waiter."""
         ends_s, pause_s = time.monotonic() + timeout_s, _POLL_S[0]
         while not self._items and time.monotonic() < ends_s:
             sys.modules["eventlet"].sleep(pause_s)

@@ -1,4 +1,4 @@
-"""Calls the handler of `run` for one message, and acks the message only if the handler's code has run."""
+"""Calls the handler of `Consumer.run` for one message, then acks it on success or nacks it on an exception."""
 
 import asyncio
 import inspect
@@ -44,13 +44,13 @@ def check_handlers(handle: object, on_error: object, *, is_async: bool) -> None:
 def retry_delay_s(failures: int) -> float:
     """Return the backoff for a message that has just failed, given its earlier failures.
 
-    Without a delay, a message that always fails would be the first one at each start of the program.
+    Without a delay, a message that always fails would be redelivered first every time, and block its queue.
     """
     return min(RETRY_DELAY_S[0] * 2.0 ** min(failures - 1, _DOUBLINGS_MAX), RETRY_DELAY_S[1]) if failures else 0.0
 
 
 class Backoff:
-    """Chooses the nack delay for `run`.
+    """Chooses the nack delay for a message whose handler in `Consumer.run` has raised.
 
     A queue with its own backoff gets no nack delay, because a delay would override that backoff.
     """
@@ -84,7 +84,7 @@ def handle_blocking(
     choose_delay_s: Callable[[int], float],
     before_last_nack: Callable[[], None],
 ) -> None:
-    """Handle a message in this thread. `before_last_nack` is called if an exception is about to end the run."""
+    """Run the handler in this thread, then ack or nack. `before_last_nack` runs if an exception ends the consumer."""
     try:
         result = handle(message)
     except Exception as error:  # noqa: BLE001 - the handler may raise anything

@@ -1,4 +1,4 @@
-"""The unacked state of a consumer's RPC, which it sends when it resumes on a new RPC (T-12)."""
+"""Tracks a consumer's sent acks and nacked offsets, which it needs to resume on a new RPC after a reconnect (T-12)."""
 
 from collections.abc import Mapping
 from itertools import chain, pairwise
@@ -20,7 +20,10 @@ class Acks:
 
 
 class NackedOffsets:
-    """The messages that a named reader has nacked, and has not acked since. The cluster stores only its offset."""
+    """The stream offsets that a named reader has nacked and not acked since.
+
+    The client tracks them, because the cluster stores only one offset for each reader.
+    """
 
     def __init__(self) -> None:
         self._failed: dict[int, tuple[int, float]] = {}  # By offset: the number of nacks, and when it is due.

@@ -98,7 +98,7 @@ class Http2Channel(Channel):
         return Http2Call(self, [*headers, *metadata], serialize, parse)
 
     async def connection(self) -> "_Connection":
-        """Return a connection that takes calls.
+        """Return an HTTP/2 connection that accepts new calls, opening one if necessary.
 
         Raises:
             OSError: the member cannot be reached.
@@ -227,7 +227,7 @@ class _Connection(asyncio.Protocol):
 
     # --- calls ---
     async def wait_for_settings(self) -> None:
-        """Wait for the peer's SETTINGS frame. The kernel accepts connections even for a frozen process."""
+        """Wait for the peer's SETTINGS frame, as proof of life: a TCP connect succeeds even to a frozen process."""
         try:
             while not self._has_settings:
                 if not self.takes_calls:
@@ -239,7 +239,7 @@ class _Connection(asyncio.Protocol):
             raise
 
     async def wait_for_stream_slot(self) -> bool:
-        """Wait until the peer allows another call, and return whether this connection still takes calls."""
+        """Wait until the peer's stream limit allows another call. Return whether the connection still accepts calls."""
         while self.takes_calls and self._h2.open_outbound_streams >= self._h2.remote_settings.max_concurrent_streams:
             self._room.clear()
             await self._room.wait()
@@ -318,7 +318,7 @@ class _Connection(asyncio.Protocol):
             self._flush()
 
     def pause_writing(self) -> None:
-        """Stop sending, because the member reads slowly."""
+        """Pause sending, because the transport's write buffer is full."""
         self._may_write = False
 
     def resume_writing(self) -> None:
@@ -388,7 +388,7 @@ class _Connection(asyncio.Protocol):
             self._transport.write(data)
 
     def _ping(self) -> None:
-        """Send a keepalive ping, because a node that loses power closes no connection."""
+        """Send a keepalive ping, to detect a peer that died without closing the connection."""
         if self._calls:
             self._heard = False
             self._h2.ping(bytes(8))

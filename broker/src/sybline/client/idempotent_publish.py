@@ -38,7 +38,7 @@ async def publish_idempotently(
         connection.call,
         more=((IDEMPOTENCY_KEY, idempotency_key),),
         timeout_s=min(timeout_s, _KEYED_PUBLISH_S_MAX),
-        rejection=_find_publish_error,
+        rejection=_as_publish_error,
     )
     try:
         if data and not headers and not options.is_extended:
@@ -63,8 +63,8 @@ async def publish_idempotently(
         return None
 
 
-def _find_publish_error(error: grpc.aio.AioRpcError) -> PublishError | None:
-    """Return the error that the streaming RPC would raise for a rejected message, or None if the call itself failed."""
+def _as_publish_error(error: grpc.aio.AioRpcError) -> PublishError | None:
+    """Convert a gRPC error that rejects the message to a PublishError. Return None for other failures."""
     reason, text = read_reason(error), error.details() or ""
     if (too_old := as_members_too_old_error(error)) is not None:
         return PublishError(str(too_old), too_old.reason, retryable=True)

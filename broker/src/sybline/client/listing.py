@@ -1,4 +1,4 @@
-"""Fetches all pages of a list."""
+"""Fetches all pages of a paginated list RPC."""
 
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, TypeAlias, TypeVar
@@ -12,7 +12,7 @@ _PAGE: Final = 1_000  # The members' limit.
 
 
 async def list_all(call: Calling, method: str, request: Any, found: M) -> M:
-    """Fetch all pages of a list, and merge them into `found`."""
+    """Call a paginated list RPC until its last page, merge the pages into `found`, and return it."""
     request.page_size = _PAGE
     while True:
         page = await call(method, request)

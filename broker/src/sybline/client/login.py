@@ -1,4 +1,4 @@
-"""The session of a connection, and the metadata that authenticates its calls. It is valid on all members."""
+"""Logs in, and holds the session metadata that authenticates a connection's calls on any member."""
 
 import asyncio
 import base64
@@ -48,12 +48,12 @@ class Login:
         if access.token:
             self.metadata = _bearer(access.token)
             return
-        if access.renewed_file is not None:
+        if access.rotated_credential_file is not None:
             try:
                 await self._log_in_from_file(members, left_s())
             except grpc.aio.AioRpcError as error:
                 if read_reason(error) == "INVALID_LOGIN" and self._is_jwt_expired():
-                    raise self._report_expiry() from error
+                    raise self._log_and_build_expiry_error() from error
                 raise
             if self._following is None and not members.is_closed:
                 self._following = asyncio.create_task(self._watch_credential_file(members))
@@ -67,7 +67,7 @@ class Login:
             await self._open_or_resume_session(member, untrimmed, left_s())
 
     def _read_token_file(self) -> str:
-        """Return the newest JWT. A file that is being replaced may be empty or missing for a moment."""
+        """Reread the JWT from the token file. If that fails, as during a rotation, return the last JWT read."""
         assert self.access.token_file is not None
         try:
             self._read_jwt = read_token_file(self.access.token_file)
@@ -85,7 +85,7 @@ class Login:
         except (ValueError, LookupError, TypeError):  # Then it was rejected for its form.
             return False
 
-    def _report_expiry(self) -> TokenExpiredError:
+    def _log_and_build_expiry_error(self) -> TokenExpiredError:
         text = f"the token in {self.access.token_file} was not accepted, because it has expired"
         if self._accepted and self._expired_jwt != self._read_jwt:
             self._expired_jwt = self._read_jwt
@@ -114,7 +114,11 @@ class Login:
                 if is_retryable(error):
                     members.fail_over(member.channel)
                 else:
-                    log.warning("the new credential in %s was rejected: %s", self.access.renewed_file, error.details())
+                    log.warning(
+                        "the new credential in %s was rejected: %s",
+                        self.access.rotated_credential_file,
+                        error.details(),
+                    )
                     await asyncio.sleep(_RENEWAL_S)
 
     async def stop(self) -> None:
@@ -132,7 +136,7 @@ class Login:
     async def open_session(
         self, member: Member, credentials: mq_pb2.Credentials, last: Metadata, timeout_s: float
     ) -> Metadata:
-        """Log in and return the user and token headers. `last` has those of a session to resume (S-6).
+        """Log in and return the session's user and token headers. Pass earlier ones in `last` to resume (S-6).
 
         Raises:
             AioRpcError: The member rejected the login, or did not respond.
@@ -144,11 +148,11 @@ class Login:
         return tuple((key, str(value)) for key, value in headers if key in _SESSION_KEYS)
 
     def awaits_renewal(self, error: AuthenticationError) -> bool:
-        """Return whether a previously valid login may have failed only because its credential renewal is late."""
+        """Return whether a login that worked before may work again once its JWT or certificate file is renewed."""
         return bool(self._accepted) and (self.access.is_certificate_login or isinstance(error, TokenExpiredError))
 
     async def wait_for_renewal(self) -> None:
-        """Return after the next login, or when it is time to try the same credential again."""
+        """Wait until a login succeeds, or until it is time to retry with the unchanged credential."""
         for _ in range(round(_RENEWAL_S / TOKEN_POLL_S)):
             if self.metadata is None:
                 await asyncio.sleep(TOKEN_POLL_S)
@@ -176,7 +180,7 @@ class Login:
     def use_basic_auth(self) -> None:
         """Send the password with each call until the next login. Unlike a login, that needs no leader.
 
-        In this mode, a member knows only its bootstrap administrator.
+        In this mode, a member accepts only the first administrator from its own settings.
         """
         pair = base64.b64encode(f"{self.access.user}:{self.access.password}".encode()).decode()
         self.metadata = (("authorization", f"Basic {pair}"),)

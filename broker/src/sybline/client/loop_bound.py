@@ -18,7 +18,7 @@ class LoopBound(ABC):
     def _on_first_use(self) -> None: ...
 
     def loop(self) -> asyncio.AbstractEventLoop:
-        """Return the event loop. Raise RuntimeError in any loop but the first."""
+        """Return the running event loop, binding to it on first use. Raise RuntimeError in any other loop."""
         loop = self._loop
         if loop is not None and self._thread == get_ident() and self._process == forks.process and loop.is_running():
             return loop  # A thread runs one loop at a time, and looking it up takes a system call before Python 3.12.

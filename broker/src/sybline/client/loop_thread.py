@@ -19,7 +19,7 @@ WAKE_S: Final = 1.0  # a Ctrl-C that comes just before Python begins to wait has
 
 
 class ThreadQueue(Protocol[T]):
-    """A queue from the loop's thread to callers that block."""
+    """A thread-safe queue that passes results from the event loop's thread to blocking callers."""
 
     def put(self, item: T, /) -> None: ...
     def get(self, *, timeout: float) -> T: ...
@@ -42,7 +42,7 @@ class _CrossThreadTask(Generic[T]):
         self._task: asyncio.Task[T] | None = None
 
     def begin(self) -> None:
-        """Make the coroutine and run it."""
+        """Create the coroutine and start it as a task. Call this in the loop's thread."""
         self._task = asyncio.create_task(self._run())
         self._task.add_done_callback(self._end)
 
@@ -94,7 +94,7 @@ class LoopThread:
     def run(self, function: Callable[P, Coroutine[Any, Any, T]], *values: P.args, **options: P.kwargs) -> T:
         """Run a coroutine, and return its result. An interrupt, such as Ctrl-C, cancels it.
 
-        The loop's thread creates the coroutine, and reports its end by a queue. So an interrupt leaves no coroutine
+        The loop's thread creates the coroutine, and returns the result by a queue. So an interrupt leaves no coroutine
         behind that never began, and holds no lock that the loop needs, wherever it hits this thread.
         """
         self.raise_if_closed()
@@ -130,7 +130,7 @@ class LoopThread:
         work.begin()
 
     def call(self, function: Callable[[], object]) -> None:
-        """Schedule a function. Calls share one wakeup of the loop, because thread switches are slow."""
+        """Schedule a function in the loop's thread. Pending calls share one wakeup, as thread switches are slow."""
         self.raise_if_closed()
         self._calls.append(function)
         if not self._is_woken:

@@ -75,7 +75,7 @@ class Members:
         return self.addresses[self.current]
 
     def get(self, address: str = "") -> Member:
-        """Return the member at an address, or the current one. Its channel stays open, because streams may use it."""
+        """Return the member at `address` (default: the current member), opening its channel on first use."""
         if self.is_closed:
             raise ClosedError
         self.reload_changed_certificates()
@@ -85,7 +85,7 @@ class Members:
         return self.opened[address]
 
     def reload_changed_certificates(self) -> bytes:
-        """Use new connections if the TLS files have changed, and return the client certificate that they present."""
+        """Reload the TLS files, and replace the channels if the files changed. Return the client certificate."""
         if (tls := self._access.tls) is None:
             return b""
         if (tls.ca_file or tls.pair) and monotonic() >= self._read_due_s:
@@ -108,13 +108,13 @@ class Members:
         return next((address for address, member in self.opened.items() if member.channel is channel), self.address)
 
     def fail_over(self, left: grpc.aio.Channel) -> None:
-        """Fail over from this channel's member to the next one. Nothing changes if another one is in use already."""
+        """Switch to the next member after a failure on the channel `left`, unless that has already happened."""
         member = self.opened.get(self.address)
         if member is not None and left is member.channel:
             self.use_next()
 
     def retire(self, channel: grpc.aio.Channel) -> None:
-        """Use a new connection for further calls to this channel's member. Its calls in flight go on."""
+        """Stop using a channel for new calls, and close it after a grace period for the calls in flight."""
         for address in [address for address, member in self.opened.items() if member.channel is channel]:
             del self.opened[address]
             self._retired[channel] = asyncio.create_task(self._close_later(channel))
@@ -128,7 +128,7 @@ class Members:
 
     @contextmanager
     def using(self, channel: grpc.aio.Channel) -> Iterator[None]:
-        """Keep a channel open for a streaming RPC, even if it is retired."""
+        """Keep a channel open while the block runs a streaming RPC on it, even if `retire` has replaced it."""
         self._streams[channel] += 1
         try:
             yield

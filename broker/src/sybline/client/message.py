@@ -94,7 +94,7 @@ class Message(Delivered):
         return self._settle(self._stream.done, timeout)
 
     def nack(self, *, delay: Duration | None = 0.0, timeout: float | None = None) -> Confirmation:
-        """Requeue the message at its place in the queue. This counts toward the queue's `max_attempts`.
+        """Requeue the message at its original position. This counts toward the queue's `max_attempts`.
 
         Args:
             delay: Seconds before it is redelivered, up to 7 days. Default: the queue's retry backoff, if it has one.
@@ -166,7 +166,7 @@ class Message(Delivered):
             self._leave_block(kind)
 
     def _leave_block(self, kind: type[BaseException] | None) -> None:
-        """Ack or nack at the end of a block. `kind` is the type of its exception, if any."""
+        """Ack or nack at the end of `async with message`. `kind` is the type of the block's exception, if any."""
         if kind is None:
             self._settle(self._stream.done)
         elif issubclass(kind, Exception):
@@ -184,5 +184,5 @@ class Message(Delivered):
 
 
 def read_delay_ms(delay: Duration | None) -> int:
-    """Return the delay of a nack, or raise as `read_duration_ms` does."""
+    """Validate a nack delay and convert it to milliseconds; see `read_duration_ms`."""
     return read_duration_ms("delay", delay, limits.RETURN_DELAY_MS_MAX, may_be_zero=True) if delay else 0

@@ -1,4 +1,4 @@
-"""Validates messages before they are published. Members would reject a whole frame for some of these errors."""
+"""Validates messages before publishing, because one invalid message can make a member reject its whole batch."""
 
 import re
 from collections.abc import Iterable
@@ -24,7 +24,7 @@ def to_batch(bodies: Iterable[Body]) -> list[bytes]:
 
 
 def check_size(body_bytes: int, header_bytes: int = 0) -> int:
-    """Return the size of a message, or reject one that no cluster accepts. Members apply the cluster's own limit."""
+    """Return a message's size, or raise PublishError above the hard maximum. Members check the configured limit."""
     size = body_bytes + header_bytes
     if size > limits.BODY_BYTES_MAX:
         text = f"message of {size} bytes exceeds the largest configurable message size, {limits.BODY_BYTES_MAX} bytes"
@@ -33,7 +33,7 @@ def check_size(body_bytes: int, header_bytes: int = 0) -> int:
 
 
 def check_idempotency_key(key: str) -> None:
-    """Raise unless members accept this idempotency key."""
+    """Raise TypeError or ValueError if the idempotency key is invalid."""
     if not isinstance(key, str):
         raise TypeError(f"idempotency_key must be a string, not {type(key).__name__}")
     if not _IDEMPOTENCY_KEY.fullmatch(key):

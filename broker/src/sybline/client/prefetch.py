@@ -16,7 +16,7 @@ class Prefetch:
     """The prefetch of one consumer."""
 
     def __init__(self, prefetch: int | None) -> None:
-        """`prefetch` is the program's explicit value, or None for an adaptive one."""
+        """Use a fixed `prefetch`, or an adaptive one if it is None."""
         self.messages = self._min = prefetch or 1
         self._max = prefetch or ADAPTIVE_PREFETCH_MAX
         self._delivered = 0  # Messages delivered since the buffer last ran empty.
@@ -27,7 +27,7 @@ class Prefetch:
         self.messages = self._min = self._max = messages
 
     def raise_minimum_prefetch(self, in_progress: int) -> None:
-        """Raise the prefetch to the number of messages handled concurrently, unless an explicit one is lower."""
+        """Keep the prefetch at least at `in_progress`, the handler concurrency. A fixed prefetch is not changed."""
         self._min = max(self._min, min(in_progress, self._max))
         self.messages = max(self.messages, self._min)
 

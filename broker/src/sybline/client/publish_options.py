@@ -19,7 +19,7 @@ class PublishKeywords(TypedDict, total=False):
     """The keyword arguments that every publish method accepts. None stands for the default, except in `mandatory`.
 
     Attributes:
-        exchange: The exchange that routes the message. Default: the routing keys of the queues.
+        exchange: The exchange that routes the message. Default: the default exchange.
         delay: Seconds, a timedelta or a text such as "5min" until the message is ready for consumers, up to 30 days.
         deliver_at: When the message is ready, as a datetime with a time zone, up to 30 days from now.
         ttl: The duration after which the message expires, counted from when it is ready.

@@ -1,4 +1,4 @@
-"""The publish stream: sends frames in order, and resolves their futures on confirm, rejection or timeout.
+"""The publish stream: sends frames (message batches) in order, and resolves their futures with the outcome.
 
 After a stream breaks, unconfirmed frames are resent on the next one. Members deduplicate them by producer id and
 sequence number.
@@ -82,7 +82,7 @@ class PublishStream:
         return [*self._sent, *self._full, *([self._open] if self._open.bodies else [])]
 
     def _seal_frame(self) -> None:
-        """Queue the open frame for sending."""
+        """Close the frame that is being filled, and queue it for sending."""
         self._full.append(self._swap_open_frame())
         self._may_send.set()
 
@@ -121,7 +121,7 @@ class PublishStream:
             frame = self._sent.popleft()
             self._bytes -= frame.size
             if frame.is_extended and not self._takes_extended:
-                self._takes_extended = frame.has_stored(refusals)
+                self._takes_extended = frame.has_stored_any_message(refusals)
             error, skipping = frame.settle(refusals, skips)
             if error is not None:
                 self.keep_error(error)
@@ -132,7 +132,7 @@ class PublishStream:
         self._may_send.set()
 
     def _target_messages_per_frame(self) -> int:
-        """Return the target frame size: half the messages in flight, so that storing and producing overlap."""
+        """Return half the number of messages in flight, so that one frame fills while the other is stored."""
         in_flight = sum(len(frame.bodies) for frame in self._sent)
         return FRAME_MESSAGES_MAX if in_flight < HALVES_FROM else min(in_flight // 2, FRAME_MESSAGES_MAX)
 
@@ -142,7 +142,7 @@ class PublishStream:
 
     # --- failures ---
     def keep_error(self, error: Exception) -> None:
-        """Keep the error of a message that no caller waits for. It is logged too, because `flush` may never come."""
+        """Save the first error of an unawaited message for `flush`. Log it too, in case `flush` is never called."""
         if self._error is None:
             self._error = error
             log.warning("a message passed to send() was not confirmed: %s", error)
@@ -186,7 +186,7 @@ class PublishStream:
         self._notify_progress()
 
     def _fail_unsupported_frames(self, why: str) -> None:
-        """Fail the rejected frame and all queued ones with options or empty bodies, which old members reject."""
+        """Fail the sent and queued frames that have options or empty bodies, after an old member has rejected one."""
         text = f"publish options and empty bodies need release 0.3.0 on all members, so finish the upgrade first: {why}"
         error = PublishError(text, _TOO_OLD, retryable=True)
         # The version of the cluster may have risen just now, in which case an earlier stream may have stored it.
@@ -222,7 +222,7 @@ class PublishStream:
             self._assign_sequence(frame)
 
     def _on_task_done(self, task: "asyncio.Task[None]") -> None:
-        """Fail all pending messages when the sending task ends: by `close`, with the event loop, or by a bug."""
+        """Fail all pending messages when the sending task ends, whether by `close`, loop shutdown or a bug."""
         self._task = None
         error = BrokerError("the publisher failed", "INTERNAL", outcome_unknown=True)
         if task.cancelled():
@@ -256,7 +256,7 @@ class PublishStream:
                 pause_s = min(2 * pause_s, PAUSE_S[1])
 
     async def _run_rpc_and_recover(self, session: SessionChannel) -> None:
-        """Use one stream until it ends, and prepare for the next one.
+        """Run one publish RPC until it ends, then handle its error, for example by failing over.
 
         Raises:
             BrokerError: A non-retryable error occurred.
@@ -268,7 +268,9 @@ class PublishStream:
         except grpc.aio.AioRpcError as error:
             is_rejected = is_too_large(error) or read_reason(error) == "INVALID_ARGUMENT"
             if self._producer is not producer:  # `_expire` has abandoned the stream.
-                connection.status.note_lost(connection.members.address_of(session.channel), "a publish timed out")
+                connection.status.note_connection_lost(
+                    connection.members.address_of(session.channel), "a publish timed out"
+                )
                 connection.members.fail_over(session.channel)
             elif error.code() is grpc.StatusCode.ABORTED:
                 # Members forget a producer that was silent for a day. They confirmed all earlier frames.
@@ -317,7 +319,7 @@ class PublishStream:
 
 
 def _is_oversized(frame: Frame) -> bool:
-    """Return whether a frame exceeds the default body limit. It is sent alone, as a member may close the stream."""
+    """Return whether a frame exceeds the default body size limit, so that a member may reject it."""
     return frame.size > limits.BODY_BYTES_DEFAULT + MESSAGE_COST
 
 
@@ -332,7 +334,7 @@ def _describe_cluster_too_old(error: grpc.aio.AioRpcError, address: str) -> str:
 
 
 def _unknown_outcome_error(error: BrokerError) -> BrokerError:
-    """Return the error for messages that an earlier stream may have stored."""
+    """Return an outcome-unknown version of `error`, for messages that an earlier RPC may have stored."""
     text = f"whether the message is stored is unknown, and it cannot be sent again: {error}"
     if isinstance(error, AccessError):
         return UnavailableError(text, "OUTCOME_UNKNOWN", outcome_unknown=True)

@@ -1,4 +1,4 @@
-"""The publisher, with automatic batching: messages published while a frame is in flight go into the next one.
+"""The publisher. Messages published while a frame (a batch) is in flight are collected in the next frame.
 
 There is no linger delay: a message is sent at once if nothing is in flight. `publish_stream.py` sends the frames.
 """
@@ -30,7 +30,7 @@ class Publisher(PublishStream):
     """Publishes messages on one streaming RPC. Their order is preserved within each queue.
 
     Attributes:
-        skipped: How many of the messages passed to `send` each full queue has skipped, by the name of the queue.
+        skipped: The number of messages from `send` that a queue did not store because it was full, by queue name.
     """
 
     def __init__(self, connection: Connection, timeout: float) -> None:
@@ -68,7 +68,7 @@ class Publisher(PublishStream):
     async def publish_checked(
         self, key: str, body: Body, headers: Headers, options: PublishOptions | None, timeout: float | None
     ) -> Skipped | None:
-        """Publish a message whose options are validated, as `publish` does."""
+        """Like `publish`, but with options that are already validated."""
         loop = self._connection.loop()
         deadline_s = loop.time() + (self._limit_s if timeout is None else wait_limit_s(timeout, self._timeout))
         if self._bytes >= BUFFERED_BYTES_MAX:
@@ -187,7 +187,7 @@ class Publisher(PublishStream):
 
     # --- frames ---
     async def wait_for_room(self, deadline_s: float | None = None) -> None:
-        """Wait until the buffer has room. Hot paths check the size first, because a coroutine costs more."""
+        """Wait until the send buffer has room. Hot paths check the size inline first, to avoid creating a coroutine."""
         if self._bytes >= BUFFERED_BYTES_MAX:
             try:
                 async with asyncio.timeout_at(deadline_s or asyncio.get_running_loop().time() + self._limit_s):
@@ -211,21 +211,21 @@ class Publisher(PublishStream):
         return future
 
     def put(self, key: str, body: Body, headers: Headers = NO_HEADERS, options: PublishOptions | None = None) -> Frame:
-        """Put a message into the open frame, and return the frame.
+        """Add a message to the frame that is being filled, and return that frame.
 
         Only the event loop of the connection may call this.
         """
         frame = self._open
         if key != frame.key or headers or options or type(body) is not bytes:
-            return self._put_checked(key, body, headers, options or DEFAULT_OPTIONS)
+            return self._validate_and_put(key, body, headers, options or DEFAULT_OPTIONS)
         size = frame.size + len(body) + MESSAGE_COST
         if not body or size >= FRAME_BYTES or len(frame.bodies) + 1 >= self._frame_messages:
-            return self._put_checked(key, body, headers, DEFAULT_OPTIONS)
+            return self._validate_and_put(key, body, headers, DEFAULT_OPTIONS)
         frame.size = size
         frame.bodies.append(body)
         return frame
 
-    def _put_checked(self, key: str, body: Body, headers: Headers, options: PublishOptions) -> Frame:
+    def _validate_and_put(self, key: str, body: Body, headers: Headers, options: PublishOptions) -> Frame:
         """The slow path of `put`: validate a message, add it, and seal the frame if it is full."""
         if self.is_closed or self._connection.is_closed:
             raise ClosedError("the publisher is closed")
@@ -253,7 +253,7 @@ class Publisher(PublishStream):
         return frame
 
     def _may_share_frame(self, *, is_extended: bool) -> bool:
-        """Return whether a message may join the open frame, when either of them needs the extended format."""
+        """Return whether a message may join the current frame, if either has publish options or an empty body."""
         frame = self._open
         return len(frame.bodies) < limits.MARKED_ROWS_MAX and (self._takes_extended or is_extended == frame.is_extended)
 

@@ -28,7 +28,7 @@ class QueueInfo(compat.QueueInfoAliases):
         queue_type: `classic`, `quorum` or `stream`, or "" for a queue that was declared without a type.
         arguments: The arguments that it was declared with.
         offsets: The offsets that a stream retains, or None for an ordinary queue.
-        held_by: The option of flow control that holds messages back now, such as `rate_limit`, or "".
+        held_by: The flow-control option that currently throttles delivery, such as `rate_limit`, or "".
     """
 
     ready: int
@@ -49,7 +49,7 @@ class QueueInfo(compat.QueueInfoAliases):
 
     @classmethod
     def from_proto(cls, queue: queues_pb2.Queue) -> "QueueInfo":
-        """Return the information in a member's response."""
+        """Build a QueueInfo from the protobuf message."""
         effective, counts = QueueOptions.effective_of(queue), queue.counts
         return cls(
             ready=counts.ready,

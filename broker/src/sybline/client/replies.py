@@ -1,4 +1,4 @@
-"""The headers of request and reply, and the sending of a reply (F-12)."""
+"""Request/reply messaging: its reserved headers, and publishing a reply (F-12)."""
 
 from typing import Final
 

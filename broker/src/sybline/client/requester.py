@@ -1,4 +1,4 @@
-"""The requests of one broker. They share one exclusive reply queue, which is created on first use (F-12)."""
+"""The requesting side of request/reply. A client's requests share one lazily created, exclusive reply queue (F-12)."""
 
 import asyncio
 import math

@@ -1,4 +1,4 @@
-"""A broker's connection and streams, and how they are closed, also when the program abandons the broker."""
+"""Owns a client's connection, publishers and consumers, and closes them on `close` or garbage collection."""
 
 import asyncio
 from contextlib import suppress

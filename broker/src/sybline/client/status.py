@@ -18,7 +18,7 @@ log: Final = logging.getLogger("sybline.client")
 
 
 class Status:
-    """The outcome of a connection's latest calls."""
+    """Whether the cluster is reachable, judging by a connection's latest calls and probes."""
 
     def __init__(self, *, is_logged: bool) -> None:
         self.is_connected = False
@@ -44,18 +44,18 @@ class Status:
             self._failing_since_s, self.last_failure = None, "no response"
 
     def note_response(self) -> None:
-        """Note that a member has responded on a stream, which it may also do without a leader."""
+        """Record a response on a stream. It postpones the next probe, but does not prove that there is a leader."""
         self._has_response = True
 
     def note_failure(self, address: str, error: grpc.aio.AioRpcError) -> None:
         """Note a transient error. Only a missing response or a missing leader counts as a lost connection."""
         if read_reason(error) in ("", "NO_LEADER"):
-            self.note_lost(address, error.details() or "the connection broke")
+            self.note_connection_lost(address, error.details() or "the connection broke")
         else:
             self.last_failure = f"{address}: {error.details()}"
 
-    def note_lost(self, address: str, why: str) -> None:
-        """Note that a member is unavailable to this client."""
+    def note_connection_lost(self, address: str, why: str) -> None:
+        """Record that the connection to a member is lost, and log the outage."""
         now_s = time.monotonic()
         self.last_failure = f"{address}: {why}"
         if self._failing_since_s is None:
@@ -75,7 +75,7 @@ class Status:
         self._pause.end()
 
     def start(self, probe: Callable[[], Awaitable[None]]) -> None:
-        """Keep the status up to date from now on, also while the program makes no calls."""
+        """Start probing in the background, so that the status stays current while the program makes no calls."""
         self._probing = asyncio.create_task(self._keep_probing(probe))
 
     async def stop(self) -> None:

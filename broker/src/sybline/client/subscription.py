@@ -82,7 +82,7 @@ class Subscription:
         self._task: asyncio.Task[None] | None = None
 
     def begin(self) -> None:
-        """Open a stream, unless there is one."""
+        """Start the background task that keeps a consume stream open, unless it was started or the consumer stopped."""
         loop = self._connection.loop()
         if self._task is None and not (self.is_stopped or self._closing.is_set()):
             self._loop = loop
@@ -90,7 +90,7 @@ class Subscription:
             self._task.add_done_callback(self._on_task_done)
 
     async def wait(self) -> None:
-        """Wait until a message may be buffered.
+        """Wait for the next wakeup, after which the caller must check the message buffer again.
 
         Raises:
             BrokerError: A non-retryable error occurred.
@@ -103,7 +103,7 @@ class Subscription:
         self._wakeup.clear()
         await self._wakeup.wait()
 
-    async def open_reader(self) -> None:
+    async def wait_for_start_offset(self) -> None:
         """Wait until a stream reader's start offset is resolved, so that `start="next"` sees every later publish.
 
         Raises:
@@ -157,7 +157,7 @@ class Subscription:
         self._wakeup.set()
 
     def check_connection(self) -> None:
-        """Raise UnavailableError if the cluster is unreachable, in which case a silent queue may not be empty."""
+        """Raise UnavailableError if the cluster is unreachable, so that an outage does not look like an empty queue."""
         if self._late_renewal:
             raise UnavailableError(
                 f"timed out waiting for a message; {self._late_renewal}", "UNAVAILABLE", retryable=True
@@ -175,7 +175,7 @@ class Subscription:
                 return
 
     async def flush(self) -> None:
-        """Wait until all acks so far are stored. The streams log those that fail."""
+        """Wait, up to a timeout, until all acks so far are stored. Failed acks are logged, not raised."""
         with suppress(TimeoutError):
             async with asyncio.timeout(self._close_timeout_s()):
                 for stream in filter(None, (self._resumable, *self._streams)):
@@ -288,7 +288,7 @@ class Subscription:
             if not (login := self._connection.login).awaits_renewal(error):
                 raise
             if not self._late_renewal:
-                self._late_renewal = f"waiting for a renewal of {login.access.renewed_file}: {error}"
+                self._late_renewal = f"waiting for a renewal of {login.access.rotated_credential_file}: {error}"
                 log.warning("queue %r: %s", self.queue, self._late_renewal)
             await login.wait_for_renewal()
             return
@@ -367,7 +367,7 @@ class Subscription:
         stream.is_ending.set()
 
     def _begin_session(self, stream: ConsumeStream, given: pb.ConsumerSession, former: ConsumeStream | None) -> None:
-        """Handle the first response of a stream."""
+        """Handle a stream's first response: record its session, and take over the messages of the `former` stream."""
         stream.session, self._is_standby = given.id, False
         if self.cursor.is_named:
             stream.failures = NackedOffsets()

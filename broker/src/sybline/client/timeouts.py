@@ -24,7 +24,7 @@ def check_timeout(timeout: object) -> float:
 
 
 def wait_limit_s(timeout: float | None, default: float) -> float:
-    """Return how long a call may wait. A timeout of 0 disables retries, and allows the time of one attempt."""
+    """Return the seconds a call may wait. A timeout of 0 means no retries, and maps to one attempt's timeout."""
     return (default if timeout is None else check_timeout(timeout)) or CALL_S
 
 
@@ -32,7 +32,7 @@ class DeadlineTimer:
     """One timer for the earliest of many deadlines."""
 
     def __init__(self, ring: Callable[[float], None]) -> None:
-        """`ring` is called with the event loop's time, and must set the alarm again for any further deadline."""
+        """`ring` is called with the loop's time when the timer fires. It must call `set` for the next deadline."""
         self.at_s = math.inf
         self._ring = ring
         self._timer: asyncio.TimerHandle | None = None

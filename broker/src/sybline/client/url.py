@@ -26,7 +26,7 @@ class Url:
 
 
 def is_url(text: str) -> bool:
-    """Return whether a text is meant as a URL, and not as an address. A URL may contain a password."""
+    """Return whether `text` looks like a URL, which may contain a password, rather than a HOST:PORT address."""
     return "@" in text or ("://" in text and not trim(text).startswith("dns:"))
 
 
@@ -52,12 +52,12 @@ def parse_url(text: str, *, name: str) -> Url:
 
 
 def format_path(vhost: str) -> str:
-    """Return the path by which a URL names a virtual host. It is empty for "", which means the default one."""
+    """Return the URL path for a virtual host, or "" for the default virtual host."""
     return f"/{quote(vhost, safe='')}" if vhost else ""
 
 
 def _parse_hosts(hosts: str) -> tuple[str, ...] | None:
-    """Return the addresses, or None. Parse errors are dropped, because they could quote the password."""
+    """Parse comma-separated hosts, or return None if one is invalid. The parse error could leak the password."""
     try:
         return tuple(map(parse_member_address, hosts.split(",")))
     except ValueError:

@@ -1,4 +1,4 @@
-"""How a call names its virtual host, and the check that members do not ignore the name.
+"""Selects a call's virtual host through gRPC metadata, and checks that the members support that.
 
 A member of an earlier release would act in the default virtual host. One confirmation covers all members: another
 virtual host can exist only once all of them are upgraded.
@@ -23,7 +23,7 @@ def vhost_metadata(vhost: str) -> Metadata:
 
 
 class ConfirmedVhosts:
-    """The virtual hosts that a member has confirmed for a connection."""
+    """A cache of the virtual hosts that a member has echoed in WhoAmI, proving that it does not ignore them."""
 
     def __init__(self) -> None:
         self._names: set[str] = set()

@@ -40,7 +40,7 @@ class FirstAdministrator:
         cluster: ReplicatedLog,
         machine: Callable[[], StateMachine],
     ) -> None:
-        """`earlier_passwords` holds the password as release 0.1.0 may have parsed it."""
+        """`earlier_passwords` has the variants of the configured password that release 0.1.0 may have stored."""
         self._settings = settings
         self.earlier_passwords = earlier_passwords
         self._hasher = hasher
@@ -81,7 +81,7 @@ class FirstAdministrator:
             return load_or_create_password_file(settings.password_file)
         return settings.password.get_secret_value() or DEVELOPMENT_PASSWORD
 
-    async def compare(self) -> None:
+    async def warn_if_password_differs(self) -> None:
         """Warn if the configured password is not the current one. The setting applies only at bootstrap."""
         known = await asyncio.to_thread(self.read)
         if known is None:

@@ -68,7 +68,7 @@ def split_batch_warnings(calls: Iterable[Change]) -> Iterator[str]:
 
 
 def plan_calls(current: Definitions, changes: Iterable[Change]) -> Iterator[Change]:
-    """Yield the API calls that apply a plan."""
+    """Yield the API calls that apply a plan, grouping changes into atomic batches where that is needed."""
     for (vhost, is_content), grouped in groupby(changes, lambda each: (each.vhost, _changes_vhost_contents(each))):
         group, queues = [*grouped], _list_queues(current, vhost)
         if not (is_content and queues and current.state_version >= BATCHES_SINCE):
@@ -101,14 +101,14 @@ def _list_queues(current: Definitions, vhost: str) -> set[str]:
 
 
 def _belongs_in_batch(change: Change, queues: Collection[str]) -> bool:
-    """Return whether a change belongs in the atomic batch. A new queue gets its access list and options before it."""
+    """Return whether a change belongs in the atomic batch. Changes to a new queue are made before the batch."""
     request: Any = change.request
     return is_batchable(change.method, request) and (not change.method.startswith("Queues.") or request.name in queues)
 
 
 def build_batches(changes: Sequence[Change], *, is_dry_run: bool = False) -> Iterator[Change]:
-    """Yield the batches for changes of one virtual host. If they exceed one batch, bindings are split off first."""
-    ordered = sorted(_merge_options(changes), key=lambda each: [*_FIELDS].index(each.method))
+    """Yield ApplyChanges batches for one virtual host. If one is not enough, new bindings go into earlier ones."""
+    ordered = sorted(_merge_limit_and_option_changes(changes), key=lambda each: [*_FIELDS].index(each.method))
     most = len(next(_split_into_requests(ordered[::-1]), ()))
     additions = sum(each.method in ("Queues.SetQueueAccess", "Queues.BindQueue", "Exchanges.Bind") for each in ordered)
     early = min(additions, max(0, len(ordered) - most))
@@ -133,7 +133,7 @@ def _split_into_requests(changes: Sequence[Change]) -> Iterator[Sequence[Change]
         yield changes[first:]
 
 
-def _merge_options(changes: Iterable[Change]) -> list[Change]:
+def _merge_limit_and_option_changes(changes: Iterable[Change]) -> list[Change]:
     """Merge a dead-letter queue's limit change and option change into one change."""
     merged: list[Change] = []
     for change in changes:

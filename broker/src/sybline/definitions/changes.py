@@ -1,4 +1,4 @@
-"""Compares a cluster with a file, and plans the calls that make the cluster match it. No I/O."""
+"""Compares a cluster with a definitions file, and plans the calls that make the cluster match the file. No I/O."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -38,7 +38,7 @@ from sybline.v1 import accounts_pb2, admin_pb2, queues_pb2
 
 @dataclass(frozen=True, slots=True)
 class ChangePlan:
-    """The changes, in an order in which each can be made, and warnings about what the file does not do."""
+    """The changes in dependency order, and warnings about parts of the file that may not work as intended."""
 
     changes: list[Change]
     warnings: list[str]
@@ -86,7 +86,7 @@ def diff_definitions(current: Definitions, wanted: Definitions, *, delete: bool,
         *later,
     ]
     for name in (name for name in wanted.vhosts if name != whole.default_vhost):
-        plan = _compare_vhost(whole, wanted, name, delete=delete)
+        plan = _diff_vhost(whole, wanted, name, delete=delete)
         changes += plan.changes
         warnings += plan.warnings
     if delete:
@@ -100,7 +100,7 @@ def diff_definitions(current: Definitions, wanted: Definitions, *, delete: bool,
     return ChangePlan(changes, warnings)
 
 
-def _compare_vhost(cluster: Definitions, file: Definitions, name: str, *, delete: bool) -> ChangePlan:
+def _diff_vhost(cluster: Definitions, file: Definitions, name: str, *, delete: bool) -> ChangePlan:
     """Return the change plan for a non-default virtual host."""
     current = cluster.vhosts.get(name, Definitions({}, {}, {}, {})).with_auto_delete_unmanaged(file.vhosts[name])
     managed_users = {key: manager for key, manager in cluster.managers.items() if key[0] == "users"}

@@ -1,11 +1,11 @@
-"""The names (`NOUN/NAME`) of claims, by which the operator marks the objects that it manages."""
+"""The names (`KIND/NAME`) of claims, which mark the objects that a controller, such as the operator, manages."""
 
 import json
 from enum import StrEnum
 from typing import Any, NamedTuple
 
 
-class ClaimNoun(StrEnum):
+class ClaimKind(StrEnum):
     """The kind of a claimed object."""
 
     VHOST = "vhost"  # It is claimed in the default virtual host.
@@ -15,15 +15,15 @@ class ClaimNoun(StrEnum):
     OPERATOR_POLICY = "operator-policy"
 
 
-def build_claim(noun: ClaimNoun, name: str) -> str:
+def build_claim(kind: ClaimKind, name: str) -> str:
     """Return the name of the claim on an object."""
-    return f"{noun}/{name}"
+    return f"{kind}/{name}"
 
 
 def split_claim(claim: str) -> tuple[str, str]:
-    """Return the noun and the object's name. The claim of another controller may have any noun."""
-    noun, _, name = claim.partition("/")
-    return noun, name
+    """Split a claim name into (object kind, object name). Other controllers may use unknown kinds."""
+    kind, _, name = claim.partition("/")
+    return kind, name
 
 
 class BindingKey(NamedTuple):

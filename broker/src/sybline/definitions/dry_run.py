@@ -72,7 +72,7 @@ async def dry_run_changes(current: Definitions, changes: Sequence[Change], *, ca
 
 
 def _find_root_user(current: Definitions) -> str:
-    """Return a user with the role ROOT, and with no other role if there is such a user, because roles may deny."""
+    """Return an enabled ROOT user, preferring the one with the fewest other roles, which could deny actions."""
     roles = {name: user["roles"] for name, user in current.users.items()}
     holders = {name: (DENY in each, len(each)) for name, each in roles.items() if ROOT in each}
     return min(holders, key=holders.__getitem__)
@@ -101,7 +101,7 @@ async def _apply_changes(client: InProcessClient, changes: Iterable[Change]) -> 
 
 
 class _ScratchCluster:
-    """A cluster of one member in memory."""
+    """An in-memory, single-member copy of the cluster, on which changes are tried out."""
 
     def __init__(self, current: Definitions) -> None:
         self._current = current
@@ -146,7 +146,7 @@ class _ScratchCluster:
         self._log.apply(DeleteUser(caller, _SETUP_USER))  # otherwise no user with ROOT would be the last one
 
     def _create_vhost(self, caller: Caller, name: str, current: Definitions) -> Definitions:
-        """Create a virtual host with only its orphaned dead-letter queues, and return its definitions."""
+        """Create a virtual host with only the dead-letter queues whose source queue is gone. Return its definitions."""
         if name != self._current.default_vhost:
             self._log.apply(PutVhost(caller, name, VhostSettings()))
             number = self._log.machine.vhost_number(name)
@@ -163,7 +163,7 @@ class _ScratchCluster:
     def _create_orphaned_dead_letter_queue(self, caller: Caller, name: str) -> Definition:
         """Create a dead-letter queue whose source queue was deleted.
 
-        It must hold a message to survive that deletion.
+        A dummy message is enqueued, because an empty dead-letter queue is deleted along with its source.
         """
         owner = name.removesuffix(limits.DEAD_LETTER_SUFFIX)
         for command in (
@@ -192,7 +192,7 @@ class _ScratchCluster:
 
 
 class _VersionGatedLog(InMemoryLog):
-    """Accepts only the commands that all members of the cluster support."""
+    """An in-memory log that accepts only the commands that all members of the real cluster support."""
 
     version = versions.KNOWN
 
@@ -203,7 +203,7 @@ class _VersionGatedLog(InMemoryLog):
 
 
 class _Settings(FixedSettings):
-    """Lists the cluster's settings. New values were validated when the file was read."""
+    """A settings stub that lists the real cluster's values. New values were validated when the file was read."""
 
     def __init__(self, values: Mapping[str, str]) -> None:
         self._listed = tuple(CommonSetting(name, value, value, SettingSource.LEADER) for name, value in values.items())

@@ -1,4 +1,4 @@
-"""Plans the calls that give a cluster the exchanges and bindings of a file. No I/O."""
+"""Plans the calls that make a cluster's exchanges and bindings match a definitions file. No I/O."""
 
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -21,7 +21,7 @@ from sybline.v1 import exchanges_pb2 as pb
 
 
 class _Binding(NamedTuple):
-    """A binding, with the fields of the requests."""
+    """A binding. Its fields match those of BindRequest and UnbindRequest."""
 
     exchange: str
     routing_key: str
@@ -95,12 +95,12 @@ def plan_exchanges(current: Definitions, wanted: Definitions) -> Iterator[Change
 
 
 def diff_declaration_fields(has: Definition, exchange: Definition) -> list[str]:
-    """Return the declaration attributes (EXCHANGE_RECORD) that differ. Those that the file omits are not compared."""
+    """Return which of durable, auto_delete, delayed and arguments differ. Keys that the file omits are ignored."""
     return [key for key, unset in EXCHANGE_RECORD.items() if key in exchange and exchange[key] != has.get(key, unset)]
 
 
 def check_declaration_fields_supported(current: Definitions, wanted: Definitions) -> None:
-    """Raise InvalidDefinitions if an exchange sets EXCHANGE_RECORD keys that older members would ignore."""
+    """Raise InvalidDefinitions if old members would ignore an exchange's durable, auto_delete, delayed or arguments."""
     for level in (wanted, *wanted.vhosts.values()) if current.state_version < DEFINITIONS_SINCE else ():
         for name, exchange in level.exchanges.items():
             if keys := diff_declaration_fields({}, exchange):
@@ -111,10 +111,10 @@ def check_declaration_fields_supported(current: Definitions, wanted: Definitions
 
 
 def plan_bindings(current: Definitions, wanted: Definitions, *, delete: bool) -> Iterator[Change]:
-    """Yield the changes of the bindings of the wanted exchanges. New ones come first, so that no message is missed.
+    """Yield the binding changes of the wanted exchanges. Binds precede unbinds, so that no message is missed.
 
     Programs bind their own queues to shared exchanges, so without `delete` a binding is removed only if the file also
-    names its destination. Where arguments do not affect the routing, an entry without arguments matches any.
+    names its destination. Where arguments do not affect the routing, an entry without them matches any arguments.
     """
     obsolete: list[_Binding] = []
     for name, exchange in wanted.exchanges.items():

@@ -1,6 +1,6 @@
 """Reads a definitions file: checks its keys and types, and reads the password files that it names.
 
-The schema decides what an unquoted YAML scalar is: `no` and `010` are names where a name is expected.
+The schema decides the type of an unquoted YAML scalar: `no` and `010` stay strings where a name is expected.
 """
 
 import json
@@ -65,7 +65,7 @@ ReadFile = Callable[[str], bytes]  # returns the content of a password file, or 
 
 
 class RabbitExportError(InvalidDefinitions):
-    """A file is a RabbitMQ export, which `sybline.definitions.rabbitmq` reads."""
+    """The file is a RabbitMQ export, not a Sybline definitions file. `sybline.definitions.rabbitmq` reads those."""
 
 
 def read_bytes(path: Path) -> bytes:
@@ -88,7 +88,7 @@ def check_size(where: str, raw: bytes) -> None:
 
 
 def parse_definitions(path: Path, raw: bytes) -> Definitions:
-    """Return the definitions in a file with this content, and the passwords in the files that it names.
+    """Parse `raw`, the content of the definitions file at `path`, and read the password files that it names.
 
     Raises:
         InvalidDefinitions: the file is invalid. The text names the line.
@@ -167,7 +167,7 @@ def read_password_file(path: Path) -> bytes:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class _Entry:
-    """A value and its place in a document. Each `as_…` returns it with that type, or raises InvalidDefinitions."""
+    """A value and its location in a document. The `as_…` methods convert the value, or raise InvalidDefinitions."""
 
     where: str
     document: Document
@@ -236,7 +236,7 @@ class _Entry:
         return {key: entry._as_json() for key, entry in self.as_entries()}
 
     def as_arguments(self) -> dict[str, Any]:
-        """Like `as_table`, for the arguments of a queue or the keys of a policy, of which some must be numbers."""
+        """Like `as_table`, for queue arguments or a policy definition. Numeric options are parsed as integers."""
         table = self.as_table()
         for key, value in table.items():
             if key.removeprefix("x-") in _NUMBER_KEYS and (number := _parse_integer(value)) is not None:
@@ -262,7 +262,7 @@ class _Entry:
 
 
 def _parse_integer(value: object) -> int | None:
-    """Return an integer, with or without quotes. Leading zeros do not make it octal."""
+    """Parse a quoted or unquoted integer, or return None. Leading zeros do not make it octal."""
     if isinstance(value, str) and (found := _INTEGER.fullmatch(value)):
         return int(value.replace("_", ""), 10 if found["decimal"] else 16)
     return value if type(value) is int else None

@@ -17,13 +17,13 @@ class InProcessClient:
     """Calls the API of a member in the same process."""
 
     def __init__(self, dispatch: Dispatch, *, source: str) -> None:
-        """`source` stands for the caller's address in the audit log. Open a session with the `token` first."""
+        """`source` is the caller's address in the audit log. Open a session for `self.token` before any call."""
         self.token = new_token()
         self._dispatch = dispatch
         self._source = source
 
     async def call(self, method: str, request: Any, *, vhost: str = "") -> Any:
-        """Make a call in a virtual host, or else in the default one.
+        """Call an API method in `vhost`, or in the default virtual host if that is "".
 
         Raises:
             CallError: it was rejected.

@@ -17,8 +17,8 @@ policies:
 vhosts:
   billing: {limits: {max_queues: 100}, queues: {invoices: {}}, users: {shop: {roles: [PRODUCER]}}}
 
-The top level describes the default virtual host and what is global. In memory, a limit has its legacy key
-(`Limit.key`). An export leaves out what has its default, and spells the rest so that all members can read it.
+The top level describes the default virtual host and global objects. In memory, a limit has its legacy key
+(`Limit.key`). An export omits default values, and uses key names that all members of the cluster can read.
 """
 
 import json
@@ -30,7 +30,7 @@ from typing import Any, Final, Protocol
 from google.protobuf.message import Message
 
 from sybline import limits
-from sybline.definitions.claims import ClaimNoun, split_claim
+from sybline.definitions.claims import ClaimKind, split_claim
 from sybline.definitions.spellings import SETTINGS_PREFIX, Spelling, rename_limits_for_export
 from sybline.exchange_kinds import kind_from_proto
 from sybline.queue_options import LIMITS, QueueOptions, count_messages
@@ -51,11 +51,11 @@ EXPRESSIONS: Final = ("configure", "write", "read")  # RabbitMQ's permissions, i
 CONSUMERS: Final = "its consumers"  # They manage an exclusive or auto-delete queue.
 DECLARER: Final = "the program that declared it"  # It manages an auto-delete exchange.
 _CLAIMED_SECTIONS: Final[dict[str, str]] = {
-    ClaimNoun.VHOST: "vhosts",
-    ClaimNoun.EXCHANGE: "exchanges",
-    ClaimNoun.BINDING: "bindings",
-    ClaimNoun.POLICY: "policies",
-    ClaimNoun.OPERATOR_POLICY: "operator_policies",
+    ClaimKind.VHOST: "vhosts",
+    ClaimKind.EXCHANGE: "exchanges",
+    ClaimKind.BINDING: "bindings",
+    ClaimKind.POLICY: "policies",
+    ClaimKind.OPERATOR_POLICY: "operator_policies",
 }
 # State versions.
 EXCHANGES_SINCE: Final = 3
@@ -75,7 +75,7 @@ class InvalidDefinitions(Exception):
 
 
 class VhostApiCall(Protocol):
-    """Calls a method of the API, like `Calling`, in a virtual host. The empty name stands for the default one."""
+    """A function that calls an API method in a virtual host. An empty `vhost` means the default one."""
 
     async def __call__(self, method: str, request: Any, *, vhost: str = "") -> Any: ...
 
@@ -86,7 +86,7 @@ def describe_object(section: str, name: str) -> str:
 
 
 def format_names(names: Iterable[str]) -> str:
-    """Return names as a sorted list without duplicates."""
+    """Format names as a sorted list without duplicates, such as `[a, b]`."""
     return f"[{', '.join(sorted({*names}))}]"
 
 
@@ -113,7 +113,7 @@ class Change:
 
     @property
     def text(self) -> str:
-        """Return the line of a diff."""
+        """Return the line that describes this change in a diff."""
         return f"{self.action} ({self.details})" if self.details else self.action
 
     @property
@@ -157,7 +157,10 @@ class Definitions:
         return replace(self, **kept)
 
     def with_auto_delete_unmanaged(self, wanted: "Definitions") -> "Definitions":
-        """Return these definitions, treating the objects that the file declares as auto-delete as unmanaged."""
+        """Return a copy in which the file may change the auto-delete objects that it declares itself.
+
+        Auto-delete queues and exchanges normally count as managed by their clients, so a file leaves them alone.
+        """
         known = {
             ((section, name), manager)
             for section, manager in (("queues", CONSUMERS), ("exchanges", DECLARER))
@@ -180,7 +183,7 @@ class Definitions:
         return {name for (_, name), manager in self.managers.items() if manager == DECLARER} - bound
 
     def with_policies(self, policies: Iterable[vhosts_pb2.Policy]) -> "Definitions":
-        """Return these definitions with these policies and operator policies."""
+        """Return a copy whose policies and operator policies are replaced by `policies`."""
         found: dict[bool, dict[str, Definition]] = {False: {}, True: {}}
         for each in policies:
             definition = json.loads(each.definition)
@@ -188,12 +191,12 @@ class Definitions:
         return replace(self, policies=found[False], operator_policies=found[True])
 
     def with_claims(self, claims: Iterable[vhosts_pb2.Claim]) -> "Definitions":
-        """Return these definitions with the controllers that have claimed names in this virtual host."""
+        """Return a copy whose `managers` also record the controller that owns each claimed object."""
         managers = dict(self.managers)
         for claim in claims:
-            noun, name = split_claim(claim.name)
-            if noun in _CLAIMED_SECTIONS:
-                managers[_CLAIMED_SECTIONS[noun], name] = claim.owner.name
+            kind, name = split_claim(claim.name)
+            if kind in _CLAIMED_SECTIONS:
+                managers[_CLAIMED_SECTIONS[kind], name] = claim.owner.name
         return replace(self, managers=managers)
 
     def with_exchanges(
@@ -225,7 +228,7 @@ class Definitions:
         return replace(self, exchanges=defined, managers=managers)
 
     def find_dead_letter_source(self, queue: str) -> str | None:
-        """Return the queue whose dead-letter queue has this name, if there is one."""
+        """Return the name of the source queue if `queue` is its dead-letter queue, otherwise None."""
         owner = queue.removesuffix(limits.DEAD_LETTER_SUFFIX)
         return owner if owner != queue and self.queues.get(owner, {}).get("dead_letters") else None
 
@@ -256,7 +259,7 @@ class Definitions:
         return content | ({"vhosts": vhosts} if vhosts else {})
 
     def _export_contents(self, spelling: Spelling) -> dict[str, Any]:
-        """Return the CONTENT_SECTIONS of a file that describes this virtual host."""
+        """Return the queue, exchange and policy sections for an export of this virtual host."""
         queues = {}
         for name, queue in self.queues.items():
             owner = self.find_dead_letter_source(name)
@@ -293,7 +296,7 @@ def build_policy_entry(pattern: str, definition: Definition, apply_to: str = "al
 
 
 def policy_definition_json(policy: Definition) -> str:
-    """Return the definition of a policy as the API takes it."""
+    """Return the definition of a policy as compact JSON, for the API."""
     return json.dumps(policy["definition"], ensure_ascii=False, separators=(",", ":"))
 
 
@@ -315,7 +318,10 @@ def _export_setting(value: str) -> str | int | float | None:
 
 
 def _is_implicit_dead_letter_queue(dead_letters: Definition, owner: Definition) -> bool:
-    """Return whether `dead_letters: true` fully describes a dead-letter queue. Earlier releases reject its entry."""
+    """Return whether the source queue's `dead_letters: true` fully describes a dead-letter queue.
+
+    An export then omits the queue's own entry, which earlier releases would reject.
+    """
     has_own_limits = any(dead_letters[key] != owner[key] for key in DEAD_LETTER_LIMITS)
     is_restricted = "consumers" in owner or any(side in dead_letters for side in SIDES)
     has_features = bool(QueueOptions.from_keys(dead_letters).features())
@@ -377,7 +383,7 @@ def _find_temporary_queues(queues: Iterable[queues_pb2.Queue]) -> set[str]:
 
 
 def build_queue_entry(queue: queues_pb2.Queue, state_version: int) -> Definition:
-    """Return the entry of a queue that the API lists."""
+    """Convert a Queue message from the API to its entry in a definitions file."""
     defined: Definition = {"routing_keys": [*queue.routing_keys], **QueueOptions.from_queue(queue).to_keys()}
     if state_version >= DEFINITIONS_SINCE and queue.routing_keys and not queue.dead_letters_of:
         if queue.options.auto_delete and defined.get("overflow") == "skip":
@@ -409,7 +415,7 @@ def _build_option_sources(definition: queues_pb2.QueueDefinition) -> Definition:
 
 
 def read_queue_request(queue: Definition) -> QueueRequest:
-    """Return the queue definition that a file's entry requests."""
+    """Convert a queue's entry in a definitions file to a QueueRequest."""
     return QueueRequest(
         type=queue.get("type", ""),
         durable=queue.get("durable", True),

@@ -44,14 +44,14 @@ class PasswordDriftCheck:
         self.differences: tuple[str, ...] = ()  # a sentence for each user, with the remedy
 
     async def follow(self) -> None:
-        """Check periodically. Never returns."""
+        """Compare the passwords every LOOK_S seconds. Never returns."""
         while True:
             if self._definitions is not None:
                 await self._check(self._definitions)
             await asyncio.sleep(LOOK_S)
 
     async def _check(self, definitions: DefinitionsFile) -> None:
-        """Read the files again, because Kubernetes updates them when a Secret changes. Compare changed passwords."""
+        """Update `differences`. The password files are reread, because Kubernetes updates mounted Secrets."""
         if not self._leads():  # only the leader reports this
             self.differences = ()
             return

@@ -71,7 +71,7 @@ async def fetch_definitions(call: VhostApiCall, *, password_hashes: bool = False
 
 @contextmanager
 def _suppress_permission_denied() -> Iterator[None]:
-    """Exit the block quietly if the member denies a call. This permission check works with every release."""
+    """Exit the block quietly if a call is denied. Trying the call tests a permission on members of any release."""
     try:
         yield
     except Exception as error:  # Each way of calling has its own error type.
@@ -97,7 +97,7 @@ async def _add_exchanges(call: Calling, defined: Definitions) -> Definitions:
 
 
 async def _add_policies(call: Calling, defined: Definitions) -> Definitions:
-    """Add the policies of a virtual host, and the claims of controllers if the caller may list them."""
+    """Add a virtual host's policies and, if the caller may list them, the controllers' ownership claims."""
     pb = vhosts_pb2
     defined = defined.with_policies((await call("Vhosts.ListPolicies", pb.ListPoliciesRequest())).policies)
     with _suppress_permission_denied():
@@ -115,7 +115,7 @@ async def export_definitions(
         InvalidDefinitions: the caller may not read a virtual host, so the file would be incomplete.
     """
     current = await fetch_definitions(call, password_hashes=password_hashes)
-    _check_readable(current, current.vhosts)
+    _check_vhosts_readable(current, current.vhosts)
     return current.as_content(spelling), [*_warn_of_export_omissions(current)]
 
 
@@ -139,7 +139,7 @@ def _warn_of_export_omissions(current: Definitions) -> Iterator[str]:
         )
 
 
-def _check_readable(current: Definitions, vhosts: Iterable[str]) -> None:
+def _check_vhosts_readable(current: Definitions, vhosts: Iterable[str]) -> None:
     for name in vhosts:
         if name != current.default_vhost and name in current.vhosts and not current.vhosts[name].sections:
             raise InvalidDefinitions(
@@ -181,7 +181,7 @@ async def plan_changes_from(
 ) -> ChangePlan:
     """Like `plan_changes`, for a caller that has fetched the cluster's definitions."""
     me = await call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
-    _check_readable(current, wanted.vhosts)
+    _check_vhosts_readable(current, wanted.vhosts)
     plan = diff_definitions(current, wanted, delete=delete, caller=me.username)
     is_in_copy = me.username in current.users  # Only the cluster can check the permissions of an unbound token.
     await dry_run_changes(current, plan.changes, caller=me.username if is_in_copy and not is_dry_run else None)
@@ -191,10 +191,10 @@ async def plan_changes_from(
 async def describe_effects(
     call: VhostApiCall, plan: ChangePlan, failure: type[Exception], *, with_matches: bool
 ) -> list[str]:
-    """Return how many messages a plan makes queues lose, and optionally which queues its policies apply to.
+    """Return lines that say how many messages a plan would delete, and optionally which queues its policies match.
 
-    `failure` is what `call` raises. It is reported as a line of output, so that a read-only user can still compare a
-    file.
+    `failure` is the exception type that `call` raises. Such an error becomes a line too, so that a read-only user can
+    still diff a file.
     """
     lines = [*split_batch_warnings(plan.calls)]
     for each in plan.previews:

@@ -100,7 +100,7 @@ def warn_of_arguments(queue: Definition) -> Iterator[str]:
 
 
 def _build_definition(definition: QueueDefinition) -> queues_pb2.QueueDefinition:
-    """Build the definition request.
+    """Convert a queue definition to its protobuf message.
 
     A disabled limit is sent as an option, because the member would otherwise fill in the cluster's default.
     """
@@ -128,7 +128,7 @@ def _plan_queue_creation(name: str, queue: Definition, definition: QueueDefiniti
 def _plan_dead_letter_queue(
     name: str, owner: Definition, current: Definitions, wanted: Definitions
 ) -> Iterator[Change]:
-    """Yield the changes of the dead-letter queue of a queue in the file. Without an entry, it stays as it is."""
+    """Yield the changes to the dead-letter queue of `owner`. An existing one that the file omits is unchanged."""
     has, given = current.queues.get(name, {}), wanted.queues.get(name)
     if not has and given is None:
         # Dead letters have the content of the queue's messages, so a new dead-letter queue is as restricted.

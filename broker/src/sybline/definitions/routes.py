@@ -35,7 +35,10 @@ def definition_routes(dispatch: Dispatch) -> Iterator[Route]:
 
 
 async def _export(dispatch: Dispatch, request: Request) -> Response:
-    call, password_hashes = _bind_caller(dispatch, request), _read_boolean_parameter(request, "password_hashes")
+    call, password_hashes = (
+        _build_cluster_wide_caller(dispatch, request),
+        _read_boolean_parameter(request, "password_hashes"),
+    )
     try:
         content, warnings = await export_definitions(call, password_hashes=password_hashes, spelling="both")
     except InvalidDefinitions as error:
@@ -45,7 +48,7 @@ async def _export(dispatch: Dispatch, request: Request) -> Response:
 
 
 async def _apply(dispatch: Dispatch, request: Request) -> Response:
-    call = _bind_caller(dispatch, request)
+    call = _build_cluster_wide_caller(dispatch, request)
     await call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())  # authenticate before reading the body
     is_dry_run, delete = _read_boolean_parameter(request, "dry_run"), _read_boolean_parameter(request, "delete")
     try:
@@ -54,7 +57,7 @@ async def _apply(dispatch: Dispatch, request: Request) -> Response:
     except InvalidDefinitions as error:
         cause = error.__cause__
         if isinstance(cause, CallError):
-            raise _with_text(cause, str(error)) from error
+            raise _copy_error_with_text(cause, str(error)) from error
         raise invalid("request", "{}", TrustedText(error)) from error
     lines = plan.warnings + await describe_effects(call, plan, CallError, with_matches=is_dry_run)
     if not is_dry_run:
@@ -74,7 +77,7 @@ def _read_definitions(body: bytes) -> Definitions:
 
 
 def _reject_password_file(_name: str) -> bytes:
-    """Reject a password file, because it would be read on the member."""
+    """Reject `password_file` in a REST request, because it would read from the member's file system."""
     raise InvalidDefinitions("password_file is not supported over REST; give a password_hash")
 
 
@@ -85,18 +88,18 @@ async def _apply_changes(call: VhostApiCall, plan: ChangePlan) -> None:
             await call(change.method, change.request, vhost=change.vhost)
         except CallError as error:
             text = f"{change.action}: {error.text}; {made} of {len(plan.changes)} changes were made"
-            raise _with_text(error, text) from error
+            raise _copy_error_with_text(error, text) from error
         made += change.parts
 
 
-def _with_text(error: CallError, text: str) -> CallError:
+def _copy_error_with_text(error: CallError, text: str) -> CallError:
     """Return the same error with another text."""
     reworded = CallError(error.code, format_error_text("{}", TrustedText(text)), error.reason)
     reworded.retry_after_s = error.retry_after_s
     return reworded
 
 
-def _bind_caller(dispatch: Dispatch, request: Request) -> VhostApiCall:
+def _build_cluster_wide_caller(dispatch: Dispatch, request: Request) -> VhostApiCall:
     if request.headers.get(VHOST_KEY):  # Otherwise a tenant's file would change the default virtual host.
         raise invalid(VHOST_KEY, f"definitions describe all virtual hosts; leave out the header {VHOST_KEY}")
     return build_caller_for_request(dispatch, request)

@@ -1,6 +1,6 @@
 """Validates the names, permissions and password hashes in definitions as the API does.
 
-A member calls this before it starts with a definitions file, and the operator before it lets members restart with one.
+A member calls this before it starts with a definitions file, and the operator before it rolls out such a file.
 """
 
 from sybline import limits

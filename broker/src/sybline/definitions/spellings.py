@@ -1,4 +1,4 @@
-"""The two names of each queue limit in definitions, such as `max_attempts` and, before release 0.4.0, `deliveries`.
+"""Handles the old and new name of each queue limit, such as `deliveries` (before release 0.4.0) and `max_attempts`.
 
 A JSON export has both names, and a script may edit only one. So the export also records the original values, and the
 name whose value differs from the original wins. Comparing with the cluster instead would undo the edit when the file is

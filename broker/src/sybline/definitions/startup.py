@@ -159,7 +159,7 @@ class ConfigurationApplier:
             await self._log.propose(CloseSession(caller), deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
 
     async def _open_session(self, token: str) -> Caller:
-        """Open a session of a user with the role ROOT that is not disabled, which always exists (U-2)."""
+        """Open a session as an enabled user with the role ROOT. Such a user always exists (U-2)."""
         machine = self._machine()
         roots = (user.name for user in machine.vhost(DEFAULT_VHOST).users() if ROOT in user.roles)
         user = next(

@@ -1,4 +1,4 @@
-"""Plans the calls that give a cluster the users of a file, with their roles, tags and permissions. No I/O."""
+"""Plans the calls that make a cluster's users, with their roles, tags and permissions, match a file. No I/O."""
 
 from collections.abc import Iterator
 
@@ -32,7 +32,7 @@ def _stays_disabled(has: Definition | None, user: Definition) -> bool:
 
 
 def plan_user(name: str, has: Definition | None, user: Definition) -> Iterator[Change]:
-    """Yield the changes of a user, with its permissions in the default virtual host."""
+    """Yield the changes from a user's current entry `has` (None if new) to `user`, in the default virtual host."""
     listed = user.get("roles", [])
     if DENY in listed and user.get("disabled") is False:
         raise InvalidDefinitions(f"user {name}: `disabled: false` contradicts the role {DENY}")
@@ -66,7 +66,7 @@ def plan_user(name: str, has: Definition | None, user: Definition) -> Iterator[C
 def _plan_tags(name: str, has: Definition, user: Definition) -> Iterator[Change]:
     """Plan a change of tags, unless the entry omits `tags`.
 
-    An import also sets unchanged tags, to activate those that release 0.4.0 only stored.
+    An import also sets unchanged tags, because tags stored by release 0.4.0 have no effect until they are set again.
     """
     old = has.get("tags", [])
     new = [tag for tag in user.get("tags", ()) if tag not in user.get("inactive_tags", ())]  # Setting activates all.
@@ -103,7 +103,7 @@ def restricts_user(change: Change) -> bool:
 
 
 def self_revocation_sort_key(change: Change) -> int:
-    """Return the sort key for changes that restrict the caller's own user."""
+    """Order the changes that restrict the caller's own user, so that losing ROOT and getting DENY come last."""
     return {ROOT: 1, DENY: 2}.get(role_of(change), 0)
 
 

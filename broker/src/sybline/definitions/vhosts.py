@@ -1,4 +1,4 @@
-"""Plans the calls that give a cluster the virtual hosts and policies of a file. No I/O."""
+"""Plans the calls that make a cluster's virtual hosts and policies match a definitions file. No I/O."""
 
 import json
 from collections.abc import Iterator

@@ -22,7 +22,7 @@ class Document(NamedTuple):
 
 
 class DocumentError(ValueError):
-    """A document is invalid. The message is one short line, and quotes no value, because any may be a secret."""
+    """A document is invalid. The one-line message never quotes a value, because values may be secrets."""
 
     def __init__(self, reason: str, line: int | None = None, column: int | None = None) -> None:
         super().__init__(reason, line, column)

@@ -35,11 +35,11 @@ _TOKEN: Final = re.compile(rb'("(?:[^"\\]++|\\.)*+")(\s*+:)?|[\[\]{}]|[^\s"\[\]{
 
 
 class _DuplicateKeyError(Exception):
-    """Stops the parser, which does not pass positions to its hooks."""
+    """Raised by a parser hook for a duplicate key. Hooks get no position, so the caller locates the key."""
 
 
 class _NumberError(Exception):
-    """Stops the parser. Its argument is the text of the number."""
+    """Raised by a parser hook for NaN, Infinity or an oversized number. Its argument is the number's text."""
 
 
 class _Float(float):
@@ -89,7 +89,7 @@ def parse_json(
 
 
 def read_json(raw: bytes, *, values_max: int = VALUES_MAX) -> Document:
-    """Like `parse_json`, for a caller that names the line of an invalid entry in its own errors."""
+    """Like `parse_json`, but return a Document, which can look up an entry's line for error messages."""
     return Document(parse_json(raw, values_max=values_max), partial(_find_line, raw.removeprefix(BOM_UTF8)))
 
 
@@ -160,7 +160,7 @@ def _error_at(raw: bytes, offset: int, reason: str) -> DocumentError:
 
 
 def _iter_entry_positions(raw: bytes) -> Iterator[tuple[list[str | int], int]]:
-    """Yield the path and offset of each key and list item, as far as the text is valid. The list is reused."""
+    """Yield the path and byte offset of each key and list item. The same path list is mutated between yields."""
     path: list[str | int] = []
     for token in _TOKEN.finditer(raw):
         first = raw[token.start()]

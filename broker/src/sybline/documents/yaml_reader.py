@@ -1,6 +1,6 @@
 """Reads YAML without guessing types: every scalar but null stays text, and the caller's schema says what it means.
 
-So `no`, `060`, `12:30` and `2024-01-01` are names where a name is expected, and `060` is sixty where a number is.
+So `no`, `060`, `12:30` and `2024-01-01` stay strings where a name is expected; as a number, `060` is 60, not octal.
 PyYAML only parses; the values are built here from its events, within limits that aliases cannot exceed.
 """
 

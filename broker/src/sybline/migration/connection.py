@@ -1,4 +1,4 @@
-"""An AMQP connection to one virtual host, on py-amqp. Properties pass through it encoded, so they keep their types."""
+"""A py-amqp connection to one virtual host. Message properties are not decoded, so they keep their AMQP types."""
 
 import contextlib
 import ssl
@@ -24,7 +24,7 @@ class ConnectionLost(Exception):
 
 
 class ChannelClosed(Exception):
-    """A broker has rejected a request."""
+    """The broker has rejected a request by closing the AMQP channel. `code` is the reply code."""
 
     def __init__(self, code: int, text: str) -> None:
         super().__init__(text)
@@ -57,7 +57,7 @@ class Message:
 
 
 class Depth(NamedTuple):
-    """The counts from a passive queue declaration. Unlike RabbitMQ's management API, it is up to date."""
+    """A queue's counts from a passive declaration. Unlike those of RabbitMQ's management API, they are current."""
 
     ready: int
     consumers: int
@@ -65,12 +65,12 @@ class Depth(NamedTuple):
 
 class _Channel(amqp.Channel):  # type: ignore[misc]  # amqp ships no types
     def _do_revive(self) -> None:
-        """Stay closed after an error. py-amqp would reopen it, and old delivery tags would then ack other messages."""
+        """Keep the channel closed after an error. On a reopened one, old delivery tags would ack other messages."""
         self.collect()
 
 
 class BrokerConnection:
-    """Connects when it is first used, and again after a failure. Only one thread may use it."""
+    """An AMQP connection that opens on first use and reopens after a failure. It is not thread-safe."""
 
     def __init__(self, listener: AmqpEndpoint, vhost: str) -> None:
         self.listener = listener
@@ -118,7 +118,7 @@ class BrokerConnection:
         self._client.sock.settimeout(listener.timeout_s)
 
     def _build_frame_handler(self, client: Any, on_method: Any) -> Callable[[_Frame], bool]:
-        """Intercept messages, because py-amqp would decode their properties and nack those that race a cancel."""
+        """Return a frame handler that intercepts messages: py-amqp would decode them, or nack them after a cancel."""
         handle_method = frame_handler(client, on_method)
 
         def handle(frame: _Frame) -> bool:
@@ -153,7 +153,7 @@ class BrokerConnection:
         return self.server_properties.get("product") != "Sybline"
 
     def queue_depth(self, queue: str) -> Depth:
-        """Return the depth of a queue. That also restarts its `x-expires`, except on RabbitMQ's quorum queues."""
+        """Return a queue's ready and consumer counts. This resets `x-expires`, except on RabbitMQ's quorum queues."""
         with self.use_client() as client:
             if self._probes is None or not self._probes.is_open:
                 self._probes = client.channel()

@@ -23,7 +23,7 @@ _HEADER_FRAME_OVERHEAD_BYTES: Final = 20
 class MoveOutcome(NamedTuple):
     """The result of a publish: stored messages, or a permanently rejected one.
 
-    Nacked or returned messages are in no outcome, and may be retried.
+    Nacked or returned messages are not reported in any outcome; the caller may retry them.
     """
 
     messages: list[Message]
@@ -50,10 +50,10 @@ class QueuePublisher:
         self._accepted_users: set[bytes | None] = {None}
 
     def publish(self, queue: str, messages: Sequence[Message]) -> Iterator[MoveOutcome]:
-        """Publish in order, until the queue takes no more.
+        """Publish messages in order and yield the outcomes. Stop when the broker nacks or returns one.
 
         A rejection closes the channel and loses the pending confirms, so retrying duplicates messages. A message is
-        therefore published alone if it is larger than, or has another user than, those accepted so far.
+        therefore published alone if it is larger than, or has another `user-id` than, those accepted so far.
 
         Raises:
             ChannelClosed: the cause is not one message, but for example a permission.
@@ -94,7 +94,7 @@ class QueuePublisher:
         return message.size <= self._accepted_bytes and _user_of(message) in self._accepted_users
 
     def _publish_group(self, queue: str, group: Sequence[Message]) -> tuple[list[Message], str]:
-        """Return the messages that are stored, and why one of the others was rejected."""
+        """Publish messages on a new channel. Return the confirmed ones, and the reason for a rejection or ""."""
         confirms, rejection = _Confirms(group), ""
         try:
             with self._connection.use_client() as client:
@@ -123,7 +123,7 @@ class QueuePublisher:
 
 
 class _Confirms:
-    """The responses to the publishes of one channel."""
+    """Tracks the publisher confirms and returned messages of one channel."""
 
     def __init__(self, messages: Sequence[Message]) -> None:
         self.awaited = dict(enumerate(messages, 1))

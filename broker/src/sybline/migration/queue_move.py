@@ -50,7 +50,7 @@ class QueueMove:
         moves_idle: bool,
         retries: RetryPermissions,
     ) -> None:
-        """`moves_idle` also moves the queue while it has no consumer on either side."""
+        """With `moves_idle`, the queue is moved even if it has no consumer at the source or the target."""
         self.source = SourceQueue(source, listed)
         self.at_target: RunningQueue | None = None
         self.may_progress = False  # Waiting may let it move more.
@@ -98,7 +98,7 @@ class QueueMove:
             return "the queue has no consumer at the target"
         if len(self.source.held) >= _HELD_MAX:
             return f"the rest waits behind {_HELD_MAX:,} rejected messages"
-        if denial := self._retries.find_rejection(self._name, self._replaced):
+        if denial := self._retries.explain_denied_retries(self._name, self._replaced):
             return denial
         self._room.update(self.at_target, depth)
         if self.source.depth.consumers and not self.source.pending:
@@ -116,7 +116,7 @@ class QueueMove:
                 return False
             self._mean_bytes = max(1, sum(each.size for each in queue.pending) // len(queue.pending))
             self._replaced = self._publisher.list_replaced_exchanges(self._name, queue.pending)
-            if denial := self._retries.find_rejection(self._name, self._replaced):
+            if denial := self._retries.explain_denied_retries(self._name, self._replaced):
                 self._obstacle = "; ".join(filter(None, (denial, self.release())))
                 return False
         before = len(queue.pending)
@@ -141,8 +141,11 @@ class QueueMove:
         return max(1, self._room.count_fitting([self._mean_bytes] * most))
 
     def report(self) -> QueueReport:
-        """Return the state as of the last step."""
-        waiting, hidden = self.source.depth.ready + len(self.source.pending), self.source.listed.messages_hidden
+        """Return the queue's progress report as of the last `step`."""
+        waiting, hidden = (
+            self.source.depth.ready + len(self.source.pending),
+            self.source.listed.messages_delayed_or_parked,
+        )
         rejections = Counter(self.source.held.values())
         reasons = [f"{count:,} rejected: {text}" for text, count in rejections.most_common(_REJECTIONS_SHOWN)]
         if self._obstacle and (waiting or (self._obstacle == _MISSING and self.source.depth.consumers)):
@@ -155,7 +158,7 @@ class QueueMove:
         return QueueReport(self.source.listed.vhost, self._name, self._moved, left, reasons, self._publisher.exchange)
 
     def release(self) -> str:
-        """Requeue what was not moved, and return a problem if the source does not keep all of it."""
+        """Requeue the unmoved messages at the source. Return an error text if it dropped any, otherwise ""."""
         if dropped := self.source.release():
             return f"the source rejected the copies of {dropped:,} messages, which have now reached its delivery limit"
         return ""

@@ -25,9 +25,9 @@ class Recount:
         self._has_stale_figures = False
 
     def update_reports(self, reports: Iterable[QueueReport], stop: threading.Event) -> list[QueueReport]:
-        """Update the reports with the source's current counts. Reports that already give a reason are unchanged.
+        """Update the reports with the source's current counts. Reports that already list a problem are unchanged.
 
-        Success takes two counts, because a dead letter can pass from an uncounted queue to a counted one.
+        The source must be found empty twice, because a message can be dead-lettered into a queue already counted.
 
         Raises:
             ConnectionLost, ChannelClosed, InvalidDefinitions: the source cannot be counted.
@@ -59,7 +59,7 @@ class Recount:
 
 
 def _count_queue(connection: BrokerConnection, listed: RunningQueue, *, is_current: bool) -> QueueReport:
-    unacked, hidden = (listed.messages_unacknowledged, listed.messages_hidden) if is_current else (0, 0)
+    unacked, hidden = (listed.messages_unacknowledged, listed.messages_delayed_or_parked) if is_current else (0, 0)
     try:
         depth = (
             connection.queue_depth(listed.name)

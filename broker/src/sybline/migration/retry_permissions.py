@@ -1,4 +1,4 @@
-"""Finds the users whose Celery tasks would be lost in a retry, because a move changes the tasks' exchange."""
+"""Finds Celery users who could not retry moved tasks, because they may not write to the tasks' new exchange."""
 
 import contextlib
 import re
@@ -13,14 +13,14 @@ _CACHED_S: Final = 5.0
 
 
 class RetryPermissions:
-    """The permissions in one virtual host of the target."""
+    """Checks that the users of a target virtual host may republish moved Celery tasks."""
 
     def __init__(self, api: ManagementApi, vhost: str) -> None:
         self._api, self._vhost = api, vhost
         self._users: list[UserPermissions] = []
         self._due_s = 0.0
 
-    def find_rejection(self, queue: str, replaced: Iterable[tuple[str, str]]) -> str:
+    def explain_denied_retries(self, queue: str, replaced: Iterable[tuple[str, str]]) -> str:
         """Return why tasks must not move yet, given their old and new exchanges, or "" if they may."""
         for old, new in replaced:
             if denied := [each.user for each in self._list_users() if _would_deny_retries(each, queue, old, new)]:

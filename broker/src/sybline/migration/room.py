@@ -1,4 +1,4 @@
-"""How much a queue of the target can take without dropping or rejecting a message."""
+"""Estimates how many messages a target queue can accept before it drops or rejects any."""
 
 import math
 import time
@@ -26,7 +26,7 @@ class TargetCapacity:
         self._added_s = -math.inf
 
     def update(self, listed: RunningQueue, depth: Depth) -> None:
-        """Take the limits from the management API, and the current depth."""
+        """Recompute the free capacity from the queue's limits in `listed` and its current `depth`."""
         share = 0.5 if depth.consumers else 1
         length, size = listed.limit("max-length"), listed.limit("max-length-bytes")
         self.messages = math.inf if length is None else max(0, math.ceil(length * share) - depth.ready)
@@ -45,7 +45,7 @@ class TargetCapacity:
         self.messages = min(self.messages, 0 if depth.ready else depth.consumers)
 
     def count_fitting(self, sizes: Sequence[int]) -> int:
-        """Return how many of these messages fit, from the first on. None may exceed `bytes_max`."""
+        """Return how many leading messages of these `sizes` fit. Each size must be at most `bytes_max`."""
         fitting = sum(self._used_bytes + total <= self._bytes_goal for total in accumulate(sizes))
         return int(min(fitting if self._used_bytes else max(1, fitting), self.messages, len(sizes)))
 

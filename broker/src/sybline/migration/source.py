@@ -1,4 +1,4 @@
-"""Takes batches from one queue of the source, without using up the delivery attempts of messages that stay there."""
+"""Consumes batches from a source queue, without exhausting the delivery limit of messages that are not moved."""
 
 import contextlib
 import math
@@ -40,7 +40,7 @@ def needs_keepalive(connection: BrokerConnection, listed: RunningQueue, used_s: 
 
 
 class SourceQueue:
-    """The unacked messages of one queue. None is ever nacked: closing the channel requeues them, once."""
+    """Consumes a source queue and holds its unacked messages. It requeues by closing the channel, never by nack."""
 
     def __init__(self, connection: BrokerConnection, listed: RunningQueue) -> None:
         self.listed = listed
@@ -65,7 +65,7 @@ class SourceQueue:
         """Update `depth`. A quorum queue counts a cancelled consumer until all its acks are committed."""
         ready, consumers = self._connection.queue_depth(self.listed.name)
         self._is_quorum = _is_quorum(self._connection, self.listed)
-        self._forget_if_closed()
+        self._forget_messages_if_channel_closed()
         own = len({each.method.consumer_tag for each in self.unacked}) if self._is_quorum else 0
         self.depth = Depth(ready, max(0, consumers - own))
 
@@ -75,7 +75,7 @@ class SourceQueue:
             self.release()
 
     def keep_alive(self) -> bool:
-        """Update `depth`, and prevent queue expiry and an ack timeout on a message's last delivery attempt.
+        """Update `depth`, keep the queue from expiring, and republish messages that an ack timeout would drop.
 
         Return whether a consumer had to be started. The caller must then move or release any message that it received.
         """
@@ -100,10 +100,10 @@ class SourceQueue:
                 break
         self._taken_s = time.monotonic()
         if not self.pending:
-            self._wait_for_commit()
+            self._wait_until_acks_committed()
 
     def _consume(self, count: int) -> int:
-        """Add messages to `pending`, and return how many. A dedicated consumer avoids prefetching too many."""
+        """Consume up to `count` messages into `pending` with a short-lived consumer, and return how many arrived."""
         before = len(self.pending)
         with self._connection.use_client() as client:
             if self._channel is None:
@@ -122,7 +122,7 @@ class SourceQueue:
         return taken
 
     def ack(self, messages: Sequence[Message]) -> None:
-        """Remove some unacked messages from the source."""
+        """Ack messages at the source, which removes them from its queue."""
         if not messages:
             return
         for message in messages:
@@ -133,10 +133,13 @@ class SourceQueue:
             for tag in tags if self.unacked else [max(tags)]:
                 self._channel.basic_ack(tag, multiple=not self.unacked)
         self._acked_s = time.monotonic()
-        self._wait_for_commit()
+        self._wait_until_acks_committed()
 
-    def _wait_for_commit(self) -> None:
-        """Wait until the cancelled consumer is gone. RabbitMQ drops the acks that a closing channel has buffered."""
+    def _wait_until_acks_committed(self) -> None:
+        """Wait until a quorum queue has committed the acks, because closing the channel would drop buffered ones.
+
+        They are committed once the queue no longer counts the cancelled consumer.
+        """
         if not self._is_quorum:
             return
         others, ends_s = self.depth.consumers, time.monotonic() + _COMMIT_S
@@ -146,7 +149,7 @@ class SourceQueue:
             self._refresh_depth()
 
     def hold_rejected(self, message: Message, rejection: str) -> None:
-        """Keep a pending message unacked, so that later ones can move."""
+        """Set aside a message that the target rejected. It stays unacked, so that later messages can be moved."""
         if not self._is_last_attempt(message):
             message.body.clear()
         elif self.delivery_limit and self._republish_at_tail(message):  # The copy comes again, with attempts to spare.
@@ -156,7 +159,7 @@ class SourceQueue:
 
     def release(self) -> int:
         """Requeue the unacked messages, and return how many the source drops or dead-letters instead."""
-        self._forget_if_closed()
+        self._forget_messages_if_channel_closed()
         if self._channel is None:
             return 0
         dropped = sum(not self._republish_at_tail(each) for each in self.unacked if self._is_last_attempt(each))
@@ -165,7 +168,7 @@ class SourceQueue:
         with self._connection.use_client():
             self._channel.close()
         self.depth = self.depth._replace(ready=self.depth.ready + len(self.unacked) - dropped)
-        self._forget_if_closed()
+        self._forget_messages_if_channel_closed()
         return dropped
 
     def _is_last_attempt(self, message: Message) -> bool:
@@ -186,7 +189,7 @@ class SourceQueue:
         self.ack(stored)
         return bool(stored)
 
-    def _forget_if_closed(self) -> None:
+    def _forget_messages_if_channel_closed(self) -> None:
         """Forget the messages of a channel that has ended, because the source has requeued them."""
         if self._channel is not None and not self._channel.is_open:
             self._channel = None

@@ -54,7 +54,7 @@ class QueuePartition(NamedTuple):
 
 
 def assign_queues_to_workers(queues: Iterable[RunningQueue], limited: Collection[str]) -> list[QueuePartition]:
-    """Divide the virtual hosts of these queues among workers. A virtual host in `limited` gets only one worker."""
+    """Partition each virtual host's queues among workers. One with a connection limit (`limited`) gets one worker."""
     counts = Counter(each.vhost for each in queues)
     most = max(1, min(_WORKERS_PER_VHOST_MAX, _WORKERS // len(counts)))
     workers = {vhost: 1 if vhost in limited else min(count, most) for vhost, count in sorted(counts.items())}
@@ -102,7 +102,7 @@ class VhostMove:
                 self.problem = str(error)
                 for report in self.reports.values():
                     report.reasons = ["it waits for a connection"]
-                self._keep_source_alive()
+                self._prevent_source_queue_expiry()
                 stop.wait(_RETRY_S)
             else:
                 return not self.problem
@@ -112,27 +112,29 @@ class VhostMove:
         progressed_s = time.monotonic()
         while not stop.is_set():
             try:
-                has_progressed = self._run_round(stop) or (self._seems_done() and self._run_round(stop, is_last=True))
+                has_progressed = self._run_round(stop) or (
+                    self._has_nothing_more_to_move() and self._run_round(stop, is_last=True)
+                )
                 self.problem = ""
             except FAILURES as error:
                 has_progressed, self.problem = False, str(error)
-                self._keep_source_alive()
+                self._prevent_source_queue_expiry()
             if has_progressed:
                 progressed_s = time.monotonic()
                 continue
             is_late = not self._options.follows and time.monotonic() > progressed_s + self._options.timeout_s
-            if is_late or (self._seems_done() and not self.problem):
+            if is_late or (self._has_nothing_more_to_move() and not self.problem):
                 return
             stop.wait(_RETRY_S if self.problem else _POLL_S)
 
-    def _keep_source_alive(self) -> None:
+    def _prevent_source_queue_expiry(self) -> None:
         """Keep the source's queues from expiring while the target is down. The next round reports errors."""
         with contextlib.suppress(ConnectionLost):
             for source in (each.source for each in self._queues.values() if each.source.listed.is_movable):
                 with contextlib.suppress(ChannelClosed):
                     source.prevent_expiry()
 
-    def _seems_done(self) -> bool:
+    def _has_nothing_more_to_move(self) -> bool:
         return not (self._options.follows or any(each.may_progress for each in self._queues.values()))
 
     def _run_round(self, stop: threading.Event, *, is_last: bool = False) -> bool:

@@ -98,7 +98,7 @@ class MemoryMember(Channel):
         metadata: tuple[tuple[str, str], ...],
         timeout_s: float | None,
     ) -> "MemoryCall":
-        """Begin a call."""
+        """Start an RPC by running the service's handler in a task."""
         details = cast("grpc.HandlerCallDetails", _Details(path, metadata))
         handler = next(filter(None, (service.service(details) for service in self._services)))
         call = MemoryCall(serialize, parse)
@@ -108,7 +108,7 @@ class MemoryMember(Channel):
         return call
 
     async def close(self) -> None:
-        """End all calls."""
+        """Cancel all calls and background tasks, which stops the member."""
         tasks = (*self._tasks, *self._calls)
         for task in tasks:
             task.cancel()
@@ -165,7 +165,7 @@ class MemoryCall(Call):
 
 
 class _Aborted(Exception):
-    """The service has ended the call."""
+    """Raised by `_CallContext.abort` to unwind the service's handler."""
 
 
 class _CallContext:

@@ -9,7 +9,7 @@ from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 from pydantic.alias_generators import to_camel
 
-from sybline.definitions.claims import BindingKey, ClaimNoun, split_claim
+from sybline.definitions.claims import BindingKey, ClaimKind, split_claim
 from sybline.exchange_kinds import kind_from_proto, kind_to_proto
 from sybline.v1 import exchanges_pb2, vhosts_pb2
 from sybline_operator.json_object import Json
@@ -240,11 +240,11 @@ class _OperatorPolicy(_Policy):
 
 
 _BY_NOUN: Final[dict[str, type[ClaimedObject]]] = {
-    ClaimNoun.VHOST: _Vhost,
-    ClaimNoun.EXCHANGE: _Exchange,
-    ClaimNoun.BINDING: _Binding,
-    ClaimNoun.POLICY: _Policy,
-    ClaimNoun.OPERATOR_POLICY: _OperatorPolicy,
+    ClaimKind.VHOST: _Vhost,
+    ClaimKind.EXCHANGE: _Exchange,
+    ClaimKind.BINDING: _Binding,
+    ClaimKind.POLICY: _Policy,
+    ClaimKind.OPERATOR_POLICY: _OperatorPolicy,
 }
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from sybline.definitions.claims import ClaimNoun, build_claim
+from sybline.definitions.claims import ClaimKind, build_claim
 from sybline.queue_options import count_messages
 from sybline.role_names import per_user_role_name
 from sybline.v1 import accounts_pb2, queues_pb2
@@ -82,7 +82,7 @@ def choose_deletion_policy(
     if owned.kind == QUEUE_KIND:
         return policy if scope.allows(owned.key) else "Retain"
     claimed = object_from_claim(owned.key)
-    is_default = owned.key == build_claim(ClaimNoun.VHOST, topology.vhosts[""].about.name)  # It cannot be deleted.
+    is_default = owned.key == build_claim(ClaimKind.VHOST, topology.vhosts[""].about.name)  # It cannot be deleted.
     is_kept = is_default or any(claimed.check_scope(scope, {})) or (claimed.is_administrative and final is None)
     return "Retain" if is_kept else policy
 

@@ -13,7 +13,7 @@ from typing import Final
 
 import structlog
 
-from sybline.definitions.claims import ClaimNoun
+from sybline.definitions.claims import ClaimKind
 from sybline.definitions.model import SIDES
 from sybline.v1 import accounts_pb2
 from sybline_operator import limits
@@ -319,7 +319,7 @@ class _Reconcile:
         """Yield the policies and bindings that are to be deleted."""
         for owned, owner in self._find_orphans(resources):
             if owned.kind in (POLICY_KIND, BINDING_KIND) and not owned.key.startswith(
-                (ClaimNoun.VHOST, ClaimNoun.EXCHANGE)
+                (ClaimKind.VHOST, ClaimKind.EXCHANGE)
             ):
                 with suppress(ValueError):  # `_handle_orphan` reports a claim that the operator has not written.
                     if (

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from sybline.definitions.claims import BindingKey, ClaimNoun, build_claim
+from sybline.definitions.claims import BindingKey, ClaimKind, build_claim
 from sybline_operator.json_object import Json
 from sybline_operator.metrics import Key
 from sybline_operator.names import GROUP, VERSION
@@ -16,10 +16,10 @@ API_VERSION: Final = f"{GROUP}/{VERSION}"
 # In the order in which they are applied: each may name the earlier ones, as an access list names users.
 KINDS: Final = (VHOST_KIND, USER_KIND, EXCHANGE_KIND, POLICY_KIND, QUEUE_KIND, BINDING_KIND)
 _NOUNS: Final = {
-    VHOST_KIND: ClaimNoun.VHOST,
-    EXCHANGE_KIND: ClaimNoun.EXCHANGE,
-    POLICY_KIND: ClaimNoun.POLICY,
-    BINDING_KIND: ClaimNoun.BINDING,
+    VHOST_KIND: ClaimKind.VHOST,
+    EXCHANGE_KIND: ClaimKind.EXCHANGE,
+    POLICY_KIND: ClaimKind.POLICY,
+    BINDING_KIND: ClaimKind.BINDING,
 }
 CLAIMED_KINDS: Final = tuple(_NOUNS)  # Their owners are claims.
 _OWNER: Final = re.compile(rf"(?:{'|'.join(KINDS)}) ([a-z0-9-]{{1,63}})/[a-z0-9.-]+")
@@ -131,7 +131,7 @@ class Resource:
         """Return the key of its ownership record in the broker: a queue name, user name or claim name."""
         if self.kind not in CLAIMED_KINDS:
             return self.target
-        noun = ClaimNoun.OPERATOR_POLICY if self.spec.get("operator") else _NOUNS[self.kind]
+        noun = ClaimKind.OPERATOR_POLICY if self.spec.get("operator") else _NOUNS[self.kind]
         return build_claim(noun, self.target)
 
     @property

@@ -149,7 +149,7 @@ def _add_stop_conditions(parser: Any) -> None:
 
 
 def _size_parser(*, first: int) -> Callable[[str], tuple[int, ...]]:
-    """Return a parser for sizes of at least `first`."""
+    """Return a parser for a comma-separated list of message sizes, each at least `first` bytes."""
     parse_one = integer_parser(first, limits.BODY_BYTES_DEFAULT)
 
     def parse(text: str) -> tuple[int, ...]:
@@ -159,7 +159,7 @@ def _size_parser(*, first: int) -> Callable[[str], tuple[int, ...]]:
 
 
 def run(arguments: argparse.Namespace) -> int:
-    """Measure, print the figures, and return the exit status."""
+    """Run the benchmark, print the results, and return the exit status."""
     return run_client(arguments, lambda access: _run(arguments, access), if_stopped="its queue is deleted")
 
 

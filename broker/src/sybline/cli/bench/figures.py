@@ -1,4 +1,4 @@
-"""The results of `sybline bench`: counts them in bounded memory and formats them. It does no I/O."""
+"""Collects the results of `sybline bench` in bounded memory and formats them. It does no I/O."""
 
 import json
 import math
@@ -42,7 +42,7 @@ class Latencies:
         return self.longest_s
 
     def histogram(self) -> list[str]:
-        """Return a line for each power of two of a millisecond, with a bar as long as its share."""
+        """Return a text histogram whose buckets double in width (1, 2, 4 ms, …), with bars scaled to the counts."""
         rows: Counter[int] = Counter()
         for bucket, count in self._counts.items():
             rows[math.ceil(math.log2(math.exp(bucket * _STEP) * 1000))] += count
@@ -68,7 +68,7 @@ class BenchResults:
     client_cores: float | None = None  # the CPU that the benchmark itself used; only a fleet reports it
 
     def count(self, size: int) -> None:
-        """Count a message."""
+        """Add one message of `size` bytes to the totals."""
         self.messages += 1
         self.bytes += size
 
@@ -94,7 +94,7 @@ class BenchResults:
         return figures
 
     def show(self, output: str) -> str:
-        """Return the text for `--output`."""
+        """Format the results as text, CSV or JSON, according to `output`."""
         figures = self.as_dict()
         if output == "json":
             return json.dumps(figures)

@@ -56,14 +56,14 @@ class Bench:
         self._has_all = asyncio.Event()  # consumers have all messages
 
     def end_early(self) -> bool:
-        """End the measurement, and return whether there was one to end."""
+        """Stop the measurement early, and return whether it was running."""
         is_running = self._began_s > 0 and not self._has_all.is_set()
         self._has_enough.set()
         self._has_all.set()
         return is_running
 
     async def run(self) -> int:
-        """Measure, print the figures, and return the exit status.
+        """Run the benchmark, print the results, and return the exit status.
 
         Raises:
             CommandFailed: the cluster rejected a call or did not respond. The results so far are printed.
@@ -142,10 +142,10 @@ class Bench:
             if arguments.count is None:
                 asyncio.get_running_loop().call_later(arguments.seconds or _SECONDS, self._has_enough.set)
             if arguments.no_wait:
-                await asyncio.gather(*map(self._send, producers))
+                await asyncio.gather(*map(self._publish_pipelined, producers))
             else:
                 each = (producer for producer in producers for _ in range(arguments.in_flight))
-                await asyncio.gather(*map(self._publish, each, cycle(self._queues)))
+                await asyncio.gather(*map(self._publish_awaiting_confirms, each, cycle(self._queues)))
         if arguments.consumers:
             self._wanted = self._taken
             self._finish_if_count_reached()
@@ -163,7 +163,7 @@ class Bench:
                 self._taken += 1
                 await publisher.send(self._queues[0], self._noise[: next(self._sizes)])
 
-    async def _publish(self, producer: Broker, queue: str) -> None:
+    async def _publish_awaiting_confirms(self, producer: Broker, queue: str) -> None:
         while (due_s := await self._next_due_s()) is not None:
             body = self._noise[: next(self._sizes)]
             if self._is_timed:
@@ -173,7 +173,7 @@ class Bench:
                 self._figures.latencies.add(_now_s() - due_s)
                 self._figures.count(len(body))
 
-    async def _send(self, producer: Broker) -> None:
+    async def _publish_pipelined(self, producer: Broker) -> None:
         async with producer.publisher() as publisher:
             while await self._next_due_s() is not None:
                 body = self._noise[: next(self._sizes)]

@@ -1,4 +1,4 @@
-"""`sybline backup …` and `sybline restore`: the parsers."""
+"""The argument parsers of `sybline backup …` and `sybline restore`."""
 
 import argparse
 import re

@@ -85,7 +85,7 @@ def _take_backup(repository: Repository, arguments: Namespace) -> CommandResult:
         "expired": taken.expired,
         "warning": taken.warning[:_ERROR_CHARACTERS_MAX],
         "location": repository.store.location,
-        "remaining": None if taken.remaining is None else _describe_remaining(taken.remaining),
+        "remaining": None if taken.remaining is None else _summarize_remaining_backups(taken.remaining),
     }
     text = (
         f"backup {manifest.id} of cluster {manifest.cluster_id} is complete: {format_bytes(manifest.total_bytes)}, "
@@ -94,8 +94,8 @@ def _take_backup(repository: Repository, arguments: Namespace) -> CommandResult:
     return CommandResult(data, text + (f"; expired backups deleted: {taken.expired}" if taken.expired else ""))
 
 
-def _describe_remaining(listed: Sequence[ListedBackup]) -> dict[str, Any]:
-    """Summarize the oldest remaining backups by log index. Any other backup up to the index `until` was deleted."""
+def _summarize_remaining_backups(listed: Sequence[ListedBackup]) -> dict[str, Any]:
+    """Return the log indexes of the oldest backups left after pruning. The list is complete up to index `until`."""
     indexes = sorted(each.index for each in listed)[:_REMAINING_MAX]
     return {"indexes": indexes, "until": max(indexes, default=0)}
 

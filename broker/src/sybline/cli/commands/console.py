@@ -1,4 +1,4 @@
-"""`sybline console`: the web console, as a process of its own beside the cluster."""
+"""`sybline console`: runs the web console in its own process, as a client of the cluster."""
 
 import argparse
 import sys
@@ -82,7 +82,7 @@ def _add_sign_on_arguments(group: Any) -> None:
 
 
 def _load_sign_on(arguments: argparse.Namespace) -> "SignOnOptions | None":
-    """Return the options of single sign-on, or raise UsageError."""
+    """Return the single sign-on options, or None without --oidc-* flags. Raise UsageError if they are invalid."""
     from sybline.console.single_sign_on import SignOnOptions
     from sybline.tls.files import TlsFileError
 
@@ -113,7 +113,7 @@ def _parse_parameter(text: str) -> tuple[str, str]:
 
 
 def _parse_address(text: str) -> str:
-    """Return an address to listen on, without white space around it."""
+    """Validate a HOST:PORT listen address, and return it without surrounding whitespace."""
     address = trim(text)
     try:
         _, port = split_address(address)

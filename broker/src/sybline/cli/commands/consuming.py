@@ -1,7 +1,7 @@
 """The implementation of `sybline consume`.
 
 Each message is acked after the reader of standard output has read it. The logout requeues the other leased messages
-without a failed attempt (S-5). While the reader is slow, few messages are leased.
+without counting a failed attempt (S-5). The slower the reader, the fewer messages are leased at a time.
 
 The command polls instead of using the client's consumer. A consume RPC does not report an empty queue, and its
 leases end with its connection, so a member's crash would print messages twice or count a failed attempt.
@@ -32,8 +32,8 @@ _END_S: Final = 10.0  # for the final ack and the logout, beyond the command's d
 _NOTHING_LEASED: Final = ("FETCH_NOT_ALLOWED", "NOT_FOR_STREAMS", "QUEUE_NOT_FOUND", "FORBIDDEN")
 
 
-class _Format(NamedTuple):
-    """How messages are fetched and printed."""
+class _ConsumeOutputFormat(NamedTuple):
+    """The fetch RPC and the line formatter for one `--output` format."""
 
     method: str
     request: Callable[[str, int], Any]  # From the queue and the number of messages.
@@ -48,20 +48,20 @@ class _Format(NamedTuple):
 
 
 def json_line(message: messaging_pb2.FetchedMessage) -> bytes:
-    """Return the line of a message in `--output json`."""
+    """Format a message as one line of JSON, for `--output json`."""
     number = int.from_bytes(message.id[-8:])  # As `sybline queues peek` shows it.
     return json.dumps(as_dict(message) | {"id": number}).encode()
 
 
 _FORMATS: Final = {
     # Members of every release have GetMessages, which returns only bodies.
-    "body": _Format(
+    "body": _ConsumeOutputFormat(
         "GetMessages",
         lambda queue, amount: mq_pb2.RequestMessageData(queueName=queue, amount=amount),
         limits.FETCH_AMOUNT_MAX,
         lambda message: message.data,
     ),
-    "json": _Format(
+    "json": _ConsumeOutputFormat(
         "Messaging.FetchMessages",
         lambda queue, amount: messaging_pb2.FetchMessagesRequest(queue=queue, max_messages=amount),
         limits.FETCHED_MESSAGES_MAX,
@@ -92,7 +92,7 @@ async def consume(arguments: argparse.Namespace, access: Access) -> int:
     return 0
 
 
-async def _peek(arguments: argparse.Namespace, access: Access, format_: _Format) -> Sequence[Any]:
+async def _peek(arguments: argparse.Namespace, access: Access, format_: _ConsumeOutputFormat) -> Sequence[Any]:
     """Lease messages, requeue them at once, and return them."""
     if access.token:
         text = "--peek needs a password: it logs out to requeue the messages, which would revoke the token"
@@ -153,14 +153,14 @@ async def _consume(consumer: "_Consumer", arguments: argparse.Namespace) -> None
 
 
 def describe_shortfall(printed: int, arguments: argparse.Namespace) -> str:
-    """Return the error text for fewer messages than --count."""
+    """Return the error text for a timeout before --count messages have arrived."""
     return f"{printed} of {format_count(arguments.count, 'message')} came within {arguments.timeout:g} s"
 
 
 class _Consumer:
     """A session that consumes a queue. It tracks the leased messages, and which of them were read from stdout."""
 
-    def __init__(self, client: MemberClient, queue: str, reader: OutputWriter, format_: _Format) -> None:
+    def __init__(self, client: MemberClient, queue: str, reader: OutputWriter, format_: _ConsumeOutputFormat) -> None:
         self.printed = 0
         self._format = format_
         self._client = client
@@ -177,7 +177,7 @@ class _Consumer:
         return self._client.left_s
 
     async def fetch(self, amount_max: int | None) -> Sequence[Any]:
-        """Lease a batch of at most `amount_max` messages. The batch size adapts to the reader's speed."""
+        """Lease at most `amount_max` messages. The batch size adapts to how fast stdout is read."""
         amount = self._amount if amount_max is None else min(self._amount, amount_max)
         self._leased = amount  # a call that is cut off may have leased them
         try:
@@ -190,7 +190,7 @@ class _Consumer:
         return fetched
 
     async def print(self, fetched: Sequence[Any]) -> None:
-        """Print messages, each after the reader has read the previous one, and ack them.
+        """Print and ack messages. Each is printed only after the process reading stdout has read the previous one.
 
         Raises:
             BrokenPipeError: the reader has exited.
@@ -230,7 +230,7 @@ class _Consumer:
             raise CommandFailed(f"{text}; the next `sybline consume` with that token gets them first")
 
     async def _print_while_renewing_leases(self, body: bytes) -> None:
-        """Print a body, and renew the leases while waiting for the reader."""
+        """Print a body, and keep renewing the leases until the process reading stdout has read it."""
         printing = asyncio.ensure_future(print_body(self._reader, body))
         try:
             while not printing.done():

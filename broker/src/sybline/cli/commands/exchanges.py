@@ -67,7 +67,7 @@ def _field_option(flag: str, text: str) -> AddArguments:
 
 
 def _fields_as_json(arguments: Namespace) -> str:
-    """Return the headers or binding arguments as a JSON object, or "" if there are none."""
+    """Return the --header or --argument values as a JSON object, or "" if there are none."""
     for name, count in Counter(name for name, _ in arguments.fields).items():
         if count > 1:
             raise UsageError(f"{name} is given twice")

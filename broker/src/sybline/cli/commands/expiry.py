@@ -1,4 +1,4 @@
-"""`sybline expiry …`: the TTLs, queue expiry and retention that a restore has suspended."""
+"""`sybline expiry …`: shows and resumes the TTLs, queue expiry and retention that a restore has suspended."""
 
 from argparse import Namespace
 from typing import Final

@@ -33,7 +33,7 @@ IDENTITIES: Final = (
 
 
 async def set_identities(client: MemberClient, arguments: Namespace) -> CommandResult:
-    """Replace the identities that log in as a user. Without identity options, all are removed."""
+    """Replace the external identities (token subjects, certificate names) of a user. With no options, remove all."""
     if arguments.issuer and not arguments.subject:
         raise UsageError("--issuer needs --subject")
     given = (

@@ -1,4 +1,4 @@
-"""`sybline lost-messages`: lists and discards the messages of which no member has a good copy."""
+"""`sybline lost-messages`: lists and discards messages whose bodies are not intact on any member."""
 
 from argparse import Namespace
 from typing import Final

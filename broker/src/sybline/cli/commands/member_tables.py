@@ -1,4 +1,4 @@
-"""Formats the results of `sybline members …` for people. No I/O."""
+"""Formats the results of `sybline members …` as human-readable text. It does no I/O."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -33,7 +33,7 @@ def format_membership(view: admin.Membership) -> str:
 
 
 def _describe_integrity(view: admin.Membership) -> Iterator[str]:
-    """Yield the lines about scrubbing, damage and repairs. They are not columns, because scripts read the table."""
+    """Yield lines about scrubbing, damage and repairs. As columns, they would break scripts that parse the table."""
     reporting = [each for each in view.members if each.HasField("integrity")]
     if reporting:
         ages = (f"{format_duration(each.integrity.scrub_age_ms)} (member {each.member.id})" for each in reporting)
@@ -151,7 +151,7 @@ def format_may_stop(verdict: admin.MayStopResponse) -> str:
 
 
 def describe_change(configuration: admin.Configuration, member: admin.Member | None, asked: int) -> str:
-    """Return the line with the result of a change."""
+    """Describe a member after a membership change. If `member` is None, report that the ID `asked` was removed."""
     now = f"(configuration {configuration.version})"
     if member is None:
         return f"member {asked} is removed {now}"

@@ -36,7 +36,7 @@ _REACH_S: Final = 30.0  # for a member that was just started to listen
 _PROGRESS_S: Final = 2.0  # between two lines about a learner that catches up
 _LEADERLESS: Final = ("status", "may-stop")  # and `list --own-view`
 _IsDone = Callable[[admin.Configuration], bool]
-_Work = Callable[["_Command"], Coroutine[None, None, CommandResult]]
+_Work = Callable[["_MembersCommandContext"], Coroutine[None, None, CommandResult]]
 
 _EXAMPLES: Final = """\
 examples:
@@ -59,7 +59,7 @@ _VERSION: Final = argument(
 
 
 class _MemberCommandGroup:
-    """Like `CommandGroup`, for commands that keep the first release's --json and abbreviated options."""
+    """Like `CommandGroup`, but the commands also accept --json and abbreviated options, for backward compatibility."""
 
     def __init__(self) -> None:
         self._commands: list[Callable[[Any], None]] = []
@@ -89,7 +89,7 @@ class _MemberCommandGroup:
 
         return declare
 
-    def fill(self, parser: argparse.ArgumentParser) -> None:
+    def add_arguments(self, parser: argparse.ArgumentParser) -> None:
         """Add the commands to the group's parser."""
         parser.epilog = _EXAMPLES
         actions = parser.add_subparsers(title="commands", metavar="COMMAND", required=True)
@@ -129,11 +129,11 @@ async def run_command(arguments: argparse.Namespace, access: Access) -> int:
     """
     needs_leader = arguments.action not in _LEADERLESS and not (arguments.action == "list" and arguments.own_view)
     async with connected(access.for_administration(), timeout_s=arguments.timeout, needs_leader=needs_leader) as client:
-        return await show_result(client, arguments, lambda: arguments.work(_Command(client, arguments)))
+        return await show_result(client, arguments, lambda: arguments.work(_MembersCommandContext(client, arguments)))
 
 
 async def explain_forced_removal(arguments: argparse.Namespace, access: Access) -> str:
-    """Return the warning before the forced removal that the arguments ask for.
+    """Return the warning to show before `sybline members remove --force` asks for confirmation.
 
     Raises:
         CommandFailed: the call failed.
@@ -144,14 +144,14 @@ async def explain_forced_removal(arguments: argparse.Namespace, access: Access) 
 
 
 @dataclass(frozen=True, slots=True)
-class _Command:
-    """A running command."""
+class _MembersCommandContext:
+    """The client and parsed arguments of a running `sybline members` command, with shared helpers."""
 
     client: MemberClient
     arguments: argparse.Namespace
 
     def print_progress(self, line: str) -> None:
-        """Print progress on standard error, apart from the result."""
+        """Print a progress line on standard error, so that standard output has only the result."""
         print(line, file=sys.stderr, flush=True)
 
     async def membership(self, *, own_view: bool = False) -> admin.Membership:
@@ -161,14 +161,14 @@ class _Command:
         return response.membership
 
     async def expected_version(self) -> int:
-        """Return the version that the change is based on."""
+        """Return the configuration version to compare-and-swap on: --expected-version, or else the current one."""
         given: int | None = self.arguments.expected_version
         if given is not None:
             return given
         return (await self.membership()).configuration.version
 
     async def change_membership(self, method: str, request: Any, is_done: _IsDone) -> admin.Configuration:
-        """Apply a change whose request has an expected version. Retries apply it at most once.
+        """Send a membership change, with retries. Its expected version ensures that it is applied at most once.
 
         Raises:
             CallFailed: the change was rejected.
@@ -181,7 +181,7 @@ class _Command:
             except CallFailed as error:
                 may_be_made = may_be_made or error.is_outcome_unknown
                 if not error.is_transient:
-                    return await self._find_outcome(error, is_done, may_be_made=may_be_made)
+                    return await self._configuration_if_already_applied(error, is_done, may_be_made=may_be_made)
                 last = error
             else:
                 configuration: admin.Configuration = response.configuration
@@ -190,7 +190,9 @@ class _Command:
                 raise last
             await asyncio.sleep(PAUSE_S)
 
-    async def _find_outcome(self, error: CallFailed, is_done: _IsDone, *, may_be_made: bool) -> admin.Configuration:
+    async def _configuration_if_already_applied(
+        self, error: CallFailed, is_done: _IsDone, *, may_be_made: bool
+    ) -> admin.Configuration:
         """Return the configuration if an earlier attempt already applied the rejected change; otherwise raise."""
         if may_be_made:
             configuration = (await self.membership()).configuration
@@ -206,19 +208,19 @@ class _Command:
     argument("--own-view", action="store_true", help="show the local view of --server; works without a leader"),
     may_watch=True,
 )
-async def _list(session: _Command) -> CommandResult:
+async def _list(session: _MembersCommandContext) -> CommandResult:
     view = await session.membership(own_view=session.arguments.own_view)
     return CommandResult(view, format_membership(view))
 
 
 @MEMBERS.command("status", "show the state, log and disk of the member at --server", may_watch=True)
-async def _status(session: _Command) -> CommandResult:
+async def _status(session: _MembersCommandContext) -> CommandResult:
     status = await session.client.call("MemberStatus", admin.MemberStatusRequest())
     return CommandResult(status, format_status(status))
 
 
 @MEMBERS.command("may-stop", "check whether it is safe to stop a member now", _ID)
-async def _may_stop(session: _Command) -> CommandResult:
+async def _may_stop(session: _MembersCommandContext) -> CommandResult:
     member = session.arguments.id
     verdict = await session.client.call("MayStop", admin.MayStopRequest(id=member))
     return CommandResult(verdict, format_may_stop(verdict), 0 if verdict.allowed else 1)
@@ -235,7 +237,7 @@ async def _may_stop(session: _Command) -> CommandResult:
     wait_s=_ADD_WAIT_S,
     aliases=["create"],
 )
-async def _add(session: _Command) -> CommandResult:
+async def _add(session: _MembersCommandContext) -> CommandResult:
     """Add a learner and promote it when it has caught up. An earlier run may have added it already."""
     arguments = session.arguments
     await _wait_for_listener(session, arguments.address)
@@ -260,7 +262,7 @@ async def _add(session: _Command) -> CommandResult:
     return _build_change_result(configuration, member.id)
 
 
-async def _wait_for_listener(session: _Command, address: str) -> None:
+async def _wait_for_listener(session: _MembersCommandContext, address: str) -> None:
     """Wait until a member responds at the address, because it may have just been started.
 
     Raises:
@@ -282,7 +284,7 @@ async def _wait_for_listener(session: _Command, address: str) -> None:
         await asyncio.sleep(PAUSE_S)
 
 
-async def _promote_when_caught_up(session: _Command, member: admin.Member) -> admin.Configuration:
+async def _promote_when_caught_up(session: _MembersCommandContext, member: admin.Member) -> admin.Configuration:
     """Wait until the learner has caught up, and promote it. Transient errors are retried until the deadline."""
     name = describe_member(member)
     reported, reported_s, text = "", 0.0, ""
@@ -310,8 +312,8 @@ async def _promote_when_caught_up(session: _Command, member: admin.Member) -> ad
         await asyncio.sleep(PAUSE_S)
 
 
-async def _try_to_promote(session: _Command, member: int) -> tuple[admin.Configuration | None, str]:
-    """Return the configuration in which the member votes, or None and the member's progress."""
+async def _try_to_promote(session: _MembersCommandContext, member: int) -> tuple[admin.Configuration | None, str]:
+    """Promote a learner if it has caught up. Return (new configuration or None if not promoted, status text)."""
     view = await session.membership()
     each = next((each for each in view.members if each.member.id == member), None)
     if each is None:
@@ -328,7 +330,7 @@ async def _try_to_promote(session: _Command, member: int) -> tuple[admin.Configu
 
 
 @MEMBERS.command("promote", "promote a caught-up learner to voter", _ID, _VERSION)
-async def _promote(session: _Command) -> CommandResult:
+async def _promote(session: _MembersCommandContext) -> CommandResult:
     member = session.arguments.id
     request = admin.PromoteMemberRequest(id=member, expected_version=await session.expected_version())
 
@@ -349,7 +351,7 @@ async def _promote(session: _Command) -> CommandResult:
     _VERSION,
     aliases=["delete"],
 )
-async def _remove(session: _Command) -> CommandResult:
+async def _remove(session: _MembersCommandContext) -> CommandResult:
     arguments = session.arguments
     request = admin.RemoveMemberRequest(
         id=arguments.id, force=arguments.force, expected_version=await session.expected_version()
@@ -367,7 +369,7 @@ async def _remove(session: _Command) -> CommandResult:
     argument("address", metavar="HOST:PORT", help="new peer address"),
     _VERSION,
 )
-async def _update(session: _Command) -> CommandResult:
+async def _update(session: _MembersCommandContext) -> CommandResult:
     arguments = session.arguments
     request = admin.UpdateMemberRequest(
         id=arguments.id, address=arguments.address, expected_version=await session.expected_version()
@@ -393,7 +395,7 @@ async def _update(session: _Command) -> CommandResult:
         help="ID of the new leader (default: the member with the longest log)",
     ),
 )
-async def _transfer_leadership(session: _Command) -> CommandResult:
+async def _transfer_leadership(session: _MembersCommandContext) -> CommandResult:
     target = session.arguments.id
     before = (await session.membership()).leader
     try:

@@ -1,4 +1,4 @@
-"""`sybline publish`, `sybline consume` and `sybline request`: the parsers."""
+"""The argument parsers of `sybline publish`, `sybline consume` and `sybline request`."""
 
 import argparse
 import os

@@ -1,4 +1,4 @@
-"""`sybline move`: moves messages from one broker to the queues of the same names at another."""
+"""`sybline move`: moves messages from the queues of one broker to the same-named queues of another."""
 
 from argparse import Namespace
 from typing import Any, Final

@@ -69,7 +69,7 @@ def _plan_moves(arguments: Namespace) -> tuple[list[VhostMove], Recount]:
 
 def _find_vhosts_with_limits(broker: Broker) -> set[str]:
     with suppress(InvalidDefinitions):  # A user that may not read the limits can still move messages.
-        return broker.api.fetch_limited_vhosts()
+        return broker.api.fetch_connection_limited_vhosts()
     return set()
 
 
@@ -113,7 +113,7 @@ async def _move_and_recount_source(moves: Sequence[VhostMove], recount: Recount)
 
 
 async def _run_moves_in_threads(moves: Sequence[VhostMove]) -> None:
-    """Run each move in a thread. After a cancellation, they finish their batches, so that nothing is duplicated."""
+    """Run each move in a thread. If cancelled, let the threads finish their batches, which avoids duplicates."""
     stop, shown = threading.Event(), set[str]()
     with ThreadPoolExecutor(len(moves), "move") as pool:
         running = {asyncio.wrap_future(pool.submit(each.run, stop)) for each in moves}

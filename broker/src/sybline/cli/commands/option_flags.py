@@ -59,7 +59,7 @@ def _value_parsing_kwargs(field: QueueField) -> dict[str, Any]:
 
 
 def _parse_rate_limit(field: RateLimit, text: str) -> int | str:
-    """Return a number, or a text such as `100/m` for `split_rate`."""
+    """Validate a rate limit flag. Return a number as an int, and a text such as `100/m` unchanged."""
     value = int(text) if trim(text).isdecimal() else text
     if not (field.allows(value) or parse_rate(value)):
         raise argparse.ArgumentTypeError(f"{text!a} is not allowed; allowed: {field.allowed}")

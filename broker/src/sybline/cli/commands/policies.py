@@ -1,4 +1,4 @@
-"""`sybline policies …`: the policies of a virtual host, which set options of its queues and exchanges by name."""
+"""`sybline policies …`: manages policies, which set options on the queues and exchanges whose names match a pattern."""
 
 import json
 from argparse import Namespace
@@ -73,7 +73,7 @@ def _read_policy(arguments: Namespace) -> pb.Policy:
     )
 
 
-def _settings_of(policy: pb.Policy) -> tuple[object, ...]:
+def _comparable_policy_fields(policy: pb.Policy) -> tuple[object, ...]:
     try:
         return policy.pattern, policy.apply_to, policy.priority, json.loads(policy.definition)
     except (ValueError, RecursionError) as error:
@@ -84,7 +84,9 @@ def _settings_of(policy: pb.Policy) -> tuple[object, ...]:
 async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
     wanted = _read_policy(arguments)
     for each in (await client.call_version_gated("Vhosts.ListPolicies", pb.ListPoliciesRequest())).policies:
-        if (each.name, each.operator) == (wanted.name, wanted.operator) and _settings_of(each) != _settings_of(wanted):
+        if (each.name, each.operator) == (wanted.name, wanted.operator) and _comparable_policy_fields(
+            each
+        ) != _comparable_policy_fields(wanted):
             named = f"{_policy_kind_label(is_operator=each.operator)} {each.name}"
             raise CommandFailed(f"{named} already exists with different settings; `sybline policies set` replaces it")
     return await _set(client, arguments)

@@ -19,7 +19,7 @@ _METHOD: Final = "Vhosts.ApplyChanges"
 
 
 async def dry_run(client: MemberClient, **change: Any) -> CommandResult:
-    """Return the effect of one change, which is given as a field of TopologyChange."""
+    """Preview one change without applying it. `change` is one field of TopologyChange, such as `put_policy=…`."""
     preview = await client.call_version_gated(_METHOD, pb.ApplyChangesRequest(changes=[change], dry_run=True))
     lines = [*(each.text for each in preview.policies), *(describe_losses(preview) or ["no message is deleted"])]
     return CommandResult(preview, "\n".join([*map(escape_controls, lines), "This was a dry run; nothing was changed."]))

@@ -121,7 +121,7 @@ class CommandBroker(Broker):
         return max(0.001, self._deadline_s - asyncio.get_running_loop().time())  # 0 would mean one unlimited attempt
 
     async def log_in(self) -> None:
-        """Log in, or renew a saved login. Wait for a leader until the deadline, but only briefly for a connection."""
+        """Log in, or renew a saved login. Wait for a leader until the deadline, but fail soon if no member is up."""
 
         async def attempt() -> None:
             timeout_s = min(RESTART_S, self.left_s)
@@ -153,7 +153,7 @@ class CommandBroker(Broker):
         )
 
     def format_error(self, error: BrokerError) -> str:
-        """Return an error in the form that all commands use."""
+        """Format a client error in the same way as the errors of the administrative commands."""
         access = self._access
         if error.reason == NO_SESSION and access.token:
             return access.if_session_ended

@@ -120,9 +120,9 @@ def _describe_limits(options: QueueOptions) -> str:
 
 
 def _policy_rows(queue: pb.Queue, effective: QueueOptions) -> Iterator[tuple[str, str]]:
-    """Yield the policies that match a queue, each with the options that it has changed.
+    """Yield (label, value) rows for the policies that match a queue, and for each option that they override.
 
-    The remaining options are the queue's own.
+    Options without a row are not affected by a policy.
     """
     own = QueueOptions.from_queue(queue)
     for source, name in (("policy", queue.policy), ("operator policy", queue.operator_policy)):
@@ -163,7 +163,7 @@ def _describe_failure_handling(queue: pb.Queue, options: QueueOptions) -> str:
 
 
 def describe_access(access: pb.QueueAccess) -> str:
-    """Return the access lists of a queue in words."""
+    """Describe who may publish to and consume from a queue, according to its access lists."""
     sides = (("publish", access.producers), ("consume", access.consumers))
     limited = [
         f"nobody may {name}" if [*entries] == [NOBODY] else f"only {', '.join(entries)} may {name}"
@@ -202,7 +202,7 @@ def _message_row(queue: str, message: pb.StoredMessage, now_ms: int) -> _Row:
 
 
 def _describe_dead_letter_reasons(message: pb.StoredMessage) -> str:
-    """Return why a message was dead-lettered, the latest reason first. Members of release 0.2.0 send only that one."""
+    """Return a message's dead-letter reasons, latest first. Members of release 0.2.0 report only the latest."""
     if not message.HasField("dead_letter"):
         return "-"
     letter = message.dead_letter

@@ -316,7 +316,7 @@ async def _trim(client: MemberClient, arguments: Namespace) -> CommandResult:
     argument("--to", default="", metavar="QUEUE", help="move them to this queue instead"),
 )
 async def _redrive(client: MemberClient, arguments: Namespace) -> CommandResult:
-    """Move dead letters back in several calls. The name may be that of the queue or of its dead-letter queue.
+    """Move dead letters back to their source queue in batches. QUEUE may name that queue or its dead-letter queue.
 
     At most as many are moved as were ready at the start, even with a larger `--count`. Otherwise a consumer that
     rejects them all would keep this loop running.
@@ -338,7 +338,7 @@ async def _redrive(client: MemberClient, arguments: Namespace) -> CommandResult:
     )
     done = pb.RedriveMessagesResponse()
     while True:
-        moved = (await client.call_once("Queues.RedriveMessages", request)).moved
+        moved = (await client.call_at_most_once("Queues.RedriveMessages", request)).moved
         done.moved += moved
         request.count = max(0, request.count - moved)
         if not moved or not request.count or arguments.id:
@@ -398,7 +398,7 @@ async def _allow(client: MemberClient, arguments: Namespace) -> CommandResult:
     "disallow", "remove users from the access lists of a queue", _NAME, *_access_list_flags("user who may no longer")
 )
 async def _disallow(client: MemberClient, arguments: Namespace) -> CommandResult:
-    """Remove users from an access list. The last one cannot be removed, because an empty list restricts nobody."""
+    """Remove users from an access list. The last user must stay, because an empty list means no restriction."""
     if not (arguments.publish or arguments.consume):
         raise CommandFailed("no user is named: pass --publish or --consume")
     access = (await _get_queue(client, arguments.name)).access
@@ -420,7 +420,7 @@ async def _disallow(client: MemberClient, arguments: Namespace) -> CommandResult
 
 
 def _queue_cli_args(arguments: Namespace, queue: str) -> str:
-    """Return the arguments that name a queue in a suggested command."""
+    """Return the shell-quoted queue name and any --vhost flag, for a command suggested to the user."""
     return quote(queue) + (f" --vhost {quote(arguments.in_vhost)}" if arguments.in_vhost else "")
 
 

@@ -1,4 +1,4 @@
-"""`sybline readers …`: the named readers of a stream."""
+"""`sybline readers …`: manages named readers, the stream consumers whose offsets the broker stores."""
 
 from argparse import Namespace
 from typing import Final

@@ -1,4 +1,4 @@
-"""`sybline recover`: bootstrap a new cluster from one survivor after a permanent loss of the quorum."""
+"""`sybline recover`: bootstraps a new cluster from one surviving member after a permanent loss of the quorum."""
 
 import argparse
 import os
@@ -59,7 +59,7 @@ def add_to(commands: Any) -> None:
 
 
 def run(arguments: argparse.Namespace) -> int:
-    """Show the survivors or carry out the recovery; return the exit status."""
+    """Compare the surviving data directories and, with --make-sole-voter, recover. Return the exit status."""
     chosen: Path | None = arguments.make_sole_voter
     if chosen is not None and chosen not in arguments.directories:
         print(f"sybline: --make-sole-voter: {chosen} is not among the directories", file=sys.stderr)

@@ -9,7 +9,7 @@ from sybline.cli.output import CommandResult
 async def delete_if_exists(
     client: MemberClient, method: str, request: Any, *, done: str, missing: str
 ) -> CommandResult:
-    """Make the call, and return the text `done`, or `missing` if there was nothing to remove."""
+    """Call a delete RPC. The result's text is `done`, or starts with `missing` if there was nothing to delete."""
     response = await client.call_version_gated(method, request)
     if not response.unchanged:
         return CommandResult(response, done)

@@ -208,7 +208,7 @@ WHOAMI: Final = AdminCommand(_who_am_i)
 
 # --- helpers ---
 def format_regex_permissions(user: pb.User | pb.WhoAmIResponse | pb.VhostAccess) -> str:
-    """Format RabbitMQ's permissions and topic permissions as one line, which is empty without any."""
+    """Format a user's RabbitMQ-style regex and topic permissions as one line, or return "" if there are none."""
     own = user.permissions
     parts = [f"configure '{own.configure}', write '{own.write}', read '{own.read}'"] * user.HasField("permissions")
     parts += (f"keys of {each.exchange}: write '{each.write}', read '{each.read}'" for each in user.topic_permissions)

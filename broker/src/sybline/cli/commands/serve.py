@@ -1,4 +1,4 @@
-"""`sybline serve`: one member in this process, until SIGTERM."""
+"""`sybline serve`: runs one member in this process until SIGTERM."""
 
 import argparse
 import asyncio
@@ -92,7 +92,7 @@ def import_member_modules() -> None:
 
 
 def _stop_on_stdin_eof() -> None:
-    """Stop when standard input ends. That also happens when the parent process is killed."""
+    """Send SIGTERM to this process at EOF on standard input, as happens when the parent process dies."""
     while os.read(sys.stdin.fileno(), 4096):
         pass
     os.kill(os.getpid(), signal.SIGTERM)

@@ -1,4 +1,4 @@
-"""`sybline consume` by a streaming RPC: with a priority, or from an exclusive or single-consumer queue."""
+"""Chooses how `sybline consume` reads. Priorities and exclusive or single-consumer queues need the streaming RPC."""
 
 import argparse
 import asyncio
@@ -59,7 +59,7 @@ async def _consume_by_streaming_rpc(broker: CommandBroker, arguments: argparse.N
 
 
 def _as_fetched(message: Message) -> messaging_pb2.FetchedMessage:
-    """Return a message as a fetch would, so that the JSON is the same for all queues."""
+    """Convert a pushed message to a FetchedMessage, so that `--output json` looks the same for all queues."""
     fetched = messaging_pb2.FetchedMessage(
         id=message.id.to_bytes(8),
         body=message.body,

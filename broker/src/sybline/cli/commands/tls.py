@@ -1,4 +1,4 @@
-"""`sybline tls init`: a CA and certificates of members and clients, for one machine or a small test installation."""
+"""`sybline tls init`: generates a CA and member and client certificates, for one machine or a small test cluster."""
 
 import argparse
 import ipaddress
@@ -122,7 +122,7 @@ def _is_ip_address(host: str) -> bool:
 
 
 def _is_dns_name(host: str) -> bool:
-    """Return whether a certificate may contain this host name. It may begin with `*.`."""
+    """Return whether `host` is a valid DNS name for a certificate. A leading wildcard `*.` is allowed."""
     from sybline.addresses import check_host_name
 
     try:

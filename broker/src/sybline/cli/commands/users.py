@@ -131,7 +131,7 @@ async def _list_users(client: MemberClient, arguments: Namespace) -> CommandResu
     aliases=["add"],
 )
 async def _create_user(client: MemberClient, arguments: Namespace) -> CommandResult:
-    """Create a user with its roles. The permissions of --producer and --consumer go into a role of its own."""
+    """Create a user with its roles. The permissions of --producer and --consumer go into a personal role."""
     own = await _create_personal_role(client, arguments) if arguments.publish or arguments.consume else ()
     request = pb.CreateUserRequest(
         username=arguments.name,
@@ -175,7 +175,7 @@ async def _find_user(client: MemberClient, name: str) -> pb.User | None:
 async def _create_personal_role(client: MemberClient, arguments: Namespace) -> tuple[str]:
     """Create the personal role of a user that does not exist yet, and return its name.
 
-    An earlier user of this name may have left a role. Its permissions are replaced.
+    If the role is left over from a deleted user of the same name, its permissions are replaced.
     """
     if await _find_user(client, arguments.name) is not None:
         raise CommandFailed(f"user {arguments.name} exists; `sybline users allow` adds permissions")
@@ -232,7 +232,7 @@ async def _delete_user(client: MemberClient, arguments: Namespace) -> CommandRes
     in_vhost=False,
 )
 async def _set_password(client: MemberClient, arguments: Namespace) -> CommandResult:
-    """Change a user's password. To change one's own, members require the old password."""
+    """Change a user's password. Changing the logged-in user's own password also sends the old one, as required."""
     name, password, access = arguments.name, arguments.new_password, client.access
     if name == access.user and access.password:
         change = mq_pb2.ChangeCredentials(username=name, oldPassword=access.password, newPassword=password)
@@ -362,7 +362,7 @@ USERS.command(
     confirm="Disable user {name}?",
 )
 async def _disable(client: MemberClient, arguments: Namespace) -> CommandResult:
-    """Deny a user every action and end its sessions. It keeps its other roles for `enable`."""
+    """Assign the DENY role to a user and end its sessions. Its other roles are kept, so `enable` undoes this."""
     request = pb.AssignRoleRequest(username=arguments.name, role=_DENY_ROLE)
     await client.call_with_retries("Accounts.AssignRole", request)
     response = await client.call_with_retries("Accounts.EndSessions", pb.EndSessionsRequest(username=arguments.name))

@@ -1,9 +1,9 @@
 """The files, secrets, ports and settings of a development cluster.
 
-DIR/dev.json         how many members the data belongs to; written when all else is there
-DIR/admin-password   of the first administrator, mode 0600; `--password-file` is a copy
-DIR/cluster-secret   with which members authenticate each other, mode 0600
-DIR/has-guest        the cluster may have the user of `--guest`
+DIR/dev.json         the member count; written last, when the setup is complete
+DIR/admin-password   the first administrator's password, mode 0600; `--password-file` is a copy
+DIR/cluster-secret   the secret with which members authenticate each other, mode 0600
+DIR/has-guest        marks that `--guest` may have created the user guest
 DIR/tls/             with TLS: a CA and certificates of members and clients
 DIR/member-N/        a member's data
 DIR/member-N.log     its output
@@ -65,7 +65,7 @@ class DevOptions:
         return ALL_INTERFACES if self.on_all_interfaces else HOST
 
     def ports(self, member: int) -> Mapping[str, int]:
-        """Return the ports of a member by setting. Members get consecutive port numbers."""
+        """Return a member's ports, keyed by setting name. Members get consecutive port numbers."""
         return {
             "listen.grpc_port": self.grpc_port + member - 1,
             "listen.http_port": self.http_port + member - 1,
@@ -86,7 +86,7 @@ class DevOptions:
 
 
 def plan_cluster(options: DevOptions, environment: Mapping[str, str]) -> list[MemberPlan]:
-    """Prepare the directory and return the members to run.
+    """Prepare the data directory, and return the launch parameters of each member.
 
     Raises:
         DevError: ports are taken, or the directory cannot be used.
@@ -242,7 +242,7 @@ def _password_from_environment(environment: Mapping[str, str]) -> str:
 def _write_password_files(options: DevOptions, *, chosen: str, is_new: bool) -> None:
     """Store the administrator's password in the data directory and in --password-file.
 
-    A new cluster uses the password in that file, else `chosen`, else a random password.
+    A new cluster uses the password in --password-file, else `chosen` (from the environment), else a random password.
     """
     kept, asked = _password_path(options), options.password_file
     if not (is_new or kept.exists()):
@@ -266,7 +266,7 @@ def _save_member_count(options: DevOptions) -> None:
 
 
 def _check_member_count(options: DevOptions) -> None:
-    """Reject the data of a cluster of another size, whose members would not know each other."""
+    """Raise DevError if the data directory belongs to a cluster with a different number of members."""
     path, members = _metadata_path(options), options.members
     try:
         found = json.loads(path.read_text())["members"]
@@ -280,7 +280,7 @@ def _check_member_count(options: DevOptions) -> None:
 
 
 def busy_port_warnings(options: DevOptions, plans: Sequence[MemberPlan]) -> Iterator[str]:
-    """Yield a warning for each standard port that a member did not get."""
+    """Yield a warning for each default AMQP or management port that was in use and had to be replaced."""
     for plan in plans:
         for key, address in ((AMQP_PORT, plan.amqp_address), (MANAGEMENT_PORT, plan.management_address)):
             preferred, service = options.preferred_port(key, plan.id), _STANDARD_PORTS[key][0]
@@ -290,7 +290,7 @@ def busy_port_warnings(options: DevOptions, plans: Sequence[MemberPlan]) -> Iter
 
 
 def _choose_ports(options: DevOptions) -> dict[int, dict[str, int]]:
-    """Return all ports of each member. A busy default port must not prevent the start."""
+    """Return the ports of each member. A default AMQP or management port that is in use is replaced by a free one."""
     chosen = {member: dict(options.ports(member)) for member in range(1, options.members + 1)}
     reserved = {options.console_port, *(port for ports in chosen.values() for port in ports.values())}
     for member, ports in chosen.items():
@@ -310,7 +310,7 @@ def _choose_ports(options: DevOptions) -> dict[int, dict[str, int]]:
 
 
 def _find_free_port(host: str, reserved: set[int]) -> int:
-    """Return a free port that is not reserved. Rejected ports stay bound meanwhile, so none is offered twice."""
+    """Return a free port outside `reserved`. Probe sockets stay bound during the search, so no port is tried twice."""
     with socket.socket() as probe:
         probe.bind((host, 0))
         port: int = probe.getsockname()[1]

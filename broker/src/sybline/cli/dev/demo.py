@@ -1,6 +1,6 @@
 """A failover demo on a running cluster: publish, kill the leader, and consume every message.
 
-It uses the original API, because each call goes to a chosen member and an empty response means an empty queue. It
+It uses the unary gRPC API, where each call goes to a chosen member and an empty response means an empty queue. It
 leaves one message in the queue, and the next run shows that the message is still there.
 """
 
@@ -78,7 +78,7 @@ class _Demo:
         return leader, bodies
 
     async def fail_over(self, leader: int, bodies: list[bytes]) -> None:
-        """Kill the leader, publish through the other members if they are a majority, and look for every message."""
+        """Kill the leader, publish one more message, and verify that every message is delivered."""
         others = [number for number in self._fleet.members if number != leader]
         await self._fleet.kill(leader)
         self._say(f"demo: killed member {leader} (kill -9)")
@@ -106,7 +106,9 @@ class _Demo:
         self._say(f"demo: member {member} is back, pid {self._fleet.members[member].pid}")
 
     async def _find_leader(self) -> int:
-        """Return the leader. Reject members started elsewhere: if they are down, the demo could lose the quorum.
+        """Return the leader's ID, after checking that this command started all members.
+
+        If a member that was started elsewhere is down, killing the leader could lose the quorum.
 
         Raises:
             DemoRejected: the cluster has members that this command did not start.

@@ -50,17 +50,17 @@ class MemberPlan:
 
     @property
     def http_url(self) -> str:
-        """Return the URL of its HTTP port."""
+        """Return the URL of the member's HTTP port."""
         return f"{self._scheme}://{self.http_address}"
 
     @property
     def rest_url(self) -> str:
-        """Return the base URL of its REST API."""
+        """Return the base URL of the member's REST API."""
         return f"{self._scheme}://{self.rest_address}/api/v1"
 
     @property
     def management_url(self) -> str:
-        """Return the base URL of its management API."""
+        """Return the base URL of the member's management API."""
         return f"{self._scheme}://{self.management_address}/api"
 
     @property
@@ -69,7 +69,7 @@ class MemberPlan:
 
 
 class RunningMember:
-    """A member's process, across restarts."""
+    """A handle to a member's child process that stays valid across restarts."""
 
     def __init__(self, plan: MemberPlan) -> None:
         self.plan = plan
@@ -90,7 +90,7 @@ class RunningMember:
 
     @property
     def uptime_s(self) -> float:
-        """Return seconds since the start."""
+        """Return the seconds since the process was last started."""
         return asyncio.get_running_loop().time() - self._started_s
 
     async def start(self) -> None:
@@ -141,7 +141,7 @@ class RunningMember:
 
 
 class MemberSupervisor:
-    """The members of one cluster. An unexpected exit is reported, and with `restarts` the member is restarted."""
+    """Supervises the member processes. It reports unexpected exits, and restarts the member if `restarts` is set."""
 
     def __init__(self, plans: Sequence[MemberPlan], *, report: Callable[[str], None]) -> None:
         self.members = {plan.id: RunningMember(plan) for plan in plans}
@@ -156,7 +156,7 @@ class MemberSupervisor:
             self._watches[member] = asyncio.create_task(self._supervise(self.members[member]))
 
     async def wait_ready(self, *ids: int, deadline_s: float = READY_S) -> None:
-        """Wait until the named members, by default all, are ready. A member that was removed is stopped instead.
+        """Wait until the given members (default: all) are ready. Stop any that was removed from the cluster.
 
         Raises:
             MemberExited: one of them ended.
@@ -174,17 +174,17 @@ class MemberSupervisor:
             ) from None
 
     async def wait_until_all_exited(self) -> None:
-        """Wait until no member runs or will be started again."""
+        """Wait until all members have exited and no restart is pending."""
         while pending := [watch for watch in self._watches.values() if not watch.done()]:
             await asyncio.wait(pending)
 
     async def kill(self, member: int) -> None:
-        """SIGKILL a member, on purpose, and wait for its end."""
+        """Send SIGKILL to a member and wait for it to exit. The exit is not reported as a crash."""
         self.members[member].signal(signal.SIGKILL)
         await self.members[member].wait()
 
     def kill_all(self) -> None:
-        """SIGKILL every member, without waiting for its end."""
+        """Send SIGKILL to every member, without waiting for them to exit."""
         for member in self.members.values():
             member.signal(signal.SIGKILL)
 

@@ -115,7 +115,7 @@ class _DevSession:
                 _print_error("stopping; press Ctrl-C again to kill the members")
 
     async def _serve(self) -> int:
-        """Start the members and print their addresses. Return an exit status only if no member is left."""
+        """Start the members, print their addresses and serve. Return 1 if startup fails or all members exit."""
         try:
             await self._fleet.start()
             await self._fleet.wait_ready()
@@ -196,7 +196,7 @@ class _DevSession:
         return next(iter(self._fleet.members.values())).plan.ca_path
 
     def _as_text(self, console: str, amqp: str) -> str:
-        """Return the addresses of the members, and commands that work in any directory."""
+        """Return the startup banner: the members' addresses, and example commands that work in any directory."""
         members = self._fleet.members
         first = next(iter(members.values())).plan
         ca = self._ca_path()

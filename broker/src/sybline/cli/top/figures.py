@@ -47,7 +47,7 @@ class ClusterPoller:
     """Polls the cluster through any member that responds, and logs in again when its session expires."""
 
     def __init__(self, access: Access, prefix: str) -> None:
-        """Watch the queues whose names begin with `prefix`, in the virtual host of `access` or else in all."""
+        """Watch the queues whose names begin with `prefix`, in `access.vhost`, or in all virtual hosts if it is ""."""
         self._connection = Connection(access.for_administration(), timeout_s=_RETRY_S, call_s=_CALL_S, is_in_order=True)
         self._keeper = SessionRenewer(access, self._connection.call)
         self._if_session_ended = access.if_session_ended
@@ -134,7 +134,7 @@ class ClusterPoller:
 
 
 def _queue_rows(history: History, vhost: str, queues: Sequence[queues_pb2.Queue]) -> list[_QueueRow]:
-    """Return a row for each queue. A dead-letter queue appears in its source's row, unless it has other problems."""
+    """Return a row per queue. A dead-letter queue is merged into its source's row, unless it has other problems."""
     totals = {queue.name: count_messages(queue.counts) for queue in queues}
     troubles = {queue.name: [each.kind for each in history.troubles(queue)] for queue in queues}
     for queue in queues:

@@ -1,4 +1,4 @@
-"""The screen of `sybline top`: as many columns and rows as fit, until `q` or Ctrl-C."""
+"""The live screen of `sybline top`. It shows as many columns and rows as fit the terminal."""
 
 import asyncio
 import contextlib

@@ -1,6 +1,6 @@
-"""Converts the users of an export. They get their permission regexes and tags; an existing user keeps its own roles.
+"""Converts the users of a RabbitMQ export, with their permission regexes and tags. Existing users keep their roles.
 
-While members of an earlier release cannot evaluate the regexes, they are translated into a role for each user.
+If some members are too old to evaluate the regexes, the regexes are translated into a role for each user.
 
 A new user gets the password in its password file or in the export, or else RabbitMQ's hash. If it has none of them, it
 gets a random password that nobody learns.
@@ -63,7 +63,7 @@ class UserImportOptions:
 
 
 def read_passwords(directory: Path, export: RabbitExport) -> dict[str, str]:
-    """Return the passwords in the files of a directory that are named like users of the export.
+    """Return the passwords by user, read from the files in `directory` that are named after users of the export.
 
     Raises:
         InvalidDefinitions: there is no such file, or one cannot be read.
@@ -87,7 +87,7 @@ class ConvertedVhost(NamedTuple):
 
 
 class RabbitAccounts:
-    """The users and roles to import. The default virtual host has the empty name here."""
+    """Converts an export's users to the users and roles to import. The key "" means the default virtual host."""
 
     def __init__(
         self,
@@ -190,7 +190,7 @@ class RabbitAccounts:
         return found
 
     def _add_tags(self, name: str, old: list[str], tags: list[str]) -> list[str]:
-        """Add tags to those that are in effect, and return a note if some have no effect yet."""
+        """Add the exported tags to a user's active tags. Return a note if the cluster is too old to honour some."""
         inactive = self._current.inactive_tags.get(name, frozenset()) if self._evaluates else frozenset()
         if tags and self._has_tags:
             self.users[name]["tags"] = [*dict.fromkeys((*(each for each in old if each not in inactive), *tags))]
@@ -201,7 +201,7 @@ class RabbitAccounts:
         return [note] if idle and not self._evaluates else []
 
     def _convert_access(self, name: str, key: str) -> Definition:
-        """Return a user's desired permissions in a virtual host. Its topic permissions on other exchanges stay."""
+        """Return a user's desired permissions in virtual host `key`. Topic permissions not in the export stay."""
         vhost = self._vhosts[key]
         access = _find_access(vhost.current, name)
         is_renamed = vhost.export.name not in ("", key or self._current.default_vhost)
@@ -298,7 +298,7 @@ class RabbitAccounts:
         return write_password_hash(read_exported_hash(user.password_hash, user.hashing_algorithm))
 
     def _add_role(self, key: str, permission: RabbitPermission) -> list[str]:
-        """Add the role of a user in a virtual host, and return its name, unless it would be empty or too large."""
+        """Translate a user's regexes in virtual host `key` to a role. Return [name], or [] if empty or invalid."""
         vhost, role = self._vhosts[key], _imported_role_name(permission.user, key)
         expressions = Expressions(permission.configure, permission.write, permission.read)
         converted = RoleConverter(
@@ -344,7 +344,7 @@ def _is_imported_role(role: str, user: str, vhost: str) -> bool:
 
 
 def _find_shared_role(expressions: Expressions, rights: Definition) -> str | None:
-    """Return the name of the management API's role for these expressions, if it has exactly these permissions."""
+    """Return the name of the shared role that the management API uses for these regexes, if it equals `rights`."""
     try:
         shared = build_shared_role(expressions)
     except ValueError:

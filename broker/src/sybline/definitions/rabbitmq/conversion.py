@@ -1,4 +1,4 @@
-"""Converts an export to definitions, and plans their changes like those of any definitions file."""
+"""Converts a RabbitMQ export to Sybline definitions, and plans the import like applying a definitions file."""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -30,7 +30,7 @@ _NOTHING: Final = Definitions({}, {}, {}, {})
 
 @dataclass(frozen=True, slots=True)
 class Conversion:
-    """The definitions that add an export to a cluster, and what they leave out."""
+    """The result of converting a RabbitMQ export: the definitions to apply, and the items that are not imported."""
 
     wanted: Definitions
     omissions: list[Omission]
@@ -85,7 +85,7 @@ def convert(export: RabbitExport, current: Definitions, logins: UserImportOption
     return Conversion(wanted, [*dict.fromkeys((*omissions, *accounts.omissions, *export.omissions))], queues, counts)
 
 
-def convert_repairs(export: RabbitExport, current: Definitions) -> Conversion:
+def convert_existing_queues_for_repair(export: RabbitExport, current: Definitions) -> Conversion:
     """Like `convert`, but only for queues that an earlier release imported. Deleted objects are not recreated."""
     if current.state_version < DEFINITIONS_SINCE:
         raise InvalidDefinitions(
@@ -127,7 +127,7 @@ def _list_lost_vhost_options(vhost: RabbitVhost, *, has_vhosts: bool) -> Iterato
 
 
 class _VhostOptions:
-    """The desired options of a virtual host, or None if it cannot be imported. Existing options are kept."""
+    """Merges a virtual host's exported options with its existing ones. `wanted` is None if it cannot be imported."""
 
     def __init__(self, vhost: RabbitVhost, name: str, current: Definitions) -> None:
         self.omissions: list[Omission] = []
@@ -179,7 +179,7 @@ async def plan_import(
         InvalidDefinitions: the cluster would reject a change, or the caller may not make it.
     """
     current = await fetch_definitions(call)
-    converted = convert_repairs(export, current) if is_repair else convert(export, current, logins)
+    converted = convert_existing_queues_for_repair(export, current) if is_repair else convert(export, current, logins)
     # The plan's warnings are about what the conversion has already ruled out or listed.
     plan = await plan_changes_from(call, current, converted.wanted, delete=False, is_dry_run=is_dry_run)
     return replace(plan, warnings=[]), converted

@@ -191,7 +191,7 @@ class RabbitExport:
 
 
 def split_tags(tags: list[str] | str) -> list[str]:
-    """Return the tags of a user or a virtual host, which are separated by commas before RabbitMQ 3.9."""
+    """Return the tags of a user or virtual host as a list. Before RabbitMQ 3.9, they are a comma-separated string."""
     return [*filter(None, map(str.strip, tags.split(",") if isinstance(tags, str) else tags))]
 
 
@@ -230,7 +230,7 @@ def read_export_with_legacy_selection(where: str, raw: bytes) -> RabbitExport:
 
 
 def _normalise(entry: Any) -> Any:
-    """Return an entry without its nulls, and with tables that Erlang wrote as lists of pairs as mappings."""
+    """Drop an entry's null fields, and convert Erlang-style lists of [key, value] pairs to dicts."""
     if not isinstance(entry, dict):
         return entry
     return {
@@ -247,19 +247,19 @@ def _is_key_value_list(value: object) -> bool:
 
 
 class _RecordedOmission(msgspec.Struct):
-    """An omission that Sybline's own export has recorded."""
+    """An entry of `sybline_omissions`, where Sybline's RabbitMQ-format export lists what it left out."""
 
     item: str
     reason: str
 
 
 class ExportReader:
-    """Reads the sections of one export into `export`, and keeps track of what it has not read."""
+    """Parses a RabbitMQ export into `self.export`, and records unknown sections and fields as omissions."""
 
     def __init__(
         self, where: str, document: Document, load: Callable[[str, int, Any], Any] = lambda _s, _n, entry: entry
     ) -> None:
-        """`load` gets the section, number and value of each entry, for a caller that has not parsed them yet."""
+        """`load(section, index, value)` returns each parsed entry, so that a caller can decode entries lazily."""
         self.export = RabbitExport(where, [], [], [], is_selected=False)
         self._where = where
         self._document = document
@@ -277,7 +277,7 @@ class ExportReader:
             )
 
     def read_in_steps(self, wanted: str | None) -> Iterator[None]:
-        """Read all virtual hosts, or only `wanted`. It yields after each entry, so a member can do other work."""
+        """Read all virtual hosts, or only `wanted`. Yield after each entry, so the caller can let other tasks run."""
         scoped: list[tuple[str, int, _InVhost]] = []
         for section, kind in _SCOPED.items():
             for number, entry in enumerate(self._read_section(section, kind)):

@@ -1,4 +1,4 @@
-"""Looks up the objects named by a few entries of an export in the member's local state."""
+"""Looks up, in this member's state machine, the existing objects that entries of a RabbitMQ export refer to."""
 
 import json
 
@@ -24,7 +24,7 @@ from sybline.state_machine.reads.vhost import VhostReads
 def read_referenced_objects(machine: StateMachine, vhost: int, part: RabbitVhost) -> Definitions:
     """Return the existing queues, exchanges and bindings that a part of an export names.
 
-    Policies are included only for repairing a queue, so that imported policies replace existing ones.
+    Policies are included only when a queue may need repair, because listing a policy would prevent its replacement.
     """
     names, managers = machine.vhost(vhost), dict[tuple[str, str], str]()
     found = Definitions({}, {}, {}, {}, state_version=machine.version, managers=managers)

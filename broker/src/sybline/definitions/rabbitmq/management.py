@@ -1,4 +1,4 @@
-"""Reads RabbitMQ's management API: the definitions, and what no export shows, such as the backlog and the listeners."""
+"""A client of RabbitMQ's management API, for definitions and for runtime data such as backlogs and listeners."""
 
 import base64
 import contextlib
@@ -51,17 +51,17 @@ class RunningQueue(msgspec.Struct):
         return not (self.exclusive or self.auto_delete or self.type == "stream")
 
     @property
-    def messages_hidden(self) -> int:
+    def messages_delayed_or_parked(self) -> int:
         """The number of messages that are delayed or wait to be dead-lettered."""
         return (self.messages_delayed or 0) + (self.messages_dlx or 0)
 
     def settings(self, key: str) -> list[Any]:
-        """Return the values that the arguments and the policies have for a policy key."""
+        """Return the values set for `key` by the queue's `x-` argument and by its effective policy."""
         tables = ((self.arguments, f"x-{key}"), (self.effective_policy_definition, key))
         return [table[name] for table, name in tables if isinstance(table, dict) and name in table]
 
     def limit(self, key: str) -> int | None:
-        """Return the lowest value of a numeric setting. A negative one means no limit."""
+        """Return the lowest limit that the arguments or policy set for `key`, or None. Negative means no limit."""
         return min((each for each in self.settings(key) if isinstance(each, int) and each >= 0), default=None)
 
     def delivery_limit(self) -> int | None:
@@ -207,7 +207,7 @@ class ManagementApi:
         return queues
 
     def fetch_counts(self) -> list[RunningQueue]:
-        """Like `fetch_queues`, with the totals that RabbitMQ has even without statistics."""
+        """Like `fetch_queues`, but with message counts that are available even if RabbitMQ's statistics are off."""
         queues = {(each.vhost, each.name): each for each in self.fetch_queues()}
         for each in self._get_json("/api/queues?disable_stats=true&enable_queue_totals=true", list[_QueueTotals]):
             known = queues.setdefault((each.vhost, each.name), RunningQueue(each.vhost, each.name))
@@ -215,7 +215,7 @@ class ManagementApi:
                 known.messages, known.messages_unacknowledged = each.messages, each.messages_unacknowledged
         return [*queues.values()]
 
-    def fetch_limited_vhosts(self) -> set[str]:
+    def fetch_connection_limited_vhosts(self) -> set[str]:
         """Fetch the virtual hosts that have a connection limit."""
         listed = self._get_json("/api/vhost-limits", list[_VhostLimits])
         return {each.vhost for each in listed if each.value.get("max-connections", -1) >= 0}

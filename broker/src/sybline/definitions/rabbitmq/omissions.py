@@ -16,7 +16,7 @@ class Omission(NamedTuple):
     fault: Literal["", "invalid", "missing"] = ""
 
     def in_vhost(self, name: str) -> "Omission":
-        """Return the same omission in a virtual host. The empty name stands for the default one."""
+        """Return a copy whose item is prefixed with the virtual host, unless `name` is "" (the default one)."""
         return self._replace(item=f"vhost {name}: {self.item}") if name else self
 
 

@@ -1,4 +1,4 @@
-"""Converts the policies of a virtual host, and finds those that match a name in the export and in the cluster."""
+"""Converts a virtual host's RabbitMQ policies, and finds a queue's effective policy before and after the import."""
 
 import json
 import re
@@ -42,7 +42,7 @@ def _explain_unsupported_key(key: str) -> str:
 
 
 class _ExportedPolicy(NamedTuple):
-    """A policy as RabbitMQ matches it."""
+    """An exported policy with its compiled pattern and the kinds of objects that it applies to."""
 
     policy: RabbitPolicy
     pattern: NamePattern
@@ -50,7 +50,7 @@ class _ExportedPolicy(NamedTuple):
 
 
 class RabbitPolicies:
-    """The policies to add to a virtual host, in `wanted` by section."""
+    """Converts a virtual host's exported policies. `wanted` has those to add, by section and name."""
 
     def __init__(self, vhost: RabbitVhost, current: Definitions) -> None:
         self.wanted: dict[str, dict[str, Definition]] = {section: {} for section in POLICY_SECTIONS}
@@ -70,7 +70,7 @@ class RabbitPolicies:
 
     def _import_policy(self, section: str, policy: RabbitPolicy) -> Iterator[Omission]:
         item = describe_object(section, policy.name)
-        definition, is_imported = _convert_keys(policy), False
+        definition, is_imported = _supported_policy_keys(policy), False
         try:
             pattern = compile_pattern(policy.pattern)
         except ValueError as error:
@@ -93,7 +93,7 @@ class RabbitPolicies:
             yield Omission(item, _explain_unsupported_key(key), is_imported, "invalid")
 
     def _add_unless_existing(self, section: str, exported: _ExportedPolicy, policy: Definition) -> Iterator[str]:
-        """Add a policy unless the cluster has it, and yield notes."""
+        """Add a policy unless the cluster already has it. Yield a note for the report if its pattern is narrowed."""
         current, name = self._current, exported.policy.name
         if current.state_version < VHOSTS_SINCE:
             raise InvalidDefinitions(
@@ -124,7 +124,7 @@ class RabbitPolicies:
     def _narrow_pattern(
         self, section: str, exported: _ExportedPolicy, policy: Definition, foreign: list[str]
     ) -> CompiledPolicy | None:
-        """Narrow a pattern to exclude some queues.
+        """Return the policy with a pattern that excludes the `foreign` queues, or None if no such pattern is valid.
 
         If that pattern would be too long, build one from the matching names in the export instead.
         """
@@ -143,15 +143,15 @@ class RabbitPolicies:
             raise InvalidDefinitions(f"{error}; upgrade all members, and import again") from error
 
     def find_effective(self, name: str, kind: str) -> dict[str, Any]:
-        """Return the effective definition that a queue of this type, or an EXCHANGE, has after the import."""
+        """Return the policy keys that apply to `name` after the import. `kind` is a queue type or EXCHANGE."""
         return self._afterwards.match(name, kind).definition()
 
-    def find_imported(self, name: str, kind: str) -> dict[str, Any]:
+    def find_effective_as_exported(self, name: str, kind: str) -> dict[str, Any]:
         """Like `find_effective`, but use the exported version of any policy that was since changed in the cluster."""
         return self._imported.match(name, kind).definition()
 
-    def find_in_rabbitmq(self, name: str, kind: str) -> dict[str, Any]:
-        """Like `find_effective`, for a queue in RabbitMQ.
+    def find_effective_in_rabbitmq(self, name: str, kind: str) -> dict[str, Any]:
+        """Return the policy keys that apply to a queue in RabbitMQ, according to the export.
 
         Raises:
             ValueError: a policy that matches has a value which Sybline does not support.
@@ -174,7 +174,7 @@ class RabbitPolicies:
                     "different priorities"
                 )
                 self.omissions[Omission(f"queue {name}", reason, is_partial=True)] = None
-        definition = {key: value for key, value in _convert_keys(chosen).items() if key in QUEUE_KEYS}
+        definition = {key: value for key, value in _supported_policy_keys(chosen).items() if key in QUEUE_KEYS}
         try:
             if definition:
                 policy_keys.read_definition(json.dumps(definition), is_operator=False)
@@ -183,7 +183,7 @@ class RabbitPolicies:
         return definition
 
 
-def _convert_keys(policy: RabbitPolicy) -> Definition:
+def _supported_policy_keys(policy: RabbitPolicy) -> Definition:
     """Return the keys of a RabbitMQ policy definition that Sybline supports."""
     definition = {key: value for key, value in policy.definition.items() if key in _KNOWN_KEYS}
     if type(limit := definition.get("delivery-limit")) is int:

@@ -44,10 +44,10 @@ def _find_type(queue: RabbitQueue, vhost: RabbitVhost) -> str:
 
 
 class ConvertedQueue:
-    """The entry of a queue in definitions, its options without policies, and notes for the report."""
+    """A converted RabbitMQ queue: its definitions entry, its options before policies, and notes for the report."""
 
     def __init__(self, queue: RabbitQueue, vhost: RabbitVhost, policies: RabbitPolicies) -> None:
-        """Raise ValueError if an argument or the queue's policy is invalid or not supported."""
+        """Convert a queue. Raise ValueError if an argument or its policy is invalid or not supported."""
         self._queue = queue
         self._policies = policies
         self.kind = _find_type(queue, vhost)
@@ -59,7 +59,7 @@ class ConvertedQueue:
             self.entry["auto_delete"] = True
             self.notes.append("it is auto-delete, but collects messages until its first consumer has come and gone")
         self.options = _effective_options(self.entry)
-        self._exported_policy = policies.find_in_rabbitmq(queue.name, self.kind)
+        self._exported_policy = policies.find_effective_in_rabbitmq(queue.name, self.kind)
 
     def _build_entry(self, vhost: RabbitVhost) -> Definition:
         arguments = dict(self._queue.arguments)
@@ -87,7 +87,7 @@ class ConvertedQueue:
             raise ValueError(str(error)) from error
 
     def to_legacy_entry(self) -> Definition:
-        """Return the entry for older members that store only options, chosen to match RabbitMQ's current behaviour."""
+        """Return an entry with plain options that mimic RabbitMQ, for members too old to store types and arguments."""
         if "type" not in self.entry:
             return self.entry
         self.notes.append(_UPGRADE)
@@ -102,7 +102,7 @@ class ConvertedQueue:
         """Return the corrected entry for a queue that an earlier release imported, or None if no repair applies.
 
         Raises:
-            ValueError: under the cluster's policies, it could then lose messages that it keeps now.
+            ValueError: after the repair, the cluster's policies could make the queue drop messages that it keeps now.
         """
         if self._queue.sybline is not None or self.kind == STREAM or has.get("dead_letters") or not has["routing_keys"]:
             return None
@@ -130,13 +130,16 @@ class ConvertedQueue:
     def _restore_type(self, has: Definition) -> Definition | None:
         """Restore the type of a queue that an earlier import flattened into plain options.
 
-        Options that its arguments, defaults and policies do not explain are kept.
+        Options that do not follow from its arguments, defaults or policies are kept as explicit options.
         """
         entry, options, name = self.entry | {"defaults": {}}, _effective_options(has), self._queue.name
         if self.kind == "quorum" and options.items() >= _QUORUM_DEFAULTS.items():
             entry["defaults"] = _QUORUM_DEFAULTS
         # The values of a policy that the cluster lacks must stay.
-        policies = self._policies.find_effective(name, self.kind), self._policies.find_imported(name, self.kind)
+        policies = (
+            self._policies.find_effective(name, self.kind),
+            self._policies.find_effective_as_exported(name, self.kind),
+        )
         implied = [
             _effective_options(entry | {"defaults": {}}),
             *(_effective_options(entry, each) for each in ({}, *policies)),
@@ -149,7 +152,7 @@ class ConvertedQueue:
         kept |= {name: has[name] for name in _TYPE_OPTIONS if has.get(name) == BUILT_IN[name]}  # Named on purpose.
         return entry | _to_entry(kept) | {key: has[key] for key in ("routing_keys", *SIDES) if key in has}
 
-    def compare(self, has: Definition, *, has_types: bool) -> str:
+    def describe_differences(self, has: Definition, *, has_types: bool) -> str:
         """Return how an existing queue differs from this one, or "" if it does not."""
         if has_types or self.kind == STREAM:
             return _format_differences(_comparable_fields(has), _comparable_fields(self.entry))
@@ -185,7 +188,7 @@ def _format_differences(has: Mapping[str, Any], wanted: Mapping[str, Any]) -> st
 def _explain_ignored_arguments(arguments: Mapping[str, Any], kind: str) -> Iterator[str]:
     """Explain arguments that have no effect.
 
-    RabbitMQ's storage tuning is skipped, because every queue is on disk here.
+    Storage tuning arguments get no note, because Sybline stores every queue on disk.
     """
     for key in arguments:
         if (

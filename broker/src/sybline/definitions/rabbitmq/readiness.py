@@ -25,7 +25,7 @@ class ImportReport:
     risks: list[Risk]
 
     def as_data(self) -> dict[str, Any]:
-        """Return the report for scripts."""
+        """Return the report as a dict, for JSON and YAML output."""
         omissions = [{"item": each.item, "partial": each.is_partial, "reason": each.reason} for each in self.omissions]
         risks = [each._asdict() | {"reason": ADVICE[each.risk]} for each in self.risks]
         return {"counts": self.counts, "queues": self.queues, "omissions": omissions, "risks": risks}
@@ -47,7 +47,7 @@ class ImportReport:
 
 
 def build_import_report(export: RabbitExport, converted: Conversion, traffic: Traffic | None) -> ImportReport:
-    """Return the report of a conversion, with the traffic if RabbitMQ is running."""
+    """Build the import report. `traffic` has the queues and connections of a live RabbitMQ, or is None for a file."""
     wanted = converted.wanted
     messages = {(each.vhost, each.name): each.messages for each in traffic.queues} if traffic else {}
     queues = [

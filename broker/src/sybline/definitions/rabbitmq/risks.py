@@ -1,4 +1,4 @@
-"""The queues whose own rules could delete or strand messages during a migration."""
+"""Finds queues whose settings, such as a TTL or a length limit, could delete or strand messages during a migration."""
 
 from collections.abc import Iterable, Iterator
 from typing import Any, Final, NamedTuple
@@ -25,7 +25,7 @@ ADVICE: Final = {
 
 
 class Risk(NamedTuple):
-    """One risk of one queue."""
+    """One way in which a queue could lose or strand messages during a migration."""
 
     vhost: str
     queue: str
@@ -73,7 +73,7 @@ def _compile_patterns(policies: Iterable[RabbitPolicy]) -> list[tuple[RabbitPoli
 def _possibly_applied_keys(
     policies: Iterable[tuple[RabbitPolicy, NamePattern | None]], name: str, kind: str
 ) -> dict[str, Any]:
-    """Return all policy keys that may apply. RabbitMQ breaks ties arbitrarily, and supports more patterns."""
+    """Return the keys of all policies that may apply, including priority ties and patterns Sybline cannot compile."""
     keys: dict[str, Any] = {}
     decided = None
     for policy, pattern in policies:

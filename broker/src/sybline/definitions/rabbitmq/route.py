@@ -1,7 +1,7 @@
 """`POST /api/definitions` of the management API.
 
 It reads and converts a file as `sybline definitions import` does, and makes the same calls, as the user of the request.
-It converts one entry at a time, against only the objects that the entry names, so that no file pauses the loop.
+It converts one entry at a time, against only the objects that the entry names, so that it never stalls the loop.
 
 Clients expect RabbitMQ's rules here. Virtual hosts, users, permissions and policies replace those of the same name, as
 their PUT requests do. There is no report, so the import stops at the first entry that it cannot honour.
@@ -57,7 +57,7 @@ _ADVICE: Final = "`sybline definitions import` imports the rest, and lists what 
 
 
 async def import_definitions(dispatch: Dispatch, request: ManagementRequest) -> Response:
-    """Add the definitions in the body. With a virtual host in the path, import only topology and policies, into it."""
+    """Import the definitions in the body. If the path names a virtual host, import only topology and policies there."""
     await authorize_definitions(request)
     try:
         await _Import(dispatch, request).run(await _read_export(request))
@@ -142,7 +142,7 @@ class _Import:
             await users.set_user(await self._request.enter_vhost(self._request.vhost), user.name, _to_body(user))
 
     async def _set_permissions(self, vhost: RabbitVhost, skipped: str | None) -> None:
-        """Set the permissions. Topic permissions restrict the others, so they come first."""
+        """Set a virtual host's permissions. Topic permissions come first, because they narrow the user's access."""
         listed = vhost.topic_permissions + vhost.permissions
         async for [each] in self._request.context.batches((each for each in listed if each.user != skipped), 1):
             scope = await self._request.enter_vhost(vhost.name)
@@ -202,7 +202,7 @@ class _Import:
 
 
 def _pair_dead_letter_queues(queues: list[RabbitQueue]) -> Iterator[list[RabbitQueue]]:
-    """Yield each queue, together with the dead-letter queue that it creates."""
+    """Yield each queue as a list, which includes its dead-letter queue if the queue has `dead_letters`."""
     owners = {each.name for each in queues if each.sybline and each.sybline.get("dead_letters")}
     owned = {name + limits.DEAD_LETTER_SUFFIX for name in owners}
     letters = {each.name.removesuffix(limits.DEAD_LETTER_SUFFIX): [each] for each in queues if each.name in owned}

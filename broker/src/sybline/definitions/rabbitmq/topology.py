@@ -1,4 +1,4 @@
-"""Converts the policies, queues, exchanges and bindings of a virtual host, for the command and for the HTTP route.
+"""Converts the policies, queues, exchanges and bindings of a RabbitMQ virtual host, for CLI and HTTP imports.
 
 It only adds to a cluster, except that it repairs the queues that earlier releases imported.
 """
@@ -41,7 +41,7 @@ class _MissingEndpointError(ValueError):
     """The source or the destination of a binding does not exist."""
 
 
-class _Names(Stored, frozen=True):
+class _VersionGatedNames(Stored, frozen=True):
     """A wrapper for names and keys, so that `required_state_version` can find the state version that they require."""
 
     names: tuple[str, ...]
@@ -57,7 +57,7 @@ class RabbitTopology:
     """
 
     def __init__(self, export: RabbitVhost, current: Definitions, *, is_in_member: bool = False) -> None:
-        """`is_in_member` is for the HTTP route, which also imports transient auto-delete queues, as RabbitMQ does."""
+        """Convert `export`. With `is_in_member` (POST /api/definitions), transient auto-delete queues are included."""
         self.queues: dict[str, Definition] = {}
         self.exchanges: dict[str, Definition] = {}
         self.omissions: list[Omission] = []
@@ -109,8 +109,8 @@ class RabbitTopology:
     def _note_partial_import(self, item: str, reason: str) -> None:
         self.omissions.append(Omission(item, reason, is_partial=True))
 
-    def _check_supported(self, *names: str | None) -> None:
-        if required_state_version(_Names(tuple(filter(None, names)))) > self._current.state_version:
+    def _check_names_supported(self, *names: str | None) -> None:
+        if required_state_version(_VersionGatedNames(tuple(filter(None, names)))) > self._current.state_version:
             raise ValueError(
                 "members of an earlier release reject a name or key that is `*`, has a comma, or begins or ends with a "
                 "space; upgrade them, and import again"
@@ -128,7 +128,7 @@ class RabbitTopology:
         converted = ConvertedQueue(queue, self._export, self.policies)
         options, has = converted.options, self._current.queues.get(name)
         _check_names(Definitions({name: converted.entry | options}, {}, {}, {}))
-        self._check_supported(name, options["dead_letter_exchange"], options["dead_letter_routing_key"])
+        self._check_names_supported(name, options["dead_letter_exchange"], options["dead_letter_routing_key"])
         if converted.kind == STREAM and self._current.state_version < DEFINITIONS_SINCE:
             raise _SkippedError("streams need all members to be upgraded; import again after that")
         self.queue_names.add(name)
@@ -138,11 +138,11 @@ class RabbitTopology:
             self._dead_letter_exchanges[name] = options["dead_letter_exchange"] or of_policy
         elif self._lists_types and (repaired := converted.repair(has)):
             self.queues[name] = repaired
-            if differences := converted.compare(repaired, has_types=True):
+            if differences := converted.describe_differences(repaired, has_types=True):
                 self._note_partial_import(
                     f"queue {name}", f"it is repaired, and keeps options that the export lacks ({differences})"
                 )
-        elif differences := converted.compare(has, has_types=self._lists_types):
+        elif differences := converted.describe_differences(has, has_types=self._lists_types):
             remedy = "change it with `sybline definitions apply`, which keeps its messages"
             raise ValueError(
                 f"the queue already exists with different options, and was not changed ({differences}); {remedy}"
@@ -189,7 +189,7 @@ class RabbitTopology:
             raise ValueError(f"the exchange already exists and is managed by {manager}")
         defined: Definition = {"kind": kind, **fields, "bindings": []}
         _check_names(Definitions({}, {}, {}, {}, {name: defined}))
-        self._check_supported(name, fields.get("alternate"))
+        self._check_names_supported(name, fields.get("alternate"))
         has = self._current.exchanges.get(name, defined)
         if has["kind"] != kind:
             raise ValueError(f"the exchange already exists with type {has['kind']}, not {kind}; delete it first")
@@ -198,7 +198,7 @@ class RabbitTopology:
         self.exchanges[name] = {**has, "bindings": [*has["bindings"]]}
 
     def find_missing_targets(self) -> Iterator[Omission]:
-        """Yield the dead-letter and alternate exchanges that the cluster will not have."""
+        """Yield an omission for each referenced dead-letter or alternate exchange that is missing after the import."""
         targets = [(f"queue {name}", "dead-letter", each) for name, each in self._dead_letter_exchanges.items()]
         for name, each in self.exchanges.items():
             alternate = each.get("alternate") or self.policies.find_effective(name, EXCHANGE).get(ALTERNATE, "")
@@ -206,9 +206,9 @@ class RabbitTopology:
         known = {"", BY_QUEUE_NAME, *PREDECLARED, *self.exchanges, *self._current.exchanges}
         for item, role, target in targets:
             if target not in known:
-                yield Omission(item, f"its {role} {self._explain_missing(target)}", is_partial=True)
+                yield Omission(item, f"its {role} {self._explain_missing_exchange(target)}", is_partial=True)
 
-    def _explain_missing(self, exchange: str) -> str:
+    def _explain_missing_exchange(self, exchange: str) -> str:
         if exchange in self._exported_exchanges or exchange.startswith("amq."):
             return f"exchange {exchange} is not imported; route these messages through another one"
         return (
@@ -238,7 +238,7 @@ class RabbitTopology:
         _check_names(Definitions({}, {}, {}, {}, {source: {"kind": kinds[source], "bindings": [defined]}}))
         if kinds[source] == "topic" and (exceeded := topics.exceeded_limit(key)):
             raise ValueError(f"a topic binding pattern may have at most {exceeded[1]} {exceeded[0]}; use a simpler one")
-        self._check_supported("" if key == "*" else key)  # As a pattern, they take it.
+        self._check_names_supported("" if key == "*" else key)  # As a pattern, they take it.
         if why := _explain_invalid_binding(kinds[source], binding):
             raise ValueError(f"{why}; change it in the export")
         for name in (name for name in kinds if name not in self.exchanges):
@@ -256,7 +256,7 @@ class RabbitTopology:
 
     def _add_routing_key(self, name: str, key: str) -> None:
         _check_names(Definitions({name: {"routing_keys": [key]}}, {}, {}, {}))
-        self._check_supported(key)
+        self._check_names_supported(key)
         queue = self.queues[name] if name in self.queues else self._current.queues[name]
         if key not in (keys := queue.get("routing_keys", [name])):
             self.queues[name] = queue | {"routing_keys": [*keys, key]}
@@ -269,7 +269,7 @@ class RabbitTopology:
         has = None if exchange in self._exported_exchanges else self._current.exchanges.get(exchange)
         found = self.exchanges.get(exchange, has)
         if found is None:
-            raise _MissingEndpointError(self._explain_missing(exchange))
+            raise _MissingEndpointError(self._explain_missing_exchange(exchange))
         return str(found["kind"])
 
 
