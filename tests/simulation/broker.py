@@ -170,7 +170,7 @@ class BrokerClients:
             wire=wire,
             intake=self._intake,
             counters=self._counters,
-            serve_note=lambda note: note,
+            handle_piggybacked_request=lambda note: note,
             group_commit=GroupCommit(node.group_commit.wait_s, host.clock.monotonic_s),
         )
         self._proposals = Proposals(

@@ -14,7 +14,7 @@ from sybline.replication.raft.log_exchange import LogExchange
 from sybline.replication.raft.log_recovery import LogRecovery
 from sybline.replication.raft.member_changes import MemberChanges
 from sybline.replication.raft.node import RaftNode
-from sybline.replication.raft.repair.holes import HoleFiller
+from sybline.replication.raft.repair.holes import MissingEntryRepair
 from sybline.replication.raft.repair.peer_copies import PeerCopies
 from sybline.replication.raft.repair.repairs import Repairs
 from sybline.replication.raft.replicator import Replicator
@@ -111,7 +111,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     # --- repairs (ADR-0034)
     Mutation(
         "a repair keeps every intact record",
-        off(HoleFiller, "_rewrite_cold_file", "self._files, intact,", "self._files, None,"),
+        off(MissingEntryRepair, "_rewrite_cold_file", "self._files, intact,", "self._files, None,"),
         DAMAGE,
     ),
     Mutation(
@@ -136,7 +136,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "a repair can use a peer's salvage",
-        off(PeerCopies, "_own_copy", " or next(self._quarantined_copies(index), None)", ""),
+        off(PeerCopies, "_read_local_entry", " or next(self._quarantined_copies(index), None)", ""),
         ("last copy in a salvage",),
     ),
     # --- damaged logs (ADR-0035)
@@ -430,7 +430,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "the installed checkpoint names the reused files",
-        off(incremental, "complete_generation", "names.append(file.name)"),
+        off(incremental, "merge_snapshot_with_local_files", "names.append(file.name)"),
         CATCH_UP,
     ),
     Mutation(
@@ -477,7 +477,7 @@ MUTATIONS: tuple[Mutation, ...] = (
         "what may be in a log is not refused",
         off(
             Proposals,
-            "_poll_one",
+            "_expire_or_retry",
             "if not waiter.may_be_appended and now_s >= waiter.give_up_s:",
             "if now_s >= waiter.started_s + 1.0:",
         ),

@@ -126,7 +126,7 @@ class Stage:
         """Append commands at a leader, without waiting for its first commit."""
         node = self.nodes[member]
         for _ in range(count):
-            node.expect_proposal()
+            node.count_proposal_for_group_commit()
             node.queue_command(TAG.pack(0), lambda _result, _error: None)
         node.tick()
 

@@ -103,7 +103,7 @@ def test_large_entry_is_not_resent_before_its_estimated_transfer_time() -> None:
     stage.exchange(1, 2)
     stage.exchange(1, 3)
     size_bytes = 8 * limits.APPEND_BYTES_MAX
-    stage.nodes[1].expect_proposal()
+    stage.nodes[1].count_proposal_for_group_commit()
     stage.nodes[1].queue_command(bytes(size_bytes), lambda _result, _error: None)
     stage.nodes[1].tick()
     arrives_after_s = size_bytes / limits.LARGE_ENTRY_BYTES_PER_S
@@ -126,7 +126,7 @@ def test_a_slow_connection_is_not_filled_with_copies_of_large_entries() -> None:
     stage.exchange(1, 2)
     leader, to_follower = stage.nodes[1], (1, 2)
     for _ in range(12):
-        leader.expect_proposal()
+        leader.count_proposal_for_group_commit()
         leader.queue_command(bytes(4 * limits.APPEND_BYTES_MAX), lambda _result, _error: None)
     leader.tick()
     while leader.replicator.progress[2].match < leader.journal.last:

@@ -197,9 +197,9 @@ def test_full_disk_during_snapshot_verification_retries_the_transfer_later(stage
     no_space = OSError(errno.ENOSPC, "No space left on device")
     pass_heartbeats(stage, 1)
     stage.exchange(LEADER, BEHIND)
-    with mock.patch("sybline.storage.snapshot.adopt_tail", side_effect=no_space) as adopt_tail:
+    with mock.patch("sybline.storage.snapshot.open_as_active_segment", side_effect=no_space) as open_as_active_segment:
         stage.finish_background(BEHIND)
-    adopt_tail.assert_called_once()
+    open_as_active_segment.assert_called_once()
     assert stage.nodes[BEHIND].is_out_of_disk_space
     pass_heartbeats(stage, RETRY_HEARTBEATS)
     assert installs(stage)

@@ -36,8 +36,8 @@ class WatchedJournal(Journal):
             raise Violation("hole in a snapshot", f"member {self.member}: {self.damage.holes}")
         return super().open_snapshot(base)
 
-    def lift_vote_floor(self) -> None:
-        super().lift_vote_floor()
+    def lift_voting_restriction(self) -> None:
+        super().lift_voting_restriction()
         if self.checker is not None:
             self.checker.recovered(self.member)
 

@@ -97,7 +97,7 @@ _WATCHED: Final[dict[str, tuple[str, Callable[..., object]]]] = {
         "state_machine.streams.history._is_segment_full",
         lambda summary, now_ms, *_: now_ms - summary.first_ms >= VALUES["_SEGMENT_MS"] and summary.lowest,
     ),
-    "ROUTINE_LOG_S": ("telemetry.losses.write_losses", lambda found, _: any(e.reason == "expired" for e in found)),
+    "ROUTINE_LOG_S": ("telemetry.losses.log_loss_counts", lambda found, _: any(e.reason == "expired" for e in found)),
     "WAIT_S_MAX": (
         "celery.leases.Lease.settle",
         lambda self, how: (

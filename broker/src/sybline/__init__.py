@@ -3,7 +3,7 @@
     async with sybline.connect("sybline://shop:password@localhost:2221") as broker:
         await broker.publish("orders", b"hello")
 
-The client loads with its first use, so that members and `sybline.v1` start without it.
+The client is imported lazily, so that the broker and `sybline.v1` start without loading it.
 """
 
 from typing import TYPE_CHECKING, Any

@@ -56,7 +56,7 @@ class DataDamaged(NotApplied):
 
 
 class Overloaded(NotApplied):
-    """A named limit is reached (Z-6)."""
+    """A capacity limit, named by `limit`, is reached. The caller may retry after `retry_after_s` (Z-6)."""
 
     def __init__(self, limit: str, *, retry_after_s: float = 1.0) -> None:
         super().__init__(f"{limit} is reached, retry in {retry_after_s:g} s")
@@ -88,7 +88,7 @@ class UnknownToLeader(Overloaded):
 
 
 class PublishBlocked(NotApplied):
-    """The cluster accepts no publishes: it is new and awaits voters, or a member has a resource alarm (Z-5)."""
+    """Publishes are blocked: a new cluster has too few voters, or a member has a resource alarm (Z-5)."""
 
     def __init__(self, *, voters: int = 0, resource: str = "", member: int = 0) -> None:
         super().__init__(f"{resource} is almost full on member {member}" if resource else f"{voters} voters are needed")
@@ -96,7 +96,7 @@ class PublishBlocked(NotApplied):
 
 
 class NotProposed(NotApplied):
-    """The call ended before its command left this member: dropped without effect (C-4)."""
+    """The command was dropped without effect, because the call ended before it was sent to the leader (C-4)."""
 
     status = "DEADLINE_EXCEEDED"
 

@@ -22,7 +22,7 @@ PREDECLARED: Final[Mapping[str, ExchangeKind]] = {**FIRST_PREDECLARED, "amq.head
 
 
 def kind_to_proto(kind: str) -> str:
-    """Return the name of a kind in the protobuf enum.
+    """Return the protobuf enum name of an exchange type.
 
     Raises:
         ValueError: there is no such kind.
@@ -34,7 +34,7 @@ def kind_to_proto(kind: str) -> str:
 
 
 def kind_from_proto(number: int) -> ExchangeKind:
-    """Return the kind with this number in the protobuf enum.
+    """Return the exchange type for a protobuf enum number.
 
     Raises:
         ValueError: it is unspecified, or this program does not know it.

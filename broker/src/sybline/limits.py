@@ -1,4 +1,4 @@
-"""The limits that several modules or clients rely on. docs/reference/limits.md lists those that users meet.
+"""Limits shared by several modules or by clients. docs/reference/limits.md lists the user-visible ones.
 
 Numbers with a rule id are part of the contract (docs/internals/rules.md); the others may change. Nothing here reads
 configuration: settings live in `config/` and are validated against these limits.

@@ -1,4 +1,4 @@
-"""The names of roles that members, commands and the operator agree on."""
+"""Role naming conventions shared by the broker, the CLI and the operator."""
 
 from typing import Final
 

@@ -91,7 +91,7 @@ class _Spans:
 
     @contextmanager
     def process(self, message: _Message) -> Iterator[None]:
-        """Trace the handling of a message, in the trace of its publish."""
+        """Trace the handling of a message, as a child of the span that published it."""
         if message in self._processing:  # A handler of `run` has a `with message:` block.
             yield
             return
@@ -206,16 +206,16 @@ class _PublishWrappers:
         options: PublishOptions,
         **more: Any,
     ) -> Any:
-        """Trace without injecting headers.
+        """Trace an idempotent publish without adding the trace context to its headers.
 
-        A retry would have another context, and be rejected as a different message.
+        A retry would carry a different trace context, so the broker would reject it as a different message.
         """
         with self._span(key, options.exchange, headers):
             return await call(connection, key, body, headers, options, **more)
 
 
 class _ProcessWrappers:
-    """The wrappers of `with message:` and of the handlers of `run`."""
+    """Tracing wrappers for `with message:` blocks and for the message handlers passed to `run`."""
 
     def __init__(self, spans: _Spans) -> None:
         self._span = spans.process

@@ -185,7 +185,7 @@ async def test_full_log_rejects_commands_until_space_is_freed(tmp_path: Path, mo
         journal = engine_of(member).journal
         writer, reserve = journal._writer, journal._writer._reserve
         writer._reserve, writer.is_full = None, True
-        monkeypatch.setattr(writer, "prepare_reserve", lambda _path: False)
+        monkeypatch.setattr(writer, "preallocate_spare_segment", lambda _path: False)
         assert await propose(member, ADMIN) == Done(changed=False)
         tail = journal._index.tail
         tail.header = with_allocation(tail.header, tail.length)

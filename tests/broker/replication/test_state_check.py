@@ -79,7 +79,7 @@ async def test_diverged_member_rejects_clients_but_counts_toward_quorum_until_it
     leader, (victim, other) = await group.leader(), await group.followers()
     number = number_of(victim)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(SnapshotDemands, "on_demand", lambda *_: None)
+        patch.setattr(SnapshotDemands, "on_snapshot_demand", lambda *_: None)
         corrupt(victim)
         await until((group.data_dir(number) / "group-0/DIVERGED").exists, "the marker")
         await group.stop(number_of(other))

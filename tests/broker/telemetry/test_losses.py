@@ -5,12 +5,12 @@ from structlog.testing import capture_logs
 
 from sybline.state_machine.queues.losses import Loss
 from sybline.telemetry import losses as losses_module
-from sybline.telemetry.losses import LOSS_LINES_MAX, log_losses, write_losses
+from sybline.telemetry.losses import LOSS_LINES_MAX, log_loss_counts, log_losses
 
 
 def test_message_over_its_delivery_limit_logs_a_warning_and_a_purge_logs_at_info_level() -> None:
     with capture_logs() as lines:
-        write_losses({Loss("orders", "delivery_limit", "orders-dlq"): 3, Loss("orders", "purged"): 2}, {})
+        log_loss_counts({Loss("orders", "delivery_limit", "orders-dlq"): 3, Loss("orders", "purged"): 2}, {})
     event = {"event": "messages_left_without_ack", "queue": "orders"}
     assert lines == [
         {**event, "log_level": "warning", "reason": "delivery_limit", "messages": 3, "moved_to": "orders-dlq"},
@@ -20,14 +20,14 @@ def test_message_over_its_delivery_limit_logs_a_warning_and_a_purge_logs_at_info
 
 def test_removal_log_line_names_the_virtual_host_unless_it_is_the_default() -> None:
     with capture_logs() as lines:
-        write_losses({Loss("orders", "purged", vhost=number): 9 - number for number in range(3)}, {0: "", 1: "shop"})
+        log_loss_counts({Loss("orders", "purged", vhost=number): 9 - number for number in range(3)}, {0: "", 1: "shop"})
     assert [line.get("vhost") for line in lines] == [None, "shop", "(deleted)"]
 
 
 def test_removals_beyond_the_log_line_limit_are_summed_in_one_line() -> None:
     losses = {Loss(f"q{number}", "delivery_limit"): number + 1 for number in range(LOSS_LINES_MAX + 5)}
     with capture_logs() as lines:
-        write_losses(losses, {})
+        log_loss_counts(losses, {})
     assert len(lines) == LOSS_LINES_MAX + 1
     assert lines[-1]["messages"] == 1 + 2 + 3 + 4 + 5
     assert sum(line["messages"] for line in lines) == sum(losses.values())
@@ -46,5 +46,5 @@ async def test_expired_messages_are_logged_in_aggregate_and_delivery_limit_remov
 
 def test_unroutable_dead_letter_logs_a_warning() -> None:
     with capture_logs() as lines:
-        write_losses({Loss("retries", "unroutable"): 1}, {})
+        log_loss_counts({Loss("retries", "unroutable"): 1}, {})
     assert [(line["log_level"], line["reason"]) for line in lines] == [("warning", "unroutable")]

@@ -20,7 +20,7 @@ def build_management(
     resources: Callable[[], ResourceUse],
     build_app: Callable[..., Starlette],
 ) -> tuple[ASGIApp, Callable[[], Coroutine[None, None, None]]]:
-    """Return the application, and the function that samples its rates. `build_app` adds probes and metrics."""
+    """Return the management ASGI app, and the background coroutine function that samples message rates."""
     from sybline.definitions.rabbitmq.route import import_definitions  # Imported lazily to save memory.
     from sybline.management.app import build_routes, route_by_raw_path
     from sybline.management.context import ListeningPort, ManagementContext

@@ -32,11 +32,11 @@ from sybline.definitions.startup import ConfigurationApplier, load_definitions
 from sybline.delivery.in_flight import InFlight
 from sybline.delivery.polls import RecentPolls
 from sybline.replication.member import Member
-from sybline.replication.recovery.recovery_order import apply_order_file
+from sybline.replication.recovery.recovery_order import apply_recovery_file
 from sybline.service.context import ApiContext, CertificateInUse, MemberHealthInfo
 from sybline.storage.files import RealFiles
 from sybline.telemetry.logging import set_level
-from sybline.telemetry.losses import log_losses, write_losses
+from sybline.telemetry.losses import log_loss_counts, log_losses
 from sybline.telemetry.metrics import Metrics
 from sybline.telemetry.stream_metrics import ReadCounts
 from sybline.telemetry.unreadiness import UnreadinessLog
@@ -98,7 +98,7 @@ class MemberProcess:
 
     # --- health ---
     def live(self) -> str:
-        """Return "", because a process that responds is alive. A broken member exits (C-8)."""
+        """Return the liveness failure reason, which is always "": a broken member exits instead (C-8)."""
         return ""
 
     def ready(self) -> str:
@@ -179,7 +179,7 @@ class MemberProcess:
         await self._administrator.warn_if_password_differs()
 
     async def _report_health(self) -> None:
-        """Report readiness to the gRPC health service, ignoring a leader change that calls can wait out (C-2)."""
+        """Report readiness to the gRPC health service, ignoring outages shorter than LEADER_WAIT_S (C-2)."""
         now_s, reported = self._clock.monotonic_s, False
         ready_s = now_s()
         while True:
@@ -236,7 +236,7 @@ class MemberProcess:
         if self._logging_losses is not None:
             self._logging_losses.cancel()
             # In a single-member cluster, no other member would log the last losses.
-            write_losses(self._member.machine.pop_unacked_removal_counts(), self._member.machine.vhost_names())
+            log_loss_counts(self._member.machine.pop_unacked_removal_counts(), self._member.machine.vhost_names())
         await asyncio.gather(*(server.stop() for server in self._http.servers))
         if self._tls is not None:
             self._tls.stop()
@@ -418,7 +418,7 @@ class MemberProcess:
         )
 
     def _list_overridden_settings(self) -> tuple[str, ...]:
-        """Return the differences between this member's configuration and the cluster, a sentence each."""
+        """Return one sentence for each difference between this member's configuration and the cluster's."""
         problem = self._takeover.problem
         not_applied = (f"definitions_file is not applied: {problem}",) if problem else ()
         return (*self._common.differences(leads=self._is_leader()), *not_applied, *self._given_passwords.differences)
@@ -435,4 +435,4 @@ class MemberProcess:
 def _apply_recovery_order(settings: Settings) -> None:
     path = settings.member.recovery_file
     if path is not None:
-        apply_order_file(path, RealFiles(), settings.member.data_dir, options=journal_options(settings))
+        apply_recovery_file(path, RealFiles(), settings.member.data_dir, options=journal_options(settings))

@@ -76,7 +76,7 @@ def _raise_open_file_limit() -> None:
 
 @contextmanager
 def _as_start_error() -> Iterator[None]:
-    """Turn every error that a start may raise into a StartError of one line."""
+    """Convert the expected startup errors to a `StartError` with a one-line message."""
     try:
         yield
     except (CorruptData, DirectoryInUse, ConfigError, TlsFileError, InvalidDefinitions, FailStop, OSError) as error:

@@ -1,6 +1,6 @@
 """Copies the chunks of a member's snapshot that the store lacks, and verifies every record of each new file.
 
-A file that an earlier backup has verified, and that never changes, is not read at all while the store has its chunks.
+An immutable file that an earlier backup has verified is not read again, as long as the store still has its chunks.
 """
 
 import asyncio
@@ -105,7 +105,7 @@ class SnapshotCopy:
         progress: Progress,
         need: Callable[[str], None],
     ) -> None:
-        """`need` is called with the name of each chunk of the snapshot."""
+        """`need` is called with each chunk's name, so that the caller can protect the chunk from pruning."""
         self._reader = reader
         self._uploads = uploads
         self._pacer = pacer
@@ -119,7 +119,7 @@ class SnapshotCopy:
         self._total_bytes = sum(file.bytes for file in reader.description.files)
 
     async def run(self, checked: Iterable[BackedUpFile]) -> tuple[BackedUpFile, ...]:
-        """Copy the snapshot's files. `checked` lists those verified by earlier backups with the same member and key.
+        """Copy the snapshot's files. `checked` lists files verified by this member's earlier backups with this key.
 
         Raises:
             CorruptData: a file of the member is damaged.

@@ -29,7 +29,7 @@ _SETTING: Final = re.compile(r"""(?m)^([ \t]*\w+[ \t]*=[ \t]*)(?:(["'])([^"'\n]*
 _SECRET_CHARACTERS_MIN: Final = 4  # Hiding a shorter one would garble the text.
 
 
-def clean_variables(environment: MutableMapping[str, str]) -> None:
+def normalize_aws_variables(environment: MutableMapping[str, str]) -> None:
     """Remove white space and quotes around the values of the SDK's variables, and remove empty variables.
 
     `echo` leaves a newline in a Secret, and `docker --env-file` and `kubectl --from-env-file` keep quotes.
@@ -60,7 +60,7 @@ def check_credential(name: str, value: str) -> None:
 
 
 @contextlib.contextmanager
-def cleaned_files() -> Iterator[dict[str, str]]:
+def normalized_aws_files() -> Iterator[dict[str, str]]:
     """Yield a map from environment variable to a normalized temporary copy of each AWS file that needs one."""
     with contextlib.ExitStack() as stack:
         copies = {}
@@ -86,7 +86,7 @@ def _clean_file(raw: bytes) -> bytes:
 
 
 def _clean_setting(found: re.Match[str]) -> str:
-    """Remove the comment and the quotes. The SDK splits a command like a shell, so a program's path keeps them."""
+    """Strip a setting's comment and quotes. A `credential_process` path stays quoted, or the SDK would split it."""
     is_program = "credential_process" in found[1].lower() and found[3] and shutil.which(found[3])
     return found.expand(r"\1\2\3\2" if is_program else r"\1\3\4")
 

@@ -89,7 +89,7 @@ class EncryptionKey(Cipher):
 
 
 def load_key(path: Path) -> EncryptionKey:
-    """Return the key in a file: random bytes, or a text, whose encoding and white space do not matter.
+    """Load a key file with random bytes or text. In a text, encoding and white space are ignored.
 
     Raises:
         BackupError: the file is unreadable, or is not a key.

@@ -54,7 +54,7 @@ def find_by_id(listed: Sequence[ListedBackup], wanted: str, where: str) -> Liste
 def choose_backup(
     listed: Sequence[ListedBackup], wanted: str, where: str, *, cluster_id: str = "", preferred: str = ""
 ) -> Manifest:
-    """Return the backup with an id, or the latest.
+    """Return the manifest of the backup `wanted`, which is a backup id or "latest".
 
     The latest is that of `cluster_id` if given, otherwise of `preferred`, otherwise of the store's only cluster.
     An unreadable manifest is never skipped if it may be the latest, because an older backup lacks messages.
@@ -101,7 +101,7 @@ def _find_latest_backup(listed: Sequence[ListedBackup], where: str) -> ListedBac
 
 
 def _descends_from(later: Sequence[ListedBackup], earlier: Sequence[ListedBackup]) -> bool:
-    """Return whether the cluster of `later` began with all the data of `earlier`."""
+    """Return whether the cluster of the `later` backups started with all data in the last `earlier` backup."""
     manifests, last = [each.manifest for each in later if each.manifest], earlier[-1]
     if origin := next((each.origin for each in manifests if each.origin), None):
         return origin.cluster_uid == last.cluster_uid and origin.index >= last.index

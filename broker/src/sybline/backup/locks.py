@@ -1,8 +1,9 @@
 """Locks that keep pruning from deleting a newly pinned backup, or the still unreferenced chunks of a running one.
 
-Backups and pruning each write a lock and then look for the other kind: at least one of them sees the other. Then a
-backup waits, and pruning is postponed. A lock that is not renewed expires by the store's clock, so a killed
-process blocks nothing for long. Locks are empty and never overwritten, so that they work in a full or a locked bucket.
+A backup and a pruning run each write their own lock, and then check for the other's, so at least one sees the conflict.
+On a conflict, a backup waits and pruning is postponed. A lock that is not renewed expires by the store's clock, so a
+killed process blocks nothing for long. Locks are empty objects and are never overwritten, so that they work in a full
+or write-once bucket.
 """
 
 import contextlib
@@ -48,10 +49,10 @@ class StoreLock:
             self._keys.append(key)
             self._renewed_s = now_s
 
-    def is_held_by(self, kind: Kind) -> bool:
+    def is_lock_kind_held(self, kind: Kind) -> bool:
         """Return whether a lock of this kind is held, and delete expired locks.
 
-        If this lock could not be written, this machine's clock stands in for the store's.
+        The current time is this lock's timestamp in the store, or the local clock if this lock could not be written.
         """
         locks = self._store.list_objects(self._folder)
         if self._keys and self._keys[-1] not in locks:
@@ -69,12 +70,12 @@ class StoreLock:
             for key, (its_kind, holder) in parts.items()
         )
 
-    def poll_pruning(self, notify: Callable[[str], None]) -> Iterator[float]:
+    def poll_delays_while_pruning(self, notify: Callable[[str], None]) -> Iterator[float]:
         """Hold this lock, and yield poll delays in seconds while another process is pruning."""
         ends_s = time.monotonic() + 2 * LOCK_S["prune"]
         for attempt in itertools.count():
             self.acquire_or_renew()
-            if not self.is_held_by("prune"):
+            if not self.is_lock_kind_held("prune"):
                 return
             if time.monotonic() > ends_s:
                 raise BackupError("another process is still deleting expired backups; try again later")

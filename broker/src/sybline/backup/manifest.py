@@ -1,4 +1,4 @@
-"""The manifest of a backup: where it is from, and the chunks of its files. A backup exists once its manifest does."""
+"""A backup's manifest: its source, and the chunks of its files. Writing the manifest commits the backup."""
 
 import hashlib
 import hmac
@@ -119,7 +119,7 @@ def encode_manifest(manifest: Manifest, key: EncryptionKey | None) -> bytes:
 
 
 def decode_manifest(data: bytes, key: EncryptionKey | None) -> Manifest:
-    """Return the manifest in an object. Its signature is checked if it was made with this key.
+    """Decode a stored manifest. Its signature is verified if the backup was encrypted with `key`.
 
     Raises:
         BackupError: it is damaged, or of a newer format.

@@ -1,7 +1,7 @@
 """Status marks that are added to backups and chunks after they were written, such as pinned or damaged.
 
-A mark is an empty object, `marks/<cluster uid>/<backup id or chunk>.<number>.<kind>`. A higher number overrides the
-opposite kind, so marks also work in a bucket that forbids overwriting and deleting.
+A mark is an empty object, `marks/<cluster uid>/<backup id or chunk>.<number>.<kind>`. Of two opposite marks, such as
+pinned and unpinned, the higher number wins. So marks also work in a bucket that forbids overwriting and deleting.
 """
 
 import contextlib
@@ -28,7 +28,7 @@ class BackupMarks:
         self.refresh()
 
     def refresh(self) -> None:
-        """Add the marks that others have written since."""
+        """List the marks again, to pick up those written by other processes."""
         for found in filter(None, map(_KEY.fullmatch, self._store.list_objects(self._folder))):
             self._numbers[found[1], found[3]] = max(int(found[2]), self._highest_mark_number(found[1], found[3]))
 
@@ -58,7 +58,7 @@ class BackupMarks:
         self._store.put(f"{self._folder}/{subject}.{overridden + 1}.{kind}", b"")
 
     def keep_only(self, subjects: Container[str]) -> None:
-        """Delete the marks of backups and chunks that are gone, as far as the store allows it."""
+        """Delete the marks of all backups and chunks that are not in `subjects`. Store errors are ignored."""
         with contextlib.suppress(BackupError):
             for found in filter(None, map(_KEY.fullmatch, self._store.list_objects(self._folder))):
                 if found[1] not in subjects:

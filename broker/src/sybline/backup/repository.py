@@ -97,7 +97,7 @@ class Repository:
         self.store.put(_manifest_key(manifest), encode_manifest(manifest, self._key))
 
     def marks(self, cluster_uid: str) -> BackupMarks:
-        """Return the marks of a cluster's backups and chunks."""
+        """Return the status marks (pinned, verified, damaged) of a cluster's backups and chunks."""
         return BackupMarks(self.store, cluster_uid)
 
     def cipher_of(self, manifest: Manifest) -> Cipher:
@@ -157,7 +157,7 @@ Item = TypeVar("Item")
 
 
 def map_with_prefetch(function: Callable[[Item], T], items: Iterable[Item]) -> Iterator[T]:
-    """Yield the results in order, computing only TRANSFERS_AT_ONCE ahead, so that memory stays bounded."""
+    """Map `function` over `items` in threads, in order. At most TRANSFERS_AT_ONCE run ahead, to bound memory."""
     with ThreadPoolExecutor(TRANSFERS_AT_ONCE, "transfer") as pool:
         running: deque[Future[T]] = deque()
         for item in items:

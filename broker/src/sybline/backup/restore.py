@@ -51,7 +51,7 @@ _HASHING_S: Final = 600.0
 
 @dataclass(frozen=True, slots=True)
 class Restoration:
-    """A restore for the member that the settings describe."""
+    """Restores a backup into the data directory named by a member's settings."""
 
     loaded: LoadedSettings
     voters: int  # The new cluster accepts publishes once it has this many.

@@ -1,7 +1,7 @@
 """Deletes expired backups and unused chunks. A backup is deleted only if a verified one remains.
 
-Pruning writes its lock and then reads the pins. Pinning writes its pin, waits for such locks, and then looks for its
-backup. So either the deletion sees the pin, or the pin reports the deletion.
+Pruning writes its lock and then reads the pins. Pinning writes its pin, waits for pruning locks to be released, and
+then checks that the backup still exists. So in a race, either pruning sees the pin, or pinning fails with an error.
 """
 
 import time
@@ -46,7 +46,7 @@ class PruneResult:
 
 
 class Pruning:
-    """One pruning of a cluster UID's backups. Whatever fails, all remaining backups are complete.
+    """One pruning run over a cluster UID's backups. Even if it fails, the remaining backups stay complete.
 
     Every method raises BackupError if the store is unreachable.
     """
@@ -68,7 +68,7 @@ class Pruning:
     def find_deletable_backups(self, policy: RetentionPolicy, *, may_verify: bool = True) -> list[ListedBackup]:
         """Return the backups that may be deleted, after ensuring that one of the remaining ones is verified.
 
-        If no remaining one is verified, this verifies them, the newest first.
+        If none of the remaining backups is verified yet, they are verified newest first until one passes.
         """
         listed = by_cluster_uid(self._repository.backups(self._cluster_uid)).get(self._cluster_uid, [])
         expired = self._expired_by_policy(listed, policy)
@@ -76,8 +76,10 @@ class Pruning:
             return []
         keys = {each.key for each in expired}
         newest_first = listed[::-1]
-        verified = self._find_verified([each for each in newest_first if each.key not in keys], may_verify=may_verify)
-        verified = verified or self._find_verified(
+        verified = self._find_or_verify_backup(
+            [each for each in newest_first if each.key not in keys], may_verify=may_verify
+        )
+        verified = verified or self._find_or_verify_backup(
             [each for each in newest_first if each.key in keys], may_verify=may_verify
         )
         if verified is None:
@@ -91,7 +93,7 @@ class Pruning:
         count = policy.keep or 1
         if policy == RetentionPolicy() or len(good) < count:
             return []
-        thinned = self._one_per_period(good, _HOUR_S, policy.keep_hourly) | self._one_per_period(
+        thinned = self._select_backup_per_period(good, _HOUR_S, policy.keep_hourly) | self._select_backup_per_period(
             good, _DAY_S, policy.keep_daily
         )
         older = [each for each in unpinned[: unpinned.index(good[-count])] if each.key not in thinned]
@@ -99,13 +101,13 @@ class Pruning:
             return older
         return [each for each in older if SystemClock().wall_ms() - each.time.timestamp() * 1000 > policy.keep_for_ms]
 
-    def _one_per_period(self, backups: Sequence[ListedBackup], period_s: int, periods: int) -> set[str]:
-        """Return the key of each period's last backup. A verified one is preferred, which saves verifying another."""
+    def _select_backup_per_period(self, backups: Sequence[ListedBackup], period_s: int, periods: int) -> set[str]:
+        """Return the key of one backup for each of the last `periods` periods: the newest, preferring verified ones."""
         ordered = sorted(backups, key=lambda each: self.marks.has(each.id, "verified"))
         chosen = {each.time.timestamp() // period_s: each.key for each in ordered}
         return {chosen[period] for period in sorted(chosen, reverse=True)[:periods]}
 
-    def _find_verified(self, listed: Sequence[ListedBackup], *, may_verify: bool) -> ListedBackup | None:
+    def _find_or_verify_backup(self, listed: Sequence[ListedBackup], *, may_verify: bool) -> ListedBackup | None:
         readable = [(each, each.manifest) for each in listed if each.manifest]
         stored = self._repository.chunks(self._cluster_uid)
         for each, manifest in readable:
@@ -159,7 +161,7 @@ class Pruning:
             self.result.deleted.append(by_key[key])
 
     def _find_unused_chunks(self, spare: Container[str]) -> dict[str, int]:
-        """Return the size of each unused chunk, the oldest first, because a bucket may protect the recent ones."""
+        """Map unreferenced chunks to their sizes, oldest first, because a bucket may forbid deleting recent ones."""
         stored = self._repository.chunks(self._cluster_uid)
         for each in self._repository.backups(self._cluster_uid):
             if each.manifest is None:
@@ -172,9 +174,9 @@ class Pruning:
         return {name: info.size for name, info in ordered if name not in spare}
 
     def _delete_unused_chunks(self, lock: StoreLock, spare: Container[str]) -> None:
-        while not (is_locked := _try_to_hold_lock(lock)) or not lock.is_held_by("backup"):
+        while not (is_locked := _try_to_hold_lock(lock)) or not lock.is_lock_kind_held("backup"):
             # In a store that is too full for a lock, no backup can begin. Make room with one chunk at a time.
-            if not is_locked and lock.is_held_by("backup"):
+            if not is_locked and lock.is_lock_kind_held("backup"):
                 break
             unused = self._find_unused_chunks(spare)
             sizes = {self._repository.chunk_key(self._cluster_uid, name): size for name, size in unused.items()}
@@ -198,7 +200,7 @@ class Pruning:
         self.marks.keep_only(subjects)
 
     def _delete_objects(self, keys: Iterable[str], before_each: Callable[[], None] | None = None) -> Iterator[str]:
-        """Yield each key once it is deleted."""
+        """Delete objects, and yield the key of each one deleted. Stop after _FAILURES_MAX failures."""
         failures = []
         for key in keys:
             if before_each is not None:
@@ -214,11 +216,11 @@ class Pruning:
 
 
 def pin(repository: Repository, backup: ListedBackup, notify: Callable[[str], None]) -> None:
-    """Pin a backup. Unless this raises BackupError, the backup stays."""
+    """Protect a backup from pruning. Raise BackupError if that fails or the backup was just deleted."""
     repository.marks(backup.cluster_uid).add(backup.id, "pinned")
     lock = StoreLock(repository.store, backup.cluster_uid, "pin")
     try:
-        for delay_s in lock.poll_pruning(notify):
+        for delay_s in lock.poll_delays_while_pruning(notify):
             time.sleep(delay_s)
     finally:
         lock.release()

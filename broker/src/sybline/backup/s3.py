@@ -16,7 +16,7 @@ from botocore.parsers import ResponseParserError
 from urllib3.exceptions import HTTPError
 
 from sybline import limits
-from sybline.backup.credentials import check_credential, clean_variables, cleaned_files, redact_secrets
+from sybline.backup.credentials import check_credential, normalize_aws_variables, normalized_aws_files, redact_secrets
 from sybline.backup.store import (
     AmbiguousWriteError,
     BackupError,
@@ -65,7 +65,7 @@ class S3Store(ObjectStore):
         self._prefix = "".join(f"{part}/" for part in prefix.split("/") if part)
         self.location = f"{SCHEME}{self._bucket}/{self._prefix}".rstrip("/")
         self._secrets: tuple[str | None, ...] = ()
-        clean_variables(os.environ)
+        normalize_aws_variables(os.environ)
         attempts = {} if "AWS_MAX_ATTEMPTS" in os.environ else {"total_max_attempts": _ATTEMPTS}
         config = Config(
             connect_timeout=_CONNECT_S,
@@ -83,7 +83,7 @@ class S3Store(ObjectStore):
 
     def _connect(self, endpoint: str | None, config: Config) -> Any:
         session = botocore.session.Session()
-        with cleaned_files() as copies:
+        with normalized_aws_files() as copies:
             for variable, path in copies.items():
                 session.set_config_variable(_FILE_SETTINGS[variable], path)
             client = boto3.session.Session(botocore_session=session).client("s3", endpoint_url=endpoint, config=config)

@@ -90,7 +90,7 @@ class SnapshotReader:
         return b"".join(parts)
 
     async def send_and_receive(self, request: pb.ReadSnapshotRequest | None) -> pb.ReadSnapshotResponse:
-        """Send a request and return its response. The first response needs no request, but waits for a checkpoint."""
+        """Send a request and return its response. With None, wait for the snapshot description that comes first."""
         try:
             async with asyncio.timeout(_RESPONSE_S + (0 if request else limits.BACKUP_IDLE_S_MAX)):
                 if request is not None:

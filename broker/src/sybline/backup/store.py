@@ -56,7 +56,7 @@ class ObjectInfo(NamedTuple):
 
 
 class ObjectStore(Protocol):
-    """Objects by key. Any thread may call the methods, which raise BackupError."""
+    """A key-value store for backup objects. Its methods are thread-safe, and raise BackupError on failure."""
 
     location: str  # for messages
 
@@ -74,7 +74,7 @@ class ObjectStore(Protocol):
 
 
 class DirectoryStore(ObjectStore):
-    """A directory, in which a key is a relative path."""
+    """An object store in a directory, where each key is a relative path."""
 
     def __init__(self, root: Path) -> None:
         self._root = root

@@ -181,7 +181,7 @@ class BackupRun:
         return min(sound, key=lambda each: (self._failures[each.address], each.member != last, each.leads))
 
     async def _wait_for_pruning(self, lock: StoreLock) -> None:
-        polls = lock.poll_pruning(self._notify)
+        polls = lock.poll_delays_while_pruning(self._notify)
         while delay_s := await asyncio.to_thread(next, polls, 0.0):  # noqa: ASYNC110 - it waits for another process
             await asyncio.sleep(delay_s)
 

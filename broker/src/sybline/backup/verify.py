@@ -27,7 +27,7 @@ class NotVerifiable(BackupError):
 
 
 class Verifier:
-    """Verifies backups of one cluster UID. A cold file that several of them share is read once."""
+    """Verifies the backups of one cluster UID. Old log files that several backups share are read only once."""
 
     def __init__(
         self, repository: Repository, marks: BackupMarks, progress: Progress, notify: Callable[[str], None]
@@ -133,5 +133,5 @@ def check_version(manifest: Manifest) -> None:
 
 
 def describe_damage(error: CorruptData) -> str:
-    """Return the place and kind of damage, without the advice for a member's own disk."""
+    """Describe a corruption's file, offset and reason, omitting the repair advice meant for a member's disk."""
     return f"{error.path.name} at byte {error.offset}: {error.reason}"

@@ -13,7 +13,7 @@ from sybline.membership.configuration import Configuration
 
 
 class RejectionKind(IntEnum):
-    """The kind of a rejection. The rejected member stops on LOST_DISK, and records REMOVED."""
+    """Why a peer is rejected. On LOST_DISK the rejected member exits; on REMOVED it records its removal."""
 
     OTHER = 0
     ANOTHER_CLUSTER = 1

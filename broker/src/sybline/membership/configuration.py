@@ -145,7 +145,7 @@ def first_configuration(
 ) -> Configuration:
     """Return the configuration of a new cluster. It is the same for any order of `members`.
 
-    `cluster_uid` and `voters_awaited` are given for a cluster of one member, which need not agree on them with others.
+    Pass `cluster_uid` and `voters_awaited` only for a single initial member, which needs no agreement on them.
     """
     first = tuple(sorted(members, key=lambda member: member.id))
     return Configuration(0, cluster_uid, first, _voters_still_awaited(voters_awaited, first))
@@ -301,7 +301,7 @@ class ConfigurationHistory:
         self.current, self.index = base, base_index
 
     def at(self, index: int) -> Configuration:
-        """Return the configuration that was effective when `index` was the last entry, or the base if it is later."""
+        """Return the configuration effective at log index `index`, or the oldest known one for earlier indexes."""
         return self._configurations[max(0, bisect_right(self._indexes, index) - 1)]
 
     def since(self, index: int) -> Sequence[Configuration]:
@@ -322,7 +322,7 @@ class ConfigurationHistory:
         self.current, self.index = self._configurations[-1], self._indexes[-1]
 
     def drop_before(self, index: int) -> None:
-        """Make the effective configuration at `index` the base, because a checkpoint was made there."""
+        """Discard the configurations older than the one effective at `index`, after a checkpoint there."""
         runs = max(0, bisect_right(self._indexes, index) - 1)
         del self._indexes[:runs], self._configurations[:runs]
 

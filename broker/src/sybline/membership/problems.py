@@ -1,4 +1,4 @@
-"""Why a member that responds is unhealthy (ADR-0037). The names appear in metrics and on the wire, and never change."""
+"""Health problems of a reachable member (ADR-0037). Their names appear in metrics and on the wire, and are fixed."""
 
 from collections.abc import Iterable
 from enum import StrEnum
@@ -6,7 +6,7 @@ from typing import Final
 
 
 class HealthProblem(StrEnum):
-    """A reason why a quorum must not depend on a member."""
+    """A problem that makes a reachable member count as unhealthy."""
 
     DISK_STALLED = "disk_stalled"
     DISK_FULL = "disk_full"
@@ -23,5 +23,5 @@ _TEXTS: Final[dict[str, str]] = {
 
 
 def describe_problems(problems: Iterable[str]) -> str:
-    """Describe problems as text. One that only a later release knows is shown by its name."""
+    """Describe health problems as text. Unknown problems, reported by a later release, are shown by name."""
     return "; ".join(_TEXTS.get(each, each) for each in problems)

@@ -15,10 +15,10 @@ def majority_of(voters: int) -> int:
 
 
 def required_bootstrap_peers(voters: int) -> int:
-    """Return how many peers a bootstrap member must connect to before its empty disk counts as a new one.
+    """Return how many peers must accept an initial member with an empty disk before it may take part in Raft.
 
-    This member may have voted before its disk was emptied. Every majority that it could have been part of includes at
-    least one of that many peers.
+    The member may have voted before its disk was wiped. This many peers overlap every majority that it could have
+    belonged to.
     """
     return min(voters - 1, voters - majority_of(voters) + 1)
 

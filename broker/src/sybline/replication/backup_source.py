@@ -49,7 +49,7 @@ class BackupSnapshot(PinnedSnapshot):
 
 
 def _compute_content_ids(journal: Journal) -> dict[str, str]:
-    """Identify the page files by their checksums, and the cold files by their random seeds."""
+    """Return a content id per immutable file: a page file's checksum, or a cold file's random seed and term."""
     checkpoint = journal.checkpoints.newest
     ids = {page_file_name(each.number): f"{each.checksum:08x}" for each in checkpoint.files}
     for file in journal.cold.tier:

@@ -1,7 +1,7 @@
 """Checks that every message body that the state needs exists (ADR-0034). Checksums cannot detect missing data.
 
-The log has no gaps, so only the cold files are checked. The check works in slices, and between two of them the state
-and the files may change.
+The log has no gaps, so only cold files (old segments kept for their message bodies) are checked. The check runs in
+batches, and the state and the files may change between batches.
 """
 
 from collections.abc import Iterator
@@ -39,7 +39,7 @@ def list_live_body_slices(state: ReplicatedState, entries: range) -> Iterator[Bo
 
 
 def list_cold_body_slices(state: ReplicatedState, tier: ColdTier, entries: range) -> Iterator[BodySlice]:
-    """Like `list_live_body_slices`, for cold entries. It skips never-rewritten segments, which have no gaps."""
+    """Yield the referenced bodies of these entries per cold file. Uncompacted files have no gaps and are skipped."""
     position = entries.start * PER_ENTRY
     while position < entries.stop * PER_ENTRY:
         file, region = tier.file_and_range_at(position // PER_ENTRY, entries.stop)

@@ -1,6 +1,6 @@
 """The measurements of replication: counters that telemetry reads, and an observer that replication calls.
 
-`telemetry/member_metrics.py` gives them the names of metrics.
+`telemetry/member_metrics.py` exports them as metrics.
 """
 
 from dataclasses import dataclass
@@ -8,16 +8,16 @@ from typing import Protocol
 
 
 class Observer(Protocol):
-    """Receives durations in seconds. It is called on the loop."""
+    """Receives replication latencies in seconds, on the event loop."""
 
     def fsync_seconds(self, seconds: float) -> None:
-        """One write and sync of the log took this long."""
+        """Record the duration of one log write and its fsync."""
 
     def proposal_seconds(self, seconds: float) -> None:
-        """One command took this long from `propose` to its reply."""
+        """Record a command's latency from `propose` to its reply."""
 
     def checkpoint_seconds(self, seconds: float) -> None:
-        """One checkpoint took this long to write."""
+        """Record the time taken to write a checkpoint."""
 
 
 class NoObserver:

@@ -74,7 +74,7 @@ class ReplicationStatus:
 
 
 class MemberView(Struct, frozen=True):
-    """One member as another one sees it. Only the leader knows more than `info`."""
+    """One member's status as seen by another. Only the leader knows its peers' replication progress."""
 
     info: MemberInfo
     match_index: int  # its disk has the leader's log up to this index; 0 if unknown
@@ -114,7 +114,7 @@ class MemberIdentity:
 
 
 class AddProposal(Protocol):
-    """Proposes a command after those already entering the log, and returns a future for its reply."""
+    """Adds a command to the end of the batch being flushed, and returns a future for its reply."""
 
     def __call__(self, command: AnyCommand, *, deadline_s: float) -> "Future[AnyReply]": ...
 
@@ -129,10 +129,10 @@ class CommandSource(Protocol):
         """Observe another caller's command on its way to the log. The leader sees those of all members."""
 
     def flush(self, add: AddProposal) -> None:
-        """Add commands to the group commit, after all those observed since the last call. There may be none."""
+        """Call `add` for each pending command, if any. They are ordered after those seen by `on_proposed`."""
 
     def on_replied(self, reply: object) -> None:
-        """Observe the future of a command that was just applied, ahead of its callbacks. Calls come in log order."""
+        """Receive the reply future of a just-applied command, before its callbacks run. Calls come in log order."""
 
 
 class ReplicatedLog(Protocol):
@@ -177,7 +177,7 @@ class ReplicatedLog(Protocol):
     def on_applied(self, hear: Callable[[], None], *, is_awaited: Callable[[], bool] | None = None) -> None:
         """Register `hear` to be called whenever entries were applied here. It must be quick.
 
-        Unless `is_awaited` returns True, commit notices may be delayed by `limits.COMMIT_NOTICE_DELAY_S`.
+        Unless `is_awaited` returns True, this member may learn of commits up to `limits.COMMIT_NOTICE_DELAY_S` late.
         """
 
     def add_command_source(self, source: CommandSource) -> None:
@@ -190,7 +190,7 @@ class ReplicatedLog(Protocol):
         """
 
     def payload(self, index: int) -> bytes:
-        """Return the command bytes of a log entry that is applied and still live.
+        """Return the encoded command of an applied log entry that is still stored.
 
         Raises:
             KeyError: the entry is no longer stored, or is damaged. Check the state to tell the two apart.
@@ -206,7 +206,7 @@ class ReplicatedLog(Protocol):
         """Return whether `payload` can return an entry without a disk read."""
 
     async def read_ahead(self, indexes: Sequence[int]) -> int:
-        """Read entries, so that `payload` need not wait for the disk. Return how many of them were read, at least one.
+        """Prefetch a prefix of these entries from disk for `payload`, and return its length (at least 1).
 
         One call reads READ_AHEAD_BYTES, or one larger entry. Call it again for the rest.
         """
@@ -259,7 +259,7 @@ class ReplicatedLog(Protocol):
 
 
 class PinnedSnapshot(Protocol):
-    """A member's files as of one entry, which stay on disk until `close`. In a member, this is `BackupSnapshot`."""
+    """A member's files at one log index, protected from deletion until `close`. `BackupSnapshot` implements it."""
 
     index: int
     term: int
@@ -290,7 +290,7 @@ class ReplicatedState(Protocol):
         """Apply one committed entry. An exception stops the member (C-9)."""
 
     def apply_slice(self, index: int, term: int, payload: bytes) -> None:
-        """Like `apply`, but a large entry may take further calls, while `is_mid_entry`."""
+        """Apply an entry, or the next part of a large one. Call again while `is_mid_entry` is set."""
         self.apply(index, term, payload)
 
     def begin_checkpoint(self, first_page: int) -> StateCapture:
@@ -307,16 +307,16 @@ class ReplicatedState(Protocol):
         """Replace the state by a saved one. An exception stops the member: never go on with an empty state."""
 
     def live_bodies(self, start: int, end: int, runs_max: int) -> LiveRuns:
-        """Return which messages in [start, end) the queues need. The result may cover only a prefix of the range.
+        """Return the still referenced messages at positions [start, end). The result may cover only a prefix.
 
         A message that is not needed now is never needed later.
         """
 
     def needs_body(self, start: int, end: int) -> bool:
-        """Return whether the queues need any message among the positions from `start` to before `end`."""
+        """Return whether any queue still references a message at positions [start, end)."""
 
     def compact_payload(self, payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
-        """Return an entry's payload with only the bodies of the runs in `live` (first number, count).
+        """Return an entry's payload with only the messages in `live`, a list of (first number, count) ranges.
 
         Return None if the entry has no messages. This may be called from any thread.
         """
@@ -326,7 +326,7 @@ class ReplicatedState(Protocol):
         return []
 
     def invalidate_saved_pages(self, *, but: Container[int]) -> None:
-        """Make the next capture rewrite all in-memory pages except the given ones."""
+        """Make the next checkpoint rewrite all in-memory pages, except the page numbers in `but`."""
 
     def missing_pages(self, stored: Container[int]) -> list[IndexPage]:
         """Return the stream index pages that are neither in memory nor in `stored`."""

@@ -1,4 +1,4 @@
-"""A replicated log of one member, in memory: the product's commands and state machine, no Raft, no disk.
+"""An in-memory, single-member log for test brokers. It runs the real state machine without Raft or a disk.
 
 Each command is encoded and decoded as in a cluster. The log is never compacted.
 """
@@ -71,7 +71,7 @@ class InMemoryLog:
         return True
 
     def now_ms(self) -> int:
-        """Return the time of the next command."""
+        """Return the timestamp that the next command would get."""
         return self._clock.wall_ms()
 
     def on_applied(self, hear: Callable[[], None], *, is_awaited: Callable[[], bool] | None = None) -> None:
@@ -129,7 +129,7 @@ class InMemoryLog:
         return None
 
     def voters_awaited(self) -> int:
-        """Return 0, because the cluster is complete."""
+        """Return 0, because a single-member log waits for no further voters."""
         return 0
 
     # --- the members ---

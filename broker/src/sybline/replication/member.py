@@ -1,4 +1,4 @@
-"""One member: the broker's `ReplicatedLog`, from start to stop.
+"""The `ReplicatedLog` implementation of a cluster member, including its startup and shutdown.
 
 A caller's command or read waits here for its outcome. The `Engine` does the work; it exists once the journal is open.
 """
@@ -133,7 +133,7 @@ class Member(ReplicatedLog):
         return journal
 
     def _describe_activity(self) -> str:
-        """Return what this member was doing, for the last line that it logs."""
+        """Return which entry is being applied, if any, for the log message of a fatal error."""
         index = None if self._engine is None else self._engine.state.applying_index
         return "" if index is None else f"while applying entry {index}"
 
@@ -260,7 +260,7 @@ class Member(ReplicatedLog):
             asyncio.get_running_loop().call_soon(source.flush, self.propose_nowait)
 
     def payload(self, index: int) -> bytes:
-        """Return the command bytes of a log entry that is applied and still live.
+        """Return the encoded command of an applied log entry that is still stored.
 
         Raises:
             KeyError: the entry is no longer stored, or is damaged.
@@ -377,7 +377,7 @@ class Member(ReplicatedLog):
         return ResourceUse() if self._engine is None else self._engine.resources.use
 
     def disk_headroom(self) -> float:
-        """Return the free space, in watermarks, of the disk that would block publishes first. For the leader only."""
+        """Return free space divided by the low watermark, for the first disk to block publishes. Leader only."""
         engine = self._engine
         return math.inf if engine is None else engine.pressure.disk_headroom(engine.node.member)
 

@@ -38,7 +38,7 @@ class Watermarks:
     counts_mapped_files: bool = True
 
     def disk_low_mark_bytes(self, total_bytes: int) -> int:
-        """Return the free bytes below which a disk of this size is almost full: the smaller of both watermarks."""
+        """Return the free-space alarm threshold for a disk: the lower of the absolute and the relative watermark."""
         return min(self.disk_low_bytes, int(total_bytes * self.disk_low_ratio))
 
     def is_disk_low(self, *, free_bytes: int, total_bytes: int, was_low: bool) -> bool:
@@ -47,7 +47,7 @@ class Watermarks:
         return free_bytes < (int(mark * limits.DISK_RECOVERED_FACTOR) if was_low else mark)
 
     def is_memory_high(self, resident_bytes: int, *, was_high: bool) -> bool:
-        """Return whether a process uses more memory than it should."""
+        """Return whether memory usage is above the high watermark, with hysteresis if `was_high`."""
         mark = self.memory_high_bytes
         if not mark:
             return False
@@ -87,7 +87,7 @@ class ClusterAlarms:
             self._headrooms[member] = headroom
 
     def disk_headroom(self, leader: int) -> float:
-        """Return the headroom of the disk whose alarm would block publishes first, by the rule of `resource_alarm`."""
+        """Return free space divided by the low watermark, for the disk whose alarm would block publishes first."""
         headrooms = sorted((self._headrooms.get(member, math.inf) for member in self._members), reverse=True)
         return min([self._headrooms.get(leader, math.inf), *headrooms[: self._quorum]])
 

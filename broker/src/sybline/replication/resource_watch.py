@@ -97,7 +97,7 @@ class ResourceWatch:
         is_full: Callable[[], bool],
         measured: Callable[[AbstractSet[Resource]], None],
     ) -> None:
-        """`is_full` returns whether the log cannot reserve its next segment. `measured` gets the active alarms."""
+        """`is_full` returns whether the log is out of disk space. `measured` gets the alarms after each measurement."""
         self._member = member
         self._directory = directory
         self._marks = marks
@@ -163,7 +163,7 @@ class ResourceWatch:
             self._settled_bytes = 0
 
     async def _collect_garbage(self) -> bool:
-        """Run the garbage collector, so that garbage does not raise a memory alarm, unless it just ran.
+        """Run the garbage collector, unless it ran recently, so that garbage does not raise a memory alarm.
 
         Return whether it ran.
         """
@@ -183,7 +183,7 @@ class ResourceWatch:
         return self._settled_bytes + BURST_BYTES < used_bytes <= used_before_bytes
 
     async def _measure_in_thread(self) -> ResourceMeasurement:
-        """Measure outside the loop. A disk that hangs blocks one thread, however often this is called."""
+        """Measure in a worker thread. A pending measurement is reused, so a hung disk blocks only one thread."""
         if self._measuring is None:
             self._measuring = asyncio.get_running_loop().run_in_executor(
                 None, measure, self._directory, self._marks.counts_mapped_files

@@ -1,7 +1,8 @@
 """Compares one slice of the state at a time with the other members, and fences this member if it differs (ADR-0036).
 
 The leader begins a round by naming a slice and a log index. Each member hashes that slice when it has applied exactly
-that index, sends the digest to all others, and fences itself if a majority agrees on a different digest.
+that index and sends the digest to all others. If a majority agrees on a different digest, the member fences itself: it
+rejects clients until a snapshot has replaced its state.
 """
 
 import hashlib
@@ -54,13 +55,13 @@ class StateCheck:
     def __init__(
         self, *, node: RaftNode, state: MachineState, wire: PeerSender, counters: Counters, changed: Callable[[], None]
     ) -> None:
-        """`changed` is called when `is_fenced` has changed. A fence from before a restart causes no call."""
+        """`changed` is called when `is_fenced` changes, but not for the value restored at startup."""
         self._node = node
         self._state = state
         self._wire = wire
         self._counters = counters
         self._changed = changed
-        self._evidence = node.journal.state_evidence()
+        self._evidence = node.journal.divergence_evidence_store()
         self._newest = (0, 0)  # the term and the number of the newest round
         self._round: _Round | None = None
         self._reports: dict[int, DigestReport] = {}  # the latest of each peer; it may arrive before its request
@@ -85,7 +86,7 @@ class StateCheck:
         if self.is_fenced and node.voters == {node.member}:
             log.warning("diverged_state_kept", reason="this member is the only voter", documentation=_MANUAL)
             node.wants_snapshot = node.is_state_diverged = False
-            self._lift_fence()
+            self._clear_divergence()
         if node.is_ready_leader and node.others and not self.is_fenced:
             self._intervals += 1
             if self._should_pause():
@@ -118,7 +119,7 @@ class StateCheck:
         self._round = None
         if self.is_fenced and not self._node.is_state_diverged:
             log.info("diverged_state_replaced", index=self._node.applied_index)
-            self._lift_fence()
+            self._clear_divergence()
 
     def _join_round(self, request: DigestRequest) -> None:
         self._newest = request.term, request.number
@@ -164,7 +165,7 @@ class StateCheck:
         self._counters.state_checks += 1
         self.is_disputed = not ended.is_unanimous and self._majority_digest(ended) != ended.digests[self._node.member]
         if not (ended.is_unanimous or self._is_reported):
-            log.warning("state_mismatch", **self._save_slice(ended))
+            log.warning("state_mismatch", **self._dump_mismatching_state(ended))
         self._is_reported = not ended.is_unanimous
 
     # --- the verdict ---
@@ -194,18 +195,18 @@ class StateCheck:
         self._round, self.is_fenced, self.is_disputed = None, True, False
         self._counters.state_divergences += 1
         self._write_evidence(self._evidence.mark_diverged)
-        log.error("state_diverged", **self._save_slice(lost))
+        log.error("state_diverged", **self._dump_mismatching_state(lost))
         self._node.demand_snapshot("the state differs from that of the majority", is_state_diverged=True)
         self._changed()
 
-    def _lift_fence(self) -> None:
+    def _clear_divergence(self) -> None:
         self.is_fenced = False
         self._write_evidence(self._evidence.clear_diverged_mark)
         self._changed()
 
     # --- evidence ---
-    def _save_slice(self, ended: _Round) -> dict[str, object]:
-        """Save this member's slice as text, and return the fields of the log line."""
+    def _dump_mismatching_state(self, ended: _Round) -> dict[str, object]:
+        """Save the mismatching state slice to a file for debugging, and return fields for the log message."""
         index, parts = ended.request.index, ended.state_slice.parts
         digests = {str(member): digest.hex()[:16] for member, digest in sorted(ended.digests.items())}
         head = f"member {self._node.member}, index {index}, digests {digests}"

@@ -28,7 +28,7 @@ class TurnScheduler:
         self.is_on = False  # a run is in progress
 
     def wake(self) -> None:
-        """Run once more in this turn of the loop, after the callbacks that are ready already."""
+        """Schedule a run with `call_soon`, unless one is already scheduled."""
         if self._soon is None and not self._stopped:
             self._soon = self._loop.call_soon(self._run_turn)
 

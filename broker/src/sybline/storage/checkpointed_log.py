@@ -8,7 +8,7 @@ from pathlib import Path
 
 from sybline.storage.checkpoints.checkpoint import SavedState, StateCapture
 from sybline.storage.checkpoints.checkpoint_store import CheckpointJob, CheckpointStore
-from sybline.storage.cold.cold_store import ColdStore, HasLive, ObsoleteDirectories, TierPlan
+from sybline.storage.cold.cold_store import ColdFilePlan, ColdStore, HasLive, ObsoleteDirectories
 from sybline.storage.damage import DamageRegistry
 from sybline.storage.data_directory import (
     CurrentGeneration,
@@ -61,7 +61,7 @@ class CheckpointedLog(SegmentedLog):
         self.damage = DamageRegistry(recovered.damage)
         self.checkpoints = self._open_checkpoint_store(recovered)
         self._checkpoint_job: CheckpointJob | None = None
-        self._plan: TierPlan | None = None  # of the checkpoint that is being written
+        self._plan: ColdFilePlan | None = None  # of the checkpoint that is being written
         self._checkpoint_lock = threading.Lock()  # `run_checkpoint` locks it; a switch of generation waits
         self._snapshots: set[Snapshot] = set()
         self.cold = self._open_cold_store(recovered)
@@ -144,13 +144,13 @@ class CheckpointedLog(SegmentedLog):
         finally:
             self._failed = self._failed or not saved
 
-    def lift_vote_floor(self) -> None:
+    def lift_voting_restriction(self) -> None:
         """Durably lift the voting restriction of a damaged log, because the log has recovered."""
         with self.limit_sync():
-            self.salvage.lift_floor(self._path)
+            self.salvage.clear_vote_floor(self._path)
 
     def release_damaged_generations(self) -> None:
-        """Schedule the removal of the damaged generations."""
+        """Schedule the removal of the damaged log directories that were kept for recovery."""
         with self.limit_sync():
             for path in self.salvage.release():
                 self._leftovers.add(path)
@@ -239,8 +239,8 @@ class CheckpointedLog(SegmentedLog):
                 del found[batch.segment.path]
         return found
 
-    def state_evidence(self) -> StateEvidence:
-        """Return the store for the evidence that this member's state differs from its peers'."""
+    def divergence_evidence_store(self) -> StateEvidence:
+        """Return the store for the divergence marker and for dumps of state that differs from the peers'."""
         return StateEvidence(self._files, self._directory.group)
 
     def free_bytes(self) -> int:
@@ -248,7 +248,7 @@ class CheckpointedLog(SegmentedLog):
         return self._files.free_bytes(self._directory.root)
 
     def copy_on_write_file_system(self) -> str:
-        """Return the name of the file system if it copies on write, so that a full disk stops this member; else ""."""
+        """Return the file system's name if it is copy-on-write, else "". On such a disk, ENOSPC stops the member."""
         return self._files.copy_on_write_file_system(self._directory.vote_path)
 
     # ------------------------------------------------------------------ checkpoints
@@ -367,7 +367,7 @@ class CheckpointedLog(SegmentedLog):
         )
 
     def run_cold_file_job(self, store: ColdStore, run: Callable[[], None]) -> None:
-        """Run a job on the cold files, unless the generation has changed. Any thread may call this, one at a time.
+        """Run a cold file job, unless a snapshot has replaced `store`. Any thread may call this, one at a time.
 
         Raises:
             OSError, CorruptData: the member must stop.
@@ -393,10 +393,10 @@ class CheckpointedLog(SegmentedLog):
     # ------------------------------------------------------------------ hooks of the log
 
     def _prepare_segment_number(self, sequence: int) -> None:
-        self._directory.prepare_current(CurrentGeneration(self._generation, sequence))
+        self._directory.stage_current_file(CurrentGeneration(self._generation, sequence))
 
     def _persist_segment_number(self) -> None:
-        self._directory.commit_current()
+        self._directory.commit_current_file()
 
     def _truncation_floor(self) -> int:
         job = self._checkpoint_job.index if self._checkpoint_job is not None else 0

@@ -1,4 +1,4 @@
-"""Tracks the unrepaired damage in the current generation (ADR-0034). Only the event loop uses it."""
+"""Tracks the unrepaired damage in a member's current files (ADR-0034). Only the event loop uses it."""
 
 from collections.abc import Iterable
 from pathlib import Path
@@ -31,7 +31,7 @@ class DamageRegistry:
 
     @property
     def allows_snapshots(self) -> bool:
-        """Return whether the files may be copied. A snapshot with missing entries could replace the last good copy."""
+        """Return whether the files are safe to send. An incomplete snapshot could replace the last good copy."""
         return self.is_audited and not (self.count or self.is_suspected)
 
     def report(self, error: CorruptData) -> None:
@@ -48,7 +48,7 @@ class DamageRegistry:
             self.reports += 1
             log.error("bodies_missing", entry=index)
 
-    def add_hole(self, entries: range) -> None:
+    def add_range_to_repair(self, entries: range) -> None:
         """Record a range of entries to repair, so that it is still tracked after its damaged file is replaced."""
         if not any(each.start <= entries.start and entries.stop <= each.stop for each in self.holes):
             self.holes.append(entries)

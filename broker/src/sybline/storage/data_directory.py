@@ -43,7 +43,7 @@ from sybline.storage.identity import (
     save_identity,
 )
 from sybline.storage.log.segment import Segment, SegmentHeader, segment_name
-from sybline.storage.log.segment_writer import create_segment, repair_tail
+from sybline.storage.log.segment_writer import create_segment, repair_active_segment
 from sybline.storage.vote import TermAndVote, VoteFile, load_vote
 
 GENERATION_PREFIX = "gen-"
@@ -155,7 +155,7 @@ class DataDirectory:
             return NO_MEMBERS
 
     def save_peers(self, configuration: Configuration) -> None:
-        """Store a copy of a committed configuration, unless a newer one is stored or the disk is full. Any thread."""
+        """Back up a committed configuration, unless a newer one is stored or the disk is full. Callable in a thread."""
         try:
             if configuration.version > self.load_peers().version:
                 _save_configuration(self.files, self.group / "PEERS", configuration)
@@ -200,12 +200,12 @@ class DataDirectory:
         """Persist which generation is in use. This is the commit point of a snapshot installation."""
         _save_current(self.files, self.group / "CURRENT", current)
 
-    def prepare_current(self, current: CurrentGeneration) -> None:
-        """Write the next `CURRENT` under another name, so that `commit_current` needs no disk space."""
+    def stage_current_file(self, current: CurrentGeneration) -> None:
+        """Write the next `CURRENT` under another name, so that `commit_current_file` needs no disk space."""
         _save_current(self.files, self.group / "NEXT", current)
 
-    def commit_current(self) -> None:
-        """Put the prepared `CURRENT` in place, durably."""
+    def commit_current_file(self) -> None:
+        """Durably rename the file written by `stage_current_file` to `CURRENT`."""
         self.files.rename(self.group / "NEXT", self.group / "CURRENT")
         self.files.sync_directory(self.group)
 
@@ -354,7 +354,7 @@ def check_vote(place: DataDirectory, vote: TermAndVote, last_term: int) -> None:
 
 
 def load_state_root(place: DataDirectory, contents: VerifiedContents) -> bytes:
-    """Return the root of the state in the newest checkpoint; there must be one.
+    """Return the state's root record from the newest checkpoint, which must exist.
 
     Raises:
         CorruptData, OSError: it cannot be read any more.
@@ -382,4 +382,4 @@ def prepare_for_writing(place: DataDirectory, contents: VerifiedContents) -> Fil
     segment = recovered.index.tail
     if segment.header.sequence != current.last_segment:
         place.save_current(CurrentGeneration(current.generation, segment.header.sequence))
-    return repair_tail(place.files, segment, recovered.tail_durable)
+    return repair_active_segment(place.files, segment, recovered.tail_durable)

@@ -32,7 +32,7 @@ class FileCheckStep(NamedTuple):
 def check_file(files: ReadableFiles, path: Path, length: int, owner: FileOwner, checkpoint: CheckpointInfo) -> None:
     """Verify every checksum in a file that has `length` valid bytes. `checkpoint` describes the page files.
 
-    A sidecar always passes, because a damaged one is rebuilt from its file.
+    A cold file's index (sidecar) is not checked, because it can be rebuilt from the cold file.
 
     Raises:
         CorruptData: the file is damaged.

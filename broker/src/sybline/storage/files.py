@@ -59,7 +59,7 @@ class Lock(Protocol):
 
 
 class ReadableFiles(Protocol):
-    """The part of a file system that verification needs. A backup provides it without a disk."""
+    """A read-only file system, as needed for verification. A backup store can implement it without a local disk."""
 
     def open(self, path: Path) -> ReadableFile:
         """Open an existing file."""
@@ -72,7 +72,7 @@ class ReadableFiles(Protocol):
 
 
 class Files(ReadableFiles, Protocol):
-    """A file system. A new, changed or removed name is durable after `sync_directory` of its parent."""
+    """A file system. Creating, renaming or removing a file is durable after `sync_directory` of its parent."""
 
     def create(self, path: Path) -> File:
         """Create an empty file and open it for reading and writing. An existing file becomes empty."""
@@ -96,7 +96,7 @@ class Files(ReadableFiles, Protocol):
         """Remove an empty directory."""
 
     def sync_directory(self, path: Path) -> None:
-        """Make the names in a directory durable."""
+        """Fsync a directory, so that file creations, renames and removals in it are durable."""
 
     def free_bytes(self, path: Path) -> int:
         """Return the free space for users other than root."""
@@ -271,7 +271,7 @@ def replace_file(files: Files, path: Path, parts: Sequence[bytes]) -> None:
 
 
 def remove_tree(files: Files, path: Path) -> None:
-    """Remove a directory with its files. The only directories in it are generations."""
+    """Remove a directory with its files and its `gen-*` subdirectories. It must have no other subdirectories."""
     for name in files.names(path):
         child = path / name
         if name.startswith("gen-"):
@@ -297,7 +297,7 @@ def _checksum(fields: Fields) -> int:
 
 
 def save_fields(files: Files, path: Path, fields: Fields) -> None:
-    """Write the fields to a file of one line, with a checksum. It replaces an existing file durably."""
+    """Durably replace a file with one line of JSON that holds the fields and their checksum."""
     whole: Fields = {"format": FORMAT_VERSION, **fields}
     line = json.dumps({**whole, "crc32": _checksum(whole)}) + "\n"
     replace_file(files, path, [line.encode()])

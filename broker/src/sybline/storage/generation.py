@@ -3,7 +3,7 @@
 Startup verifies the generation in use, and a follower verifies each snapshot that it receives. The newest segment
 may end with a torn write, unless a later record marks it as fsynced. Damage that a running member can repair is
 listed in the result. Everything else that is damaged, missing or unknown is `CorruptData`. Files that the newest
-checkpoint does not need may exist or not, because removed names may come back after a power loss.
+checkpoint does not need may or may not exist, because deleted files may reappear after a power loss.
 """
 
 import contextlib
@@ -29,7 +29,7 @@ from sybline.storage.cold.cold_file import (
     scan_compacted_file,
     verify_records,
 )
-from sybline.storage.cold.opening import choose_cold_files, open_cold_file, open_cold_files, truncate_replaced
+from sybline.storage.cold.opening import choose_cold_files, drop_overwritten_entries, open_cold_file, open_cold_files
 from sybline.storage.errors import CorruptData, ForeignData
 from sybline.storage.files import ReadableFile, ReadableFiles
 from sybline.storage.identity import FileOwner
@@ -150,7 +150,7 @@ def recover_generation(
     chosen, missing = choose_cold_files(path, older, checkpoint.needed)
     rebuild = partial(_rebuild_segment_index, files, path, owner, complete)
     cold, damage = open_cold_files(files, path, owner, chosen, rebuild, checkpoint)
-    truncate_replaced(cold, recovered.index.first)
+    drop_overwritten_entries(cold, recovered.index.first)
     stale = [str(name) for name in older if name not in chosen]
     stale += [f"{name}{SIDECAR_SUFFIX}" for name in names.sidecars if name not in chosen]
     return replace(recovered, cold=tuple(cold), stale=tuple(stale), damage=(*pages, *missing, *damage))

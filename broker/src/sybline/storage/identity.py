@@ -37,7 +37,7 @@ class Identity:
 
     @property
     def file_owner(self) -> FileOwner:
-        """Return the owner that the headers of this member's files name. All members of the group have the same one."""
+        """Return the cluster and group written to file headers. They are the same for all members of the group."""
         return FileOwner(self.cluster_hash, self.group)
 
 
@@ -63,7 +63,7 @@ def save_identity(files: Files, path: Path, identity: Identity) -> None:
 
 
 def load_identity(files: Files, path: Path, expected: ExpectedOwner) -> Identity:
-    """Return the owner of the directory. If it has a random id, the id in the settings is ignored.
+    """Load and check the directory's identity. A randomly generated member id overrides the configured one.
 
     Raises:
         CorruptData: the file is damaged, or names another cluster or member than expected.

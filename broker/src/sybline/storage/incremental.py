@@ -1,6 +1,7 @@
 """Completes a received incremental snapshot with the message bodies that this member has already (ADR-0030).
 
-The result is an ordinary generation. Its files are, in the order of their entries:
+The base is this member's last committed entry. The result is an ordinary generation (a log directory with its
+checkpoint), whose files are, in log order:
 
 1. hard links to this member's files up to the base, all as cold files;
 2. the rest of the sender's file that contains the base, as a rewritten cold file;
@@ -37,7 +38,7 @@ from sybline.storage.snapshot import PARTIAL_NAME, SnapshotHeader
 from sybline.util.binary import KEYS, NUMBERS
 
 
-def complete_generation(
+def merge_snapshot_with_local_files(
     files: Files, path: Path, owner: FileOwner, header: SnapshotHeader, own: Sequence[ColdFile]
 ) -> None:
     """Join the received files in `path` with `own`, this member's files up to the snapshot's base.
@@ -84,7 +85,7 @@ def _renumber(files: Files, path: Path, owner: FileOwner, name: ColdName, shift:
 
 
 def _convert_partial_to_cold_file(files: Files, path: Path, owner: FileOwner, name: ColdName, seed: int) -> None:
-    """Turn the records of the partial file into a cold file, which may contain only entries."""
+    """Convert the received tail of the sender's file to a cold file, keeping only its entry records."""
     place = path / PARTIAL_NAME
     with contextlib.closing(files.open(place)) as source, contextlib.closing(files.create(path / str(name))) as target:
         target.write_at(0, [encode_cold_header(owner, name, seed)])

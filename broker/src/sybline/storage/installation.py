@@ -22,7 +22,7 @@ from sybline.storage.errors import BadSnapshot, CorruptData, LogRangeError
 from sybline.storage.files import NO_SPACE, File, Files
 from sybline.storage.generation import is_snapshot_file_name, verify_cold_file
 from sybline.storage.identity import FileOwner
-from sybline.storage.incremental import complete_generation
+from sybline.storage.incremental import merge_snapshot_with_local_files
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
 from sybline.storage.snapshot import (
     FIXED_BYTES,
@@ -37,7 +37,7 @@ from sybline.storage.snapshot import (
 
 @dataclass(frozen=True, slots=True)
 class SnapshotAnnouncement:
-    """The description of a snapshot, which its sender sends first."""
+    """A snapshot's last entry, size and id, as announced by its sender."""
 
     index: int
     term: int
@@ -119,13 +119,13 @@ class Installation:
         self.received += len(data)
         rest = data
         if self._header is None:
-            rest = self._take_header(data)
+            rest = self._consume_header_bytes(data)
         while rest:
             rest = self._write_file_part(rest)
         if self.received == self.total_bytes and self.base != NO_ENTRY:
             self._reused = self._own_files(self.base)
 
-    def _take_header(self, data: bytes) -> bytes:
+    def _consume_header_bytes(self, data: bytes) -> bytes:
         """Collect the header, and return the bytes after it."""
         self._head += data
         if len(self._head) < FIXED_BYTES:
@@ -177,7 +177,10 @@ class Installation:
         return data[len(part) :]
 
     def next_work(self) -> FileJob | None:
-        """Return the job for the next complete file, unless one is running. It must end before `run_verify` begins."""
+        """Return a job that syncs and verifies the next received file, or None if none is ready or a job runs.
+
+        The job must finish before `run_verify` begins.
+        """
         if self._is_working or len(self._begun) <= 1:
             return None
         self._is_working = True
@@ -207,7 +210,7 @@ class Installation:
             raise self._no_space_error
 
     def run_verify(self) -> None:
-        """Make the files durable and verify all of them, as a start does. May run in a thread, before `finish`.
+        """Fsync and verify all received files, as at startup. This may run in a thread, before `finish`.
 
         Raises:
             BadSnapshot: the snapshot is incomplete or damaged; it may be abandoned.
@@ -221,7 +224,7 @@ class Installation:
             self._file = None
         try:
             if self._reused:
-                complete_generation(self._files, self.path, self._owner, self._header, self._reused)
+                merge_snapshot_with_local_files(self._files, self.path, self._owner, self._header, self._reused)
             elif self.base != NO_ENTRY:
                 raise BadSnapshot(
                     f"this member cannot apply an incremental snapshot based on entry {self.base.log_index}"

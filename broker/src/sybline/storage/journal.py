@@ -160,12 +160,12 @@ class Journal(CheckpointedLog):
             self._recent.add([entry])
 
     def roll_segment(self, entries: Sequence[Entry]) -> None:
-        """Move the last entries of the log to a new segment, so that a checkpoint can make the earlier ones cold."""
+        """Rewrite the log's last entries into a new segment, so that a checkpoint can retire the earlier segments."""
         with self.limit_sync():
             self._rewrite_in_new_segment(entries)
 
     def control_files(self) -> dict[Path, Callable[[], None]]:
-        """Return the small files outside the generation, each with the function that writes it again."""
+        """Map the paths of IDENTITY, MEMBERS, CURRENT and VOTE to functions that rewrite them from memory."""
         place, files = self._directory, self._files
         return {
             place.root / "IDENTITY": lambda: save_identity(files, place.root / "IDENTITY", place.identity),
@@ -187,7 +187,7 @@ class Journal(CheckpointedLog):
     # ------------------------------------------------------------------ snapshots
 
     def open_snapshot(self, base: EntryId = NO_ENTRY) -> Snapshot:
-        """Open a snapshot: the newest checkpoint and all files that belong to it. They stay until it is closed.
+        """Open a snapshot of the newest checkpoint and its files, which are not deleted until it is closed.
 
         `base` is the last committed entry of the receiver. If possible, the snapshot leaves out the entries up to it.
 
@@ -223,7 +223,7 @@ class Journal(CheckpointedLog):
             return None
 
     def _is_usable_incremental_base(self, base: EntryId) -> bool:
-        """Return whether an incremental snapshot can start at `base`: it is in this history, after some cold files.
+        """Return whether entry `base` is in this member's history and in the range of its cold files.
 
         After disks were restored, even a committed entry may belong to another history (ADR-0014).
         """
@@ -328,7 +328,7 @@ class Journal(CheckpointedLog):
         recovered = verified.recovered
         self._use_generation(path, recovered.index, recovered.terms, recovered.committed, verified.tail)
         self.configuration_indexes = recovered.configurations
-        self._free_space_for_reserve()
+        self._free_space_for_spare_segment()
 
     def delete_log_and_state(self) -> None:
         """Delete the log, the checkpoint and the cold files. Term and vote stay, and the member must stop.
@@ -344,9 +344,9 @@ class Journal(CheckpointedLog):
                 self._files.remove(self._path / name)
             self._files.sync_directory(self._path)
 
-    def _free_space_for_reserve(self) -> None:
+    def _free_space_for_spare_segment(self) -> None:
         """Remove replaced files until the next segment can be allocated, because a member without one must stop."""
         while self.is_full and self.is_removing_files:
             self._leftovers.remove_next_file()
             self._leftovers.advance_if_removed()
-            self._writer.prepare_reserve(self._path)
+            self._writer.preallocate_spare_segment(self._path)

@@ -1,7 +1,7 @@
 """Builds a data directory from the files of a snapshot, for the same or another cluster id (ADR-0018).
 
-The directory is assembled in `<dir>/restoring`. A member rejects that name, so it never starts empty after an
-interrupted restore. Moving `IDENTITY` into place is the commit point.
+The directory is assembled in `<dir>/restoring`. A member refuses to initialise a data directory that contains it, so it
+never starts empty after an interrupted restore. Moving `IDENTITY` into place is the commit point.
 """
 
 import contextlib
@@ -63,7 +63,7 @@ class StagedRestore:
         return self._generation / name
 
     def clear(self, but: Collection[str]) -> None:
-        """Remove everything except these files of the snapshot."""
+        """Empty the staging directory, except for the snapshot files named in `but`."""
         kept = {self._generation / name for name in but if self._files.exists(self._generation / name)}
         kept |= {parent for path in kept for parent in path.parents}
         for path in sorted(self.root.rglob("*"), reverse=True):  # a directory after its files
@@ -71,7 +71,7 @@ class StagedRestore:
                 (self._files.remove_directory if path.is_dir() else self._files.remove)(path)
 
     def assemble(self, source: FileOwner, identity: Identity, *, index: int, term: int) -> None:
-        """Verify every record of the written files, which belong to `source`, and make them the log of a member.
+        """Verify the downloaded files of the cluster `source`, and turn them into a data directory for `identity`.
 
         Raises:
             CorruptData, BadSnapshot: the files are not a complete snapshot as of this entry.
@@ -133,11 +133,11 @@ def stage_restore(files: Files, target: Path, reusable: Collection[str] = ()) ->
 def _change_owner(files: Files, path: Path, source: FileOwner, owner: FileOwner, index: int) -> None:
     for name in files.names(path):
         if parse_segment_name(name) is not None:
-            _change_header(files, path / name, owner, HEADER_BYTES)
+            _replace_cluster_in_header(files, path / name, owner, HEADER_BYTES)
         elif parse_cold_name(name) is not None:
-            _change_header(files, path / name, owner, COLD_HEADER_BYTES)
+            _replace_cluster_in_header(files, path / name, owner, COLD_HEADER_BYTES)
         elif parse_sidecar_name(name) is not None:
-            _change_header(files, path / name, owner, None)
+            _replace_cluster_in_header(files, path / name, owner, None)
     root = path / checkpoint_name(index)
     if not files.exists(root):
         raise CorruptData(root, 0, "the checkpoint is missing")
@@ -146,8 +146,8 @@ def _change_owner(files: Files, path: Path, source: FileOwner, owner: FileOwner,
     write_root_file(files, root, owner, replace(info, files=tuple(pages)), state)
 
 
-def _change_header(files: Files, path: Path, owner: FileOwner, size: int | None) -> None:
-    """Change the cluster in the first `size` bytes, which end with their checksum. None means the whole file."""
+def _replace_cluster_in_header(files: Files, path: Path, owner: FileOwner, size: int | None) -> None:
+    """Replace the cluster hash in a header of `size` bytes (None: the whole file), and update its checksum."""
     with contextlib.closing(files.open(path, writable=True)) as file:
         data = bytearray(file.read_at(0, (size or file.size()) - _CRC.size))
         data[_CLUSTER_AT : _CLUSTER_AT + len(owner.cluster)] = owner.cluster

@@ -3,8 +3,8 @@
 A snapshot is one stream of bytes: a header that names the files with their sizes, then the files. The last log segment
 ends after the checkpoint's entry. The journal does not remove the files of a snapshot that is being sent.
 
-An incremental snapshot leaves out the entries up to its base, which the receiver has (ADR-0030). Of the cold file that
-contains the base, it has only the later records: the partial file.
+An incremental snapshot omits the entries up to its base, which the receiver already has (ADR-0030). From the cold file
+that contains the base, only the records after the base are sent, as the "partial file".
 """
 
 import contextlib
@@ -29,7 +29,7 @@ from sybline.storage.identity import FileOwner
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
 from sybline.storage.log.segment import Segment
 from sybline.storage.log.segment_reader import Span
-from sybline.storage.log.segment_writer import adopt_tail
+from sybline.storage.log.segment_writer import open_as_active_segment
 
 MAGIC: Final = b"SYBLIMG\n"
 FORMAT_VERSION: Final = 1
@@ -124,7 +124,7 @@ class Snapshot:
     ) -> None:
         """`directory` has the files that the header names. They do not change until `closed` is called.
 
-        `partial` is where the content of the partial file is.
+        `partial` is the byte range of the cold file that an incremental snapshot sends only in part.
         """
         self.index = header.index
         self.term = header.term
@@ -205,7 +205,7 @@ class Snapshot:
 def describe_snapshot(
     checkpoint: CheckpointInfo, cold: Iterable[ColdFile], log: Iterable[tuple[Segment, int]], base: EntryId
 ) -> tuple[SnapshotHeader, Span | None]:
-    """Return the header of a snapshot without the entries up to `base`, and the content of its partial file."""
+    """Return the header of a snapshot that omits entries up to `base`, and the range of any partly sent file."""
     rows, partial, seed = checkpoint.names(), None, 0
     for file in cold:
         if file.base > base.log_index:
@@ -234,7 +234,8 @@ def verify_snapshot_files(
 ) -> RecoveredGeneration:
     """Verify the files of a snapshot, except the records in cold files, and change nothing.
 
-    `own` names the files that the receiver has added. Their damage is listed in the result, because it is not new.
+    `own` names the receiver's local files that an incremental snapshot reuses. Damage in them is listed in the result
+    instead of raised, because it existed before the transfer.
 
     Raises:
         CorruptData, BadSnapshot: they are damaged, or are not a snapshot as of this entry.
@@ -287,6 +288,6 @@ def verify_received_snapshot(
     with contextlib.ExitStack() as undo:
         state = load_saved_state(files, path, owner, index)
         undo.callback(state.close)
-        tail = adopt_tail(files, recovered.index.tail)
+        tail = open_as_active_segment(files, recovered.index.tail)
         undo.pop_all()
     return VerifiedGeneration(recovered, tail, state)

@@ -1,6 +1,6 @@
 """Keeps the slices of the state on which members have disagreed, and the marker of a diverged member (ADR-0036).
 
-The files are beside the generations, so a snapshot does not replace them.
+The files are outside the log directory, so installing a snapshot does not replace them.
 """
 
 from collections.abc import Sequence
@@ -37,11 +37,11 @@ class StateEvidence:
             self._files.sync_directory(self._directory)
 
     def path_of(self, index: int) -> Path:
-        """Return the file for a slice as of a log index."""
+        """Return the path of the dump for a state mismatch at log index `index`."""
         return self._directory / f"{_PREFIX}{index:020}.txt"
 
     def save(self, index: int, lines: Sequence[str]) -> None:
-        """Save a state slice. Pruning keeps the newest files and the oldest one, which is closest to the cause."""
+        """Save a dump of mismatching state. Keep only the newest dumps and the oldest, which is nearest the cause."""
         replace_file(self._files, self.path_of(index), ["".join(f"{line}\n" for line in lines).encode()])
         names = sorted(name for name in self._files.names(self._directory) if name.startswith(_PREFIX))
         for name in names[1 : 1 - SLICES_KEPT]:

@@ -71,8 +71,8 @@ class Worker:
     def start(self, run: Callable[[], object], done: Callable[[], None], *, is_awaited: bool = False) -> None:
         """Call `run` in the thread, then `done` on the loop. If `run` fails, the member stops.
 
-        If the work is awaited, and the last one was quick, the loop waits QUICK_S for its end, because that costs less
-        than another turn of the loop. `done` is then called before this returns.
+        With `is_awaited`, if the previous job took under QUICK_S, block the loop for up to QUICK_S. If the job finishes
+        by then, call `done` synchronously, which is cheaper than another loop iteration.
         """
         self._jobs_running += 1
         work = _Work(run, done, is_awaited=is_awaited and self.seconds_taken < QUICK_S)
@@ -128,7 +128,7 @@ class Worker:
 
 
 class LoopWatchdog:
-    """A watchdog that stops the member if its event loop blocks on the disk, where it would hang silently."""
+    """Stops the member if an fsync blocks the event loop for too long, so that it does not hang silently."""
 
     def __init__(self, edge: FailStopEdge) -> None:
         self._edge = edge

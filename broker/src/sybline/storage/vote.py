@@ -81,7 +81,7 @@ class VoteFile:
         self._write(1)
 
     def rewrite(self, files: Files) -> None:
-        """Replace a damaged or missing file."""
+        """Rewrite a damaged or missing vote file from memory."""
         slot = _encode(self._identity, self._number, self.vote).ljust(SLOT_BYTES, b"\0")
         replace_file(files, self._path, [slot, slot])
         self._file.close()
@@ -142,7 +142,7 @@ def _encode(identity: Identity, number: int, vote: TermAndVote) -> bytes:
 
 
 def _load_slot(file: ReadableFile, path: Path, identity: Identity, slot: int) -> tuple[int, TermAndVote] | None:
-    """Return the number and the content of a slot, or None if the slot is damaged."""
+    """Return a slot's sequence number and vote, or None if the slot is damaged."""
     offset = slot * SLOT_BYTES
     data = file.read_at(offset, _SLOT.size + _CRC.size)
     if len(data) < _SLOT.size + _CRC.size:

@@ -1,4 +1,4 @@
-"""The metrics of the AMQP listener. Its messages count in the metrics of their queues."""
+"""Metrics of the AMQP listener. Messages sent over AMQP are counted in the queue metrics."""
 
 from collections.abc import Mapping
 from typing import Final, NamedTuple

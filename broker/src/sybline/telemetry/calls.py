@@ -44,7 +44,7 @@ class _Method:
 
 
 class GrpcCalls:
-    """Calls by path: "/service/method". Messages are counted only for unary methods, which have one each way."""
+    """gRPC call metrics by "/service/method". Request and response messages are counted only for unary methods."""
 
     def __init__(self, methods: Iterable[tuple[str, str, bool]]) -> None:
         """`methods`: service, name, and whether the method streams in both directions."""
@@ -103,7 +103,7 @@ def _legacy_code_name(code: str) -> str:
 
 
 class HttpRequests:
-    """Requests to the HTTP listener."""
+    """Counts and durations of HTTP requests."""
 
     def __init__(self) -> None:
         self._ended: dict[tuple[int, str, str], DurationHistogram] = {}  # by status, method, path

@@ -39,7 +39,7 @@ def _help_and_type_lines(family: Family) -> str:
 
 
 class DurationHistogram:
-    """A histogram of seconds: an observation costs two additions."""
+    """A low-overhead histogram of durations in seconds."""
 
     __slots__ = ("_bounds", "_counts", "_total_s")
 

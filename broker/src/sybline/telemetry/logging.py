@@ -66,7 +66,7 @@ def set_level(level: str) -> None:
 
 
 def _filter_header_leak(record: logging.LogRecord) -> bool:
-    """Return False for gRPC's line about a header that is not UTF-8, because it shows the value, such as a token.
+    """Drop gRPC's log record about a non-UTF-8 header, because it shows the value, which may be a token.
 
     Any client can cause that line, and its traceback, without a login. The call is rejected as invalid.
     """

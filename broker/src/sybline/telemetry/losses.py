@@ -1,6 +1,6 @@
 """Logs messages that left their queues without an ack, in at most LOSS_LINES_MAX lines every LOSS_LOG_S.
 
-A TTL or an overflow policy removes messages all the time, so those losses are added up for ROUTINE_LOG_S.
+TTLs and overflow policies remove messages routinely, so those losses are summed and logged every ROUTINE_LOG_S.
 """
 
 import asyncio
@@ -27,8 +27,8 @@ async def log_losses(take: Callable[[], Mapping[Loss, int]], vhosts: Callable[[]
 
     `take` returns the losses since its last call, and `vhosts` returns the virtual host names.
 
-    The first result is dropped: a member that starts applies a part of the log again, and had written these lines
-    before.
+    The first result is discarded, because it comes from replaying the log at startup, and those losses were logged
+    before the restart.
     """
     take()
     routine = Losses()
@@ -41,11 +41,11 @@ async def log_losses(take: Callable[[], Mapping[Loss, int]], vhosts: Callable[[]
                     routine.add(loss, messages)
                 else:
                     urgent[loss] = messages
-            write_losses(urgent, vhosts())
-        write_losses(routine.pop_counts(), vhosts())
+            log_loss_counts(urgent, vhosts())
+        log_loss_counts(routine.pop_counts(), vhosts())
 
 
-def write_losses(losses: Mapping[Loss, int], vhosts: Mapping[int, str]) -> None:
+def log_loss_counts(losses: Mapping[Loss, int], vhosts: Mapping[int, str]) -> None:
     """Log a line for each queue and reason. If there are too many, log the largest losses and a total."""
     ordered = sorted(losses.items(), key=lambda item: item[1], reverse=True)
     for loss, messages in ordered[:LOSS_LINES_MAX]:

@@ -19,10 +19,10 @@ class StateMachineView(Protocol):
     """The parts of the replicated state that the metrics read."""
 
     def queue_stats(self) -> Iterator[QueueStats]:
-        """All queues in the order of their creation."""
+        """Yield the statistics of all queues, in creation order."""
 
     def vhost_names(self) -> Mapping[int, str]:
-        """The stored name of each virtual host, by number."""
+        """Return each virtual host's name by number. The default one has the name ""."""
 
     def vhost(self, number: int) -> VhostReads:
         """Return the read-only view of a virtual host."""
@@ -35,16 +35,16 @@ class StateMachineView(Protocol):
         """Whether a restore has suspended TTLs, queue expiry and retention."""
 
     def session_count(self) -> int:
-        """Live sessions."""
+        """Return the number of live sessions."""
 
     def take_deleted_queues(self) -> Mapping[int, QueueCounters]:
         """The final counters of the queues that were deleted since the last call."""
 
     def exchange_count(self) -> int:
-        """Named exchanges."""
+        """Return the number of named exchanges."""
 
     def binding_count(self) -> int:
-        """Bindings, including the routing keys of queues."""
+        """Return the number of bindings, including the routing keys of queues."""
 
     @property
     def deleted_messages(self) -> int:
@@ -52,7 +52,7 @@ class StateMachineView(Protocol):
 
 
 class MetricsSource(Protocol):
-    """The parts of a member that the metrics read, also before its start and after its stop."""
+    """The member interface that the metrics read. It must also work before startup and after shutdown."""
 
     @property
     def counters(self) -> Counters:

@@ -98,7 +98,7 @@ class Metrics:
         self._calls.started(path)
 
     def grpc_handled(self, path: str, code_name: str, seconds: float) -> None:
-        """Count the end of a call; `code_name` as in INVALID_ARGUMENT."""
+        """Count a completed gRPC call. `code_name` is its status code, such as INVALID_ARGUMENT."""
         self._calls.handled(path, code_name, seconds)
 
     def grpc_panicked(self) -> None:

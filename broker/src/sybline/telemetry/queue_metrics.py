@@ -1,11 +1,11 @@
 """Metrics about queues, read from the state at each scrape.
 
-The number of series is limited: the QUEUE_METRIC_SERIES_MAX oldest queues have their own, and `_other` is the sum of
-all others, including all temporary queues, whose names may never repeat. A counter may fall only to 0, when its queue
-is created again or the process starts. Prometheus takes every fall for such a start, so after a fall from 5,007 to
-5,000 it would report 5,000 new messages.
+To limit cardinality, at most QUEUE_METRIC_SERIES_MAX queues have their own series, the oldest of each virtual host
+first. `_other` sums the rest, including all temporary queues, whose names may be unique. A counter must never decrease,
+except to 0 when its queue is recreated or the process restarts: Prometheus treats any decrease as a reset, so a drop
+from 5,007 to 5,000 would count as 5,000 new messages.
 
-Queues outside the default virtual host have the label `vhost`. `_other` has none, and sums those of all virtual hosts.
+Queues outside the default virtual host have the label `vhost`. `_other` spans all virtual hosts and lacks that label.
 """
 
 from collections import Counter
@@ -125,7 +125,7 @@ _REMOVED: Final = Family(
 _BY_REASON: Final[tuple[tuple[Family, _ByReason], ...]] = (
     (
         Family("sybline_messages_dead_lettered_total", "counter", "Messages that became dead letters, by reason."),
-        lambda q: _expected_dead_letters(q) | q.counters.dead_lettered,
+        lambda q: _zero_dead_letter_counts(q) | q.counters.dead_lettered,
     ),
     (
         Family("sybline_publish_refused_total", "counter", "Published messages that the queue rejected or skipped."),
@@ -135,11 +135,11 @@ _BY_REASON: Final[tuple[tuple[Family, _ByReason], ...]] = (
 
 
 class QueueMetrics:
-    """Renders the queue metrics, and keeps the counters of `_other` between scrapes."""
+    """Renders the queue metrics, and keeps the aggregate `_other` counters monotonic across scrapes."""
 
     def __init__(self) -> None:
         self.count_consumers: Callable[[QueueKey], int] = lambda _: 0
-        self._others = _OtherCounters()
+        self._others = _AggregatedQueueCounters()
         self._labels: dict[int, str] = {}  # Of the queues that had series at the last scrape, by number.
         self._deleted: dict[str, tuple[int, dict[str, int]]] = {}  # By labels: until when to show its removals.
 
@@ -162,7 +162,7 @@ class QueueMetrics:
         shown, others = _split_by_series_limit(queues, vhosts)
         rows = [(queue_labels(queue.name, vhosts[queue.vhost]), queue) for queue in shown]
         counters = self._others.count(shown, others, self._retain_deleted_counters(rows, deleted, now_ms))
-        removed = {labels: _expected_removals(each) | each.counters.removed for labels, each in rows}
+        removed = {labels: _zero_removal_counts(each) | each.counters.removed for labels, each in rows}
         removed |= {labels: reasons for labels, (_, reasons) in self._deleted.items()}
         removed[_OTHER_LABELS] = _NO_REMOVALS | counters.removed  # It never vanishes, as temporary queues come and go.
         fills = [sample for labels, queue in rows for sample in _fill_ratio_samples(labels, [queue])]
@@ -196,7 +196,7 @@ class QueueMetrics:
     def _retain_deleted_counters(
         self, rows: _Rows, deleted: Mapping[int, QueueCounters], now_ms: int
     ) -> dict[int, QueueCounters]:
-        """Keep deleted queues' removal counts under their own labels if possible, and return the other counters."""
+        """Keep exporting deleted queues' removal counts for a while. Return the counters that go to `_other`."""
         names, self._labels = self._labels, {queue.number: labels for labels, queue in rows}
         taken, others = set(self._labels.values()), {}
         self._deleted = {name: each for name, each in self._deleted.items() if each[0] > now_ms and name not in taken}
@@ -237,7 +237,7 @@ def _reason_samples(rows: _Rows, reasons_of: _ByReason) -> Iterator[tuple[str, i
             yield f"{labels},{label_text(reason=reason)}", count
 
 
-def _expected_dead_letters(queue: QueueStats) -> dict[str, int]:
+def _zero_dead_letter_counts(queue: QueueStats) -> dict[str, int]:
     """Return a zero count for each dead-letter reason that the queue's options make possible."""
     features = queue.options
     implied = {EXPIRED: features.message_ttl_ms > 0, OVERFLOW: features.overflow == "drop_oldest"}
@@ -245,7 +245,7 @@ def _expected_dead_letters(queue: QueueStats) -> dict[str, int]:
     return {reason: 0 for reason, is_implied in implied.items() if is_implied and has_target}
 
 
-def _expected_removals(queue: QueueStats) -> dict[str, int]:
+def _zero_removal_counts(queue: QueueStats) -> dict[str, int]:
     """Return a zero count for each removal reason that the queue's options allow and that an alert watches."""
     features = queue.options
     if features.routes_dead_letters:
@@ -317,11 +317,11 @@ def _aggregate_as_other(queues: list[QueueStats], counters: QueueCounters) -> Qu
     )
 
 
-class _OtherCounters:
-    """The counts of all queues without series of their own, from the first scrape of this process on.
+class _AggregatedQueueCounters:
+    """Monotonic totals for the queues without their own series, counted from this process's first scrape.
 
-    The sum of the queues' own counters would fall when one of them is deleted, or gets its own series because an older
-    queue was deleted. It would jump when a queue becomes temporary.
+    A plain sum would decrease when such a queue is deleted or gets its own series. It would also jump when a queue
+    loses its own series by becoming temporary.
     """
 
     def __init__(self) -> None:

@@ -13,7 +13,7 @@ AGAIN_S: Final = 60.0  # Interval at which the same reason is logged again.
 
 
 class UnreadinessLog:
-    """Logs at most one line per `LASTS_S`. Call `log_if_due` regularly."""
+    """Logs why a member is not ready, at most once per `LASTS_S`. Call `log_if_due` regularly."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock

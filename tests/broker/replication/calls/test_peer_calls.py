@@ -118,7 +118,7 @@ class Bench:
             wire=self.wire,
             intake=intake,
             counters=self.counters,
-            serve_note=lambda note: b"to " + note,
+            handle_piggybacked_request=lambda note: b"to " + note,
             group_commit=GroupCommit(GROUP_COMMIT_LINGER_S, self.monotonic_s),
         )
         self.proposals = Proposals(
@@ -312,7 +312,7 @@ def test_only_an_urgent_batch_requests_a_flush_and_only_if_the_leader_supports_i
 ) -> None:
     bench.wire.version = version
     bench.lead(PEER)
-    bench.route.expect_proposal(is_urgent=True)
+    bench.route.count_proposal_for_group_commit(is_urgent=True)
     bench.propose_in_one_turn(2)
     bench.propose()
     bench.turn(after_s=1)

@@ -20,7 +20,7 @@ from sybline.replication.recovery.inspection import Survivor, read_survivor
 from sybline.replication.recovery.recovery_order import (
     InvalidRecoveryOrder,
     RecoveryOrder,
-    apply_order_file,
+    apply_recovery_file,
     execute_recovery_order,
     load_recovery_order,
 )
@@ -195,12 +195,12 @@ def test_invalid_recovery_file_is_logged_and_ignored(tmp_path: Path, content: An
         load_recovery_order(path)
     steps = files.steps
     with capture_logs() as logs:
-        apply_order_file(path, files, DATA, options=OPTIONS)
+        apply_recovery_file(path, files, DATA, options=OPTIONS)
     assert [each["event"] for each in logs] == ["recovery_order_unreadable"]
     assert files.steps == steps
 
 
 def test_missing_recovery_file_logs_nothing(tmp_path: Path) -> None:
     with capture_logs() as logs:
-        apply_order_file(tmp_path / "none", stored(), DATA, options=OPTIONS)
+        apply_recovery_file(tmp_path / "none", stored(), DATA, options=OPTIONS)
     assert logs == []

@@ -1,7 +1,7 @@
 """Administrative requests, on any member: the leader's view, membership changes, and leadership transfers.
 
-A follower forwards the request to the leader. It gets one response, or none if the connection closes first. It retries
-a change only if the change was definitely not made.
+A follower forwards the request to the leader, and gets one response unless the connection closes first. A membership
+change is retried only if it was definitely not made.
 """
 
 import asyncio
@@ -194,10 +194,10 @@ class Administration:
 
     # --- the leader's side ---
     def serve(self, call: AnyCall, respond: Respond) -> None:
-        """Serve a request as the leader. This must be called under the fail-stop guard."""
+        """Handle a request as the leader. Call this inside `FailStopEdge`, so that an error stops the member."""
         match call:
             case ChangeCall():
-                self._serve_change(call, respond)
+                self._handle_membership_change(call, respond)
             case ViewCall():
                 self._node.read_index(
                     lambda index: respond(NotLeading() if index is None else LeaderView(self._membership()))
@@ -209,7 +209,7 @@ class Administration:
                     respond(NotLeading())
         self._wake()
 
-    def _serve_change(self, call: ChangeCall, respond: Respond) -> None:
+    def _handle_membership_change(self, call: ChangeCall, respond: Respond) -> None:
         def done(configuration: Configuration | None) -> None:
             respond(ChangeUnknown() if configuration is None else ChangeMade(configuration))
 
@@ -304,7 +304,7 @@ class Administration:
         raise NotProposed("this member is shutting down")
 
     async def _call_leader_once(self, leader: int, call: AnyCall, ends_s: float) -> AnyResponse | None:
-        """Return the presumed leader's response, or None if none arrived; it may still have received the request."""
+        """Send one request to the presumed leader. Return its response, or None if the outcome is unknown."""
         if leader == self._node.member:
             response = self._serve_locally(call)
         else:

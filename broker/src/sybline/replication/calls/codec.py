@@ -1,4 +1,4 @@
-"""The bytes of a command in the log: a fixed header, which replication reads, and the command in msgpack.
+"""Encodes commands as log entry payloads: a fixed header for replication, then the command in msgpack.
 
 offset  bytes
 0       1       format version
@@ -42,7 +42,7 @@ class UnknownFormat(Exception):
 
 
 class UnknownCommand(UnknownFormat):
-    """The bytes are a command of a later version."""
+    """The payload is a well-formed command that only a later release understands."""
 
 
 class Header(msgspec.Struct, frozen=True, gc=False):
@@ -55,7 +55,7 @@ class Header(msgspec.Struct, frozen=True, gc=False):
 
 
 def encode_request(origin: int, sequence: int, answered_below: int, command: AnyCommand, now_ms: int = 0) -> bytes:
-    """Return the payload of an entry. `now_ms` is the log time that the leader will probably stamp on it."""
+    """Encode a command as a log entry payload. `now_ms` is a provisional timestamp, which the leader may replace."""
     header = _HEADER.pack(FORMAT_VERSION, now_ms, origin, sequence, answered_below)
     return header + _encoder.encode(without_trailing_defaults(command))
 
@@ -90,10 +90,10 @@ def decode_command(payload: bytes) -> AnyCommand:
     try:
         return _decoder.decode(data)
     except msgspec.DecodeError as error:
-        raise (UnknownCommand if _is_command(data) else UnknownFormat)(str(error)) from error
+        raise (UnknownCommand if _has_command_shape(data) else UnknownFormat)(str(error)) from error
 
 
-def _is_command(data: memoryview) -> bool:
+def _has_command_shape(data: memoryview) -> bool:
     try:
         parts = msgspec.msgpack.decode(data)
     except msgspec.DecodeError:
@@ -102,11 +102,11 @@ def _is_command(data: memoryview) -> bool:
 
 
 def compact_payload(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
-    """Return a compacted publish payload without its dead messages, or None if all are dead.
+    """Return a publish payload without the messages that no queue references, or None if none would remain.
 
-    `live` has the number of the first message and the count of each needed run, in order. These keep their numbers,
-    bodies, headers and labels, and the others become REMOVED runs. Fields that only `apply` needs are left out, because
-    this command is only read and never applied again. The result needs no later state version than the payload.
+    `live` lists the ranges to keep as (first message number, count), in order. Those messages keep their numbers,
+    bodies, headers and labels; the others become REMOVED placeholders. Fields that only `apply` needs are dropped,
+    because the result is never applied. The result needs no later state version than the original payload.
 
     Raises:
         UnknownFormat: the payload is not a command that this version knows.
@@ -119,7 +119,7 @@ def compact_payload(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | 
     delivery_options: list[DeliveryOptions] = []
     bodies: list[memoryview] = []
     covered = 0  # number of messages in `runs`
-    for number, count, size, offset, label in _live_parts(command, live):
+    for number, count, size, offset, label in _split_live_ranges(command, live):
         if number > covered:
             runs.append(EnqueueRun(REMOVED, number - covered, 0))
             delivery_options.append(NO_DELIVERY_OPTIONS)
@@ -176,7 +176,7 @@ def _live_headers(rows: HeaderRows, runs: Iterable[EnqueueRun]) -> Iterator[tupl
         number += run.count
 
 
-def _live_parts(command: Enqueue, live: Iterable[tuple[int, int]]) -> Iterator[tuple[int, int, int, int, Label]]:
+def _split_live_ranges(command: Enqueue, live: Iterable[tuple[int, int]]) -> Iterator[tuple[int, int, int, int, Label]]:
     """Yield (first message number, count, body size, offset, label) for the live ranges, split at run boundaries."""
     first = offset = 0  # of the current run
     labels = LabelRows(command)

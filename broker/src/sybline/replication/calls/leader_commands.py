@@ -1,7 +1,7 @@
 """The commands that the leader proposes by itself: `Tick`, `RaiseVersion` and `SetClock`. No caller waits for them.
 
-`SetClock` keeps the wall clock of the state slightly behind the leader's (L-10). A delay that is stamped before a
-forward correction would end early, so the leader compares the clocks before it stamps any command.
+`SetClock` keeps the replicated wall clock slightly behind the leader's own (L-10). Moving that clock forward shortens
+message delays that have already begun, so the leader corrects it before timestamping any command.
 """
 
 from collections.abc import Callable
@@ -43,7 +43,7 @@ class LeaderCommands:
         version_to_raise: Callable[[float], int | None],
         counters: Counters,
     ) -> None:
-        """`version_to_raise` is `StateVersion.upgrade_target`."""
+        """`version_to_raise(now_s)` returns the state version to upgrade to, or None if no upgrade is due."""
         self._node = node
         self._state = state
         self._clock = clock
@@ -67,7 +67,7 @@ class LeaderCommands:
             self._propose(Tick(), self._on_tick_rejected)
         if (version := self._version_to_raise(now_s)) is not None:
             self._version = version
-            self._propose(RaiseVersion(version), self._forget_proposed)
+            self._propose(RaiseVersion(version), self._forget_pending_proposals)
             self.correct_clock()
 
     def correct_clock(self) -> None:
@@ -89,7 +89,7 @@ class LeaderCommands:
             # Each leader change loses a little log time. If that were tolerated, a later correction would make up for
             # several of them at once, and shorten the delays that began in between.
             self._term, self._tolerance_ms, self._has_warned = node.term, _ROUNDING_MS, False
-            self._forget_proposed()
+            self._forget_pending_proposals()
         if machine.version < SetClock.since and self._version < SetClock.since:
             return
         current_ms = machine.log_time_converter.offset_ms if self._offset_ms is None else self._offset_ms
@@ -108,7 +108,7 @@ class LeaderCommands:
         return wall_ms - after_ms - CLOCK_LAG_MS
 
     def _majority_agrees_with_clock(self) -> bool:
-        """Return whether a majority of the voters agrees with this member's wall clock. Warn once if others do not."""
+        """Return whether a majority of the voters agrees with the local wall clock. If not, warn once about skew."""
         node, skews_ms = self._node, self._peer_clocks.skews_ms()
         if node.is_quorum([node.member, *(peer for peer, skew_ms in skews_ms.items() if is_skew_tolerable(skew_ms))]):
             return True
@@ -125,12 +125,12 @@ class LeaderCommands:
 
     def _set_clock(self, offset_ms: int, *, by_ms: int) -> None:
         self._offset_ms = offset_ms
-        self._propose(SetClock(offset_ms), self._forget_proposed)
+        self._propose(SetClock(offset_ms), self._forget_pending_proposals)
         if self._offset_ms is not None:  # otherwise it was rejected, and the next call tries again
             self._tolerance_ms, self._has_warned = CLOCK_DRIFT_MS_MAX, False
             log.info("clock_corrected", by_ms=by_ms)
 
-    def _forget_proposed(self, _obstacle: ProposalRejection | None = None) -> None:
+    def _forget_pending_proposals(self, _obstacle: ProposalRejection | None = None) -> None:
         """Forget the pending proposals, which may never reach the log, and rely on the applied state again."""
         self._version, self._offset_ms = 0, None
 

@@ -119,7 +119,7 @@ class ProposalAdmission:
         self._taken(command)
 
     def on_applied(self, origin: int, sequence: int) -> None:
-        """An entry was applied here, so its command is no longer in flight."""
+        """Stop counting a forwarded command as in flight, because its entry was applied."""
         if self._in_flight:
             self._untrack((origin, sequence))
 
@@ -171,11 +171,11 @@ class LeaderRoute:
         wire: PeerSender,
         intake: ProposalAdmission,
         counters: Counters,
-        serve_note: NoteHook,
+        handle_piggybacked_request: NoteHook,
         group_commit: GroupCommit,
         before_forward: Callable[[], None] = lambda: None,
     ) -> None:
-        """`serve_note` is called on the leader with each payload that is piggybacked on a read.
+        """`handle_piggybacked_request` is called on the leader with each note: a request piggybacked on a read.
 
         `group_commit` decides when commands are forwarded. `before_forward` is called then, and may add commands.
         """
@@ -183,7 +183,7 @@ class LeaderRoute:
         self._wire = wire
         self._intake = intake
         self._counters = counters
-        self._serve_note = serve_note
+        self._piggyback_handler = handle_piggybacked_request
         self._group_commit = group_commit
         self._before_forward = before_forward
         self._pending: list[bytes] = []  # commands waiting to be forwarded to the leader
@@ -235,11 +235,11 @@ class LeaderRoute:
         self._counters.forwarded_out += 1
         self._pending.append(payload)
         self._pending_bytes += len(payload)
-        self.expect_proposal()
+        self.count_proposal_for_group_commit()
         return True
 
-    def expect_proposal(self, *, callers: int = 0, is_urgent: bool = False) -> None:
-        """Count a proposal for group commit. It is either pending already, or `before_forward` will add it."""
+    def count_proposal_for_group_commit(self, *, callers: int = 0, is_urgent: bool = False) -> None:
+        """Notify group commit of a proposal that is buffered, or that `before_forward` will buffer at the flush."""
         self._group_commit.on_proposal(in_flight=self._count_forwarded(callers), is_urgent=is_urgent)
 
     def _count_forwarded(self, callers: int) -> int:
@@ -257,7 +257,10 @@ class LeaderRoute:
         return self._group_commit.due_s
 
     def send_commands(self, now_s: float, *, callers: int) -> None:
-        """Forward all pending commands to the leader, unless they linger. `callers` is how many await a reply."""
+        """Forward the buffered commands to the leader, unless group commit is waiting for a larger batch.
+
+        `callers` is the number of local commands that await a reply.
+        """
         if self._group_commit.waiting and self._group_commit.should_linger(
             now_s, in_flight=self._count_forwarded(callers)
         ):
@@ -276,7 +279,7 @@ class LeaderRoute:
             self._group_commit.on_flush(proposed, now_s, in_flight=max(0, callers - proposed))
 
     def drop_pending_commands(self) -> None:
-        """Drop the lingering commands, because the leader or the connection changed. All are submitted again."""
+        """Drop the buffered commands after a leader or connection change. `Proposals` resubmits them."""
         self._pending, self._pending_bytes = [], 0
         self._group_commit.clear_pending()
 
@@ -299,10 +302,12 @@ class LeaderRoute:
         """
         leader = self.leader
         if leader == self._node.member:
-            self._node.read_index(lambda index: on_response(request, index, self.serve_note(note, index)))
+            self._node.read_index(
+                lambda index: on_response(request, index, self.handle_piggybacked_request(note, index))
+            )
             return True
         return leader is not None and send_message(self._wire, leader, ReadIndexRequest(request, note))
 
-    def serve_note(self, note: bytes, index: int | None) -> bytes:
-        """Handle a note (a payload piggybacked on a read). The response is empty unless leadership is confirmed."""
-        return self._serve_note(note) if note and index is not None else b""
+    def handle_piggybacked_request(self, note: bytes, index: int | None) -> bytes:
+        """Handle a request piggybacked on a read. Return b"" if leadership is unconfirmed (`index` is None)."""
+        return self._piggyback_handler(note) if note and index is not None else b""

@@ -30,12 +30,12 @@ class LogTime:
     def resync(self, stamped_ms: Milliseconds) -> None:
         """Resynchronize log time to the timestamp of a just-applied entry, even if it is behind the estimate.
 
-        A leader must not call this. Its own stamps come back later than it made them, so its clock would run slow.
+        A leader must not call this: it applies entries some time after timestamping them, so its clock would run slow.
         """
         self._set_base_time(stamped_ms)
 
     def now_ms(self) -> Milliseconds:
-        """Return the estimate, or 0 before the first stamp."""
+        """Return the estimated log time, or 0 if no entry has been timestamped yet."""
         return self._base_ms and self._base_ms + int((self._clock.monotonic_s() - self._since_s) * 1000)
 
     def stamp_ms(self) -> Milliseconds:
@@ -50,7 +50,7 @@ class LogTime:
 
 
 class TickSource:
-    """Decides when the leader proposes a Tick: only when something is due, and not too often."""
+    """Schedules the leader's Tick commands, which process timeouts: only when one is due, and rate-limited."""
 
     __slots__ = ("_is_in_flight", "_state", "next_check_s")
 
@@ -70,7 +70,7 @@ class TickSource:
     def on_applied(self, now_s: float) -> None:
         """Schedule a check, because applied entries may have added an earlier deadline.
 
-        Checks are coalesced per interval.
+        At most one check runs per TICK_INTERVAL_S.
         """
         if not self._is_in_flight and self.next_check_s > now_s + TICK_INTERVAL_S:
             self.next_check_s = now_s + TICK_INTERVAL_S

@@ -51,7 +51,7 @@ def check_stored_state(root: bytes) -> None:
 
 
 def load_stored_state(saved: SavedState) -> None:
-    """Read the pages of a stored state that are loaded at startup.
+    """Load a checkpoint into a throwaway state machine, to verify the pages that startup will read.
 
     Raises:
         CorruptData: one of them is damaged.
@@ -158,16 +158,16 @@ class MachineState(ReplicatedState):
         self.is_mid_entry, self.applying_index, self._slices = False, None, iter(())
 
     def live_bodies(self, start: int, end: int, runs_max: int) -> LiveRuns:
-        """Return the live messages with a position in [start, end). The result may cover only a prefix of the range."""
+        """Return the still referenced messages at positions [start, end). The result may cover only a prefix."""
         return self.machine.live_bodies(start, end, runs_max)
 
     def needs_body(self, start: int, end: int) -> bool:
-        """Return whether the queues need any message among the positions from `start` to before `end`."""
+        """Return whether any queue still references a message at positions [start, end)."""
         return self.machine.needs_body(start, end)
 
     @staticmethod
     def compact_payload(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
-        """Return an entry's payload with the bodies of these messages only, as `codec.compact_payload` does."""
+        """Return an entry's payload with only the message ranges in `live`; see `codec.compact_payload`."""
         return compact_payload(payload, live)
 
     def find_removed_ranges(self, payload: bytes, live: BodyRuns) -> BodyRuns:

@@ -89,12 +89,12 @@ class PeerCalls:
 
     # --- the route to the leader ---
     def leader_changed(self, leader: int | None) -> None:
-        """Record a new leader, or None if there is none. The next turn acts on it."""
+        """Record the new leader (None if unknown). The next engine run resubmits pending commands and reads."""
         self._route.set_leader(leader)
         self._update_leader_route()
 
     def begin_turn(self, now_s: float) -> None:
-        """Submit all due commands and reads, so that they are part of this turn's tick."""
+        """Submit the due commands and reads at the start of an engine run, so that its Raft tick includes them."""
         if self._route_moved:
             self._route_moved = False
             self._route.drop_pending_commands()
@@ -203,5 +203,5 @@ class PeerCalls:
 
     def _on_peer_read_confirmed(self, peer: int, asked: ReadIndexRequest, index: int | None) -> None:
         self._confirming[peer] -= 1
-        response = self._route.serve_note(asked.note, index)
+        response = self._route.handle_piggybacked_request(asked.note, index)
         send_message(self._wire, peer, ReadIndexReply(asked.request, index or 0, response))

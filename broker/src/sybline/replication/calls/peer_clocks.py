@@ -67,7 +67,7 @@ def is_skew_tolerable(skew_ms: int | None) -> bool:
 
 
 def describe_skew(view: Membership) -> str:
-    """Return a warning that names the members whose clocks differ from the observer's, or "" if there are none."""
+    """Return a warning about members whose clocks differ from that of `view.member`, or "" if none do."""
     skewed = [
         _describe_member_skew(each, each.clock_skew_ms)
         for each in view.members

@@ -64,7 +64,7 @@ class _Waiter:
         return self.sends > self.rejections
 
     def set_leader_timeout(self, now_s: float) -> None:
-        """Set the timeout for finding a leader: LEADER_WAIT_S, or less to report the failure before the deadline."""
+        """Set when to stop waiting for a leader: after LEADER_WAIT_S, but before the caller's deadline."""
         timeout_s = (self.deadline_s - self.started_s) * limits.SHARE_OF_DEADLINE
         self.give_up_s = min(self.started_s + timeout_s, now_s + limits.LEADER_WAIT_S)
 
@@ -117,11 +117,11 @@ class Proposals:
 
     @property
     def last_sequence(self) -> int:
-        """Return the sequence of the command that was added last."""
+        """Return the sequence number of the most recently added command."""
         return self._next_sequence - 1
 
     def add(self, command: AnyCommand, *, deadline_s: float, future: ReplyFuture) -> int:
-        """Assign a sequence to a command, submit it, and return the sequence. `deadline_s` is seconds from now.
+        """Submit a command and return the sequence number assigned to it. `deadline_s` is seconds from now.
 
         Raises:
             NotProposed: the deadline has passed already, or this member is stopping.
@@ -198,7 +198,7 @@ class Proposals:
             return self.next_event_s
         self.next_event_s = float("inf")
         for sequence, waiter in list(self._waiters.items()):
-            self._poll_one(sequence, waiter, now_s)
+            self._expire_or_retry(sequence, waiter, now_s)
         return self.next_event_s
 
     def stop(self) -> None:
@@ -251,7 +251,7 @@ class Proposals:
         if event_s < self.next_event_s:
             self.next_event_s = event_s
 
-    def _poll_one(self, sequence: int, waiter: _Waiter, now_s: float) -> None:
+    def _expire_or_retry(self, sequence: int, waiter: _Waiter, now_s: float) -> None:
         if waiter.may_be_appended and now_s >= waiter.deadline_s:
             self._fail(sequence, DeadlinePassed("the deadline passed after proposing"))
             return

@@ -1,4 +1,4 @@
-"""The linearizable reads of this member (read index): waiting barriers, and their requests to the leader.
+"""Linearizable reads with Raft's read index. A read barrier waits until all earlier commits are applied locally.
 
 Barriers with no piggybacked payload (note) share the next request to be sent, so one heartbeat round confirms them
 all. When the leader or the connection changes, the request is retried. That is always safe, because a read changes
@@ -68,7 +68,7 @@ class Reads:
         return self._waiting
 
     def add(self, *, note: bytes, deadline_s: float, future: ReadFuture) -> int:
-        """Add a barrier and return the number of its request. The next `flush` sends it.
+        """Add a read barrier and return the id of its read index request, which the next `flush` sends.
 
         Raises:
             NoLeader: the deadline has passed.
@@ -163,7 +163,7 @@ class Reads:
         self.fail_all("this member is shutting down")
 
     def fail_all(self, why: str) -> None:
-        """Fail all barriers."""
+        """Fail all pending read barriers with `NoLeader(why)`."""
         for number, request in list(self._requests.items()):
             for barrier in request.barriers:
                 _fail(barrier, NoLeader(why))

@@ -69,7 +69,7 @@ class StateVersion:
 
 
 def upgrade_blocker(view: Membership) -> str:
-    """Return what blocks a version upgrade, or "" if the state has the newest version known here."""
+    """Return what blocks a state version upgrade, or "" if the state is at this release's newest version."""
     if view.state_version >= versions.KNOWN:
         return ""
     behind = [member for member in view.members if member.known_state_version <= view.state_version]

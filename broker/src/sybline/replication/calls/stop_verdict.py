@@ -39,7 +39,7 @@ class StopEvidence:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The decision, as a sentence for people and as a reason for programs."""
+    """Whether a member may be stopped, with a reason code and a human-readable explanation."""
 
     reason: StopReason
     text: str
@@ -52,7 +52,7 @@ class Verdict:
 
 
 def is_healthy(member: MemberView, view: Membership, heard_s: float) -> bool:
-    """Return whether the member reports no problem, and is the leader or was heard by it within `heard_s` seconds."""
+    """Return whether a member reports no problem, and is the leader or responded to it within `heard_s` seconds."""
     return not member.problems and (member.info.id == view.leader or member.heard_age_s + view.view_age_s <= heard_s)
 
 
@@ -88,7 +88,7 @@ def _collect_evidence(member: int, view: Membership, heard_s: float) -> StopEvid
 def _find_stop_reason(
     member: int, view: Membership, *, is_confirmed: bool, heard_s: float, evidence: StopEvidence
 ) -> tuple[StopReason, str]:
-    """Return the first reason against the stop. An unreliable view is reported before any problem in it."""
+    """Return the first reason to deny the stop, or ALLOWED. The reliability of `view` is checked first."""
     if not is_confirmed or view.leader is None:
         return StopReason.VIEW_UNCONFIRMED, "no leader with a confirmed quorum responded"
     if view.view_age_s > heard_s:

@@ -19,7 +19,7 @@ from sybline.storage.log.segment_reader import SegmentReader
 def check_stored_bodies(
     files: ReadableFiles, path: Path, owner: FileOwner, recovered: RecoveredGeneration, *, reads_entries: bool
 ) -> None:
-    """Check that a generation has every body that its checkpoint needs. This loads the state into memory.
+    """Check that the files in `path` contain every body that their checkpoint references. This loads the state.
 
     Raises:
         CorruptData: bodies are missing, or a file is damaged.

@@ -12,7 +12,7 @@ only after it has checked the dialer's, and a rejection reason is trusted only a
                            <-       PROOF and WELCOME or REFUSED; or REFUSED
     WELCOME, or REFUSED    ->
 
-A probe only asks which member is there, and ends with the acceptor's proof.
+A probe is a shortened handshake that only identifies the member at an address. It ends with the acceptor's proof.
 """
 
 import hashlib
@@ -89,9 +89,9 @@ class Handshake:
     def __init__(
         self, side: HandshakeParameters, *, dials: bool, expected: int | None = None, is_probe: bool = False
     ) -> None:
-        """`expected` is the member that was dialled, or None to accept any.
+        """`expected` is the id that the peer must have, or None to accept any.
 
-        With `is_probe`, the dialer only asks which member is there.
+        With `is_probe`, the handshake only identifies the peer and then ends.
         """
         self._side = side
         self._expected = expected

@@ -45,7 +45,7 @@ _HEADER = struct.Struct("<IB")
 
 
 class ConnectionOwner(Protocol):
-    """The object that a connection reports to."""
+    """Receives the frames and lifecycle events of a `PeerConnection`."""
 
     def on_opened(self, connection: "PeerConnection") -> None:
         """The handshake succeeded, and `connection.peer` is set."""
@@ -121,7 +121,7 @@ class PeerConnection(asyncio.BufferedProtocol):
                 transport.write(part)
 
     def count_silent_checks(self) -> int:
-        """Return for how many consecutive checks, including this one, nothing has arrived."""
+        """Record a keepalive check, and return the number of consecutive checks with no data received."""
         self._silent_checks = 0 if self._received_something else self._silent_checks + 1
         self._received_something = False
         return self._silent_checks
@@ -249,7 +249,7 @@ class PeerConnection(asyncio.BufferedProtocol):
 
 
 class Probe:
-    """The owner of a connection that only asks which member is at an address."""
+    """A `ConnectionOwner` that only identifies the member at an address, and then disconnects."""
 
     def __init__(self) -> None:
         self._response: asyncio.Future[Introduction] = asyncio.get_running_loop().create_future()

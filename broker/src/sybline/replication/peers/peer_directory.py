@@ -62,7 +62,7 @@ class PeerDirectory:
 
     # --- transport.Admission ---
     def introduction(self) -> Introduction:
-        """Return the introduction of this member to a peer."""
+        """Return the identity and versions that this member announces in the peer handshake."""
         return Introduction(
             member=self._node.member,
             name=self._name,

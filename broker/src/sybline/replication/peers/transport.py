@@ -109,7 +109,7 @@ class PeerTransport:
     def __init__(
         self, settings: TransportSettings, *, rng: random.Random, counters: Counters, edge: FailStopEdge
     ) -> None:
-        """Listening and dialling run inside `edge`, so an unexpected error there stops the member."""
+        """`edge` guards the listening and dialling tasks: an unexpected error in one stops the member."""
         self._settings = settings
         self._receiver: Receiver  # `start` sets both, and nothing arrives before
         self._admission: Admission
@@ -369,7 +369,7 @@ class PeerTransport:
             delay_s = min(delay_s * REDIAL_FACTOR, REDIAL_S_MAX)
 
     async def _is_dial_overdue(self, peer: int) -> bool:
-        """Return whether the peer should have dialled but did not. It may not know this member yet."""
+        """Wait for the peer to dial, and return whether it has not. The peer may not know this member yet."""
         await asyncio.sleep(STAND_IN_S * self._rng.uniform(0.7, 1.3))
         return peer not in self._live
 
@@ -443,8 +443,8 @@ class PeerTransport:
     async def _check_keepalives(self) -> None:
         """Send keepalives, and disconnect peers that are silent.
 
-        Silence is counted in checks, not in seconds. After a pause of this process, frames of the peers may still wait
-        to be read.
+        The timeout counts checks, not seconds, because after a pause of this process a live peer's frames may still be
+        unread.
         """
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)

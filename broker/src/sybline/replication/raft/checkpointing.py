@@ -59,7 +59,7 @@ class Checkpointing:
         self.reset()
 
     def request(self, index: int) -> None:
-        """Ask for a checkpoint that includes an applied entry, however close the last one is."""
+        """Request a checkpoint that covers entry `index`, regardless of the thresholds."""
         self._requested_index = max(self._requested_index, index)
 
     def force(self) -> Callable[[], bool | None]:
@@ -77,7 +77,7 @@ class Checkpointing:
         self._begun_after = (0, 0.0)  # both values at the start of the running checkpoint
 
     def on_applied(self, log_bytes: int, work_s: float) -> None:
-        """Add the size of applied entries, and how long applying them took."""
+        """Count the size and apply time of newly applied entries toward the checkpoint thresholds."""
         self._log_bytes += log_bytes
         self._work_s += work_s
 
@@ -87,7 +87,11 @@ class Checkpointing:
         now_s, newest = self._core.now_s(), journal.checkpoints.newest.index
         if now_s >= self._retention_due_s:
             self._retention_due_s = now_s + RETENTION_POLL_S
-            if self._job is None and journal.retains_extra_log and self._first_retained(index) is None:
+            if (
+                self._job is None
+                and journal.retains_extra_log
+                and self._first_index_for_lagging_followers(index) is None
+            ):
                 self.request(index)
             if 0 < newest < journal.first:  # Release 0.5.0 cannot read such a log, or its snapshot.
                 self.request(journal.first)
@@ -105,14 +109,14 @@ class Checkpointing:
         if is_free and now_s >= self._not_before_s:
             self.begin(index)
 
-    def _first_retained(self, index: int) -> int | None:
-        """Return the oldest entry that a checkpoint keeps for a lagging follower beyond normal retention, if any."""
+    def _first_index_for_lagging_followers(self, index: int) -> int | None:
+        """Return the oldest index to retain for lagging followers, or None if only normal retention applies."""
         journal = self._core.journal
         floor = journal.first_index_to_retain(index)
         lagging = (each for each in self._replicator.progress.values() if journal.first <= each.first_needed < floor)
-        return min((each.first_needed for each in lagging if self._may_retain_for(each)), default=None)
+        return min((each.first_needed for each in lagging if self._may_retain_log_for(each)), default=None)
 
-    def _may_retain_for(self, follower: Progress) -> bool:
+    def _may_retain_log_for(self, follower: Progress) -> bool:
         """Return whether to retain log entries for a lagging follower.
 
         They may use up to half of the spare disk space.
@@ -142,7 +146,7 @@ class Checkpointing:
             capture,
             live=self._has_live_bodies,
             configuration=configuration,
-            keep_from=self._first_retained(index),
+            keep_from=self._first_index_for_lagging_followers(index),
         )
         self._write_slice(job)
 
@@ -170,7 +174,7 @@ class Checkpointing:
             self._not_before_s = self._core.now_s() + RETRY_S
 
     def _has_live_bodies(self, first: int, end: int) -> bool:
-        """Return whether the state needs a body of the entries `first` to before `end`."""
+        """Return whether the state still references a message body in log entries [first, end)."""
         try:
             return self._state.needs_body(first * limits.BATCH_MESSAGES_MAX, end * limits.BATCH_MESSAGES_MAX)
         except DataDamaged:  # In doubt, the segment stays.

@@ -60,7 +60,7 @@ class NodeListener(Protocol):
 
 
 class RaftCore(SyncObjAdapter):
-    """pysyncobj's node with our journal, the configurations of the log, and an outbox that waits for syncs."""
+    """Extends pysyncobj's Raft node with the journal, the membership history, and messages held until fsync."""
 
     def __init__(  # noqa: PLR0913 - everything that surrounds a node
         self,
@@ -80,9 +80,9 @@ class RaftCore(SyncObjAdapter):
         - `sync_thread`: Syncs the log. A tick must follow each sync if `RaftNode.has_work`. If None, the log is synced
           within the tick.
         - `file_thread`: Does all other slow file work; a tick must follow. If None, the work is done inline.
-        - `write_sent`: Flushes sent messages to the sockets (`PeerTransport.flush`). It is called before each sync in
-          the thread, because followers need longer than this member and only one thread holds the GIL. It is called
-          again after a sync that the loop has awaited.
+        - `write_sent`: Flushes queued messages to the sockets (`PeerTransport.flush`). It is called before each
+          threaded sync, so that followers can start their own writes at once, and again after a sync on which
+          the event loop has blocked.
         """
         self.member = member
         self.journal = journal
@@ -123,7 +123,7 @@ class RaftCore(SyncObjAdapter):
 
     @property
     def configuration_index(self) -> int:
-        """Return the index of the effective configuration; at most the checkpoint's, if the log has no newer one."""
+        """Return the log index of the effective configuration. It may be covered by the checkpoint already."""
         return self.configurations.index
 
     @property
@@ -244,7 +244,7 @@ class RaftCore(SyncObjAdapter):
         self._record_vote_write_latency(self.now_s() - began_s)
 
     def _record_vote_write_latency(self, taken_s: float) -> None:
-        """Track the disk latency. A single slow write is an outlier, and must not delay the next election."""
+        """Track vote write latency. The faster of the last two writes counts, so an outlier delays no election."""
         self.disk_allowance_s = self.timing.allowance_s(min(taken_s, self._vote_write_s))
         self._vote_write_s = taken_s
 
@@ -255,7 +255,7 @@ class RaftCore(SyncObjAdapter):
         if not (self.journal.pending_bytes or self._outbox or probe):
             return
         messages, self._outbox = self._outbox, []
-        batch = self.journal.begin_sync() or (self.journal.begin_probe() if probe else None)
+        batch = self.journal.begin_sync() or (self.journal.begin_disk_probe() if probe else None)
         if batch is None:
             self._send_held_messages(messages)
             return

@@ -55,7 +55,7 @@ def check_snapshot(journal: Journal, leader: int, message: SnapshotChunk) -> Non
 
 
 def _conflicts_with_committed(journal: Journal, index: int, term: int) -> bool:
-    """Return whether the committed history of this log cannot contain an entry with this index and term."""
+    """Return whether an entry with this index and term contradicts the committed part of the local log."""
     if index > journal.committed:
         return False
     oldest = journal.first - 1

@@ -4,8 +4,8 @@ Timers and connections only decide *when* a member campaigns; terms, votes and l
 responds to every candidate, because the others may know of configuration changes that it has not seen. Only the votes
 of voters count.
 
-A bootstrap member with an empty disk may have lost its disk. It therefore does not participate until it has met enough
-peers: if the cluster had formed, one of them would know, and reject it (`membership/admission.py`, ADR-0005).
+An initial member with an empty disk may be new, or may have been wiped. It therefore waits until enough peers have
+accepted it: if the cluster already existed, one of them would reject it (`membership/admission.py`, ADR-0005).
 """
 
 import math
@@ -71,8 +71,8 @@ class Elections:
     def _is_removal_uncommitted(self) -> bool:
         """Return whether this voter is being removed, but does not know that this is committed (thesis 4.2.2).
 
-        Until then the other members may need its vote, because it may be the only one with the entry that removes it.
-        It does not count itself.
+        Until then it may still campaign, because it may be the only member with the removal entry. Its own vote does
+        not count.
         """
         core = self._core
         if core.is_configuration_committed or core.configuration.get(core.member) is not None:
@@ -100,7 +100,7 @@ class Elections:
     def on_reported_removed(self) -> None:
         """Stop campaigning, because a peer reports that this member was removed.
 
-        This member keeps responding. A message from a leader shows that it is a member after all.
+        This member still responds to peers, and may campaign again once a leader contacts it.
         """
         self._is_reported_removed = self._core.was_member
 
@@ -174,7 +174,7 @@ class Elections:
             self._leadership.end()
 
     def record_leader_contact(self, peer: int, now_s: float) -> None:
-        """Follow the leader of this term, from which a message has arrived."""
+        """Record a message from this term's leader: become its follower and restart the election timer."""
         core = self._core
         if core.role_number == LEADER or core.leader not in (None, peer):
             raise FailStop(f"two leaders in term {core.term}: {core.leader} and {peer}")
@@ -301,7 +301,10 @@ class Elections:
             self.campaign(now_s, transfer=True)
 
     def _is_log_up_to_date(self, asked: PreVote | RequestVote, now_s: float) -> bool:
-        """Return whether a candidate's log is as up to date as ours. If not, see `_must_campaign_as_learner`."""
+        """Return whether a candidate's log is at least as up to date as the local log and any lost entries.
+
+        A candidate that is behind the local log also lets a learner campaign; see `_must_campaign_as_learner`.
+        """
         own_last, own_last_term = self._core.last_entry()
         is_complete = rules.is_up_to_date(
             last=asked.last, last_term=asked.last_term, own_last=own_last, own_last_term=own_last_term

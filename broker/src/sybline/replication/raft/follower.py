@@ -74,7 +74,7 @@ class Follower:
         self._record_leader_contact(peer, message.term, now_s)
         divergence.check_append(core.journal, peer, message)
         if message.entries and core.journal.is_full and not core.journal.can_store(message.entries):
-            message = self._decline_entries(message, now_s)
+            message = self._strip_entries_on_full_disk(message, now_s)
         reply = self._append_entries(message)
         if message.is_silent and reply.ok:
             return
@@ -83,8 +83,8 @@ class Follower:
         else:  # respond immediately, so that a member with a slow disk does not appear dead
             core.post(peer, structs.replace(reply, match=min(reply.match, core.journal.durable)))
 
-    def _decline_entries(self, message: Append, now_s: float) -> Append:
-        """Turn an append into a heartbeat, because a write that finds no space would stop the member."""
+    def _strip_entries_on_full_disk(self, message: Append, now_s: float) -> Append:
+        """Strip the entries from an append while the disk is full, because a failed write would stop the member."""
         if now_s >= self._no_room_until_s:
             self._no_room_until_s = now_s + limits.INSTALL_RETRY_S
             log.warning("entries_postponed", first=message.prev + 1, reason="the disk is full")
@@ -204,9 +204,9 @@ class Follower:
         return has_replaced
 
     def _reject_snapshot(self, snapshot: ReceivedSnapshot) -> None:
-        """Reject a snapshot, and stop offering the incremental base if that may be the cause.
+        """Reject a snapshot that failed verification. If it was incremental, ask for a full one instead.
 
-        After a corruption error the same base is tried once more, because the leader may repair the damage.
+        After a corruption error the incremental transfer is retried once first, because the leader may repair its file.
         """
         base, error = snapshot.installation.base, snapshot.error
         log.warning("snapshot_failed" if base == NO_ENTRY else "incremental_snapshot_failed", error=str(error))
@@ -247,7 +247,10 @@ class Follower:
         self._no_room_until_s = self._core.now_s() + limits.INSTALL_RETRY_S
 
     def _installation_for(self, message: SnapshotChunk) -> Installation | None:
-        """Return the installation for a chunk, or None while another is being verified or files are being removed."""
+        """Find or start the installation of a chunk's snapshot.
+
+        Return None while another snapshot is being verified, or while file deletions are still freeing disk space.
+        """
         journal, installation = self._core.journal, self._installation
         if installation is not None:
             announced = (installation.snapshot_id, installation.index, installation.total_bytes)

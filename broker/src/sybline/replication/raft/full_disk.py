@@ -1,7 +1,7 @@
 """Recovers a follower whose disk is full of messages that the cluster has already deleted (ADR-0037).
 
-It has no space for the entries that delete them, or for a snapshot beside its files. So it deletes those files and
-exits. The next start recovers as from a lost log, which keeps elections safe (ADR-0035).
+Such a follower has no space for the entries that delete those messages, or for a snapshot. So it deletes its log and
+state, and exits. On restart it recovers like a member that lost its log, which keeps elections safe (ADR-0035).
 """
 
 from typing import Final

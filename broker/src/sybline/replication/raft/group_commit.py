@@ -5,9 +5,9 @@ members, so larger batches make a busy member faster. On an idle member, lingeri
 
 Proposals therefore linger only if both conditions hold (ADR-0013):
 
-- More proposals are likely to arrive. Fewer are pending than there were callers recently, and each caller sends its
-  next command after its reply. It is also enough that the last batch is not committed yet.
-- The event loop has been busy at least half of the time: since the last flush, and then between two checks.
+- More proposals are likely to arrive: the last batch is not committed yet, or fewer proposals are pending than there
+  were recent callers, each of which sends its next command after its reply.
+- The event loop has been busy at least half of the time since the last flush or the last check of this condition.
 
 The linger is limited in CPU time, so that a member with only a share of a core still gets large batches. An urgent
 proposal ends the linger (ADR-0031).

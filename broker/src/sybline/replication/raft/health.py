@@ -41,7 +41,7 @@ class DiskTimer:
         return max(self.current_wait_s, self._last_wait_s)
 
     def advance(self, now_s: float) -> None:
-        """Count the time since the last call. A pause of the process does not count, because its threads paused too."""
+        """Update the fsync wait time, and probe an idle disk. A long pause of the process is capped."""
         core = self._core
         passed_s, self._checked_s = min(now_s - self._checked_s, LATE_CHECKS * limits.HEALTH_CHECK_S), now_s
         ended, self._syncs_ended = core.syncs_ended - self._syncs_ended, core.syncs_ended
@@ -147,7 +147,7 @@ class MemberHealth:
         return sorted(faster, key=self._disk_latency_of) if is_hung or core.is_quorum(faster) else []
 
     def _disk_latency_of(self, peer: int) -> float:
-        """Return how long a peer waits for its disk, or inf if it cannot be relied on."""
+        """Return a peer's fsync latency, or inf if its report is missing, stale or shows another problem."""
         if peer in self._connected and not self._supports_reports(peer):
             return limits.DISK_HUNG_S / FASTER_FACTOR  # A disk of an earlier release beats only one that hangs.
         report, arrived_s = self._reports.get(peer, (HealthReport(), -math.inf))

@@ -1,7 +1,8 @@
 """Lets members copy entries from each other without a leader, while one of them recovers its log (ADR-0035).
 
-A member without a leader assembles the most up-to-date log possible from the reported entries. It may drop entries of
-its own for that, because a more up-to-date log has every entry whose commit counted on this member (paper 5.4.1).
+A member without a leader assembles the most up-to-date log it can from the entries that its peers report. It may
+truncate its own log to do so. That is safe, because a more up-to-date log contains every entry that was committed with
+this member's acknowledgement (Raft paper 5.4.1).
 """
 
 import math
@@ -121,7 +122,7 @@ class LogExchange:
             yield journal.entry(index)
 
     def retry_unreadable(self) -> None:
-        """Offer all entries again, because some may have been repaired."""
+        """Forget which entries were unreadable, because they may have been repaired since."""
         self._unreadable = []
 
     # --- fetching ---
@@ -141,7 +142,7 @@ class LogExchange:
         return next(run for run in lacking if run.first <= run.last)
 
     def fetch(self, now_s: float) -> float:
-        """Copy or request the next entries, and return in how many seconds there is more to do."""
+        """Copy the next missing entries locally or request them from a peer. Return the seconds to wait."""
         if self._asked is not None or (wanted := self.next_range_to_fetch(now_s)) is None:
             return math.inf
         if self._core.journal.pending_bytes >= limits.APPEND_BYTES_MAX:

@@ -1,8 +1,8 @@
 """Drives the recovery of a member with a damaged log, from startup until its votes are unrestricted (ADR-0035).
 
-The vote floor is the highest entry that this member may have acknowledged. A candidate must reach it to get its vote.
-`Elections` enforces that floor, and `LogExchange` copies entries. This module lowers the floor when reports allow it,
-lifts it when the log has reached it, and releases the damaged files.
+The vote floor is the highest entry that this member may have acknowledged. The member votes only for candidates whose
+log reaches that entry. `Elections` enforces this, and `LogExchange` copies entries. This module lowers the floor when
+peers' log reports allow it, removes it once the local log has reached it, and releases the damaged files.
 """
 
 import math
@@ -148,7 +148,7 @@ class LogRecovery:
 
     def _finish_recovery(self) -> None:
         if self.is_recovering:
-            self._core.journal.lift_vote_floor()
+            self._core.journal.lift_voting_restriction()
             self.recoveries += 1
             log.info("log_recovered", last_index=self._core.journal.last, received_bytes=self.exchange.received_bytes)
         self._elections.floor = NO_ENTRY
@@ -163,7 +163,7 @@ class LogRecovery:
         return newest.voters - {self._core.member} or newest.learners - {self._core.member}
 
     def _best_reported_log_end(self) -> EntryId | None:
-        """Return the end of the best log that any member can assemble, or None if confirmed data would be lost."""
+        """Return the last entry of the most up-to-date recoverable log, or None if it might lack committed entries."""
         reports, runs = [self.exchange.own_report(), *self.exchange.reports.values()], self.exchange.all_entry_ranges()
         best = max(most_up_to_date_log(report.base, runs)[-1].end for report in reports)
         lacks_committed = best.log_index < max(report.committed for report in reports)

@@ -75,7 +75,10 @@ COMMIT_NOTICE_CAN_WAIT: Final = 1
 
 
 class BaseRequest(Struct, frozen=True):
-    """Asks for the base entry of an incremental snapshot (ADR-0030). Releases up to 0.4.0 cannot read it."""
+    """Asks a follower for its last committed entry, the base of an incremental snapshot (ADR-0030).
+
+    Releases up to 0.4.0 cannot read this message.
+    """
 
     term: int
     commit: int
@@ -113,7 +116,7 @@ class SnapshotReply(Struct, frozen=True):
 
 
 class SnapshotDemand(Struct, frozen=True):
-    """The follower needs a full snapshot, even if its log is current. Releases up to 0.5.0 cannot read it."""
+    """Requests a full snapshot even if the sender's log is current. Releases up to 0.5.0 cannot read it."""
 
     term: int
 
@@ -181,7 +184,7 @@ class Propose(Struct, frozen=True):
 
 
 class FlushRequest(Struct, frozen=True):
-    """The commands that the sender has just forwarded are urgent, so the leader does not linger (ADR-0031)."""
+    """Asks the leader to append the just-forwarded commands without waiting for a larger batch (ADR-0031)."""
 
 
 class ProposalRejection(IntEnum):
@@ -225,7 +228,10 @@ class ReadIndexReply(Struct, frozen=True):
 
 
 class DigestRequest(Struct, frozen=True):
-    """Begins a round of the state check (ADR-0036). Releases up to 0.5.0 cannot read it, nor a `DigestReport`."""
+    """Asks each member to hash a slice of its state at `index`, to detect divergence (ADR-0036).
+
+    Releases up to 0.5.0 can read neither this message nor `DigestReport`.
+    """
 
     term: int
     number: int  # of the round; it rises within a term
@@ -237,7 +243,7 @@ class DigestRequest(Struct, frozen=True):
 
 
 class DigestReport(Struct, frozen=True):
-    """The sender's digest of the slice that a `DigestRequest` names."""
+    """The sender's hash of the state slice that a `DigestRequest` specified."""
 
     term: int
     number: int
@@ -421,7 +427,7 @@ def decode(kind: int, body: bytes | memoryview) -> Message:
         if kind == _CHUNK_KIND:
             return _decode_chunk(body)
         if kind == _READ_KIND:
-            return ReadIndexRequest(_READ.unpack_from(body)[0], _decode_note(body, _READ.size))
+            return ReadIndexRequest(_READ.unpack_from(body)[0], _decode_piggybacked_payload(body, _READ.size))
         if kind in _LEADER_KINDS:
             if len(body) > limits.LEADER_CALL_BYTES_MAX:
                 raise BadFrame(
@@ -431,7 +437,7 @@ def decode(kind: int, body: bytes | memoryview) -> Message:
             return _LEADER_KINDS[kind](_READ.unpack_from(body)[0], bytes(body[_READ.size :]))
         if kind == _READ_REPLY_KIND:
             request, index = _READ_REPLY.unpack_from(body)
-            return ReadIndexReply(request, index, _decode_note(body, _READ_REPLY.size))
+            return ReadIndexReply(request, index, _decode_piggybacked_payload(body, _READ_REPLY.size))
         if kind in _PACKED:
             return msgpack.decode(body, type=_PACKED[kind])
     except (struct.error, DecodeError, UnicodeDecodeError) as error:
@@ -511,7 +517,7 @@ def _decode_chunk(body: bytes | memoryview) -> SnapshotChunk:
     return SnapshotChunk(term, index, index_term, snapshot_id, total, offset, round_, data)
 
 
-def _decode_note(body: bytes | memoryview, at: int) -> bytes:
+def _decode_piggybacked_payload(body: bytes | memoryview, at: int) -> bytes:
     if len(body) - at > NOTE_BYTES_MAX:
         raise BadFrame(
             f"the payload piggybacked on a read index message has {len(body) - at} bytes; the limit is {NOTE_BYTES_MAX}"

@@ -1,4 +1,4 @@
-"""One member of a Raft group: pysyncobj's object with our own parts (ADR-0001), driven by ticks and messages.
+"""A Raft node, built on pysyncobj with its unsafe parts replaced (ADR-0001), and driven by ticks and messages.
 
 `RaftNode` assembles the parts. It owns the order of work in a tick, proposals, and applying. A node belongs to the
 event loop's thread. A broken invariant or a storage error is a `FailStop`.
@@ -109,13 +109,13 @@ class RaftNode(RaftCore):
         supports_recovery: Callable[[int], bool] = lambda _peer: True,
         supports_demands: Callable[[int], bool] = lambda _peer: True,
     ) -> None:
-        """Open at the journal's checkpoint. The rest of the log is applied once it is known to be committed.
+        """Restore the state from the journal's checkpoint. Later entries are applied once known to be committed.
 
         - `linger_s`: The longest linger time of `GroupCommit`.
         - `work_s`: Returns the event loop's busy time. If None, the loop counts as always busy.
         - `cpu_s`: Returns its CPU time.
-        - `before_append`: Called just before the queued proposals are appended (`Engine._flush_sources`). Commands
-          that it proposes join the same batch.
+        - `before_append`: Called just before the queued proposals are appended (`Engine._flush_command_sources`).
+          Commands that it proposes join the same batch.
         - `awaits_commit`: Returns whether a caller at this member waits for entries to be committed.
         - `supports_health`: Returns whether a connected peer exchanges health reports.
         - `window_bytes`: The most bytes in flight to one follower.
@@ -225,7 +225,7 @@ class RaftNode(RaftCore):
         return self.role_number == LEADER and self.leadership.has_work()
 
     def peer_connected(self, peer: int) -> None:
-        """A connection to a peer opened; a tick must follow."""
+        """Handle a new connection to a peer. The caller must call `tick` afterwards."""
         self.health.on_connected(peer)
         self.elections.on_peer_connected(peer)
         self.replicator.on_connected(peer)
@@ -343,7 +343,7 @@ class RaftNode(RaftCore):
             case SnapshotReply():
                 self.replicator.on_chunk_reply(peer, message, now_s)
             case SnapshotDemand():
-                self._demands.on_demand(peer, message, now_s)
+                self._demands.on_snapshot_demand(peer, message, now_s)
 
     def _reply_to_callers(self, now_s: float) -> None:
         """After a commit, reply to the callers before the rest of the tick.
@@ -380,11 +380,11 @@ class RaftNode(RaftCore):
         elif journal.pending_bytes >= limits.UNSYNCED_BYTES_MAX:
             rejected(ProposalRejection.TOO_MANY)
         else:
-            self.expect_proposal()
+            self.count_proposal_for_group_commit()
             self.queue_command(payload, lambda _result, error: rejected(_rejection_reason(error)))
 
-    def expect_proposal(self, *, is_urgent: bool = False) -> None:
-        """Count a proposal for group commit. It is either queued already, or `before_append` will add it."""
+    def count_proposal_for_group_commit(self, *, is_urgent: bool = False) -> None:
+        """Notify group commit of a proposal that is queued, or that `before_append` will queue at the flush."""
         self.group_commit.on_proposal(in_flight=self.journal.last - self.commit_index, is_urgent=is_urgent)
 
     @property
@@ -393,7 +393,10 @@ class RaftNode(RaftCore):
         return self.group_commit.is_lingering
 
     def _append_proposals(self, now_s: float) -> None:
-        """Append all queued proposals as one batch, unless they linger. Reject them if this member may not append."""
+        """Append the queued proposals as one batch, unless group commit is waiting for more.
+
+        They are rejected if this member is not the leader, or is transferring leadership.
+        """
         may_append = self.role_number == LEADER and not self.leadership.is_transferring
         in_flight = self.journal.last - self.commit_index
         if may_append and self.group_commit.waiting and self.group_commit.should_linger(now_s, in_flight=in_flight):
@@ -441,7 +444,7 @@ class RaftNode(RaftCore):
         self._listener.applied(self.applied_index)
 
     def call_at_index(self, index: int, call: Callable[[], None]) -> None:
-        """Call a function when exactly `index` is applied, unless that has passed. It replaces any earlier callback."""
+        """Run `call` when the applied index equals `index`; never if it is past it. Replaces any earlier callback."""
         self._watched_index, self._on_watched_index = index, call
         if index == self.applied_index and not self.state.is_mid_entry:
             call()
@@ -487,7 +490,8 @@ class RaftNode(RaftCore):
     def demand_snapshot(self, reason: str, *, is_state_diverged: bool = False) -> None:
         """Request a leader snapshot that replaces the state and all files; `wants_snapshot` is true until then.
 
-        A leader transfers leadership first. A diverged state is sent to no other member. A restart cancels this.
+        A leader transfers leadership first. With `is_state_diverged`, this member sends no snapshots meanwhile. A
+        restart cancels the request.
         """
         if not self.wants_snapshot:
             log.warning("snapshot_demanded", reason=reason)

@@ -70,7 +70,7 @@ class Progress:
         self.is_reported = False  # whether `follower_diverged` was already logged for this follower
 
     def has_room(self, window_bytes: int) -> bool:
-        """Return whether the window has room for another message in REPLICATE mode."""
+        """Return whether the limits on in-flight entries and bytes allow another append in REPLICATE mode."""
         return self.next - 1 - self.match < limits.WINDOW_ENTRIES_MAX and self.in_flight_bytes < window_bytes
 
     def heard_age_s(self, now_s: float) -> float:

@@ -105,7 +105,7 @@ class _LogView:
 
 
 def _alias_property(private_name: str) -> Any:
-    """Return a property that has the value of an attribute."""
+    """Return a read-only property that aliases the attribute `private_name`."""
     return property(attrgetter(private_name))
 
 

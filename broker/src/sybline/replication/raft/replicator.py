@@ -38,7 +38,7 @@ ROUNDS_REMEMBERED = 4 * ROUNDS_PER_TIMEOUT
 
 
 @dataclass(slots=True)
-class _Removal:
+class _RemovedFollower:
     """A removed member that has not learned of its removal. It still gets the removal entry and its commit index."""
 
     index: int  # of the entry that removes it
@@ -56,7 +56,7 @@ class Replicator:
         self._window_bytes = window_bytes
         self.progress: dict[int, Progress] = {}  # by follower; empty unless this member is the leader
         self._connected: set[int] = set()
-        self._removals: dict[int, _Removal] = {}
+        self._removals: dict[int, _RemovedFollower] = {}
         self._read: tuple[
             Entry, ...
         ] = ()  # within `replicate`: the entries for the last follower, which the next may need
@@ -131,7 +131,7 @@ class Replicator:
         for peer in others & self._removals.keys():
             del self._removals[peer]  # it was added again
         for peer in self.progress.keys() - others - self._removals.keys():
-            self._removals[peer] = _Removal(core.configuration_index, now_s + limits.NOTIFY_REMOVED_S)
+            self._removals[peer] = _RemovedFollower(core.configuration_index, now_s + limits.NOTIFY_REMOVED_S)
         self._update_quorum_heard()
 
     def _drop_removed_followers(self, now_s: float) -> None:
@@ -209,8 +209,8 @@ class Replicator:
     def _fill_window(self, peer: int, progress: Progress, now_s: float, *, is_round: bool) -> None:
         """Send the entries that fit into the window, and a commit notification if one is due.
 
-        Appends carry the old commit index until the notification is due. A follower without callers therefore applies
-        many entries at a time, which is cheaper.
+        If no caller at the follower waits for a commit, appends carry the old commit index until the notification is
+        due. The follower then applies entries in larger batches, which is cheaper.
         """
         commit, last = self._core.commit_index, self._core.journal.last
         # A notification that is nearly due travels with entries, and saves a frame of its own.
@@ -332,7 +332,7 @@ class Replicator:
         return message.ok
 
     def on_base_reply(self, peer: int, message: BaseReply, now_s: float) -> None:
-        """Start an incremental snapshot from the follower's base, or restart one whose base was withdrawn."""
+        """Handle a follower's report of its last committed entry: start a suitable snapshot, or resume appends."""
         progress = self._record_response(peer, message.term, message.round, 0)
         if progress is None or progress.mode is not Mode.INSTALL:
             return

@@ -79,7 +79,7 @@ class SnapshotDemands:
             if progress[peer].mode is Mode.REPLICATE and progress[peer].heard_age_s(now_s) < timeout_s
         ]
 
-    def on_demand(self, peer: int, message: SnapshotDemand, now_s: float) -> None:
+    def on_snapshot_demand(self, peer: int, message: SnapshotDemand, now_s: float) -> None:
         """Start a snapshot for a follower if that is possible now. Otherwise the follower will ask again."""
         core, progress = self._core, self._replicator.progress.get(peer)
         if progress is None or message.term != core.term:

@@ -1,10 +1,10 @@
-"""Schedules the removal and compaction of cold files, and scans (surveys) them for live bodies.
+"""Schedules the removal and compaction of cold files: old log segments that are kept for their message bodies.
 
-It runs on the loop in small steps: one slice of the survey per turn, and one job at a time in the file thread.
-`storage/cold/cold_store.py` decides what is done with a file.
+A survey scans a file for live messages, which a queue still references. It runs on the event loop in short slices. File
+jobs run one at a time in the file thread; `storage/cold/cold_store.py` chooses them.
 
-A round surveys all files. Those with many live runs are left to a separate, slower scan, so that a large backlog or
-stream does not delay the files that a busy queue has just emptied.
+A round surveys all files. Files with many ranges of live messages go to a separate, slower scan, so that a large
+backlog or stream does not delay reclaiming the files that a busy queue has just emptied.
 """
 
 import math
@@ -69,13 +69,13 @@ class CompactionScheduler:
         """Handle a durable checkpoint: schedule a new scan for live bodies, and recheck the reclaimable space."""
         self._survey_again_s = -math.inf
         self.wants_checkpoint = False
-        self._check_dead_bytes()
+        self._request_checkpoint_if_space_reclaimable()
 
-    def _check_dead_bytes(self) -> None:
+    def _request_checkpoint_if_space_reclaimable(self) -> None:
         """Request a checkpoint if it would free enough cold data. This is slow, because it checks every file.
 
-        No checkpoint is requested in the middle of a round. Files that the round finds dead afterwards, as of the same
-        entry, would have to wait for a checkpoint of a later entry.
+        The request waits for the end of the scan round. Otherwise, files found unreferenced later in that round would
+        need a second checkpoint.
         """
         is_round_over = self._survey is None and not self._to_survey
         dead_bytes = self._store.dead_bytes(self._core.journal.checkpoint_index)
@@ -87,16 +87,16 @@ class CompactionScheduler:
         if now_s >= self._survey_due_s:
             self._advance_scan(now_s)
             ended_s = self._core.now_s()
-            self._survey_due_s = ended_s + self._pause_after(ended_s - now_s)
+            self._survey_due_s = ended_s + self._pause_after_scan_step(ended_s - now_s)
         if not self._is_working and now_s >= self._work_due_s:
             self._start_next_job(now_s)
 
     # ------------------------------------------------------------------ the survey
 
-    def _pause_after(self, slice_s: float) -> float:
-        """Return the pause after a slice that took `slice_s`.
+    def _pause_after_scan_step(self, slice_s: float) -> float:
+        """Return how long to pause after a scan step that took `slice_s` seconds.
 
-        With a fixed pause, fast publishers would write runs faster than the survey scans them, and fill the disk.
+        The pause is shorter while the scan is behind. Otherwise fast publishers could outpace it and fill the disk.
         """
         is_behind = bool(self._line) and self._line[0].needs is None
         return CATCH_UP_RESTS * slice_s if is_behind else max(SURVEY_STEP_S, SURVEY_RESTS * slice_s)
@@ -118,7 +118,7 @@ class CompactionScheduler:
                 self._survey = None
                 if not survey.is_over:
                     self._queue_slow_scan(survey.file)
-                self._check_dead_bytes()
+                self._request_checkpoint_if_space_reclaimable()
 
     def _queue_slow_scan(self, file: ColdFile) -> None:
         """Queue a file for the slow scan. One that was never scanned goes first."""
@@ -137,7 +137,7 @@ class CompactionScheduler:
         self._costly_survey = None
         if len(survey.positions) <= ROUND_RUNS_MAX:
             self._costly.pop(survey.file.path, None)
-        self._check_dead_bytes()
+        self._request_checkpoint_if_space_reclaimable()
 
     def _select_next_scan(self, now_s: float) -> bool:
         """Choose the next file to scan, unless a scan is running. Return False if there is nothing to do now."""
@@ -146,7 +146,7 @@ class CompactionScheduler:
             if not self._to_survey and not self._begin_round(now_s):
                 if self._survey is not None:  # the last file of the round has gone meanwhile
                     self._survey = None
-                    self._check_dead_bytes()
+                    self._request_checkpoint_if_space_reclaimable()
                 return False
             self._survey = _FileScan(self._to_survey.pop())
         return True
@@ -169,7 +169,7 @@ class CompactionScheduler:
         return bool(self._to_survey)
 
     def _scan_slice(self, survey: _FileScan, runs_max: int) -> int:
-        """Scan one slice of a file. Return its cost: the number of runs or of queues, whichever is larger."""
+        """Scan part of a file. Return the cost: the larger of the message ranges found and the queues visited."""
         try:
             live = self._state.live_bodies(survey.position, survey.end, runs_max)
         except DataDamaged:  # The file stays as it is until the stream's index is repaired.
@@ -213,6 +213,6 @@ class CompactionScheduler:
             self._is_working = False
             if store is self._core.journal.cold:
                 done()
-                self._check_dead_bytes()
+                self._request_checkpoint_if_space_reclaimable()
 
         self._core.start_file_work(lambda: self._core.journal.run_cold_file_job(store, run), finished)

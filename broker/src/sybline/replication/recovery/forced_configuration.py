@@ -86,7 +86,7 @@ def compare_survivors(survivors: Sequence[Survivor]) -> SurvivorComparison:
 
 
 def confirmation_token(survivor: Survivor) -> str:
-    """Return the token for a survivor. It is valid only for the current content of its directory."""
+    """Return the token that confirms recovery from this survivor. It changes with the directory's content."""
     fields = (survivor.identity, survivor.cluster_uid, survivor.term, survivor.position, survivor.configuration)
     return hashlib.sha256(repr((fields, survivor.runs)).encode()).hexdigest()[:TOKEN_CHARACTERS]
 
@@ -155,7 +155,7 @@ def make_sole_voter(
         payload = encode_configuration(configuration)
         journal.append([Entry(index, journal.current_term, CONFIGURATION, payload)])
         journal.sync()
-        journal.lift_vote_floor()
+        journal.lift_voting_restriction()
     return configuration
 
 

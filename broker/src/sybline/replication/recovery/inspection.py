@@ -152,7 +152,7 @@ def _find_configuration(place: DataDirectory, found: VerifiedContents) -> Config
 
 
 class StoredFileInfo(Struct, frozen=True):
-    """A file with records. If it has no entries, its indexes are 0."""
+    """A summary of one log segment or cold file. If it has no entries, its indexes are 0."""
 
     name: str
     kind: str  # "log" or "cold"
@@ -325,7 +325,7 @@ def _verify_log(place: DataDirectory, tail: Segment) -> None:
 
 
 def _file_checks(files: Files, place: DataDirectory) -> Iterator[_Check]:
-    """Yield a check for each file with records."""
+    """Yield a check for each log segment and cold file."""
     path = place.generation(place.load_current().generation)
     names = list_generation(files, path)
     whole = [ColdName(number, number) for number in names.segments]

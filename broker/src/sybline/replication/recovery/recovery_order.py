@@ -1,9 +1,9 @@
 """A forced recovery that is requested through a file, which a member reads at startup.
 
-It is for an operator that can restart a member but cannot run `sybline recover` on its disk, as on Kubernetes. The
-order names a member and the state of its disk, so only that member executes it, and only once, even if the file stays
-or other members read it too. `forced_configuration` does the work. This module does not decide whether the quorum is
-lost.
+This serves an operator that can restart a member but cannot run `sybline recover` on its disk, as on Kubernetes. The
+request (a recovery order) names a member and the state of its disk. So only that member executes it, and only once,
+even if the file stays or other members read it. `forced_configuration` does the work. This module does not decide
+whether the quorum is lost.
 """
 
 from pathlib import Path
@@ -64,7 +64,7 @@ def load_recovery_order(path: Path) -> RecoveryOrder | None:
         raise InvalidRecoveryOrder(f"{path}: {error}") from error
 
 
-def apply_order_file(path: Path, files: Files, directory: Path, *, options: JournalOptions) -> None:
+def apply_recovery_file(path: Path, files: Files, directory: Path, *, options: JournalOptions) -> None:
     """Execute the recovery request in a file, if it is for this disk in its current state. The member must not run.
 
     An order that is unreadable, or meant for another disk or state, is logged and ignored.
@@ -87,7 +87,7 @@ def execute_recovery_order(
     """Make a member the only one of a new cluster. Return None if the request is for another disk or state.
 
     Raises:
-        CorruptData, DirectoryInUse, OSError: as `apply_order_file`.
+        CorruptData, DirectoryInUse, OSError: as `apply_recovery_file`.
     """
     identity = directory / "IDENTITY"
     if not files.exists(identity):

@@ -31,10 +31,10 @@ __all__ = ["PAGE_NUMBERS", "Page", "SavedState", "StateCapture"]
 
 
 class StateCapture(Protocol):
-    """The state as of one log entry. Only the event loop collects its pages, in slices, while the state changes."""
+    """A point-in-time view of the state. The event loop collects its pages in batches while the state changes."""
 
     def collect(self, bytes_max: int) -> list[Page]:
-        """Return the next pages that are not stored yet, `bytes_max` or a little more."""
+        """Return the next batch of unsaved pages, totalling about `bytes_max` bytes."""
 
     @property
     def is_whole(self) -> bool:

@@ -65,9 +65,9 @@ def newest_checkpoint(files: ReadableFiles, path: Path, owner: FileOwner, names:
 def usable_checkpoint(
     files: ReadableFiles, path: Path, owner: FileOwner, names: Iterable[str], load_state: LoadState | None
 ) -> tuple[CheckpointInfo, list[CorruptData]]:
-    """Like `newest_checkpoint`, but also return the damage to pages that `load_state` does not read.
+    """Return the newest checkpoint and its repairable damage. Raise CorruptData if `load_state` cannot load it.
 
-    Such pages are unreferenced, or old pages of stream indexes, so a running member can repair them.
+    Damage is repairable if it affects only pages that startup does not read: unreferenced ones, or old stream indexes.
     """
     found = [index for name in names if (index := parse_checkpoint_name(name)) is not None]
     if not found:
@@ -124,7 +124,7 @@ def load_saved_state(files: ReadableFiles, path: Path, owner: FileOwner, index: 
 
 
 def _open_page_files(files: ReadableFiles, path: Path, owner: FileOwner, info: CheckpointInfo) -> list[PageFile]:
-    """Open the page files. The pages of one that cannot be opened are missing when they are asked for."""
+    """Open a checkpoint's page files. Damaged files are skipped, so reading their pages fails later."""
     with contextlib.ExitStack() as undo:
         opened = []
         for file in info.files:
@@ -137,7 +137,7 @@ def _open_page_files(files: ReadableFiles, path: Path, owner: FileOwner, info: C
 
 @dataclass(slots=True)
 class CheckpointJob:
-    """A checkpoint that is being written: `collect` on the loop and `run` in a thread, in turns, until it is done."""
+    """A checkpoint in progress. Alternate `collect` (event loop) and `CheckpointStore.run` (thread) until done."""
 
     index: int
     term: int
@@ -162,7 +162,7 @@ class CheckpointJob:
         return self.info is not None or self.given_up
 
     def collect(self) -> None:
-        """Take the next slice of the state, for the next `run`."""
+        """Collect the next batch of state pages for `CheckpointStore.run` to write."""
         self.batch = self.capture.collect(self.slice_bytes)
         self.is_whole = self.capture.is_whole
 
@@ -353,7 +353,7 @@ class CheckpointStore:
                 break
 
     def _compact_sparse_files(self, job: CheckpointJob) -> list[PageFileInfo]:
-        """Copy the needed pages of files that are mostly unneeded. Return the old page files that stay."""
+        """Copy the live pages out of sparse, small or damaged page files. Return the old files that stay in use."""
         live = set(job.capture.pages())
         before = {file.number: file for file in self.newest.files}
         uses = [

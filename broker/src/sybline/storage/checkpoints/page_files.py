@@ -1,4 +1,4 @@
-"""Page files: parts of the state that several checkpoints use. They are written once and never changed.
+"""Page files: immutable files of state pages, which successive checkpoints share.
 
 A page file has a header, the pages one after another, and an index of the pages with a checksum for each. The root file
 of a checkpoint has the size of each page file and the checksum of its header and index.
@@ -53,7 +53,7 @@ class PageFileWriter:
     """A page file that is being written under a temporary name."""
 
     def __init__(self, files: Files, path: Path, owner: FileOwner, number: int) -> None:
-        """`path` is the directory."""
+        """Create the temporary file in the directory `path`, and write its header."""
         self.number = number
         self._files = files
         self._path = path / page_file_name(number)
@@ -248,8 +248,8 @@ def files_to_rewrite(uses: Sequence[PageFileUse], *, new_bytes: int, usual_bytes
     at most about one byte is copied for each byte that was written before. When there are too many small files, half of
     them are merged, so a page is copied only a few times.
 
-    `new_bytes` is what the checkpoint writes anyway. Files without a needed page are left out, because they are
-    removed.
+    `new_bytes` is the size of the checkpoint's new pages. Files without a live page are not returned, because they are
+    simply deleted.
     """
     kept = [use for use in uses if use.live_bytes]
     chosen: list[int] = []

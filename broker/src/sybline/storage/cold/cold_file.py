@@ -78,7 +78,7 @@ def parse_record_file_name(name: str) -> ColdName | None:
 
 @dataclass(frozen=True, slots=True)
 class LiveMessages:
-    """The live messages of a cold file, as of a log entry. This set can only shrink later."""
+    """The messages of a cold file that queues still referenced at log index `as_of`. The set can only shrink."""
 
     as_of: int  # index of the last applied entry
     positions: "array[int]"  # of the first message of each run, in order; empty when `is_counted_only`
@@ -94,7 +94,7 @@ class LiveMessages:
 
 @dataclass(slots=True, eq=False)
 class ColdFile:
-    """A cold file, and where its records are."""
+    """A cold file's metadata and record offsets."""
 
     path: Path
     name: ColdName
@@ -137,12 +137,12 @@ class ColdFile:
         return number if 0 <= number < len(self.offsets) else None
 
     def count_before(self, index: int) -> int:
-        """Return how many of its entries are before an index."""
+        """Return the number of this file's entries with a log index below `index`."""
         number = max(0, index - self.base)
         return min(number, len(self.offsets)) if self.indexes is None else bisect_left(self.indexes, number)
 
     def entries_between(self, first: int, end: int) -> Sequence[int]:
-        """Return the indexes of its entries from `first` to before `end`."""
+        """Return the log indexes of this file's entries in [first, end)."""
         start, stop, base, indexes = self.count_before(first), self.count_before(end), self.base, self.indexes
         return (
             range(base + start, base + stop) if indexes is None else [base + indexes[at] for at in range(start, stop)]
@@ -156,7 +156,7 @@ class ColdFile:
         del self.offsets[keep:]
 
     def use_sidecar(self, files: ReadableFiles) -> None:
-        """Note that the sidecar is on disk, and read a large index from there instead of keeping it in memory."""
+        """Mark the index file (sidecar) as written. Large offset arrays are read from it instead of kept in memory."""
         self.has_sidecar = True
         if isinstance(self.offsets, array) and len(self.offsets) > BLOCK_NUMBERS:
             self.offsets = StoredColumn(files, self.sidecar_path, _SIDECAR.size, self.offsets)

@@ -1,9 +1,9 @@
-"""The cold files of a generation: which segments become cold, which files are removed, and which are rewritten.
+"""Manages cold files: old log segments that are kept only for message bodies that queues still reference.
 
-A checkpoint decides what is removed. It names the segments that its state needs, as ranges of sequence numbers; the
-last range is the log itself and has no end. Files are rewritten only according to what the state needed as of the
-newest checkpoint or before, so everything that this checkpoint refers to is on disk at any moment. The work is handed
-out as jobs, one at a time: `run` in a thread, then `done` on the loop.
+Each checkpoint lists the segments that its state needs, as ranges of sequence numbers; the last range is open-ended and
+covers the active log. Other files are removed. Compaction drops only messages that were already unreferenced at the
+newest checkpoint, so everything that checkpoint needs stays on disk. The work is handed out as jobs, one at a time:
+`run` in a thread, then `done` on the event loop.
 """
 
 from array import array
@@ -59,7 +59,7 @@ class ColdTier:
         return sum(file.allocated for file in self.files)
 
     def find(self, index: int) -> ColdFile | None:
-        """Return the file that has an entry, or None if no queue needs its bodies."""
+        """Return the cold file that contains entry `index`, or None if there is none."""
         at = bisect_right(self.files, index, key=lambda file: file.base) - 1
         if at < 0 or self.files[at].position_of(index) is None:
             return None
@@ -81,7 +81,7 @@ class ColdTier:
         self.files = [file for file in self.files if file not in gone]
 
     def replace(self, group: Sequence[ColdFile], by: ColdFile) -> None:
-        """Replace adjacent files by one. Some of them may have been removed before."""
+        """Replace the adjacent files in `group`, some of which may be gone already, with the file `by`."""
         self.remove(group)
         insort(self.files, by, key=lambda file: file.name.first)
 
@@ -104,7 +104,7 @@ class ObsoleteDirectories:
         return not self._paths
 
     def add(self, path: Path) -> None:
-        """Remove this directory later. It has only files, and its name must not be used again."""
+        """Schedule a directory for removal. It must have no subdirectories, and its name must not be reused."""
         self._paths.append(path)
 
     def remove_next_file(self) -> None:
@@ -143,8 +143,8 @@ class FileJob:
 
 
 @dataclass(frozen=True, slots=True)
-class TierPlan:
-    """The changes of cold files when a checkpoint becomes the newest."""
+class ColdFilePlan:
+    """The changes to make to the cold files once a new checkpoint is durable."""
 
     leaving: tuple[Segment, ...]  # segments that leave the log
     becoming_cold: tuple[ColdFile, ...]  # those of them that become cold files, because the state needs them
@@ -194,8 +194,8 @@ class ColdStore:
 
     # ------------------------------------------------------------------ with a checkpoint
 
-    def plan(self, leaving: list[Segment], first_of_log: int, has_live: HasLive) -> TierPlan:
-        """Plan which `leaving` log segments become cold files at a new checkpoint, and which files are dead."""
+    def plan(self, leaving: list[Segment], first_of_log: int, has_live: HasLive) -> ColdFilePlan:
+        """Plan which segments `leaving` the log at a checkpoint become cold files, and which cold files to delete."""
         becoming_cold = tuple(
             ColdFile.of_segment(segment)
             for segment in leaving
@@ -206,9 +206,9 @@ class ColdStore:
         kept += [file.name for file in becoming_cold]
         kept += [name for name in self.awaited.values() if name.last < first_of_log]
         kept.sort(key=lambda name: name.first)
-        return TierPlan(tuple(leaving), becoming_cold, dead, needed_ranges(kept, first_of_log))
+        return ColdFilePlan(tuple(leaving), becoming_cold, dead, needed_ranges(kept, first_of_log))
 
-    def apply_plan(self, plan: TierPlan) -> None:
+    def apply_plan(self, plan: ColdFilePlan) -> None:
         """Carry out the plan of a checkpoint that is now durable."""
         kept = {file.path for file in plan.becoming_cold}
         for segment in plan.leaving:
@@ -311,14 +311,14 @@ class ColdStore:
     def _is_worth_rewriting(self, group: list[ColdFile]) -> bool:
         """Return whether rewriting these files pays off.
 
-        Fully dead files are deleted by the next checkpoint instead.
+        A group with no live messages is not rewritten, because the next checkpoint deletes it.
         """
         if all(file.needs is None or file.needs.is_dead for file in group):
             return False
         return len(group) >= JOIN_FILES or any(_is_mostly_dead(file) for file in group)
 
     def is_compactable(self, file: ColdFile, record_bytes: int) -> bool:
-        """Return whether a file with `record_bytes` of live data may be compacted. Only then are live runs tracked."""
+        """Return whether a file with `record_bytes` of live data is small or sparse enough to compact."""
         is_small = file.allocated <= self.segment_bytes * SMALL_SHARE
         return is_small or record_bytes < file.weight * REWRITE_SHARE
 
@@ -340,7 +340,7 @@ class ColdStore:
     # ------------------------------------------------------------------ what is known
 
     def dead_bytes(self, checkpoint_index: int) -> int:
-        """Return how many bytes are unneeded and can be freed only after a new checkpoint.
+        """Return how many unreferenced bytes a new checkpoint would make reclaimable.
 
         Files that cannot be rewritten now, because an open snapshot needs them or the disk is full, count only if
         nothing in them is needed.
@@ -381,16 +381,16 @@ class ColdStore:
         is_full = before.length >= self.segment_bytes or index - before.base >= INDEX_SPAN_MAX // 2
         return ColdName(free, free) if is_free and is_full and index >= before.next_index else before
 
-    def prepare_repaired(self, name: ColdName, entries: Iterable[Entry]) -> Callable[[], ColdFile]:
-        """Return the job that writes a new file for these segments. `use_repaired` takes its result."""
+    def create_repair_job(self, name: ColdName, entries: Iterable[Entry]) -> Callable[[], ColdFile]:
+        """Return a job that writes `entries` to a new cold file. Pass its result to `install_repaired_file`."""
         name, seed = ColdName(name.first, name.last, self._next_number), self._files.random32()
         self._next_number += 1
         return lambda: write_cold_file(
             self._files, self._path, self._owner, name, seed, entries, compress=self._compress
         )
 
-    def use_repaired(self, new: ColdFile, old: ColdFile | None) -> None:
-        """Read from a repaired file from now on."""
+    def install_repaired_file(self, new: ColdFile, old: ColdFile | None) -> None:
+        """Start using the repaired file `new`, and schedule the removal of `old`, if any."""
         if old is not None:
             self.tier.remove([old])
             self._remove_later(old.path)

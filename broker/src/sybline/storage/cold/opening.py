@@ -68,7 +68,7 @@ def open_cold_files(
             raise
         except CorruptData as error:
             damage.append(CorruptData(path / str(name), error.offset, error.reason))
-            cold.append(_open_damaged(files, path / str(name), owner, name, checkpoint))
+            cold.append(_open_damaged_cold_file(files, path / str(name), owner, name, checkpoint))
         if not (name.number or cold[-1].has_sidecar) and cold[-1].offsets:
             _truncate_uncommitted(files, cold[-1], checkpoint)
     return cold, damage
@@ -101,7 +101,7 @@ def open_cold_file(files: ReadableFiles, path: Path, owner: FileOwner, name: Col
     return found
 
 
-def _open_damaged(
+def _open_damaged_cold_file(
     files: ReadableFiles, path: Path, owner: FileOwner, name: ColdName, checkpoint: CheckpointInfo
 ) -> ColdFile:
     with contextlib.closing(files.open(path)) as file:
@@ -115,7 +115,7 @@ def _open_damaged(
     return index_intact_records(files, unread, range(checkpoint.index + 1), checkpoint)
 
 
-def truncate_replaced(cold: Sequence[ColdFile], first_of_log: int) -> None:
+def drop_overwritten_entries(cold: Sequence[ColdFile], first_of_log: int) -> None:
     """Drop the entries that a later file has replaced.
 
     A file does not record which of its entries were truncated later.

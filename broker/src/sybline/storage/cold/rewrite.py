@@ -1,7 +1,7 @@
 """Writes a new cold file: adjacent files with only their needed messages, or a repaired file.
 
-This runs in a thread. It removes nothing, so after a crash the old files are unchanged, until the new file is renamed
-durably. The needed messages are passed in, because the loop may change `ColdFile.needs` meanwhile.
+This runs in a thread and removes no source file, so a crash loses nothing. The live messages are passed in, because the
+event loop may change `ColdFile.needs` meanwhile.
 """
 
 import contextlib
@@ -121,7 +121,7 @@ def _write_entries(file: File, seed: int, entries: Iterable[Entry], packer: Payl
 
 
 def live_runs_by_entry(positions: Iterable[int], counts: Iterable[int]) -> Iterator[tuple[int, list[tuple[int, int]]]]:
-    """Yield the index of each needed entry, with the numbers and counts of its needed messages."""
+    """Group live message ranges by log entry: yield (entry index, [(first message number, count), ...])."""
     runs = zip(positions, counts, strict=True)
     for index, group in groupby(runs, lambda run: run[0] // limits.BATCH_MESSAGES_MAX):
         yield index, [(position % limits.BATCH_MESSAGES_MAX, count) for position, count in group]

@@ -20,7 +20,7 @@ _BLOCK_BYTES: Final = 4096
 
 
 def index_intact_records(files: ReadableFiles, cold: ColdFile, within: range, checkpoint: CheckpointInfo) -> ColdFile:
-    """Return a file with only its intact entries. This works even if the header or index of `cold` is damaged."""
+    """Return a copy of `cold` that indexes only intact entries. It works even with a damaged header or index."""
     offsets, indexes = array(NUMBERS), array(KEYS)
 
     def is_valid_entry(index: int, term: int) -> bool:
@@ -54,15 +54,15 @@ def merge_entries(files: ReadableFiles, intact: ColdFile | None, fetched: Mappin
             yield fetched.get(index) or reader.entry(intact, index)
 
 
-class TolerantFiles(ReadableFiles):
-    """A file system view that returns corrupt data for unreadable blocks. Reads are buffered to avoid GIL waits."""
+class ReadErrorTolerantFiles(ReadableFiles):
+    """A file system view in which unreadable blocks read as 0xFF bytes. Reads are buffered to avoid GIL waits."""
 
     def __init__(self, files: ReadableFiles) -> None:
         self._files = files
         self.unreadable: set[Path] = set()  # The files that have such blocks.
 
     def open(self, path: Path) -> ReadableFile:
-        return _TolerantFile(self._files.open(path), lambda: self.unreadable.add(path))
+        return _ReadErrorTolerantFile(self._files.open(path), lambda: self.unreadable.add(path))
 
     def exists(self, path: Path) -> bool:
         return self._files.exists(path)
@@ -71,7 +71,7 @@ class TolerantFiles(ReadableFiles):
         return self._files.names(path)
 
 
-class _TolerantFile(ReadableFile):
+class _ReadErrorTolerantFile(ReadableFile):
     def __init__(self, file: ReadableFile, on_unreadable: Callable[[], None]) -> None:
         self._file = file
         self._on_unreadable = on_unreadable

@@ -1,4 +1,4 @@
-"""A column of a sidecar that stays on disk, so that memory does not grow with the number of cold entries.
+"""An array in a cold file's index (sidecar) that is read on demand, so that large indexes need little memory.
 
 It is read in blocks, through one cache for all files. Memory holds only a checksum of each block. Any thread may read.
 """
@@ -24,7 +24,7 @@ class StoredColumn:
     """An on-disk array of numbers."""
 
     def __init__(self, files: ReadableFiles, path: Path, offset: int, numbers: "array[int]") -> None:
-        """Refer to `numbers`, which the file stores at `offset`."""
+        """Keep block checksums of `numbers`, which must already be stored in the file at `offset`."""
         self._files = files
         self._path = path
         self._offset = offset

@@ -23,7 +23,7 @@ NO_ENTRY = EntryId(0, 0)
 
 
 class TermRuns:
-    """The term of every entry in the log, and of the one before the first."""
+    """The run-length encoded terms of all log entries, and of the entry before the first."""
 
     def __init__(self, before: int, term: int) -> None:
         """Begin an empty log. The entry before its first one has index `before` and this term."""
@@ -159,7 +159,7 @@ class RecentEntries:
             self.bytes -= len(entry.payload) + ENTRY_COST_BYTES
 
     def evict(self, durable: int) -> None:
-        """Remove the oldest entries until the limit is kept, but none after index `durable`."""
+        """Evict the oldest entries until the cache is within its limit, but none after index `durable`."""
         if self.bytes <= self._bytes_max:
             return
         # Calculated, because next(iter(…)) would step over the places of all entries that were removed before.

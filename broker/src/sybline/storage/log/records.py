@@ -9,8 +9,8 @@ offset  bytes
 18      8       ENTRY: term; TRUNC: term of the entry before; BATCH: the entries up to this index are committed
 26      …       payload
 
-Because of the seed, a record inside a client's message body is not valid, and neither is one that an earlier file left
-in the same disk blocks.
+The random per-file seed prevents false matches: record-like bytes in a message body, or left in the same disk blocks by
+an earlier file, fail the checksum.
 """
 
 import re
@@ -218,7 +218,7 @@ def find_record(file: ReadableFile, *, seed: int, start: int, end: int) -> int |
 
 
 def find_later_durable_mark(file: ReadableFile, *, seed: int, position: int, end: int) -> int | None:
-    """Return a later BATCH record's synced file length if it exceeds `position`, or None.
+    """Search past `position` for a BATCH record proving that it was fsynced. Return that synced length, or None.
 
     With such a record, a bad record at `position` is corruption. Without it, it is a torn write.
     """

@@ -23,7 +23,7 @@ class EntryRun(NamedTuple):
 
 
 def runs_by_term(terms: TermRuns, first: int) -> list[EntryRun]:
-    """Return a valid log that begins with the index `first`, as one run for each term."""
+    """Return the log's entries from index `first` on, as one range per term."""
     found = []
     for term, last in terms.last_entries_of_terms(terms.last):
         if last >= first:
@@ -57,8 +57,8 @@ def subtract_run(runs: Iterable[EntryRun], gap: EntryRun) -> list[EntryRun]:
 def most_up_to_date_log(base: EntryId, runs: Iterable[EntryRun]) -> list[EntryRun]:
     """Return the most up-to-date log after `base` that consists of these entries, as one run for each term.
 
-    The first run has the term of `base`, and may be empty. Consecutive indexes alone do not join two terms, because the
-    earlier entry may be one that the later leader has replaced.
+    The first run has the term of `base`, and may be empty. Runs of different terms are joined only if `term_before`
+    links them. Adjacent indexes are not enough, because the later leader may have replaced the earlier entry.
     """
     reached = {base.term: EntryRun(base.term, base.log_index + 1, base.log_index)}
     for run in merge_runs(runs):

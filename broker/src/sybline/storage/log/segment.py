@@ -54,7 +54,7 @@ class SegmentHeader:
 
 @dataclass(slots=True)
 class Segment:
-    """A segment, and where its entries are. Live entries are those that were not truncated from the log."""
+    """A log segment file and the offsets of its live (not truncated) entries."""
 
     path: Path
     header: SegmentHeader
@@ -116,7 +116,7 @@ def load_header(file: ReadableFile, path: Path, *, cluster: bytes, group: int) -
 
 
 def unverified_seed(file: ReadableFile) -> int:
-    """Return the seed in a damaged header. If it is wrong, no record passes its checksum."""
+    """Read the checksum seed from a damaged header. If the seed itself is damaged, no record will verify."""
     return int(_HEADER.unpack(file.read_at(0, _HEADER.size).ljust(_HEADER.size, b"\0"))[-1])
 
 

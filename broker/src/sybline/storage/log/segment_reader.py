@@ -91,7 +91,7 @@ class RecordFile(Protocol):
 
 
 def span_of(segment: RecordFile, index: int) -> Span:
-    """Return where the record of an entry is. The file must have the entry."""
+    """Return the byte range of an entry's record. The file must contain the entry."""
     at = segment.position_of(index)
     if at is None:
         raise LogRangeError(f"entry {index} is not in {segment.path.name}")

@@ -34,10 +34,10 @@ class SegmentWriter:
         announce: Callable[[int], None],
         named: Callable[[], None],
     ) -> None:
-        """`sequence` is the number of the tail. Both callbacks run in the writing thread.
+        """`sequence` is the number of the active segment. Both callbacks run in the writer thread.
 
-        `announce` preallocates the record of the next segment's number, and may fail on a full disk. `named` persists
-        that number once the segment file exists, and needs no disk space.
+        `announce` writes the next segment's number to a staging file, and may fail on a full disk. `named` renames that
+        file into place once the segment exists, which needs no disk space.
         """
         self._files = files
         self._file = file
@@ -51,7 +51,7 @@ class SegmentWriter:
         self.is_full = False  # the last reserve could not be allocated
 
     @property
-    def has_reserve(self) -> bool:
+    def has_spare_segment(self) -> bool:
         """Return whether the next segment is allocated."""
         return self._reserve is not None
 
@@ -60,7 +60,7 @@ class SegmentWriter:
         mark_durable(self._file, tail, committed)
 
     def append(self, offset: int, parts: Sequence[bytes], *, allocated: int) -> None:
-        """Write after the valid bytes of the tail, and sync. `allocated`: the space that is reserved for the tail."""
+        """Write at `offset` in the active segment, and fsync. `allocated` is the segment's preallocated size."""
         size = sum(map(len, parts))
         end = offset + size
         if size > SMALL_WRITE_BYTES:  # do not pad the next small writes; a large one would overwrite the zeros
@@ -95,7 +95,7 @@ class SegmentWriter:
         self._file, self._zeros_due = file, 0
         self._sequence = segment.header.sequence
 
-    def prepare_reserve(self, directory: Path) -> bool:
+    def preallocate_spare_segment(self, directory: Path) -> bool:
         """Preallocate the spare segment if it is missing. Return False if the disk is full.
 
         Raises:
@@ -143,7 +143,7 @@ def create_segment(files: Files, segment: Segment, segment_bytes: int) -> File:
     return file
 
 
-def repair_tail(files: Files, segment: Segment, durable: int) -> File:
+def repair_active_segment(files: Files, segment: Segment, durable: int) -> File:
     """Rewrite and sync the active segment's last records, zero the rest, and return it open for writing.
 
     This works in place, and so on a full disk. The first `durable` bytes are known to be on disk and are not changed.
@@ -163,16 +163,16 @@ def repair_tail(files: Files, segment: Segment, durable: int) -> File:
         for offset, size in _chunk_ranges(segment.length, file.size()):
             file.write_at(offset, [bytes(size)])
         file.sync()
-        _verify_again(file, segment, durable)
+        _reverify_records(file, segment, durable)
         segment.length += mark_durable(file, segment)
         undo.pop_all()
     return file
 
 
-def adopt_tail(files: Files, segment: Segment) -> File:
-    """Make the last segment of a received snapshot the tail, durably, and return it open for writing.
+def open_as_active_segment(files: Files, segment: Segment) -> File:
+    """Make a received snapshot's last segment the active one, durably, and return it open for writing.
 
-    Its header says that no space is reserved, so the next write begins a new segment as soon as there is a reserve.
+    It is marked as having no preallocated space, so writes move to a new segment as soon as a spare one exists.
     """
     segment.header = with_allocation(segment.header, 0)
     with contextlib.ExitStack() as undo:
@@ -201,8 +201,8 @@ def mark_durable(file: File, segment: Segment, committed: int = 0) -> int:
     return len(mark)
 
 
-def _verify_again(file: File, segment: Segment, start: int) -> None:
-    """Check that the records are still those that were verified: after a failed sync the page cache may lose them."""
+def _reverify_records(file: File, segment: Segment, start: int) -> None:
+    """Verify the records from `start` again, because after a failed fsync the page cache may have dropped them."""
     end = scan_records(file, seed=segment.header.seed, start=start, end=segment.length, visit=lambda *_: None)
     if end != segment.length:
         raise CorruptData(

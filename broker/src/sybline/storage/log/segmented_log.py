@@ -1,4 +1,4 @@
-"""The entries of one generation: reading them, adding and removing them, and making them durable.
+"""The Raft log as a sequence of segment files: reading, appending, truncating and syncing entries.
 
 Its subclasses add votes, checkpoints and snapshots, and `Journal` documents which thread may call what. The loop
 decides where each record of a write goes. The writing thread then calculates the checksums and writes.
@@ -26,7 +26,7 @@ from sybline.storage.log.segment_writer import SegmentWriter
 
 @dataclass(frozen=True, slots=True)
 class JournalOptions:
-    """Sizes that tests or operators may change."""
+    """The log's segment size, cache size, retention and compression."""
 
     segment_bytes: int = limits.SEGMENT_BYTES
     recent_bytes: int = limits.RECENT_ENTRIES_BYTES_MAX
@@ -50,7 +50,7 @@ class SyncBatch:
 
 
 class SegmentedLog(ABC):
-    """The log of one generation."""
+    """A Raft log stored as segment files in one directory, called a generation."""
 
     # Only this class changes these. They are no properties, because each commit reads them dozens of times.
     last: int  # The index of the last entry, durable or not, or 0 if there has been none.
@@ -82,7 +82,7 @@ class SegmentedLog(ABC):
         self._use_generation(path, index, terms, committed, tail)
 
     def _use_generation(self, path: Path, index: LogIndex, terms: TermRuns, committed: int, tail: File) -> None:
-        """Use the files of a generation. Everything in it is durable."""
+        """Switch to the log files in `path`, whose entries must all be durable."""
         self._path = path
         self._index = index
         self._terms = terms
@@ -102,7 +102,7 @@ class SegmentedLog(ABC):
             announce=self._prepare_segment_number,
             named=self._persist_segment_number,
         )
-        self._writer.prepare_reserve(path)
+        self._writer.preallocate_spare_segment(path)
 
     @property
     @abstractmethod
@@ -111,7 +111,7 @@ class SegmentedLog(ABC):
 
     @abstractmethod
     def _prepare_segment_number(self, sequence: int) -> None:
-        """Preallocate the record of the next segment's number, so that persisting it later needs no disk space.
+        """Write the next segment's number to a staging file, so that persisting it later needs no disk space.
 
         Runs in the writer thread.
         """
@@ -127,7 +127,7 @@ class SegmentedLog(ABC):
             raise LogRangeError("the journal is closed")
 
     def _close_log(self) -> None:
-        """Mark the log as complete if all of it is durable, and close the files."""
+        """Append a marker that the log is fully synced, if it is, and close the files."""
         if not self._failed and self._batch is None and not self._pending:
             self._writer.mark_durable(self._index.tail, self.committed)
         self._writer.close()
@@ -159,7 +159,7 @@ class SegmentedLog(ABC):
 
     @property
     def has_room(self) -> bool:
-        """Return whether the leader may take proposals.
+        """Return whether the log has enough disk space for the leader to accept proposals.
 
         When the disk is full, it may do so only while the current segment has room. Half a segment is reserved for
         entries that are being written and for Raft's own entries.
@@ -204,15 +204,15 @@ class SegmentedLog(ABC):
         return self._terms.term(index)
 
     def has_entry(self, index: int, term: int) -> bool:
-        """Return whether this entry is in the log, or just before it."""
+        """Return whether this index and term match a log entry, or the entry just before the log's first."""
         return self.first - 1 <= index <= self.last and self._terms.term(index) == term
 
     def runs(self) -> list[EntryRun]:
-        """Return the entries of the log as one run for each term."""
+        """Return the log's index range for each term."""
         return runs_by_term(self._terms, self.first)
 
     def start_of_term(self, index: int) -> int:
-        """Return the first known index of the consecutive entries with the same term, as a hint after a conflict.
+        """Return the first known index with the same term as entry `index`. It is the hint in a rejected append.
 
         Raises:
             LogRangeError: the index is outside the log.
@@ -251,7 +251,7 @@ class SegmentedLog(ABC):
         index = first
         while index <= last:
             recent = self._recent.get(index)
-            for entry in self._read_run(index, last) if recent is None else (recent,):
+            for entry in self._read_entries_in_segment(index, last) if recent is None else (recent,):
                 total += RECORD_BYTES + len(entry.payload)
                 if entries and total > bytes_max:
                     return entries
@@ -259,7 +259,7 @@ class SegmentedLog(ABC):
             index = entries[-1].index + 1
         return entries
 
-    def _read_run(self, index: int, last: int) -> Iterator[Entry]:
+    def _read_entries_in_segment(self, index: int, last: int) -> Iterator[Entry]:
         """Read entries from `index` on, as far as they are in one segment."""
         segment = self._index.locate(index)
         return self._reader.entries(segment, index, min(last, segment.next_index - 1, self.durable))
@@ -335,7 +335,9 @@ class SegmentedLog(ABC):
         size = RECORD_BYTES + self.pending_bytes
         self.pending_bytes = 0
         tail = self._index.tail
-        starts |= tail.length > HEADER_BYTES and tail.length + size > tail.header.allocated and self._writer.has_reserve
+        starts |= (
+            tail.length > HEADER_BYTES and tail.length + size > tail.header.allocated and self._writer.has_spare_segment
+        )
         if starts:
             tail = self._next_segment()
         batch = SyncBatch(records, tail, tail.length, starts, self.last, min(self.committed, self.durable))
@@ -350,8 +352,8 @@ class SegmentedLog(ABC):
         self._batch = batch
         return batch
 
-    def begin_probe(self) -> SyncBatch:
-        """Return a batch that tests the disk and leaves the log as it is. No other write may be in progress."""
+    def begin_disk_probe(self) -> SyncBatch:
+        """Return an empty batch for measuring fsync latency. No other write may be in progress."""
         tail = self._index.tail
         self._batch = SyncBatch([], tail, tail.length, starts_segment=False, promise=self.durable, committed=0)
         return self._batch
@@ -400,7 +402,7 @@ class SegmentedLog(ABC):
             self._writer.start_segment(batch.segment, parts)
         else:
             self._writer.append(batch.offset, parts, allocated=batch.segment.header.allocated)
-        self._writer.prepare_reserve(self._path)
+        self._writer.preallocate_spare_segment(self._path)
 
     def retry_preallocation(self) -> bool:
         """Retry preallocating the spare segment, and return whether it exists. Thread-safe.
@@ -409,7 +411,7 @@ class SegmentedLog(ABC):
         """
         with self._write_lock:
             self._check_usable()
-            return self._writer.prepare_reserve(self._path)
+            return self._writer.preallocate_spare_segment(self._path)
 
     def end_sync(self, batch: SyncBatch) -> None:
         """Count a batch as durable. Call it after `run_sync` has returned."""
@@ -434,13 +436,13 @@ class SegmentedLog(ABC):
     def _rewrite_in_new_segment(self, entries: Sequence[Entry]) -> None:
         """Write the last entries of the log again, durably, as the first ones of a new segment.
 
-        This is atomic, because a segment gets its name after its first write is synced.
+        This is atomic, because the new segment is renamed into place only after its first write is synced.
 
         Raises:
             OSError: as `run_sync`. On a full disk, nothing has changed.
         """
         self.sync()
-        if not self._writer.has_reserve:
+        if not self._writer.has_spare_segment:
             raise OSError(errno.ENOSPC, "there is not enough disk space for a new log segment")
         first = entries[0].index
         self._index.truncate_from(first)
@@ -464,7 +466,7 @@ class SegmentedLog(ABC):
         return sum(segment.length for segment in self._segments_before(index))
 
     def first_index_to_retain(self, index: int) -> int:
-        """Return the first entry to keep for members that lag behind, within the limits of entries and bytes."""
+        """Return the first log index to keep for lagging members after a checkpoint at `index`."""
         floor, kept = index - self._options.margin_entries, 0
         for segment in reversed(self._index.segments):
             if segment.base <= index:
@@ -474,7 +476,7 @@ class SegmentedLog(ABC):
         return floor
 
     def _segments_up_to(self, index: int) -> list[tuple[Segment, int]]:
-        """Return the segments up to a durable entry, and how many bytes of each belong to the log up to there."""
+        """Return (segment, length in bytes) for the log up to and including the durable entry `index`."""
         if index == self.first - 1:  # A recovered log begins right after its checkpoint.
             return [(self._index.segments[0], HEADER_BYTES)]
         last = self._index.locate(index)

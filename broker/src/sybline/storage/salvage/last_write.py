@@ -24,7 +24,7 @@ class LastWrite(Enum):
 
 
 def classify_tail(files: ReadableFiles, tail: Segment) -> LastWrite:
-    """Classify the bytes after the records of a verified log."""
+    """Return whether the log's last write is complete, torn or damaged, from the bytes after its valid records."""
     with contextlib.closing(files.open(tail.path)) as file:
         return classify_last_write(file, seed=tail.seed, end=tail.length)
 

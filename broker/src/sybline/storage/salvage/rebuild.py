@@ -1,4 +1,4 @@
-"""Builds a valid generation from the remains of a damaged one: its checkpoint, its message bodies, and an empty log."""
+"""Rebuilds a damaged log directory (generation) from its checkpoint and message bodies, with an empty log."""
 
 import contextlib
 from collections.abc import Iterator
@@ -26,7 +26,7 @@ def rebuild_generation(
     checkpoint, sequence = remains.checkpoint, 1
     files.make_directory(path)
     if checkpoint.index:
-        for name in _shared_names(remains):
+        for name in _file_names_to_link(remains):
             files.link(remains.path / name, path / name)
         written = _write_cold_files(files, path, owner, remains, segment_bytes)
         # One number stays unused, because a start expects consecutive segments to come from one log.
@@ -53,8 +53,8 @@ def rebuild_generation(
     return sequence
 
 
-def _shared_names(remains: SalvagedGeneration) -> Iterator[str]:
-    """Yield the files that both generations use: page files, cold files and sidecars."""
+def _file_names_to_link(remains: SalvagedGeneration) -> Iterator[str]:
+    """Yield the files to hard-link from the damaged generation: page files, cold files and their indexes."""
     names, end = remains.names, remains.first_segment
     yield from (name for name, _ in remains.checkpoint.names()[1:] if name in names.checkpoints)
     yield from (segment_name(sequence) for sequence in names.segments if sequence < end)

@@ -1,4 +1,4 @@
-"""Finds what is intact in a damaged generation. Nothing is changed.
+"""Finds the intact checkpoint and entries in a damaged log directory (generation), without changing it.
 
 A gap may hide a truncation record, so some intact entries may have been overwritten by a later leader. Index and term
 still identify each entry uniquely.
@@ -21,7 +21,7 @@ from sybline.storage.checkpoints.checkpoint import (
 from sybline.storage.checkpoints.checkpoint_store import LoadState, usable_checkpoint
 from sybline.storage.cold.cold_file import ColdFile
 from sybline.storage.cold.opening import open_cold_files
-from sybline.storage.cold.salvage import TolerantFiles
+from sybline.storage.cold.salvage import ReadErrorTolerantFiles
 from sybline.storage.errors import CorruptData, ForeignData
 from sybline.storage.files import Files, ReadableFile, ReadableFiles
 from sybline.storage.generation import classify_file_names
@@ -60,7 +60,7 @@ class LogEnd(Enum):
 
 @dataclass(slots=True)
 class StoredRun:
-    """A run of entries in one segment, and where its records are. It is a `RecordFile`."""
+    """Consecutive entries of one term in one segment, with their offsets. It implements `RecordFile`."""
 
     path: Path
     seed: int
@@ -84,14 +84,14 @@ class SalvagedGeneration:
     def __init__(
         self, files: Files, path: Path, owner: FileOwner, *, last_segment: int = 0, load_state: LoadState | None = None
     ) -> None:
-        """Read the checkpoint and the log. `last_segment` is the newest one that must exist.
+        """Scan the checkpoint and the log. `last_segment` is the number of the newest segment that must exist.
 
         Raises:
             ForeignData: a file does not belong here, or has a newer format.
             OSError: the disk failed.
         """
         self._files, self._owner = files, owner
-        self.readable = TolerantFiles(files)
+        self.readable = ReadErrorTolerantFiles(files)
         self.path = path
         self.names = classify_file_names(path, files.names(path) if files.exists(path) else [])
         self.root = NO_CHECKPOINT  # if its root file is intact
@@ -109,14 +109,14 @@ class SalvagedGeneration:
             if sequence >= self.first_segment:
                 with contextlib.closing(self.readable.open(path / segment_name(sequence))) as file:
                     self._read_segment(file, sequence)
-        self._cold = self._open_cold()
+        self._cold = self._open_compacted_files()
         is_short = max(self.names.segments, default=0) < last_segment
         if is_short or (self.end is LogEnd.INTACT and (self._previous or NO_ENTRY).log_index < self.committed):
             self.end = LogEnd.LOST
 
     @property
     def _source(self) -> ReadableFiles:
-        """Return the file system to read from. The buffered one is used only if a read may hit an unreadable block."""
+        """Return the error-tolerant file system view if unreadable blocks were found, else the plain one."""
         return self.readable if self.readable.unreadable else self._files
 
     @property
@@ -139,7 +139,7 @@ class SalvagedGeneration:
                     following = index + 1
 
     def copies_of_entry(self, index: int) -> Iterator[Entry]:
-        """Yield the intact entries with this index, the last one written first. They may lack dead bodies."""
+        """Yield the intact copies of entry `index`, newest first. Compacted ones lack unreferenced bodies."""
         with contextlib.closing(SegmentReader(self._source)) as reader:
             files: list[StoredRun | ColdFile] = [*self._cold, *reversed(self.stored)]
             for file in files:
@@ -147,7 +147,7 @@ class SalvagedGeneration:
                     if file.position_of(index) is not None:
                         yield reader.entry(file, index)
 
-    def _open_cold(self) -> list[ColdFile]:
+    def _open_compacted_files(self) -> list[ColdFile]:
         """Open the rewritten cold files if no checkpoint survived. Otherwise the rebuilt generation inherits them."""
         names = (
             []
@@ -163,7 +163,7 @@ class SalvagedGeneration:
         self.path = path
         for stored in self.stored:
             stored.path = path / stored.path.name
-        self._cold = self._open_cold()
+        self._cold = self._open_compacted_files()
 
     def _read_checkpoint(self, load_state: LoadState | None) -> None:
         self.committed = max((parse_checkpoint_name(name) or 0 for name in self.names.checkpoints), default=0)
@@ -201,7 +201,7 @@ class SalvagedGeneration:
 
         def visit(kind: int, entry_kind: int, index: int, term: int, offset: int) -> None:
             if kind == ENTRY:
-                self._run_for(EntryId(term, index), path, seed, size).offsets.append(offset)
+                self._find_or_start_run(EntryId(term, index), path, seed, size).offsets.append(offset)
                 self._record_last_entry(EntryId(term, index))
                 if entry_kind == CONFIGURATION:
                     self.configurations.append(EntryId(term, index))
@@ -227,7 +227,7 @@ class SalvagedGeneration:
         self._previous, self.end = entry, LogEnd.INTACT
         self.highest = max(self.highest, entry)
 
-    def _run_for(self, entry: EntryId, path: Path, seed: int, size: int) -> StoredRun:
+    def _find_or_start_run(self, entry: EntryId, path: Path, seed: int, size: int) -> StoredRun:
         """Return the run that an entry continues, or begin one."""
         term, index = entry
         last = self.stored[-1] if self.stored else None

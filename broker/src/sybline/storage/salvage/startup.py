@@ -1,10 +1,11 @@
-"""Decides at a start whether a damaged directory can recover, and prepares it for that.
+"""Decides at startup whether a damaged data directory can be recovered, and prepares the recovery.
 
 The order of the steps makes a crash harmless:
 
-1. The new generation is built beside the damaged one. After a crash it is a leftover.
-2. The damaged one is renamed, which stores the vote floor. After a crash, the next start does the last step.
-3. `CURRENT` names the new generation.
+1. A new generation (log directory) is built beside the damaged one. After a crash, the next start deletes it.
+2. The damaged one is renamed. Its new name records the vote floor: the last entry that this member may have
+   acknowledged. After a crash, the next start continues with step 3.
+3. `CURRENT` is switched to the new generation.
 """
 
 import contextlib
@@ -142,7 +143,7 @@ class Startup:
         return self._reuse_restored_checkpoint(self._check_last_write(contents))
 
     def _reuse_restored_checkpoint(self, contents: VerifiedContents) -> VerifiedContents:
-        """Reuse a quarantined checkpoint that is intact again because its files were restored. The vote floor stays."""
+        """Reuse a quarantined checkpoint whose files have been restored. Voting stays restricted."""
         remains = max(self._salvage.generations.values(), key=lambda each: each.checkpoint.index, default=None)
         recovered, number = contents.recovered, contents.current.generation
         if remains is None or recovered.checkpoint.index or remains.checkpoint.index <= recovered.terms.last:
@@ -197,7 +198,7 @@ class Startup:
         floor = (
             vote_floor_of(remains, self._vote.term)
             if self._can_tolerate_lost_entries(remains)
-            else self._floor_without_peers(error, remains)
+            else self._require_complete_log(error, remains)
         )
         self._restore_first_configuration(remains)
         place.save_current(current)  # If it is damaged, it could not tell the two generations apart after a crash.
@@ -216,8 +217,8 @@ class Startup:
             kept_in=str(remains.path),
         )
 
-    def _floor_without_peers(self, error: CorruptData, remains: SalvagedGeneration) -> EntryId:
-        """Return the vote floor of a member without peers, whose own log must be complete after its checkpoint."""
+    def _require_complete_log(self, error: CorruptData, remains: SalvagedGeneration) -> EntryId:
+        """Return a sole member's last intact entry. Raise CorruptData if entries after its checkpoint are lost."""
         base = EntryId(remains.checkpoint.term, remains.checkpoint.index)
         reached = most_up_to_date_log(base, [*remains.runs, *self._salvage.runs])[-1].end
         if remains.end in (LogEnd.DAMAGED, LogEnd.LOST) or reached < remains.highest:

@@ -1,7 +1,8 @@
 """Keeps a recovering member's damaged generations, and its vote floor: the last entry it may have acked.
 
-Each is a directory `damaged-<generation>-<term>-<index>`, where term and index are its floor. A rename therefore stores
-or lifts the floor atomically, and no damage to a file can lose it.
+The member votes only for candidates whose log reaches the floor. Each damaged generation is a directory
+`damaged-<generation>-<term>-<index>`, where term and index are its floor. A rename therefore stores or lifts the floor
+atomically, and no damage to a file can lose it.
 """
 
 import contextlib
@@ -46,7 +47,7 @@ def newest_configuration(place: DataDirectory, generations: Iterable[SalvagedGen
 
 
 class Salvage:
-    """The intact entries of this member's damaged generations. Usually there are none."""
+    """The damaged log directories (generations) that are kept for their intact entries. Usually there are none."""
 
     def __init__(self, place: DataDirectory) -> None:
         """Load the damaged generations that earlier startups have quarantined."""
@@ -81,7 +82,7 @@ class Salvage:
         return iter(())
 
     def copies_of_entry(self, index: int) -> Iterator[Entry]:
-        """Yield the intact entries with this index, for their message bodies. Some may have been replaced later."""
+        """Yield the intact copies of entry `index`, including any that a later leader overwrote."""
         for remains in reversed(self.generations.values()):
             yield from remains.copies_of_entry(index)
 
@@ -99,7 +100,7 @@ class Salvage:
         self.generations[number] = remains
         self.floor = max(self.floor, floor)
 
-    def lift_floor(self, in_use: Path) -> None:
+    def clear_vote_floor(self, in_use: Path) -> None:
         """Durably remove the vote floor, because the log again has every entry that this member must have."""
         for number, remains in self.generations.items():
             self.quarantine(number, remains, NO_ENTRY)

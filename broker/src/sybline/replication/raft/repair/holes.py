@@ -13,7 +13,7 @@ from sybline.replication.interface import ReplicatedState
 from sybline.replication.raft.repair.peer_copies import PeerCopies
 from sybline.replication.raft.repair.routine import Steps, in_thread
 from sybline.storage.cold.cold_file import ColdFile
-from sybline.storage.cold.salvage import TolerantFiles, index_intact_records, merge_entries
+from sybline.storage.cold.salvage import ReadErrorTolerantFiles, index_intact_records, merge_entries
 from sybline.storage.journal import Entry, Journal
 from sybline.storage.log.log_index import ENTRY_COST_BYTES
 from sybline.storage.log.segment_reader import SegmentReader
@@ -22,19 +22,19 @@ FETCHED_BYTES_MAX: Final = 16 * limits.MIB  # With more in memory, they are writ
 UNFILLED_RANGES_MAX: Final = 2_000  # Further ones are listed once these are repaired or discarded.
 
 
-class HoleFiller:
-    """One attempt to restore a generation's missing entries. Compaction must wait meanwhile."""
+class MissingEntryRepair:
+    """One attempt to fetch the entries missing from cold files. Compaction must not run meanwhile."""
 
     def __init__(self, journal: Journal, state: ReplicatedState, copies: PeerCopies) -> None:
         self._journal = journal
         self._state = state
         self._copies = copies
-        self._files = TolerantFiles(journal.directory.files)
+        self._files = ReadErrorTolerantFiles(journal.directory.files)
         self.unfilled: list[tuple[int, int]] = []  # Ranges of positions. No peer has sent any needed body in them.
         self._failures = 0
 
     def fill(self, hole: range) -> Steps[bool]:
-        """Repair the files of these entries, and return whether they have all needed bodies now.
+        """Repair the cold files for a range of log indexes. Return whether all referenced bodies are now present.
 
         Raises:
             CorruptData, DataDamaged, OSError: further damage or a full disk has interrupted it.
@@ -64,7 +64,7 @@ class HoleFiller:
         return intact
 
     def _fetch_missing(self, intact: ColdFile | None, entries: range) -> Steps[tuple[dict[int, Entry], int]]:
-        """Return the fetched entries, and the index at which to continue."""
+        """Fetch missing entries up to a memory limit. Return them by index, and the index at which to resume."""
         fetched: dict[int, Entry] = {}
         size, size_max = 0, min(FETCHED_BYTES_MAX, self._journal.cold.segment_bytes)
         for needed in list_live_body_slices(self._state, entries):
@@ -108,10 +108,10 @@ class HoleFiller:
                 intact = yield from self._index_intact_records(target)
             yield from self._rewrite_cold_file(target, intact, fetched)
         else:
-            write = store.prepare_repaired(target, merge_entries(self._files, None, fetched))
-            store.use_repaired((yield from in_thread(write)), None)
+            write = store.create_repair_job(target, merge_entries(self._files, None, fetched))
+            store.install_repaired_file((yield from in_thread(write)), None)
 
     def _rewrite_cold_file(self, file: ColdFile, intact: ColdFile | None, fetched: dict[int, Entry]) -> Steps[None]:
         store = self._journal.cold
-        write = store.prepare_repaired(file.name, merge_entries(self._files, intact, fetched))
-        store.use_repaired((yield from in_thread(write)), file)
+        write = store.create_repair_job(file.name, merge_entries(self._files, intact, fetched))
+        store.install_repaired_file((yield from in_thread(write)), file)

@@ -66,14 +66,14 @@ class PeerCopies:
         return bool(is_known) and not self._state.find_removed_ranges(entry.payload, needed[entry.index])
 
     def _quarantined_copies(self, index: int) -> Iterator[Entry]:
-        """Yield the copies in generations that were quarantined at startup, except entries known to be overwritten."""
+        """Yield an entry's copies from the damaged logs set aside at startup, except those known to be overwritten."""
         journal = self._core.journal
         for entry in journal.salvage.copies_of_entry(index):
             is_replaced = journal.checkpoints.newest.has_in_history(index, entry.term) is False
             if index > journal.checkpoint_index or not is_replaced:
                 yield entry
 
-    def _own_copy(self, index: int) -> Entry | None:
+    def _read_local_entry(self, index: int) -> Entry | None:
         return self._core.journal.read_stored_entry(index) or next(self._quarantined_copies(index), None)
 
     def _is_in_history(self, entry: Entry, reply: RepairReply) -> bool:
@@ -128,7 +128,7 @@ class PeerCopies:
         entries: list[tuple[int, bytes] | None] = []
         size = 0
         for index in request.indexes[:ENTRIES_PER_REQUEST]:
-            entry = self._own_copy(index)
+            entry = self._read_local_entry(index)
             size += len(entry.payload) if entry else 0
             if entries and size > limits.APPEND_BYTES_MAX:
                 break

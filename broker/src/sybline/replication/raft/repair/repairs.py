@@ -1,4 +1,4 @@
-"""Repairs what `Journal.damage` lists, in rounds, until nothing is left.
+"""Repairs the damage recorded in `Journal.damage`, retrying in rounds until none is left.
 
 A round first rewrites damaged files from memory, which leaves only missing entries (holes). Then it fetches those from
 the peers. Progress is kept, so a later round repairs only what remains.
@@ -19,7 +19,7 @@ from sybline.replication.interface import LostData, ReplicatedState
 from sybline.replication.raft.checkpointing import Checkpointing
 from sybline.replication.raft.core import RaftCore
 from sybline.replication.raft.messages import RepairReply, RepairRequest
-from sybline.replication.raft.repair.holes import HoleFiller
+from sybline.replication.raft.repair.holes import MissingEntryRepair
 from sybline.replication.raft.repair.peer_copies import PeerCopies
 from sybline.replication.raft.repair.routine import BackgroundRoutine, Steps, in_thread, wait, yield_to_loop
 from sybline.replication.raft.repair.scrubber import Scrubber
@@ -112,10 +112,10 @@ class Repairs:
         while core.now_s() < deadline_s:
             yield from wait(core, RETRY_S_MIN)
             peers &= self.copies.connected
-            if damage.reports != reports or self.copies.connected != peers or self._has_fewer_lost_messages():
+            if damage.reports != reports or self.copies.connected != peers or self._were_lost_messages_removed():
                 return
 
-    def _has_fewer_lost_messages(self) -> bool:
+    def _were_lost_messages_removed(self) -> bool:
         """Return whether any unrecoverable messages were acked, purged or discarded since the last repair round."""
         bodies, pages, *_ = self._unfilled
         if pages:
@@ -139,7 +139,7 @@ class Repairs:
             log.warning("repair_step_failed", reason=str(error))
 
     def _scan_indexes_for_missing_data(self) -> Steps[None]:
-        """Find missing entries from the indexes alone, without reading bodies. This runs once per generation."""
+        """Find missing entries from file indexes, without reading bodies. Runs after startup or a snapshot install."""
         journal = self._journal
         if self._missing_pages():
             journal.damage.report_missing_page()
@@ -156,15 +156,20 @@ class Repairs:
     def _run_round(self) -> Steps[None]:
         journal, damage = self._journal, self._journal.damage
         self.copies.begin_round()
-        filler = HoleFiller(journal, self._state, self.copies)
-        for step in (self._rewrite_control_files, self._replace_hot_files, self._stop_if_deadlocked, self._fetch_pages):
+        filler = MissingEntryRepair(journal, self._state, self.copies)
+        for step in (
+            self._rewrite_control_files,
+            self._replace_damaged_log_and_page_files,
+            self._stop_if_deadlocked,
+            self._fetch_pages,
+        ):
             with self._defer_on_failure():
                 yield from step()
         if not damage.is_audited:
             with self._defer_on_failure():
                 yield from self._scan_indexes_for_missing_data()
         for file in filter(journal.cold.is_damaged, journal.cold.tier):
-            damage.add_hole(journal.cold.tier.file_and_range_at(file.base, journal.first)[1])
+            damage.add_range_to_repair(journal.cold.tier.file_and_range_at(file.base, journal.first)[1])
         filled = []
         for hole in list(damage.holes):
             with self._defer_on_failure():
@@ -186,7 +191,7 @@ class Repairs:
                 self._count_repairs(1, [path.name])
                 yield None
 
-    def _replace_hot_files(self) -> Steps[None]:
+    def _replace_damaged_log_and_page_files(self) -> Steps[None]:
         """Write a checkpoint that replaces damaged page files, and moves damaged segments to the cold tier."""
         journal, applied, checkpoints = self._journal, self._core.applied_index, self._journal.checkpoints
         if journal.first <= applied < journal.first_intact_index:  # The log must keep the entry of the checkpoint.
@@ -200,9 +205,10 @@ class Repairs:
             yield from self._write_checkpoint()
 
     def _stop_if_deadlocked(self) -> Steps[None]:
-        """Stop a deadlocked leader.
+        """Stop the member if it is a leader whose repair cannot make progress.
 
-        It needs a commit to retire a damaged segment, but its followers need a snapshot first.
+        The leader needs a new commit to drop a damaged segment. But its followers need a snapshot before they can
+        acknowledge entries, and no snapshot is sent while files are damaged.
         """
         core, journal, applied = self._core, self._journal, self._core.applied_index
 

@@ -34,7 +34,7 @@ def yield_to_loop() -> Steps[None]:
 
 
 class BackgroundRoutine:
-    """A background loop over the current storage generation. It restarts when the generation is replaced."""
+    """Drives a generator one step per tick. It restarts the generator when a snapshot replaces the files."""
 
     def __init__(self, core: RaftCore, run: Callable[[], Steps[None]], wake: Callable[[], None]) -> None:
         """`wake` is called when a job has ended, so that the next tick takes a step."""
@@ -45,7 +45,7 @@ class BackgroundRoutine:
         self._is_working = False
 
     def step(self) -> None:
-        """Take the next step, unless the last one's job is still running."""
+        """Advance the generator, unless the file job that it last yielded is still running."""
         if self._is_working:
             return
         journal = self._core.journal

@@ -1,7 +1,7 @@
 """Reads all files of a running member from the device, so that damage is repaired while good copies exist.
 
-A pass over the cold files may take days. So it continues after a restart, and the files that a start needs are checked
-in between. The scrubber repairs nothing; it reports to `Journal.damage`.
+A pass over the cold files may take days, so it resumes after a restart. During a pass, the files needed at startup are
+rechecked periodically. The scrubber repairs nothing; it reports to `Journal.damage`.
 """
 
 import contextlib
@@ -20,7 +20,7 @@ from sybline.replication.interface import ReplicatedState
 from sybline.replication.raft.core import RaftCore
 from sybline.replication.raft.repair.routine import Steps, in_thread, wait
 from sybline.storage.cold.cold_file import ColdFile, load_sidecar
-from sybline.storage.cold.salvage import TolerantFiles
+from sybline.storage.cold.salvage import ReadErrorTolerantFiles
 from sybline.storage.errors import CorruptData, read_errors_as_corruption
 from sybline.storage.file_check import check_in_steps
 from sybline.storage.files import NO_SPACE, load_fields, save_fields
@@ -48,7 +48,7 @@ class _Progress:
 
 
 class Scrubber:
-    """The part of a Raft node that searches for damage."""
+    """The part of a Raft node that verifies file checksums in the background."""
 
     def __init__(self, core: RaftCore, state: ReplicatedState, interval_s: float) -> None:
         self._core = core
@@ -71,7 +71,7 @@ class Scrubber:
         return max(0, self._core.clock.wall_ms() - self._progress.passed_ms) / 1000
 
     def run(self) -> Steps[None]:
-        """Scrub the generation in use. After a rejected snapshot, make a whole pass without pauses."""
+        """Scrub the current files forever. After a follower rejects a snapshot, run one unthrottled pass."""
         damage = self._journal.damage
         while True:
             if is_hurrying := damage.is_suspected:
@@ -88,10 +88,10 @@ class Scrubber:
         journal, progress, core = self._journal, self._progress, self._core
         end = journal.first  # Later files were checked as a part of the log.
         if self._is_hurrying:
-            yield from self._check_hot_files()
+            yield from self._check_files_needed_at_startup()
         while journal.damage.is_suspected == self._is_hurrying:
             if core.now_s() >= self._hot_checked_s + self.interval_s:
-                yield from self._check_hot_files()
+                yield from self._check_files_needed_at_startup()
             file = next((each for each in journal.cold.tier if each.next_index > progress.index), None)
             if file is None or file.base >= end:
                 progress.index, progress.passed_ms = 0, core.clock.wall_ms()
@@ -104,7 +104,7 @@ class Scrubber:
                 yield from self.save_progress()
 
     # --- checks ---
-    def _check_hot_files(self) -> Steps[None]:
+    def _check_files_needed_at_startup(self) -> Steps[None]:
         journal = self._journal
         for path in journal.control_files():
             is_vote = path == journal.directory.vote_path
@@ -142,7 +142,7 @@ class Scrubber:
     def _check_bodies(self, file: ColdFile) -> Steps[None]:
         journal, tier = self._journal, self._journal.cold.tier
         for part in list_cold_body_slices(self._state, tier, tier.file_and_range_at(file.base, journal.first)[1]):
-            with contextlib.closing(SegmentReader(TolerantFiles(journal.directory.files))) as reader:
+            with contextlib.closing(SegmentReader(ReadErrorTolerantFiles(journal.directory.files))) as reader:
                 missing = yield from in_thread(partial(find_missing_bodies, self._state, part, reader))
             if missing:
                 journal.report_missing_entry(min(missing))
