@@ -6,7 +6,7 @@ import pytest
 
 from sybline.api.admin.member_views import membership_to_proto
 from sybline.cli.commands.member_tables import format_membership
-from sybline.console.members import _build_member_card
+from sybline.console.members import _member_to_json
 from sybline.membership.configuration import MemberInfo, first_configuration
 from sybline.membership.integrity import Integrity
 from sybline.replication.interface import Membership, MemberView
@@ -35,7 +35,7 @@ def test_member_list_shows_scrub_age_damage_and_repairs() -> None:
 
 
 def test_console_member_card_shows_an_integrity_alarm() -> None:
-    card = _build_member_card(listed(DAMAGED).members[0], None, admin.MayStopResponse())
+    card = _member_to_json(listed(DAMAGED).members[0], None, admin.MayStopResponse())
     assert card["alarms"] == ["Damaged files that wait for their repair: 2"]
     assert (card["integrity"]["repairs"], card["integrity"]["scrub_age_s"]) == (3, 7_200)
 

@@ -7,7 +7,7 @@ import pytest
 import yaml
 
 from sybline.cli.main import build_parser
-from sybline_operator.cluster.backups import Backups, too_old_for_backups
+from sybline_operator.cluster.backups import Backups, why_members_too_old_for_backups
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import backup, network
@@ -178,7 +178,9 @@ def test_backup_fails_while_a_member_lacks_online_backup_support(kube: Kube, ver
     statuses["orders-1"] = replace(statuses["orders-1"], version=version)
     add_request(kube)
     Backups(KubernetesApi(kube.new_client()), wanted(backup=BACKUP), {}, now=NOW).reconcile(
-        is_bootstrapped=True, is_available=True, too_old=too_old_for_backups(replace(seen, statuses=statuses))
+        is_bootstrapped=True,
+        is_available=True,
+        too_old=why_members_too_old_for_backups(replace(seen, statuses=statuses)),
     )
     status, has_job = kube.objects[REQUEST]["status"], any(path.startswith(JOBS) for path in kube.objects)
     assert (status["phase"], has_job) == (phase, phase == "Running")

@@ -7,7 +7,7 @@ import pytest
 
 from sybline_operator.cluster.broker_admin import GrpcAdmin
 from sybline_operator.cluster.broker_session import Credentials
-from sybline_operator.cluster.observe import _describe_lockout
+from sybline_operator.cluster.observe import _describe_operator_login_failure
 from sybline_operator.planning.decision import Goal
 from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.planning.plan import make_plan
@@ -79,4 +79,4 @@ def test_locked_out_cluster_without_ready_pods_is_reported_unavailable(locked_ou
 
 
 def test_a_secret_without_username_or_password_is_reported() -> None:
-    assert "the Secret orders-admin does not have" in _describe_lockout(NAMES, None, None)
+    assert "the Secret orders-admin does not have" in _describe_operator_login_failure(NAMES, None, None)

@@ -88,7 +88,7 @@ class Metrics:
 
 
 class _ClusterStatusCollector(Collector):
-    """Exports the last status of each cluster, and its age."""
+    """Exports each cluster's last status, and the time since its last successful reconcile, as metrics."""
 
     def __init__(self) -> None:
         self._status: dict[Key, Mapping[str, Any]] = {}

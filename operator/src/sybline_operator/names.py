@@ -156,7 +156,7 @@ class Names:
         return f"{self.backup_cron_job}-{hashlib.sha256(request_uid.encode()).hexdigest()[:10]}"
 
     def component_selector(self, component: str) -> dict[str, str]:
-        """Return the selector of pods that are not members. It shares no label with the members' selector."""
+        """Return the pod selector for the console or a Job. It shares no label with the members' selector."""
         return {"app.kubernetes.io/name": f"sybline-{component}", PART_OF_LABEL: self.cluster}
 
     @property
@@ -166,7 +166,7 @@ class Names:
 
     @property
     def retained_secrets(self) -> tuple[str, ...]:
-        """Return the names of the Secrets that outlive the resource, as its disks do."""
+        """Return the names of the Secrets that are kept when the SyblineCluster is deleted."""
         return (self.admin_secret, self.peer_secret, self.ca_secret)
 
     def pod(self, ordinal: int) -> str:
@@ -219,8 +219,8 @@ class Names:
     def labels(self) -> dict[str, str]:
         """Return the labels of every object that the operator creates for the cluster.
 
-        INSTANCE_LABEL is left out: an Argo CD application would take objects with that label and without an owner for
-        its own, and prune the Secrets that outlive the resource.
+        INSTANCE_LABEL is left out, because Argo CD treats ownerless objects with that label as part of its application,
+        and would prune the retained Secrets.
         """
         return {**self.selector, "app.kubernetes.io/component": "broker", "app.kubernetes.io/managed-by": FIELD_MANAGER}
 

@@ -1,7 +1,7 @@
 """Reconciles one cluster: observes it, repairs its objects, plans, takes at most one step and writes the status.
 
-Every change leads to this same function. It keeps nothing between two runs. Two operators that reconcile at once do no
-harm, because objects are applied whole and membership changes carry the expected version.
+Every change triggers the same stateless `reconcile`. Concurrent reconciles by two operators are safe, because objects
+are applied whole and membership changes carry the expected version.
 """
 
 import secrets
@@ -14,12 +14,12 @@ from typing import Final
 
 from sybline_operator import limits
 from sybline_operator.cluster.backup_requests import BackupRequests
-from sybline_operator.cluster.backups import BackupReport, Backups, too_old_for_backups
+from sybline_operator.cluster.backups import BackupReport, Backups, why_members_too_old_for_backups
 from sybline_operator.cluster.broker_admin import AdminError, BrokerAdmin
 from sybline_operator.cluster.common_metadata import common_metadata_writes
 from sybline_operator.cluster.console import POLLED_REASONS, console_condition, reconcile_console
 from sybline_operator.cluster.execute import execute_step, repair_stateful_set
-from sybline_operator.cluster.given_definitions import GivenDefinitions, read_definitions
+from sybline_operator.cluster.given_definitions import DefinitionsFileCheck, read_definitions
 from sybline_operator.cluster.given_secrets import find_secret_problems
 from sybline_operator.cluster.idempotent_apply import (
     apply_if_changed,
@@ -42,7 +42,7 @@ from sybline_operator.manifests.made_of import read_template_summary, summarise_
 from sybline_operator.metrics import Metrics
 from sybline_operator.names import APPROVE_ANNOTATION, GROUP, HTTP_PORT, KIND, RECOVER_ANNOTATION, VERSION, Names
 from sybline_operator.planning.decision import Goal, Plan
-from sybline_operator.planning.disks import owner_patches
+from sybline_operator.planning.disks import pvc_owner_patches
 from sybline_operator.planning.losses import may_accept_clients, pdb_min_available
 from sybline_operator.planning.missing_secrets import await_secrets, describe_lost_secret
 from sybline_operator.planning.observation import ObservedCluster
@@ -147,7 +147,7 @@ def _read_spec(raw: Json, names: Names) -> tuple[ClusterSpec, str]:
 
 class _Reconcile:
     def __init__(
-        self, context: Context, body: Json, wanted: Wanted, refused: str, definitions: GivenDefinitions
+        self, context: Context, body: Json, wanted: Wanted, refused: str, definitions: DefinitionsFileCheck
     ) -> None:
         self._context = context
         self._wrong_definitions = definitions.problems
@@ -191,7 +191,9 @@ class _Reconcile:
             pending = self._pending_restart(seen)
             goal = self._goal(spec, pending)
             missing = list(self._ensure_pod_prerequisites(seen)) if self._may_act else []
-            children = self._apply_children(seen, missing) if self._may_act else self._report_children(seen)
+            children = (
+                self._apply_children(seen, missing) if self._may_act else self._child_conditions_while_suspended(seen)
+            )
             plan = await_secrets(make_plan(goal, seen), missing, seen, has_certificate=self._has_certificate(seen))
             if self._may_act:
                 restore = Restore(self._api, wanted, now=self._context.now(), record=self._patch_status_early)
@@ -243,11 +245,13 @@ class _Reconcile:
             return backups.report()
         is_available = any(fact.type == "Available" and fact.is_true for fact in facts)
         return backups.reconcile(
-            is_bootstrapped=bool(seen.bootstrapped_uid), is_available=is_available, too_old=too_old_for_backups(seen)
+            is_bootstrapped=bool(seen.bootstrapped_uid),
+            is_available=is_available,
+            too_old=why_members_too_old_for_backups(seen),
         )
 
     def _resource_still_exists(self, *, as_read: bool = False) -> bool:
-        """Return whether the resource still exists; the reconcile may have taken seconds.
+        """Return whether the SyblineCluster still exists and, with `as_read`, whether its spec is unchanged.
 
         `kubectl delete --cascade=orphan` removes the owner references of all objects. If the operator wrote them again,
         the garbage collector would delete what the user wanted to keep.
@@ -387,8 +391,8 @@ class _Reconcile:
     def _apply_secrets(self, seen: ObservedCluster) -> Iterator[str]:
         """Create the generated Secrets once, and yield why one is missing.
 
-        They are never generated again. A new password would lock users out, and members that restart with a new peer
-        secret could not reach the running ones.
+        A deleted Secret is not regenerated while its value may be in use. A new password would lock users out, and
+        members that restart with a new peer secret could not reach the running ones.
         """
         names = self._wanted.names
         for name, build, is_in_use in (
@@ -414,7 +418,7 @@ class _Reconcile:
     def _apply_children(self, seen: ObservedCluster, missing: list[str]) -> list[Condition]:
         """Apply the objects whose change restarts no member, and return conditions about them.
 
-        `missing` explains the Secrets that pods need but cannot use.
+        `missing` holds the error messages about missing or invalid Secrets and definitions.
         """
         errors = apply_services(self._api, self._wanted, is_open=may_accept_clients(self._wanted.spec.replicas, seen))
         errors += self._apply_objects(seen)
@@ -452,9 +456,9 @@ class _Reconcile:
 
     def _pvc_owner_writes(self, seen: ObservedCluster) -> list[Callable[[], object]]:
         patch = partial(self._api.patch, "v1", "PersistentVolumeClaim", self._wanted.names.namespace)
-        return [partial(patch, claim, body) for claim, body in owner_patches(self._wanted, seen)]
+        return [partial(patch, claim, body) for claim, body in pvc_owner_patches(self._wanted, seen)]
 
-    def _report_children(self, seen: ObservedCluster) -> list[Condition]:
+    def _child_conditions_while_suspended(self, seen: ObservedCluster) -> list[Condition]:
         """Return the conditions about the objects of a cluster that is paused or has an invalid spec."""
         return [
             *self._orphan_retained_pvcs(seen),

@@ -1,8 +1,8 @@
 """Builds the status of a SyblineCluster from the observed state and the plan. Pure.
 
 A condition keeps the time of its last change. An unchanged status is written only once a minute, to refresh
-`observedAt`, because each write wakes every watcher. `status.members` is also the record of which disk belongs to which
-member, so unknown values keep their last known ones.
+`observedAt`, because each write wakes every watcher. `status.members` also records which PVC belongs to which member,
+so that record is carried over while it cannot be observed.
 """
 
 import hashlib
@@ -151,7 +151,7 @@ def ready_condition(facts: list[Condition]) -> Condition:
         del should_be["TLSReady"]
     amiss = [reported[kind] for kind, wanted in should_be.items() if reported[kind].is_true is not wanted]
     if amiss:
-        cause = min(amiss, key=_cause_rank)
+        cause = min(amiss, key=_root_cause_sort_key)
         return Condition("Ready", False, cause.reason, cause.message)
     if (
         reported["Progressing"].reason == Refusal.RESTART_WAITS
@@ -181,7 +181,7 @@ def resource_conditions(
     return merge_conditions(facts, kept, generation=resource["metadata"]["generation"], now=now)
 
 
-def _cause_rank(amiss: Condition) -> int:
+def _root_cause_sort_key(amiss: Condition) -> int:
     """Return a sort key: the cause first, then consequences, then conditions that block nothing."""
     if amiss.reason not in REFUSALS:
         return 2
@@ -189,19 +189,19 @@ def _cause_rank(amiss: Condition) -> int:
 
 
 def with_unready_reason(phase: str, ready: Condition, *, is_done: bool = True) -> str:
-    """Return the text of the column STATUS, with the reason why the cluster is not ready.
+    """Return `phase`, the STATUS column of `kubectl get`, with the reason why the cluster is not ready.
 
-    While the operator waits, the text begins with the cause; consequences are left out.
+    The reason is appended if the plan `is_done`. Otherwise it is prepended, and only if it is a root cause.
     """
     if ready.is_true or (ready.message and ready.message in phase):
         return phase
     if is_done:
         return _truncate(f"{phase}; {ready.message or ready.reason}")
-    return _truncate(f"{ready.message}; {phase[:1].lower()}{phase[1:]}") if _cause_rank(ready) == 0 else phase
+    return _truncate(f"{ready.message}; {phase[:1].lower()}{phase[1:]}") if _root_cause_sort_key(ready) == 0 else phase
 
 
 def with_memory_warning(phase: str, facts: list[Condition]) -> str:
-    """Add the warning about memory to the column STATUS. It does not affect Ready, because the members serve."""
+    """Append any memory warning to `phase`, the STATUS column. The warning does not affect the Ready condition."""
     warnings = [fact.message for fact in facts if fact.type == "MemorySufficient" and not fact.is_true]
     return _truncate("; ".join([phase, *warnings]))
 
@@ -279,14 +279,14 @@ def _spec_condition(seen: ObservedCluster, goal: Goal) -> Condition:
 
 def _available_condition(seen: ObservedCluster, goal: Goal, ready: int) -> Condition:
     if not may_accept_clients(goal.replicas, seen):
-        return Condition("Available", False, TOO_FEW_VOTERS, _describe_voter_wait(seen, goal))
+        return Condition("Available", False, TOO_FEW_VOTERS, _too_few_voters_message(seen, goal))
     serves = ready > 0 and seen.is_open  # a member is ready only under a leader
     return Condition(
         "Available", serves, "Serving" if serves else "NotServing", f"{ready} of {goal.replicas} pods serve"
     )
 
 
-def _describe_voter_wait(seen: ObservedCluster, goal: Goal) -> str:
+def _too_few_voters_message(seen: ObservedCluster, goal: Goal) -> str:
     voters = len(seen.voters)
     return (
         f"clients can connect when {majority(goal.replicas)} of {goal.replicas} members vote, now {voters} "
@@ -296,7 +296,7 @@ def _describe_voter_wait(seen: ObservedCluster, goal: Goal) -> str:
 
 def _quorum_condition(seen: ObservedCluster, goal: Goal) -> Condition:
     if seen.membership is not None and not may_accept_clients(goal.replicas, seen):
-        return Condition("QuorumHealthy", False, TOO_FEW_VOTERS, _describe_voter_wait(seen, goal))
+        return Condition("QuorumHealthy", False, TOO_FEW_VOTERS, _too_few_voters_message(seen, goal))
     if seen.membership is not None:
         return Condition("QuorumHealthy", True, "LeaderConfirmed")
     if seen.locked_out:
@@ -309,7 +309,7 @@ def _quorum_condition(seen: ObservedCluster, goal: Goal) -> Condition:
 
 
 def _recovery_condition(seen: ObservedCluster, goal: Goal) -> Condition:
-    """Return whether a recovery is in progress, or why a request for one is rejected."""
+    """Return the Recovery condition: whether a quorum recovery is in progress, offered, or rejected."""
     if seen.recovery.record is not None:
         return Condition("Recovery", True, "UnderWay", f"as requested: {seen.recovery.record.request}")
     wrong = recovery.why_rejected(goal.recovery, seen)
@@ -346,13 +346,13 @@ def _truncate(text: str) -> str:
 
 
 def member_rows(seen: ObservedCluster) -> list[Json]:
-    """Return one row for each member, then one for each other pod. Without a leader, use the last known members."""
+    """Return `status.members`: the members (without a leader, the last known ones), then the other pods."""
     if seen.membership is not None:
         rows = [_member_row(seen, member) for member in seen.members]
     else:
-        rows = [_unconfirmed_row(seen, each.name, member, each) for member, each in seen.recorded.items()]
+        rows = [_unknown_role_member_row(seen, each.name, member, each) for member, each in seen.recorded.items()]
     named = {row["name"] for row in rows}
-    return rows + [_unconfirmed_row(seen, pod.name) for pod in seen.pods if pod.name not in named]
+    return rows + [_unknown_role_member_row(seen, pod.name) for pod in seen.pods if pod.name not in named]
 
 
 def _integrity_status(seen: ObservedIntegrity) -> Json:
@@ -368,7 +368,7 @@ def _integrity_status(seen: ObservedIntegrity) -> Json:
 
 def _member_row(seen: ObservedCluster, member: ObservedMember) -> Json:
     verdict = seen.verdicts.get(member.id)
-    lag_entries = 0 if member.caught_up else member.rough_lag
+    lag_entries = 0 if member.caught_up else member.rounded_lag
     blocked_by = "NO_VERDICT" if verdict is None else ("" if verdict.allowed else verdict.reason)
     return {
         "name": member.name,
@@ -383,7 +383,9 @@ def _member_row(seen: ObservedCluster, member: ObservedMember) -> Json:
     }
 
 
-def _unconfirmed_row(seen: ObservedCluster, name: str, member: int = 0, known: RecordedMember | None = None) -> Json:
+def _unknown_role_member_row(
+    seen: ObservedCluster, name: str, member: int = 0, known: RecordedMember | None = None
+) -> Json:
     """Return a `status.members` entry with role "unknown", for a leaderless member or a pod that has not joined."""
     own = {"memberId": str(member)} if known is not None else {}
     return {"name": name, "role": "unknown", **own, **_pod_fields(seen, member, name)}

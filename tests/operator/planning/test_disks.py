@@ -74,19 +74,19 @@ def test_volumes_left_by_a_scale_down_are_not_expanded() -> None:
 
 def test_only_a_new_statefulset_gets_the_expanded_claim_template() -> None:
     found = seen(claim(0, 2), claim(1, 1), claim(2, 1))
-    assert disks.template_size("2Gi", found) == "1Gi"
+    assert disks.pvc_template_size("2Gi", found) == "1Gi"
     pods = tuple(pod(ordinal) for ordinal in range(2))
     half = replace(found, workload=None, pods=pods)
-    assert disks.template_size("2Gi", half) == str(GIB)
+    assert disks.pvc_template_size("2Gi", half) == str(GIB)
     grown = replace(half, claims={NAMES.claim(0): claim(0, 2), NAMES.claim(1): claim(1, 2)})
-    assert disks.template_size("2Gi", grown) == "2Gi"
+    assert disks.pvc_template_size("2Gi", grown) == "2Gi"
 
 
 def test_recreated_statefulset_uses_the_actual_pvc_capacity_not_the_requested_size() -> None:
     """The status has the real size, with or without pods of the last StatefulSet, and the spec may return to it."""
     asked = replace(seen(claim(0, 9, has=1), claim(1, 9, has=2)), workload=None)
     for pods in ((), (pod(0), pod(1))):
-        assert disks.template_size("9Gi", replace(asked, pods=pods)) == str(GIB)
+        assert disks.pvc_template_size("9Gi", replace(asked, pods=pods)) == str(GIB)
 
 
 def pod(ordinal: int) -> ObservedPod:

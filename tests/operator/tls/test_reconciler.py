@@ -19,7 +19,7 @@ from sybline_operator.planning.observation import (
     ObservedPod,
     ObservedStatefulSet,
 )
-from sybline_operator.tls.reconciler import CertificateReconciler, verifying_authorities
+from sybline_operator.tls.reconciler import CertificateReconciler, cas_for_probing
 from tests.operator.api_stub import Answer, ApiStub
 from tests.operator.desired import NAMES, wanted
 from tests.operator.tls_world import BELOW, ROOT, through
@@ -127,6 +127,6 @@ def test_probe_verifies_with_the_current_cas_until_the_new_certificate_chain_is_
     in_force = through(0, BELOW, trusting=(ROOT,))
     given = through(0, trusting=(BELOW,))
     assert given.leaf == in_force.leaf
-    assert verifying_authorities(given, in_force) == in_force.authorities
+    assert cas_for_probing(given, in_force) == in_force.authorities
     follows = given.with_trusted_cas(given.authorities | in_force.authorities)
-    assert verifying_authorities(given, follows) == given.authorities
+    assert cas_for_probing(given, follows) == given.authorities

@@ -1,4 +1,4 @@
-"""Reads permissions from the claims of a verified token: RabbitMQ's scopes, and groups that stand for roles."""
+"""Derives permissions from a verified JWT's claims: RabbitMQ-style scopes, and groups that are mapped to roles."""
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -24,7 +24,7 @@ class LoginRejectedError(Exception):
 
 
 class KeysUnavailableError(LoginRejectedError):
-    """This member has not reached the issuer since it started. Another member may have the keys."""
+    """This member has not been able to fetch the issuer's signing keys yet. Another member may have them."""
 
 
 class RoleMapping(NamedTuple):

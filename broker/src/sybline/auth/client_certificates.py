@@ -24,7 +24,7 @@ _ALTERNATIVE_NAMES: Final[dict[str, Any]] = {
 
 @dataclass(frozen=True, slots=True)
 class CertificateReader:
-    """Applies the setting `tls.client_login`."""
+    """Extracts login identities from client certificates, using the field that `tls.client_login` selects."""
 
     name_from: str
     peer_identities: Sequence[str]

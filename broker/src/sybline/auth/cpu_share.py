@@ -1,6 +1,7 @@
-"""Gives password hashes a share of the CPU at normal priority, and the rest at a low one.
+"""Runs password hashing at normal priority within a CPU budget, and at low priority beyond it.
 
-At a low priority alone, logins time out on a busy machine. At normal priority alone, a flood of them slows confirms.
+If hashing always had low priority, logins would time out on a busy machine. If it always had normal priority, a flood
+of logins would delay publish confirms.
 """
 
 import os

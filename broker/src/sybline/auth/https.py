@@ -43,7 +43,7 @@ def describe_error(response: Mapping[str, Any], secrets: Iterable[str] = ()) -> 
 
 
 def parse_json_object(raw: bytes, source: object) -> dict[str, Any]:
-    """Return a JSON object, or raise a ProviderError that names its source."""
+    """Parse `raw` as a JSON object, or raise a ProviderError that names `source`."""
     try:
         found = json.loads(raw)
     except (ValueError, RecursionError) as error:

@@ -139,7 +139,10 @@ class TokenVerifier:
 
 
 def _decode_unverified(token: str) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Return the unverified header and claims. msgspec rejects the lone surrogates that the log cannot store."""
+    """Return a JWT's header and claims without verifying it.
+
+    The claims are parsed with msgspec because it rejects lone surrogates, which the Raft log cannot store.
+    """
     try:
         parts = jwt.api_jws.decode_complete(token, options=_UNVERIFIED)
         return parts["header"], msgspec.json.decode(parts["payload"], type=dict[str, Any])

@@ -1,11 +1,11 @@
 """Hashes and verifies passwords with scrypt in a thread pool, never on the event loop or in apply (U-4).
 
 Every failed login takes the same time, so it does not reveal whether a user exists (U-5). For an unknown user, the
-password is compared with a dummy hash. For a cheaper hash, of an earlier version or of RabbitMQ, the missing cost is
-added.
+password is compared with a dummy hash. A cheaper hash, from an earlier release or from RabbitMQ, is padded with extra
+scrypt work.
 
-A correct password is cached for as long as its hash is stored. Otherwise a client that starts many replicas, or that
-retries after a busy member missed its deadline, could keep that member busy indefinitely.
+Successful verifications are cached. Otherwise a client that starts many replicas, or that retries logins that timed
+out, could keep a member busy hashing indefinitely.
 """
 
 import asyncio
@@ -51,7 +51,7 @@ class PasswordHasher:
         cost_n: int = COST_N,
         at_once: int = limits.PASSWORD_HASHES_AT_ONCE,
     ) -> None:
-        """`pepper` keys every hash, unless it is empty. `cost_n` is scrypt's N, which only tests lower.
+        """`pepper` is an optional secret mixed into every hash. `cost_n` is scrypt's N, which only tests lower.
 
         `earlier_peppers` are variants of the pepper as release 0.1.0 may have read it. Each stored hash records which
         one it used.
@@ -74,15 +74,15 @@ class PasswordHasher:
 
     @property
     def pepper_checks(self) -> frozenset[bytes]:
-        """Return the `pepper_check` values of all hashes that can be verified. b"" stands for no pepper."""
+        """Return the fingerprints of all peppers that this hasher knows. b"" stands for no pepper."""
         return frozenset(self._peppers)
 
     def knows_pepper_of(self, stored: PasswordHash) -> bool:
-        """Return whether a hash was made with this pepper, or needs none."""
+        """Return whether this hasher has the pepper needed to verify `stored`. Imported hashes need none."""
         return stored.is_imported or stored.pepper_check in self._peppers
 
     async def hash(self, password: str, *, deadline_s: float, beside: PasswordHash | None = None) -> PasswordHash:
-        """Hash a password with a new salt. If `beside`, a stored hash, is given, use the same pepper.
+        """Hash a password with a new salt. If the stored hash `beside` is given, reuse its pepper.
 
         Raises:
             HashingOverloaded: the hashing queue is full.
@@ -96,7 +96,7 @@ class PasswordHasher:
         return replace(wanted, digest=digest)
 
     async def verify(self, password: str, stored: PasswordHash | None, *, deadline_s: float) -> bool:
-        """Return whether a password matches the stored hash. If `stored` is None, take as long and return False.
+        """Return whether a password matches `stored`. For None (unknown user), do a dummy hash and return False.
 
         Raises:
             HashingOverloaded: the hashing queue is full.
@@ -113,9 +113,9 @@ class PasswordHasher:
 
     @staticmethod
     def matches_imported(password: str, stored: PasswordHash) -> bool:
-        """Verify against a hash of RabbitMQ, in microseconds.
+        """Return whether a password matches a hash imported from RabbitMQ. This takes only microseconds.
 
-        After False, the caller must still call `verify`, for constant timing.
+        On a mismatch the caller must still call `verify`, so that all failed logins take the same time.
         """
         return hmac.compare_digest(rabbitmq_hashes.compute_digest(password.encode(), stored), stored.digest)
 
@@ -139,7 +139,7 @@ class PasswordHasher:
         )
 
     def _cache_key(self, password: bytes, stored: PasswordHash) -> bytes:
-        """Return the cache key of a password and its hash. It is keyed with a secret of this process."""
+        """Return the cache key for a password and its stored hash: an HMAC under a per-process secret."""
         return hmac.digest(self._cache_secret, stored.salt + stored.digest + password, "sha256")
 
     def _verify_and_cache(self, password: bytes, stored: PasswordHash) -> bool:
@@ -147,7 +147,7 @@ class PasswordHasher:
         name = self._cache_key(password, stored)
         if name in self._verified:  # Another call verified it while this one was queued.
             return True
-        is_correct = hmac.compare_digest(self._derive_with_time_padding(password, stored), stored.digest)
+        is_correct = hmac.compare_digest(self._hash_with_uniform_cost(password, stored), stored.digest)
         if is_correct:
             with self._lock:
                 self._verified[name] = None
@@ -155,8 +155,8 @@ class PasswordHasher:
                     del self._verified[next(iter(self._verified))]
         return is_correct
 
-    def _derive_with_time_padding(self, password: bytes, like: PasswordHash) -> bytes:
-        """Return the digest with the salt and cost of `like`, padding the time to that of the current cost."""
+    def _hash_with_uniform_cost(self, password: bytes, like: PasswordHash) -> bytes:
+        """Hash with the salt and parameters of `like`, adding dummy work if those are cheaper than the current ones."""
         digest = rabbitmq_hashes.compute_digest(password, like) if like.is_imported else _scrypt(password, like)
         today = self._dummy
         missing = (_cost(today) - _cost(like)) * today.cost_p // _cost(today)
@@ -194,7 +194,7 @@ class PasswordHasher:
             self._in_flight -= 1
 
     def _apply_pepper(self, password: str, like: PasswordHash) -> bytes:
-        """Return the password with the pepper that a hash was made with, if this member knows it."""
+        """Mix in the pepper that `like` was hashed with, or the current pepper if that one is unknown."""
         raw, pepper = password.encode(), self._peppers.get(like.pepper_check, self._pepper)
         return hmac.digest(pepper, raw, "sha256") if pepper and not like.is_imported else raw
 

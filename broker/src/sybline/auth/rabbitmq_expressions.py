@@ -1,4 +1,4 @@
-"""RabbitMQ's regular expressions: matches names with them, and translates them to names and prefixes."""
+"""Compiles RabbitMQ's permission regexes, and translates them to sets of exact names and prefixes."""
 
 import re
 import warnings

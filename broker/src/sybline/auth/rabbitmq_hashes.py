@@ -1,6 +1,6 @@
 """RabbitMQ's password hashes: one round of a hash function over a 4-byte salt and the password.
 
-They are cheap to brute-force, so a user keeps an imported one only until the first login.
+They are cheap to brute-force, so an imported hash is replaced with a scrypt hash at the user's first login.
 """
 
 import hashlib

@@ -1,4 +1,4 @@
-"""Converts the permissions of a RabbitMQ user to a role that allows no more than they do.
+"""Converts a RabbitMQ user's permission regexes to a Sybline role that grants no additional access.
 
 Only a cluster with members of release 0.4.0 or earlier needs this. Later ones evaluate the expressions (ADR-0026).
 
@@ -51,10 +51,10 @@ class SharedRole(NamedTuple):
 
 
 def build_shared_role(expressions: Expressions) -> SharedRole:
-    """Return a role that does not depend on the queues and exchanges that exist.
+    """Translate permission regexes to a role, independently of which queues and exchanges exist.
 
-    It allows one thing more than RabbitMQ: a prefix in `write` also covers the queues with that prefix through the
-    default exchange. A role has no other way to name exchanges that are declared later.
+    The role is more permissive than RabbitMQ in one way: a prefix in `write` also allows publishing to queues with that
+    prefix through the default exchange. Otherwise it could not cover exchanges that are declared later.
 
     Raises:
         ValueError: an expression is not a list of names and prefixes, or no role can express it.
@@ -125,7 +125,7 @@ class RoleConverter:
         internal: Sequence[str],
         is_shared: bool = False,
     ) -> None:
-        """`queues` and `exchanges`, with their kinds, are those of the export that exist in the cluster.
+        """`queues` and `exchanges` (name to type) are the exported objects that exist in the cluster.
 
         For `is_shared`, see `build_shared_role`.
         """
@@ -154,7 +154,7 @@ class RoleConverter:
         self.notes[f"{restriction}; add what it needs with a role of your own"] = None
 
     def _matching_names(self, what: str, expression: str) -> NameSet:
-        """Return the names of queues and exchanges that an expression matches, as far as they can be listed."""
+        """Return the queue and exchange names that a regex matches. A complex regex may yield only a subset."""
         found, is_exact = (_EVERYTHING, True) if expression in _ALL_NAMES else regex_to_name_set(expression)
         if not is_exact:
             pattern = compile_expression(expression)
@@ -183,7 +183,7 @@ class RoleConverter:
     def _allow_publishing(self, write: NameSet, restricted: Mapping[str, NameSet], internal: Iterable[str]) -> None:
         reaches_queues = BY_QUEUE_NAME in write
         safe = _EVERYTHING if reaches_queues or self._is_shared else NameSet()
-        allowed = self._routing_key_entities("publish to", write, safe, restricted)
+        allowed = self._routing_key_grants("publish to", write, safe, restricted)
         denied = NameSet(prefixes=frozenset(key for name in internal if allowed.covers_prefix(key := f"{name}/")))
         if not reaches_queues:
             denied = denied.with_names(name for name in self._queues if name in allowed)  # such as `events/failed`
@@ -210,16 +210,19 @@ class RoleConverter:
             destinations = destinations.with_names(name for name in (*self._queues, *self._exchanges) if name in both)
         if read and not write <= destinations.with_names([BY_QUEUE_NAME]):
             self._note_restriction("it may bind only the queues and exchanges that it may both write and read")
-        if destinations and (sources := self._routing_key_entities("bind to", read, both, restricted)):
+        if destinations and (sources := self._routing_key_grants("bind to", read, both, restricted)):
             names = (name for name in destinations.names if "/" not in name or name in sources)
             allowed = NameSet(sources.names.union(names), sources.prefixes | destinations.prefixes)
             denied = NameSet(frozenset(name for name in self._queues if name in allowed and name not in both))
             self._allow((Action.ADD_ROUTING_KEY, Action.DELETE_ROUTING_KEY), allowed, denied)
 
-    def _routing_key_entities(
+    def _routing_key_grants(
         self, verb: str, exchanges: NameSet, safe: NameSet, restricted: Mapping[str, NameSet]
     ) -> NameSet:
-        """Return the role entries for the routing keys of these exchanges. Only `safe` prefixes remain wildcards."""
+        """Return the `EXCHANGE/KEY` names and prefixes that grant access to these exchanges.
+
+        An exchange prefix stays a wildcard only if `safe` covers it; otherwise the known exchanges are listed by name.
+        """
         kept = frozenset(filter(safe.covers_prefix, self._exclude_exchanges(exchanges, restricted).prefixes))
         if kept != exchanges.prefixes:
             self._note_restriction(f"it may {verb} the imported exchanges that it matches, but not later ones")
@@ -251,7 +254,7 @@ class RoleConverter:
             self.rights |= dict.fromkeys((action.value for action in actions), right)
 
     def _format_entities(self, names: NameSet) -> list[str]:
-        """Return the entities of a permission, omitting names that a role would misinterpret."""
+        """Format names and prefixes (`prefix*`) for a role's allow or deny list, omitting those it cannot express."""
         entities = []
         for text, suffix in _drop_covered_names(names):
             if not text.endswith(ANY) and _is_valid_role_entity(text + suffix):
@@ -262,7 +265,7 @@ class RoleConverter:
 
 
 def _drop_covered_names(names: NameSet) -> list[tuple[str, str]]:
-    """Return the names and prefixes that no shorter prefix covers, each with its suffix in a role."""
+    """Return (name, "") and (prefix, "*") pairs, without those that a shorter prefix already covers."""
     prefixes = (each for each in names.prefixes if not (each and names.covers_prefix(each[:-1])))
     whole = (name for name in names.names if not names.covers_prefix(name))
     return sorted([*((name, "") for name in whole), *((prefix, ANY) for prefix in prefixes)])

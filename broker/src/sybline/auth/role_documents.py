@@ -31,7 +31,7 @@ _FOREIGN_PATTERN: Final = re.compile(
 
 
 class BadRoleDocument(Exception):
-    """An invalid role document, with the template of the error text and the values for its `{}`."""
+    """A role document is invalid. `values` fill the `{}` placeholders of the message `template`."""
 
     def __init__(self, template: str, *values: str | int) -> None:
         super().__init__(template, *values)
@@ -49,15 +49,15 @@ class RoleDocument:
 
     @property
     def has_patterns(self) -> bool:
-        """Return whether an entity is a pattern, such as `orders.*`."""
+        """Return whether any allow or deny entry is a wildcard pattern, such as `orders.*`."""
         return any(is_pattern(entity) for each in self.permissions for entity in (*each.allow, *each.deny))
 
 
 def parse_role_document(raw: str) -> RoleDocument:
     """Return the name and permissions of a role document. Other top-level keys are ignored.
 
-    An action may appear more than once, as in the original's documents. Its entries are merged. Commas separate
-    the entries of a string. In an array each string is one entry, whose name may contain commas.
+    As in the original Sybline, an action may appear more than once, and its entries are then merged. Entries are given
+    as a comma-separated string, or as an array with one entry per item, which allows commas in names.
 
     Raises:
         BadRoleDocument: the text is not a role document.
@@ -88,7 +88,7 @@ def _format_entries(permission: Permission) -> list[str]:
 
 
 def write_role_document(name: str, permissions: Iterable[Permission]) -> str:
-    """Return the document of a role. Callers pass it to `parse_role_document`, so both APIs share one validation.
+    """Serialize a role as JSON. Callers validate structured roles by passing the result to `parse_role_document`.
 
     Raises:
         BadRoleDocument: an entity is given for an action that takes none.

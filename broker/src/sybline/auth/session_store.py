@@ -1,8 +1,8 @@
 """Stores sessions in Redis, with one expiring key per token hash.
 
-Every command uses a single key, so Redis Cluster needs no common slot. The `redis` package finds the primary,
-reconnects and retries. This module bounds how long that takes, and starts over from the configured addresses if it is
-not enough. Revocations are stored in the log instead (ADR-0011), because Redis may lose its latest writes.
+Every command uses a single key, so it works with Redis Cluster. The `redis` package finds the primary, reconnects and
+retries. This module adds a timeout, and rediscovers the nodes from the configured addresses after a failure.
+Revocations are stored in the Raft log instead (ADR-0011), because Redis may lose its latest writes.
 """
 
 import asyncio
@@ -39,7 +39,7 @@ class StoreUnreachable(Exception):
 
 
 class StoredSession(msgspec.Struct, frozen=True, array_like=True):
-    """The record of one token. Later versions may append fields."""
+    """The session record that Redis stores for one token. Later releases may append fields."""
 
     token_hash: bytes  # The same hash as in the key.
     user: str
@@ -89,7 +89,7 @@ def tls_context(options: StoreOptions) -> ssl.SSLContext | None:
 
 
 class SessionStore:
-    """Reads and writes the tokens of one realm."""
+    """Stores the sessions of one realm in Redis. A realm is a key prefix; clusters in it share their sessions."""
 
     def __init__(self, options: StoreOptions, tls: ssl.SSLContext | None = None) -> None:
         """Connect lazily, so that a member can start without Redis.
@@ -146,7 +146,7 @@ class SessionStore:
     async def check_health(self) -> None:
         """Check that every Redis primary can write, read and delete a key.
 
-        Only this clears `trouble`, because a Redis that serves reads may still reject writes.
+        Only this check clears the last error (`trouble`), because a Redis that serves reads may still reject writes.
         """
         is_healthy = (bool(self.trouble) and await self._rediscover_nodes()) or await self._is_healthy(self._redis)
         if is_healthy and self.trouble:
@@ -189,7 +189,7 @@ class SessionStore:
         return True
 
     async def _probe_keys(self, redis: Any) -> list[str]:
-        """Return one key for each primary. No token has such a key, because a token's hash is hexadecimal."""
+        """Return one health-check key per Redis primary. They cannot collide with session keys, which end in hex."""
         keys = (f"{self._prefix}health:{number}" for number in range(_PROBE_KEYS_MAX))
         if self._options.mode != "cluster":
             return [next(keys)]
@@ -280,7 +280,7 @@ async def _close_clients(clients: Iterable[Any]) -> None:
 
 
 def _build_clients(options: StoreOptions, tls: ssl.SSLContext | None) -> tuple[Any, list[Any]]:
-    """Return the client for commands, and the clients of the Sentinels. They have no common base class."""
+    """Return the main Redis client and the Sentinel clients. They are typed Any for lack of a common base class."""
     transport: dict[str, Any] = {"socket_timeout": _SOCKET_S, "socket_connect_timeout": _SOCKET_S}
     if tls is not None:
         transport["ssl"] = True

@@ -73,7 +73,10 @@ async def fetch_keys(issuer: str, url: str, client: HttpsClient) -> tuple[str, M
 async def fetch_kubernetes_keys(
     api_url: str, client: HttpsClient, token_file: Path, audience: str
 ) -> tuple[str, Mapping[str, Any]]:
-    """Fetch the keys of ServiceAccounts. `jwks_uri` is ignored, because only the API server may see our own token."""
+    """Fetch the ServiceAccount issuer and its JWKS from the Kubernetes API server.
+
+    The advertised `jwks_uri` is ignored, because this member's token must not be sent to any other server.
+    """
     token, base = (await asyncio.to_thread(read_file, token_file)).decode(errors="replace").strip(), api_url.rstrip("/")
     try:
         own = jwt.decode(token, options={"verify_signature": False}).get("aud")
@@ -110,7 +113,7 @@ class KeyCache:
             await asyncio.sleep(RETRY_S if self.problem else self._refresh_s)
 
     async def refresh_on_demand(self) -> None:
-        """Refresh the keys because none verified a token. Such refreshes are rate-limited."""
+        """Refresh the keys after a token failed verification, at most once per RETRY_S."""
         if (now_s := self._clock.monotonic_s()) - self._demanded_s >= RETRY_S:
             self._demanded_s = now_s
             self._begin_loading()

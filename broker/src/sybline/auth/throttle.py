@@ -59,7 +59,7 @@ class LoginThrottle:
         self._digest_key = secrets.token_bytes(_DIGEST_BYTES)
 
     def __len__(self) -> int:
-        """Return the number of remembered pairs."""
+        """Return the number of tracked (user, source address) pairs."""
         return len(self._table)
 
     def retry_after_s(self, user: str, source: str) -> float:

@@ -36,7 +36,7 @@ class EffectiveSettings:
         self._cached = own()
 
     def _merged_settings(self) -> Settings:
-        """Return this member's settings with the cluster's values. The result is cached, as each fetch needs it."""
+        """Return this member's settings, overridden by the cluster-wide values. Cached, as every fetch reads them."""
         common, own = self._machine().settings, self._own()
         if self._cache_key is None or self._cache_key[0] is not common or self._cache_key[1] is not own:
             self._cached = _with_cluster_values(own, common)
@@ -75,7 +75,10 @@ class EffectiveSettings:
 
     # --- for the member ---
     def values_to_adopt(self) -> tuple[tuple[str, str], ...]:
-        """Return the values that the cluster must adopt if this member is the leader."""
+        """Return the (name, value) pairs of this member's configuration that the cluster has not adopted.
+
+        The cluster adopts them only if this member is the leader.
+        """
         adopted, own = self._machine().settings.adopted, self._own()
         values = {name: _setting_text(own, name) for name in COMMON_KEYS}
         return tuple((name, value) for name, value in values.items() if adopted.get(name) != value)
@@ -83,7 +86,8 @@ class EffectiveSettings:
     def differences(self, *, leads: bool) -> tuple[str, ...]:
         """Describe each of this member's values that is overridden, with the CLI command that resolves it.
 
-        If `leads` is true, only an administrator's values count, because the cluster is about to adopt the leader's.
+        If this member is the leader (`leads`), report only an administrator's overrides, because the cluster is about
+        to adopt its other values.
         """
         return tuple(
             _describe_override(each)
@@ -128,7 +132,7 @@ def _find_source(common: CommonSettings, name: str) -> SettingSource:
 
 
 def _with_cluster_values(own: Settings, common: CommonSettings) -> Settings:
-    """Return a member's settings with the values of the cluster."""
+    """Return the member's `own` settings, overridden by the cluster-wide values."""
     values = {}
     for name, text in {**common.adopted, **common.chosen}.items():
         if name in COMMON_KEYS:

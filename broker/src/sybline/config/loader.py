@@ -16,7 +16,12 @@ from pydantic_core import ErrorDetails
 
 from sybline import limits
 from sybline.addresses import split_address
-from sybline.config.compat.original_names import NAMES, check_member_id_is_set, read_original_names, settings_implied_by
+from sybline.config.compat.original_names import (
+    NAMES,
+    check_member_id_is_set,
+    implied_bootstrap_setting,
+    read_legacy_variables,
+)
 from sybline.config.compat.stored_paths import DATA_KEY, resolve_legacy_paths
 from sybline.config.problems import UNKNOWN_KEY, ConfigError, format_invalid_value
 from sybline.config.settings import KEYS, Settings, value_of, with_values
@@ -48,7 +53,7 @@ PLAIN_TEXT_WARNING = "TLS is off: clients and members communicate in plaintext"
 
 
 def optional_config_path(file: Path) -> Path:
-    """Return the path of the optional file that belongs to a configuration file.
+    """Return the path of `FILE.optional`, which supplements the configuration file `FILE`.
 
     Its unknown keys are warnings, and older releases do not read it at all. So a tool such as the operator can provide
     new settings without knowing which release a member runs.
@@ -91,7 +96,7 @@ class Source:
         try:
             reading = SourceValues() if self.file is None else _read_files(self.file, content)
         except ConfigError as error:
-            reading = _unreadable_source(error)
+            reading = _source_values_from_read_error(error)
         return _merge_and_validate(self, content, reading)
 
 
@@ -130,7 +135,7 @@ def load_settings(
     try:
         content = source.read()
     except ConfigError as error:
-        return _merge_and_validate(source, ConfigContents(), _unreadable_source(error))
+        return _merge_and_validate(source, ConfigContents(), _source_values_from_read_error(error))
     return source.load(content)
 
 
@@ -160,7 +165,7 @@ def _read_files(file: Path, content: ConfigContents) -> SourceValues:
     return reading
 
 
-def _unreadable_source(error: ConfigError) -> SourceValues:
+def _source_values_from_read_error(error: ConfigError) -> SourceValues:
     return SourceValues(problems=list(error.problems), is_unread=True)
 
 
@@ -169,10 +174,10 @@ def _merge_and_validate(source: Source, content: ConfigContents, file: SourceVal
     defaults = read_defaults(source.environment)
     overrides = read_overrides(source.overrides)
     store = next((each.given[_STORE] for each in (overrides, own, file, defaults) if _STORE in each.given), None)
-    original = read_original_names(source.environment, with_redis=store is not None and store.value == "redis")
-    given, problems = merge_sources([defaults, settings_implied_by(original), file, original, own, overrides])
+    original = read_legacy_variables(source.environment, with_redis=store is not None and store.value == "redis")
+    given, problems = merge_sources([defaults, implied_bootstrap_setting(original), file, original, own, overrides])
     problems += [] if file.is_unread else check_member_id_is_set(given)
-    choice = resolve_legacy_paths(given, overriding=_find_overriding_default(given, defaults, file))
+    choice = resolve_legacy_paths(given, overriding=_find_legacy_image_data_dir(given, defaults, file))
     given = choice.given
     problems += choice.problems
     settings, wrong, found = _parse_settings(
@@ -226,10 +231,10 @@ def _overridden_variable_warnings(original: Mapping[str, RawSetting], own: Mappi
     ]
 
 
-def _find_overriding_default(
+def _find_legacy_image_data_dir(
     given: Mapping[str, RawSetting], defaults: SourceValues, file: SourceValues
 ) -> RawSetting | None:
-    """Return the container image's data directory if it overrode the user's in release 0.1.0, as DATA_DIR."""
+    """Return the image's default data directory if release 0.1.0 would have preferred it to the user's setting."""
     chosen = given.get(DATA_KEY)
     was_weaker = chosen is not None and (chosen is file.given.get(DATA_KEY) or chosen.name == "RAFT_VOL_DIR")
     return defaults.given.get(DATA_KEY) if was_weaker else None
@@ -304,7 +309,7 @@ def _read_secret_files(
 ) -> tuple[Settings, frozenset[str], list[str]]:
     """Return the settings with their secret files read, the keys whose file is unusable, and the problems.
 
-    This also adds to `earlier_secrets`.
+    For a secret with surrounding whitespace, add the values that release 0.1.0 may have read to `earlier_secrets`.
     """
     problems, wrong = [], set()
     for key, file_key in ALTERNATIVES.items():

@@ -1,4 +1,4 @@
-"""Builds the verifiers for tokens and client certificates. The imports cost 10 MB, so they are lazy."""
+"""Builds the verifiers for tokens and client certificates. Their modules take 10 MB of RAM, so imports are lazy."""
 
 from functools import partial
 from typing import TYPE_CHECKING
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 def load_token_verifier(settings: Settings, clock: Clock) -> "TokenVerifier | None":
-    """Return the verifier, or None if no issuer is trusted. No issuer is contacted yet.
+    """Return the JWT verifier, or None if no issuer is configured. This makes no network request.
 
     Raises:
         TlsFileError: a file is missing, or cannot be used.
@@ -67,7 +67,7 @@ def _load_kubernetes_issuer(section: ServiceAccountsSection, clock: Clock) -> "T
 
 
 def build_certificate_reader(settings: Settings, tls: "MemberTls | None") -> "CertificateReader | None":
-    """Return the reader, or None if certificate login is off."""
+    """Return the reader of client certificate identities, or None if certificate login is off."""
     if tls is None or settings.tls.client_login == "none":
         return None
     from sybline.auth.client_certificates import CertificateReader

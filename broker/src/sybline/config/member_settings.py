@@ -58,7 +58,7 @@ def member_settings(settings: Settings, tls: "PeerTls | None", *, earlier_secret
 
 
 def _is_seed(path: Path | None, name: str) -> bool:
-    """Return whether the file exists and names this member, which permits it to bootstrap a cluster.
+    """Return whether the seed file exists and names this member, which may then bootstrap a new cluster.
 
     Raises:
         OSError: the file exists but cannot be read. Guessing could bootstrap a second cluster.
@@ -69,7 +69,7 @@ def _is_seed(path: Path | None, name: str) -> bool:
 
 
 def _read_required_voters(seed_file: Path | None) -> int:
-    """Return how many voters a seed's cluster needs before it accepts messages, or 0 if it needs none.
+    """Return how many voters a newly bootstrapped cluster needs before it accepts publishes; 0 means no minimum.
 
     The number has its own file, because release 0.1.0 accepts only the member name in the seed file.
 
@@ -93,7 +93,7 @@ def _own_address(settings: Settings) -> str:
 
 
 def resource_watermarks(chosen: LimitsSection) -> Watermarks:
-    """Return the watermarks at which publishes are rejected. The memory ratio refers to this process's limit."""
+    """Return the disk and memory thresholds at which publishes are rejected."""
     memory_bytes = chosen.memory_high_mark_bytes
     if memory_bytes is None:
         memory_bytes = int(memory_limit_bytes() * chosen.memory_high_mark_ratio)

@@ -38,7 +38,7 @@ class ConfigError(InvalidContentError):
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """One error line and the keys that it concerns. A key that is invalid by itself is not compared with others."""
+    """A validation error and the settings involved. It is suppressed if one of them already failed to parse."""
 
     text: str
     keys: frozenset[str] = frozenset()

@@ -30,7 +30,7 @@ class ReloadingSessionStore:
     """A session store that reloads its password and certificate files, so that rotation needs no restart."""
 
     def __init__(self, settings: Settings) -> None:
-        """Read the files. The store connects with the first command.
+        """Load the password and certificate files. The connection to Redis is opened lazily.
 
         Raises:
             TlsFileError: one of them cannot be used.
@@ -43,7 +43,7 @@ class ReloadingSessionStore:
         self.store = SessionStore(*self._watched.current)
 
     async def watch_files(self) -> None:
-        """Poll the files and the store until cancelled, and reconnect when the files change."""
+        """Until cancelled, check the health of Redis and poll the files. Reconnect when the files change."""
         while True:
             await self._pause.wait(limits.SETTINGS_CHECK_S)
             await self.store.check_health()

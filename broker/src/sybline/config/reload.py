@@ -1,4 +1,4 @@
-"""Hot reload: the effective settings are those from startup, with the live keys of the current file.
+"""Hot reload of the configuration file. Only "live" keys are applied; other changes wait for a restart.
 
 A changed file is validated as a whole, as at startup and with the same command line and environment. Other modules read
 the effective settings on every use, and see all changes of a file atomically. Components that keep a copy are notified
@@ -32,9 +32,9 @@ class SettingsChange:
 
 
 def split_live_and_pending(running: Settings, wanted: Settings) -> SettingsChange:
-    """Return which of the new values a running member can apply.
+    """Split the changed settings into those that apply at once (live) and those that need a restart (pending).
 
-    A live key also waits for the restart if its new value conflicts with a key that needs one.
+    A live setting is also deferred if its new value conflicts with the settings that stay in effect until the restart.
     """
     changed = {
         path: value_of(wanted, path)

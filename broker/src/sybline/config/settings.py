@@ -536,7 +536,7 @@ class Key:
 
     @property
     def name(self) -> str:
-        """Return the documented name. It differs from `path` for the limits of queues, and both are accepted."""
+        """Return the documented name. For queue limits it differs from the stored `path`; users may write either."""
         return documented_setting_name(self.path)
 
     @property
@@ -575,7 +575,7 @@ def value_of(settings: Settings, path: str) -> object:
 
 
 def with_values(settings: Settings, chosen: Mapping[str, object]) -> Settings:
-    """Return settings in which these keys, as "section.key", have these values."""
+    """Return a copy of `settings` with the `chosen` values, which are keyed by "section.key"."""
     for path, value in chosen.items():
         section, _, name = path.partition(".")
         changed = getattr(settings, section).model_copy(update={name: value})

@@ -58,7 +58,7 @@ class RawSetting:
 
 @dataclass(slots=True)
 class SourceValues:
-    """The values from one source."""
+    """The raw settings, errors and warnings from one source, such as the file or the environment."""
 
     given: dict[str, RawSetting] = field(default_factory=dict)
     problems: list[str] = field(default_factory=list)
@@ -184,7 +184,7 @@ def read_yaml(path: Path, content: bytes) -> SourceValues:
 
 
 def read_tree(tree: Mapping[str, Any], under: str) -> SourceValues:
-    """Return the keys below `under` in a document, as if they were a file of their own."""
+    """Read settings from a mapping embedded in another document. `under` is its path there, for error messages."""
     reading = SourceValues()
     _TreeReader(reading, lambda key, _at: f"{under}.{key}").read(tree, under)
     return reading
@@ -200,7 +200,7 @@ def _as_text(value: object) -> str | None:
 
 
 class _TreeReader:
-    """Walks one document; only known keys are followed."""
+    """Collects the settings of a parsed document into `SourceValues`, and reports unknown keys."""
 
     def __init__(self, reading: SourceValues, name_of: Callable[[str, KeyPath], str]) -> None:
         """`name_of` converts a key's path in the document to its name in error messages."""

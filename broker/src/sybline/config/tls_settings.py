@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 def client_files(tls: TlsSection) -> TlsFiles:
-    """Return the files of the gRPC and HTTP listeners, by default those in `tls.directory`."""
+    """Return the TLS file paths of the client listeners, by default those in `tls.directory`."""
     ca = tls.ca_file or tls.directory / CA_NAME
     return TlsFiles(
         certificate=tls.cert_file or tls.directory / CERTIFICATE_NAME,
@@ -23,7 +23,7 @@ def client_files(tls: TlsSection) -> TlsFiles:
 
 
 def peer_files(tls: TlsSection) -> TlsFiles:
-    """Return the files for connections between members, by default those for clients."""
+    """Return the TLS file paths for connections between members. They default to those of the client listeners."""
     clients = client_files(tls)
     ca = tls.peer_ca_file or clients.ca
     return TlsFiles(

@@ -6,7 +6,7 @@ from urllib.parse import urlsplit
 
 from sybline import limits
 from sybline.addresses import split_address
-from sybline.config.compat.original_names import original_name_of
+from sybline.config.compat.original_names import legacy_variable_for
 from sybline.config.problems import Problem, quote_value
 from sybline.config.settings import KEYS, Settings, show_setting, value_of
 from sybline.config.values import split_redis_address
@@ -17,11 +17,11 @@ Names = Callable[[str], str]  # Maps a key to the name under which it was set.
 
 def format_missing_key(key: str, why: str) -> str:
     """Return the error line for a required key that is missing."""
-    return f"{key} ({original_name_of(key) or KEYS[key].environment_name}): missing; {why}"
+    return f"{key} ({legacy_variable_for(key) or KEYS[key].environment_name}): missing; {why}"
 
 
 def find_conflicts(settings: Settings, name_of: Names) -> Iterator[Problem]:
-    """Yield every rule that the settings break."""
+    """Yield a Problem for each cross-setting rule that is violated."""
     yield from _check_heartbeat(settings, name_of)
     yield from _check_ports(settings, name_of)
     yield from _check_peers(settings, name_of)
@@ -100,7 +100,7 @@ def _check_peers(settings: Settings, name_of: Names) -> Iterator[Problem]:
 
 
 def _check_secrets(settings: Settings) -> Iterator[Problem]:
-    """Outside development, passwords and secrets must be set, so that no port is open to everyone."""
+    """Check that an admin password and peer authentication are configured, except in development mode."""
     peer, admin = settings.peer, settings.admin
     has_password = bool(admin.password.get_secret_value() or admin.password_file)
     if admin.generate_password and not has_password:
@@ -130,7 +130,7 @@ def _check_secrets(settings: Settings) -> Iterator[Problem]:
 
 
 def _check_max_body_size(settings: Settings, name_of: Names) -> Iterator[Problem]:
-    """Check that the largest body fits in memory many times, and replicates within the election timeout."""
+    """Check the maximum message size against the memory watermark and the election timeout."""
     key, body_bytes = "limits.body_bytes_max", settings.limits.body_bytes_max
     mark, mark_bytes = "limits.memory_high_mark_bytes", settings.limits.memory_high_mark_bytes
     if mark_bytes is not None and body_bytes * limits.MEMORY_PER_BODY_MIN > mark_bytes:

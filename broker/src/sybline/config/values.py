@@ -1,6 +1,6 @@
 """The value types of settings. Each validates a value and describes the allowed values.
 
-All values arrive as text, so the file, the environment and the command line follow one rule. No file is read here.
+All values arrive as text, so they are parsed alike from the file, the environment and the command line.
 """
 
 import re
@@ -90,7 +90,7 @@ def _check_peer_address(address: str) -> str:
 
 
 def _parse_peers(value: object) -> object:
-    """Turn `2=host:port,3=host:port`, the form of the environment, into a mapping."""
+    """Parse a peer list such as `2=host:port,3=host:port` into a mapping of member id to address."""
     if not isinstance(value, str):
         return value
     peers: dict[str, str] = {}
@@ -117,7 +117,7 @@ def _check_user_name(name: str) -> str:
 
 
 def _parse_bytes(value: object) -> object:
-    """Turn `16MiB` into a number; anything else is left to the parser of numbers."""
+    """Convert a size such as `16MiB` to bytes. Return other values unchanged, for pydantic to parse."""
     text = str(value)
     for unit, size in _BYTE_UNITS.items():
         number = text.removesuffix(unit).rstrip()

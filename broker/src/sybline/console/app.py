@@ -1,4 +1,4 @@
-"""The console's pages and their JSON API. Every request is forwarded to a member with the cookie's session."""
+"""The console's pages and JSON API. API requests go to a cluster member, with the session token from the cookie."""
 
 import contextlib
 from collections import Counter
@@ -28,8 +28,8 @@ from sybline.console.browser import (
     SameOriginOnly,
     SessionCookie,
     StripPathPrefix,
-    explain_plain_http,
     find_cookie,
+    https_required_message,
     read_login_body,
 )
 from sybline.console.gateway import CALL_S, Gateway, UserSession
@@ -151,11 +151,11 @@ class Console:
     def _cookie(self, request: Request) -> SessionCookie:
         return find_cookie(request.headers, requires_https=self._is_secure)
 
-    def _explain_plain_http(self, request: Request) -> str:
-        return explain_plain_http(request.headers) if self._is_secure else ""
+    def _https_required_message(self, request: Request) -> str:
+        return https_required_message(request.headers) if self._is_secure else ""
 
     async def _log_in(self, request: Request) -> Response:
-        if problem := self._explain_plain_http(request):
+        if problem := self._https_required_message(request):
             return JSONResponse({"message": problem, "reason": "HTTPS_REQUIRED"}, status_code=400)
         cookie = self._cookie(request)
         token = await self._gateway.log_in(*await _read_login(request))
@@ -193,7 +193,7 @@ class Console:
                 raise
             response = accounts_pb2.WhoAmIResponse(cluster_id=_read_cluster_id(error))
         cluster = self._name or response.cluster_id or self._gateway.addresses[0]  # Release 0.2.0 reports no id.
-        problem = self._explain_plain_http(request)
+        problem = self._https_required_message(request)
         return JSONResponse(
             {
                 **message_to_json(response),
@@ -210,7 +210,7 @@ class Console:
         return UserSession(self._gateway, token if token.isascii() and token.isprintable() else "", vhost)
 
     def _history(self, vhost: str) -> History:
-        """Return the samples of a virtual host.
+        """Return the recent queue statistics of a virtual host.
 
         Call it only after a member has confirmed access to that virtual host.
         """
@@ -239,7 +239,7 @@ class Console:
         return [
             row
             for each in await self._list_queues_by_vhost(request)
-            for row in self._sample_rows(each.selector, each.queues)
+            for row in self._record_samples_and_build_rows(each.selector, each.queues)
         ]
 
     async def _get_queues(self, request: Request) -> Response:
@@ -250,10 +250,12 @@ class Console:
         """Return the first page of queues, to show while the full list, which may take many calls, is loading."""
         session, call_request = self._session(request), pb.ListQueuesRequest(page_size=_FIRST_PAGE_SIZE)
         page: pb.ListQueuesResponse = await session.call("Queues.ListQueues", call_request)
-        return JSONResponse({"queues": self._sample_rows(session.vhost, page.queues), "total": page.total})
+        return JSONResponse(
+            {"queues": self._record_samples_and_build_rows(session.vhost, page.queues), "total": page.total}
+        )
 
-    def _sample_rows(self, vhost: str, queues: Sequence[pb.Queue]) -> list[ShownQueue]:
-        """Sample these queues and return their rows."""
+    def _record_samples_and_build_rows(self, vhost: str, queues: Sequence[pb.Queue]) -> list[ShownQueue]:
+        """Record these queues' statistics in the history, and return their table rows."""
         history = self._history(vhost)
         history.record_samples(queues, self._clock.monotonic_s())
         return [history.build_row(queue) | {"vhost": vhost} for queue in queues]
@@ -267,7 +269,7 @@ class Console:
     async def _get_traffic(self, request: Request) -> Response:
         """Return the combined recent traffic, the queues with the worst problems, and a summary per virtual host."""
         listings = await self._list_queues_by_vhost(request)
-        rows = [self._sample_rows(each.selector, each.queues) for each in listings]
+        rows = [self._record_samples_and_build_rows(each.selector, each.queues) for each in listings]
         troubled = [shown for some in rows for shown in some if shown["trouble"]]
         troubled.sort(key=lambda shown: (severity_sort_key([shown["trouble"]]), -shown["ready"]))
         ready, rates_in, rates_out = sum_series(
@@ -281,7 +283,7 @@ class Console:
         call_request = pb.GetQueueRequest(name=request.query_params.get("name", ""), with_consumers=True)
         session = self._session(request)
         response: pb.GetQueueResponse = await session.call("Queues.GetQueue", call_request)
-        [shown] = self._sample_rows(session.vhost, [response.queue])
+        [shown] = self._record_samples_and_build_rows(session.vhost, [response.queue])
         ready, rates_in, rates_out = self._history(session.vhost).time_series(response.queue.name)
         queue = message_to_json(response.queue)
         return JSONResponse({"shown": shown, "queue": queue, "ready": ready, "ins": rates_in, "outs": rates_out})
@@ -303,7 +305,7 @@ class Console:
 
 
 def _summarise_vhost(listing: VhostQueues, rows: Sequence[ShownQueue]) -> dict[str, object]:
-    """Return the sums and the problems of a virtual host."""
+    """Return a virtual host's queue totals, problem counts and nearly reached limits."""
     return {
         "name": listing.vhost.name,
         "queues": len(rows),

@@ -38,7 +38,7 @@ class Assets:
         return HTMLResponse(self._index)
 
     async def serve(self, request: Request) -> Response:
-        """Return a file. During a rolling upgrade, the digest may be that of another release: then it is not cached."""
+        """Serve a static file. It is cacheable only if the URL has this release's content digest."""
         name = request.path_params["name"]
         if (content := self._files.get(name)) is None:
             raise HTTPException(404, "there is no such file")

@@ -71,8 +71,8 @@ def find_cookie(headers: Headers, *, requires_https: bool) -> SessionCookie:
     return SessionCookie(name, CookieAttributes(path=url.path, secure=is_secure, httponly=True, samesite="strict"))
 
 
-def explain_plain_http(headers: Headers) -> str:
-    """Return why this browser would drop a cookie with the attribute Secure, or "" if it would keep it."""
+def https_required_message(headers: Headers) -> str:
+    """Return an error message if plain HTTP would make the browser drop a Secure cookie, else ""."""
     base = headers.get(BASE_HEADER) or headers.get("origin", "")
     found = re.match(r"http://(\[[^\]]*\]|[^:/]*)", base)
     if found is None or _is_loopback(found[1].strip("[]")):  # Browsers trust loopback, as in `kubectl port-forward`.
@@ -84,7 +84,7 @@ def explain_plain_http(headers: Headers) -> str:
 
 
 async def read_login_body(request: Request) -> bytes:
-    """Return the body of a login. Anyone may send such a request, so its size and its time are limited."""
+    """Read the body of a login request. The sender is unauthenticated, so a size limit and a timeout apply."""
     try:
         async with asyncio.timeout(limits.UNAUTHENTICATED_REQUEST_S_MAX):
             return await read_body(request, limits.UNAUTHENTICATED_REQUEST_BYTES_MAX)
@@ -106,7 +106,7 @@ class SameOriginOnly:
 
 
 def _explain_cross_site(headers: Headers) -> str:
-    """Return which headers point to another origin, or "" if the sender is a page of the console or a program."""
+    """Return why a request counts as cross-origin, or "" if it is same-origin or not from a browser."""
     site, origin = headers.get("sec-fetch-site", "none"), headers.get("origin")
     if site not in ("same-origin", "none"):
         return f"the header Sec-Fetch-Site is {quote(site)}"
@@ -136,7 +136,7 @@ class StripPathPrefix:
 
 
 def _first_forwarded(headers: Headers, name: str) -> str:
-    """Return the value that the proxy nearest to the browser has set; further proxies append theirs."""
+    """Return the first value of an `X-Forwarded-*` header, which the proxy nearest to the browser has set."""
     return headers.get(name, "").partition(",")[0].strip()
 
 

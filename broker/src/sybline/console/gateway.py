@@ -75,7 +75,7 @@ class UserSession:
     vhost: str = ""  # Empty for the default one.
 
     def for_cluster(self) -> "UserSession":
-        """Return this session without its virtual host, for cluster-wide calls that must survive its deletion."""
+        """Return this session without a virtual host, so that cluster-wide calls work even if that vhost is deleted."""
         return replace(self, vhost="")
 
     async def call(self, method: str, request: Any, *, at: str = "", within_s: float = POLL_TIMEOUT_S) -> Any:

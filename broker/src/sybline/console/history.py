@@ -1,4 +1,4 @@
-"""Recent samples of each queue, taken from the listings that users request. Members keep no history.
+"""Recent queue statistics for the charts, sampled whenever a user lists queues. Members keep no history.
 
 A queue is sampled only while a page shows it, so its history may be short.
 """
@@ -57,9 +57,9 @@ class History:
         self._queues: dict[str, _QueueSamples] = {}
 
     def record_samples(self, queues: Iterable[pb.Queue], now_s: float) -> None:
-        """Add a sample of each queue whose last one is old enough.
+        """Record a sample of each queue, at most about once per EVERY_S.
 
-        Where samples are missing, the charts get a straight line and the mean rates.
+        Gaps are filled with linearly interpolated message counts and average rates.
         """
         for queue in queues:
             totals, depth = queue.totals, queue.counts.ready + queue.counts.retained
@@ -84,11 +84,12 @@ class History:
             del self._queues[name]
 
     def build_row(self, queue: pb.Queue) -> ShownQueue:
-        """Return the row of a queue that has been sampled.
+        """Return a queue's table row as JSON data. Call `record_samples` for the queue first.
 
         `origin` is the source queue of a dead-letter queue, "" if the source was deleted, and None for other queues.
-        `in` and `out` are None until there are two samples. `trouble` is the first of `troubles`, or "".
-        A stream has no `out`.
+        `in` and `out` are messages per second, or None until there are two samples. `trouble` is the kind of the most
+        severe problem, or "".
+        For a stream, `out` is always None.
         """
         known, counts = self._queues[queue.name], queue.counts
         troubles = self.troubles(queue)
@@ -138,13 +139,13 @@ class History:
     def summed_series(self, queues: Iterable[pb.Queue]) -> Series:
         """Return the series of these queues, summed. A queue counts as empty before its first sample.
 
-        Streams are left out. Their reads are not in the log, so they would look like a growing backlog.
+        Streams are left out: reading them removes no messages, so they would look like a growing backlog.
         """
         return sum_series([self.time_series(queue.name) for queue in queues if not queue.HasField("stream")])
 
 
 def sum_series(series: Sequence[Series]) -> Series:
-    """Return the sums of series that end at the same time."""
+    """Sum time series sample by sample, aligned at their newest sample."""
     ready, rates_in, rates_out = (
         [round(sum(samples), 1) for samples in zip_longest(*(reversed(each[column]) for each in series), fillvalue=0.0)]
         for column in range(3)

@@ -15,9 +15,10 @@ _TRANSFER_FIRST: Final = "Transfer leadership before stopping it"
 
 
 async def fetch_members_overview(session: UserSession) -> Shown:
-    """Return the members, the last backup and whether there is a leader. Without one, use a member's local view.
+    """Return the members, the last backup and whether there is a leader.
 
-    All calls run concurrently, because without a leader each of them runs into its timeout.
+    Without a leader, the membership comes from one member's local view. The calls run concurrently, so that their
+    timeouts do not add up.
 
     Raises:
         AioRpcError: The user may not list members, or no member responded.
@@ -35,7 +36,7 @@ async def fetch_members_overview(session: UserSession) -> Shown:
     view = by_leader.result() if has_leader else own
     stoppable = {one.member.id: verdict for one, verdict in zip(own.members, verdicts, strict=True)}
     members = [
-        _build_member_card(one, states.get(one.member.id), stoppable.get(one.member.id, admin.MayStopResponse()))
+        _member_to_json(one, states.get(one.member.id), stoppable.get(one.member.id, admin.MayStopResponse()))
         for one in view.members
     ]
     return {"members": members, "has_leader": has_leader, "backup": _describe_newest_backup(states.values())}
@@ -98,10 +99,10 @@ def _integrity_to_json(integrity: admin.MemberIntegrity) -> Shown:
     }
 
 
-def _build_member_card(
+def _member_to_json(
     view: admin.MemberView, state: admin.MemberStatusResponse | None, verdict: admin.MayStopResponse
 ) -> Shown:
-    """Return a member's card. `state` is None if the member did not respond."""
+    """Return the JSON data that the console shows for a member. `state` is None if the member did not respond."""
     status = state or admin.MemberStatusResponse()
     because = status.session_store_unreachable_because
     ready = state.ready if state else view.healthy and view.caught_up

@@ -1,7 +1,7 @@
 """The routes of single sign-on.
 
-The provider redirects to the console's first page, whose script posts the result. So every route is a same-origin POST,
-and all cookies can be `SameSite=Strict` and `HttpOnly`.
+The identity provider redirects to the console's start page, whose script posts the result back. So every route is a
+same-origin POST, and all cookies can be `SameSite=Strict` and `HttpOnly`.
 """
 
 import secrets
@@ -39,7 +39,7 @@ class SignOnRoutes:
         return response
 
     async def finish(self, request: Request) -> Response:
-        """Log in. The body is the query of the provider's redirect."""
+        """Complete a single sign-on. The request body is the query string of the identity provider's redirect."""
         cookie, returned = self._find_cookie(request), (await read_login_body(request)).decode(errors="replace")
         verifier = request.cookies.get(cookie.name + _VERIFIER_SUFFIX, "")
         tokens = await self._provider.redeem_code(_read_redirect_uri(request), verifier, dict(parse_qsl(returned)))
@@ -62,7 +62,7 @@ class SignOnRoutes:
 
 
 def _read_redirect_uri(request: Request) -> str:
-    """Return the redirect URI. The provider accepts only those that are registered with it."""
+    """Return the console's base URL as the OAuth redirect URI, which must be registered with the provider."""
     if not (base := request.headers.get(BASE_HEADER)):
         raise invalid("request", f"single sign-on needs the header {BASE_HEADER}; a proxy must pass it on")
     return base

@@ -1,6 +1,6 @@
 """The console as a client of an OpenID Connect provider: the authorization code flow with PKCE (RFC 7636).
 
-The console only obtains a token. A member verifies it, as it does that of any other client.
+The console only obtains the JWT. A cluster member verifies it, like any other client's token.
 """
 
 import asyncio
@@ -42,7 +42,7 @@ class SignOnOptions:
 
     @property
     def permission_scopes(self) -> list[str]:
-        """Return the scopes that look like permissions. Their prefix is not checked, as only members know it."""
+        """Return the requested scopes that look like permissions or tags, ignoring the prefix (`oidc.scope_prefix`)."""
         return [each for each in self.scope.split() if _GRANTING.search(each)]
 
 
@@ -112,7 +112,7 @@ class SingleSignOn:
         else:
             form["client_id"] = options.client_id
         endpoint = await self._find_endpoint("token_endpoint")
-        async with self._request_slot_or_raise():
+        async with self._request_semaphore_unless_full():
             found = await self._new_client().request(endpoint, authorization=authorization, form=form)
         if not is_jwt(token := str(found.get(f"{options.token}_token"))):
             raise ProviderError(
@@ -122,14 +122,14 @@ class SingleSignOn:
 
     async def _find_endpoint(self, name: str) -> str:
         if self._clock.monotonic_s() - self._discovered_s >= _DISCOVERY_S:
-            async with self._request_slot_or_raise():
+            async with self._request_semaphore_unless_full():
                 self._discovered = await self._new_client().discover(self._options.issuer)
             self._discovered_s = self._clock.monotonic_s()
         if not (endpoint := str(self._discovered.get(name))).startswith("https://"):
             raise ProviderError(f"the provider's {name} is not an https URL")
         return endpoint
 
-    def _request_slot_or_raise(self) -> asyncio.Semaphore:
+    def _request_semaphore_unless_full(self) -> asyncio.Semaphore:
         if self._slots.locked():
             raise ProviderError("too many logins are waiting for the identity provider; try again")
         return self._slots

@@ -83,7 +83,7 @@ def describe_active_limit(queue: pb.Queue) -> str:
 def describe_vhost_limits(vhost: vhosts_pb2.Vhost) -> list[str]:
     """Return the limits that a virtual host has almost reached.
 
-    Reaching one rejects clients even if their queues look healthy.
+    At such a limit, requests are rejected even though the individual queues look healthy.
     """
     usage = (
         (each.name, getattr(vhost, each.name.removeprefix("max_")), most) for each, most in vhost.limits.ListFields()

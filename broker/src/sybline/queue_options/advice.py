@@ -17,9 +17,9 @@ def find_warnings(
     has_route: Callable[[str, str], bool],
     expiring: int = 0,
 ) -> Iterator[str]:
-    """Yield the warnings about all options of a queue.
+    """Yield a warning for each option of a queue that has no effect, or may lose or strand messages.
 
-    These are not errors, because the missing part may be created next.
+    These are not errors, because a missing exchange or binding may be created later.
 
     Args:
         options: The options.

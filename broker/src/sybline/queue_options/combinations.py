@@ -12,7 +12,7 @@ STREAM_OPTIONS: Final = (*RETENTION_OPTIONS, "max_messages", "max_bytes")
 
 
 def check_combination(options: QueueOptions, *, dead_letters: bool) -> None:
-    """Check the options that a queue would have; unspecified ones count as their defaults.
+    """Check a queue's options for conflicts with each other. Unspecified options count as their defaults.
 
     Args:
         options: The options, each within its range.
@@ -64,7 +64,7 @@ def check_dead_letter_queue(options: QueueOptions) -> None:
 
 
 def check_stream(options: QueueOptions, *, is_stream: bool) -> None:
-    """Check that a stream has only the options of streams, and that no other queue has a retention.
+    """Check that a stream has only options that streams support, and that only streams have retention options.
 
     Raises:
         InvalidOption: an option is invalid for this queue type.

@@ -26,7 +26,7 @@ class InvalidOption(ValueError):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QueueField(ABC):
-    """One option of a queue, with its spelling at each entry point."""
+    """The definition of one queue option: its names, default, help text and allowed values."""
 
     name: str = ""  # in Python, in definitions, in the audit log and in the proto message QueueOptions
     label: str
@@ -105,7 +105,7 @@ class Number(QueueField):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limit(Number):
-    """A numeric limit, supported since release 0.2.0. A cluster setting gives its default, and 0 means no limit."""
+    """Max messages, bytes or attempts. A cluster setting gives the default, and 0 means no limit."""
 
     key: str  # in the proto message QueueLimits, in exports and in the setting; also an alias of flag and name
     python_alias: str = ""  # the keyword of release 0.2.0
@@ -120,18 +120,18 @@ class Limit(Number):
 
     @property
     def setting(self) -> str:
-        """The cluster setting that gives the default, as members store and list it."""
+        """The stored name of the cluster setting that holds this limit's default, such as `queues.deliveries`."""
         return f"queues.{self.key}"
 
     @property
     def setting_name(self) -> str:
-        """The documented name of `setting`."""
+        """The documented name of that cluster setting, such as `queues.max_attempts`."""
         return f"queues.{self.name}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Duration(Number):
-    """A time in milliseconds. As text, it has a unit."""
+    """A duration option, stored in milliseconds and written with a unit, such as `30s`."""
 
     is_age: bool = False  # see `parse_duration_ms`
 
@@ -146,7 +146,7 @@ class Duration(Number):
 
     @property
     def allowed_text(self) -> str:
-        """The texts that `parse` accepts, in words."""
+        """A description of the values that `parse` accepts, for error messages."""
         in_range = (
             f"a duration such as 30s or 5m, from {self.format_value(self.minimum)} to {self.format_value(self.maximum)}"
         )
@@ -214,7 +214,7 @@ class OneOf(QueueField):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Name(QueueField):
-    """The name of an exchange or a routing key, or "" for none. Members check its characters, as for every name."""
+    """An option that names an exchange or a routing key, or "" for none. Only its length is validated here."""
 
     default: str = ""
 

@@ -18,7 +18,7 @@ def _option(definition: QueueField) -> Any:
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
 class QueueOptions:
-    """The options of a queue. An option is None if it is not specified; a limit is 0 if there is none."""
+    """The options of a queue. None means unspecified, and a limit of 0 means unlimited."""
 
     max_messages: int | None = _option(
         Limit(
@@ -276,15 +276,15 @@ class QueueOptions:
         return {each.name: value for each in FIELDS if (value := getattr(self, each.name)) is not None}
 
     def limits(self) -> dict[str, Any]:
-        """Return the specified limits."""
+        """Return those of max_messages, max_bytes and max_attempts that are specified, by name."""
         return {each.name: value for each in LIMITS if (value := getattr(self, each.name)) is not None}
 
     def features(self) -> dict[str, Any]:
-        """Return the specified options that are not limits. Members of release 0.2.0 know none of them."""
+        """Return the specified "features": all options other than the three limits. Release 0.2.0 has none."""
         return {each.name: value for each in FEATURE_FIELDS if (value := getattr(self, each.name)) is not None}
 
     def custom_features(self) -> dict[str, Any]:
-        """Return the part of `features` that differs from the built-in defaults."""
+        """Return the non-limit options that differ from their built-in defaults."""
         return {name: value for name, value in self.features().items() if value != _FEATURE_DEFAULTS[name]}
 
     def with_defaults(self, defaults: "QueueOptions") -> "QueueOptions":
@@ -292,13 +292,16 @@ class QueueOptions:
         return replace(defaults, **self.specified())
 
     def completed(self) -> "QueueOptions":
-        """Return these options with unspecified features set to their defaults. Limits stay unspecified."""
+        """Return a copy with defaults for the unspecified non-limit options. Unspecified limits stay None."""
         # A full exclusive or auto-delete queue skips messages instead of rejecting the publish (F-11).
         overflow: dict[str, Any] = {"overflow": "skip"} if self.is_exclusive_or_auto_delete else {}
-        return self.with_defaults(QueueOptions(**_FEATURE_DEFAULTS | overflow)).with_backoff_covering_delay(self)
+        return self.with_defaults(QueueOptions(**_FEATURE_DEFAULTS | overflow)).with_max_retry_delay_raised(self)
 
-    def with_backoff_covering_delay(self, requested: "QueueOptions") -> "QueueOptions":
-        """Return these options with the maximum backoff raised to fit the retry delay, unless the user has set it."""
+    def with_max_retry_delay_raised(self, requested: "QueueOptions") -> "QueueOptions":
+        """Return these options with a default `retry_delay_max_ms` increased to at least `retry_delay_ms`.
+
+        It is left unchanged if `requested` specifies it.
+        """
         most_ms = _FEATURE_DEFAULTS["retry_delay_max_ms"]
         if requested.retry_delay_max_ms is None and self.retry_delay_max_ms == most_ms < (self.retry_delay_ms or 0):
             return replace(self, retry_delay_max_ms=self.retry_delay_ms)
@@ -306,7 +309,7 @@ class QueueOptions:
 
     @classmethod
     def read(cls, given: Mapping[str, object]) -> "QueueOptions":
-        """Return the options with these values, which may be spelled like `30s` or `drop-oldest`.
+        """Parse and validate options given by name. Values may be text, such as `30s` or `drop-oldest`.
 
         Raises:
             InvalidOption: a value is out of range.
@@ -340,7 +343,10 @@ class QueueOptions:
         return cls(**named | {each.name: values.get(each.name) for each in FEATURE_FIELDS})
 
     def to_keys(self) -> dict[str, Any]:
-        """Return the options as a definitions file entry. Default non-limit options are omitted, for release 0.2.0."""
+        """Return the options as an entry of a definitions file.
+
+        Non-limit options at their default are omitted, so that release 0.2.0 can read the entry.
+        """
         by_key = {each.key: value for each in LIMITS if (value := getattr(self, each.name)) is not None}
         return by_key | self.custom_features()
 
@@ -365,7 +371,7 @@ class QueueOptions:
 
     @classmethod
     def effective_of(cls, queue: Any) -> "QueueOptions":
-        """Like `from_queue`, but with the changes of the policies that match the queue."""
+        """Return the effective options of a Queue proto, after the matching policies are applied."""
         if not queue.HasField("effective_options"):
             return cls.from_queue(queue)
         return cls.from_proto(queue.effective_options).completed()
@@ -375,7 +381,7 @@ class QueueOptions:
         return {each.key: value for each in LIMITS if (value := getattr(self, each.name))}
 
     def to_request(self, defaults: "QueueOptions | None" = None) -> dict[str, Any]:
-        """Return the fields of a CreateQueueRequest, which can have only limits.
+        """Return the `options` and `limits` fields of a CreateQueueRequest, which supports only limit options.
 
         Members of release 0.2.0 read only `limits`, which must set all limits or none. Unspecified ones are filled in
         from `defaults`, or else are unlimited.
@@ -399,7 +405,7 @@ class QueueOptions:
         return cls(**{each.name: getattr(features, each.name) for each in FEATURE_FIELDS})
 
     def to_stored(self) -> dict[str, Any]:
-        """Return the limits as fields of a command. All of them must be specified."""
+        """Return the limits as fields of a state machine command. All limits must be specified."""
         return {each.stored: getattr(self, each.name) or each.stored_no_limit for each in LIMITS}
 
 

@@ -1,4 +1,4 @@
-"""Rate limits: how people write them, their defaults, and which of two is stricter."""
+"""Parses, formats and compares the delivery rate limits of queues."""
 
 import re
 from collections.abc import Mapping
@@ -23,7 +23,7 @@ class Rate(NamedTuple):
 
     @classmethod
     def of(cls, limit: int, period_ms: int = 0, burst: int = 0) -> "Rate":
-        """Return the rate of these options. The period defaults to a second, and the burst to one second's worth."""
+        """Build a Rate. The period defaults to a second, and the burst to one second's deliveries (at least 2)."""
         period_ms = period_ms or _SECOND_MS
         return cls(limit, period_ms, burst or max(_BURST_MIN, limit * _SECOND_MS // period_ms))
 

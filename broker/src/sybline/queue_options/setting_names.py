@@ -1,7 +1,7 @@
 """The two names of the settings for queue limits.
 
-Users read the name of the option, such as `queues.max_attempts`. The log and the API keep that of release 0.2.0,
-`queues.deliveries`, because released members and clients look for it. Both are accepted.
+The documented name matches the queue option, such as `queues.max_attempts`. The Raft log and the API keep the name from
+release 0.2.0, `queues.deliveries`, which released members and clients expect. Users may write either.
 """
 
 from typing import Final

@@ -1,4 +1,4 @@
-"""Decides whether a REST request is served on its port at this moment, and sends its response."""
+"""Admission control for REST: rejects requests that a port cannot serve now, and sends responses in chunks."""
 
 from collections.abc import Callable
 from contextlib import ExitStack

@@ -42,7 +42,7 @@ _CORS_S: Final = 600  # How long a browser may cache a preflight response.
 
 
 class RestApi:
-    """The routes of one member. Each port that serves REST mounts them."""
+    """A member's REST routes, shared by all ports that serve REST."""
 
     def __init__(
         self,

@@ -98,7 +98,7 @@ def describe_path_routes(prefix: str, schemas: dict[str, Any]) -> dict[str, Any]
 
 
 def _describe_body(route: PathRoute, message: Any, in_path: list[str], schemas: dict[str, Any]) -> dict[str, Any]:
-    """Return the schema of the fields that are not in the path, or nothing if there are none."""
+    """Return the OpenAPI `requestBody` for the request fields that are not path parameters, or {} if there are none."""
     describe_message(message.DESCRIPTOR, schemas)
     whole = schemas[message.DESCRIPTOR.full_name]
     fields = {name: schema for name, schema in whole["properties"].items() if name not in in_path}

@@ -1,4 +1,4 @@
-"""Requests and responses of the API as JSON, in protobuf's own mapping: 64-bit numbers are strings, bytes are base64.
+"""Converts API messages to and from protobuf's JSON mapping: 64-bit numbers are strings, bytes are base64.
 
 protobuf's parser is lenient: it skips characters that are not base64, takes the last of two spellings of a field, and
 reads `[]` as an empty message. So a request is checked here before the parser gets it.
@@ -21,7 +21,7 @@ from sybline.documents.document import VALUES_MAX, DocumentError
 from sybline.documents.json_reader import parse_json
 from sybline.queue_options import FIELDS, LIMITS, InvalidOption, split_rate
 from sybline.rest.defaults import find_warnings
-from sybline.rest.selections import check_selection
+from sybline.rest.selections import reject_empty_selection
 from sybline.service.errors import CallError, TrustedText, escape
 from sybline.service.validation import invalid
 from sybline.util.byte_sizes import to_bytes
@@ -82,7 +82,7 @@ def parse_json_body(body: bytes, *, is_batch: bool = False) -> dict[str, Any]:
 def read_message(
     body: bytes, message: M, in_path: Mapping[str, str] = MappingProxyType({}), warnings: list[str] | None = None
 ) -> M:
-    """Fill and return the message of a request.
+    """Parse a JSON request body into the protobuf `message`, and return it.
 
     Args:
         body: The request body, a JSON object or nothing.
@@ -94,7 +94,7 @@ def read_message(
         CallError: A field is unknown or given twice, or its value does not fit.
     """
     given = parse_json_body(body, is_batch=isinstance(message, mq_pb2.BatchMessages))
-    check_selection(message.DESCRIPTOR.full_name, given)
+    reject_empty_selection(message.DESCRIPTOR.full_name, given)
     checked = _check_message(message.DESCRIPTOR, given, "", [] if warnings is None else warnings)
     if warnings is not None:
         warnings += find_warnings(message.DESCRIPTOR.full_name, given)
@@ -118,7 +118,7 @@ def normalise_field_names(given: Mapping[str, Any], names: tuple[str, ...], pref
     Raises:
         CallError: A key is unknown, or two keys spell the same name.
     """
-    spellings, named = _list_spellings(names), {}
+    spellings, named = _field_names_by_spelling(names), {}
     for key, value in given.items():
         name = spellings.get(key)
         if name is None:
@@ -132,7 +132,7 @@ def normalise_field_names(given: Mapping[str, Any], names: tuple[str, ...], pref
 
 
 def add_path_fields(given: Mapping[str, Any], in_path: Mapping[str, str]) -> dict[str, Any]:
-    """Return the fields of the body and those of the path.
+    """Merge the URL's path parameters into the fields of the request body.
 
     Raises:
         CallError: The body and the path give different values for a field.
@@ -149,7 +149,7 @@ def add_path_fields(given: Mapping[str, Any], in_path: Mapping[str, str]) -> dic
 
 
 @cache
-def _list_spellings(names: tuple[str, ...]) -> dict[str, str]:
+def _field_names_by_spelling(names: tuple[str, ...]) -> dict[str, str]:
     spellings: dict[str, str] = {}
     for name in names:
         first, *others = name.split("_")
@@ -160,7 +160,7 @@ def _list_spellings(names: tuple[str, ...]) -> dict[str, str]:
 
 # --- values ---
 def _check_message(descriptor: Any, given: Any, place: str, warnings: list[str]) -> dict[str, Any]:
-    """Return a message's object in a form that protobuf's parser reads without guessing."""
+    """Validate a JSON object against a protobuf descriptor, and return it normalised for `ParseDict`."""
     if not isinstance(given, dict):
         raise _invalid_value(place, "a JSON object")
     prefix, fields = f"{place}." if place else "", descriptor.fields_by_name
@@ -258,7 +258,7 @@ def _check_base64(value: Any, place: str) -> str:
 
 
 def _strip_line_breaks(text: str) -> str:
-    """Remove line breaks, but only where encoders put them."""
+    """Unwrap base64 that is wrapped at 64 or 76 columns. Text with irregular line breaks is returned unchanged."""
     *full, last = re.split("\r?\n", text.removesuffix("\n").removesuffix("\r"))
     is_wrapped = any(all(len(line) == length for line in full) for length in _BASE64_LINE_LENGTHS)
     return "".join((*full, last)) if is_wrapped else text

@@ -224,7 +224,7 @@ def describe_body(schema: Mapping[str, Any], *, is_required: bool) -> dict[str, 
 
 
 def _describe_response(method: Any, schemas: dict[str, Any]) -> Mapping[str, Any]:
-    """Return the response schema. That of Login includes the token, which gRPC sends as metadata."""
+    """Return a method's response schema. For Login, add the token, which gRPC sends as metadata."""
     schema = describe_message(method.output_type, schemas)
     if method.name != "Login":
         return schema
@@ -239,14 +239,14 @@ def describe_message(message: Any, schemas: dict[str, Any]) -> dict[str, str]:
         required = _REQUIRED.get(message.full_name, "").split()
         properties = {field.name: _field_schema(field, schemas) for field in message.fields}
         for name in required:
-            properties[name] = {**properties[name], **_describe_required(message, message.fields_by_name[name])}
+            properties[name] = {**properties[name], **_required_field_schema(message, message.fields_by_name[name])}
         schemas[message.full_name] = {"type": "object", "properties": properties, "additionalProperties": False}
         if required:
             schemas[message.full_name]["required"] = required
     return {"$ref": f"#/components/schemas/{message.full_name}"}
 
 
-def _describe_required(message: Descriptor, field: Any) -> Mapping[str, Any]:
+def _required_field_schema(message: Descriptor, field: Any) -> Mapping[str, Any]:
     """Return the constraints and an example for a required field. A default value counts as missing."""
     is_text = field.type in (FieldDescriptor.TYPE_STRING, FieldDescriptor.TYPE_BYTES)
     described: dict[str, Any] = {}

@@ -82,7 +82,7 @@ def check_query(request: Request, *allowed: str) -> None:
 
 
 def _check_url_encoding(request: Request) -> None:
-    """Reject escapes that would be decoded to U+FFFD, and so to another name than the caller sent."""
+    """Reject percent-escapes that are not UTF-8. Decoding them to U+FFFD would silently change a name."""
     try:
         unquote_to_bytes(request.scope["raw_path"] + b"?" + request.scope["query_string"]).decode()
     except UnicodeDecodeError as error:

@@ -64,7 +64,7 @@ def original_routes(dispatch: Dispatch) -> Iterator[Route]:
         ("GET", "/login", _check_token),
         ("GET", "/info/isLeader", _is_leader),
         ("GET", "/info/routing", _get_routing_keys),
-        ("GET", "/info/routing/{key:path}", _queues_of_key),
+        ("GET", "/info/routing/{key:path}", _get_queues_for_routing_key),
         ("GET", "/info/queues", _get_queue_names),
         ("GET", "/info/all", _get_bindings),
         ("GET", "/info/accounts", _get_user_names),
@@ -262,7 +262,7 @@ async def _get_routing_keys(dispatch: Dispatch, request: Request) -> Response:
     return JSONResponse({"keys": list(_queues_by_routing_key(await _list_queues(dispatch, request)))})
 
 
-async def _queues_of_key(dispatch: Dispatch, request: Request) -> Response:
+async def _get_queues_for_routing_key(dispatch: Dispatch, request: Request) -> Response:
     queues = _queues_by_routing_key(await _list_queues(dispatch, request)).get(request.path_params["key"])
     if queues is None:
         return JSONResponse({"message": "invalid routing key name, does not exist"}, status_code=404)

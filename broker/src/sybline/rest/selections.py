@@ -1,4 +1,4 @@
-"""Prevents an empty selection from meaning "everything".
+"""Rejects requests with an explicitly empty filter, which the API would treat as "select everything".
 
 In protobuf, an empty list or a zero is indistinguishable from an omitted field, and some methods then act on
 everything. JSON can distinguish them, and `"ids": []` is what a script sends when it has found nothing.
@@ -14,7 +14,7 @@ _END_SESSIONS: Final = "sybline.v1.EndSessionsRequest"
 _REDRIVE_SELECTORS: Final = ("ids", "count", "reason")
 
 
-def check_selection(message: str, given: dict[str, Any]) -> None:
+def reject_empty_selection(message: str, given: dict[str, Any]) -> None:
     """Reject an explicitly empty selection. `message` is the full name of the request's protobuf type.
 
     Raises:

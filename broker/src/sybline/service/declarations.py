@@ -179,7 +179,7 @@ class QueueDeclarations:
         if options.rate_limit == 0:
             options = options.with_defaults(QueueOptions(rate_period_ms=0, rate_burst=0))
         own = queue.declared.own
-        wanted = options.with_defaults(QueueOptions(**own.by_name())).with_backoff_covering_delay(options)
+        wanted = options.with_defaults(QueueOptions(**own.by_name())).with_max_retry_delay_raised(options)
         for name in (name for name in FIXED_FIELDS if getattr(wanted, name) != getattr(own.features, name)):
             raise rejection_error(Rejected(Reason.OPTION_FIXED, queue.name, (name,)))
         check_combination(wanted, dead_letters=own.config.dead_letter)

@@ -153,7 +153,7 @@ def parse_key(pem: bytes, path: Path) -> ec.EllipticCurvePrivateKey | rsa.RSAPri
 
 
 def check_key_matches_certificate(pem: bytes, certificate: x509.Certificate, path: Path) -> bytes:
-    """Return the private key of a certificate as `encode_key` writes it.
+    """Check that a private key matches a certificate, and return the key as normalised PKCS #8 PEM.
 
     Raises:
         TlsFileError: the key belongs to another certificate, or cannot be used.

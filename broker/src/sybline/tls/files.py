@@ -13,7 +13,7 @@ KEY_NAME: Final = "key.pem"
 
 
 class TlsFileError(InvalidContentError):
-    """Files that cannot be used for TLS. Each text names a file and the reason, without a line break."""
+    """TLS files are unreadable or invalid. Each of `texts` is one line with a file name and the reason."""
 
     def __init__(self, *texts: str) -> None:
         super().__init__("; ".join(texts))

@@ -1,4 +1,4 @@
-"""TLS of the client port, for both gRPC engines. Each new connection gets the current material."""
+"""TLS credentials for both gRPC engines, grpcio and nghttp2. New connections get the latest certificate."""
 
 import ssl
 from collections.abc import Callable
@@ -16,13 +16,13 @@ _HTTP2_CIPHERS: Final = "ECDHE+AESGCM:ECDHE+CHACHA20"  # For TLS 1.2 (RFC 9113 Â
 class GrpcCredentials:
     """The TLS 1.2 and 1.3 credentials of the client port.
 
-    grpcio either requires a client certificate or does not request one.
+    grpcio has no optional client authentication: it either requires a certificate or does not request one.
     """
 
     def __init__(self, current: Callable[[], Pem], *, require_client_certificate: bool, is_login: bool = False) -> None:
-        """`current` returns the same object until the material is replaced.
+        """`current` returns the PEM contents, and must return the same object until the files are reloaded.
 
-        With `is_login`, nghttp2 requests a client certificate.
+        With `is_login` (certificate login is enabled), nghttp2 requests a client certificate even if none is required.
         """
         self._current = current
         self._requires_certificate = require_client_certificate
@@ -49,7 +49,7 @@ class GrpcCredentials:
         given = self._current()
 
         def fetch_rotated_certificate() -> grpc.ServerCertificateConfiguration | None:
-            """Return the material if it was replaced. gRPC calls this from its own threads, one call at a time."""
+            """Return the new configuration after a reload, else None. gRPC calls this serially from its threads."""
             nonlocal given
             previous, given = given, self._current()
             return None if given is previous else _grpc_certificate_config(given)

@@ -57,7 +57,7 @@ class IssuePlan:
 
 
 class Issuer:
-    """Writes the files that are missing or outdated. `written` and `kept` list them afterwards."""
+    """Writes missing or outdated keys and certificates. `written` and `kept` list the changed and reused paths."""
 
     def __init__(self, clock: Clock, *, force: bool = False) -> None:
         """`clock` sets the start of validity. `force` replaces everything, including keys."""

@@ -1,4 +1,4 @@
-"""Builds TLS contexts, and tests them against each other before they are used.
+"""Builds TLS contexts from a certificate, its key and the trusted CAs (the "material"), and tests them.
 
 The test is a full handshake in memory, so this module rejects what other members would reject: a foreign CA, a wrong
 key usage, or an incomplete chain. A context never changes after it is built.
@@ -32,7 +32,7 @@ HANDSHAKE_ROUNDS_MAX: Final = 8  # flights of messages; TLS 1.3 needs two
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """The purpose of TLS material, which determines how strict its contexts are."""
+    """The TLS requirements of one kind of connection: from clients, or between members."""
 
     name: Literal["clients", "peers"]  # in logs and metrics
     minimum: ssl.TLSVersion
@@ -52,7 +52,7 @@ class Material:
 
 
 def build_material(files: TlsFiles, pem: Pem, usage: Usage, *, now_s: float) -> Material:
-    """Return validated material. `pem` is the content of the files; `files` only names them in errors.
+    """Validate the PEM contents and build their TLS contexts. `files` only supplies the paths for error messages.
 
     Raises:
         TlsFileError: the content cannot be used; the texts name each file and the reason.

@@ -1,4 +1,4 @@
-"""TLS of one member: the material for clients and for peers, and the task that watches their files."""
+"""A member's certificates for client and peer connections, and the task that reloads them when files change."""
 
 import asyncio
 import ssl
@@ -33,7 +33,7 @@ class MemberTls:
     """The certificates and TLS contexts of all listeners of a member. The constructor loads the files."""
 
     def __init__(self, plan: TlsPlan, clock: Clock) -> None:
-        """Load the material.
+        """Load and validate the certificates, keys and CAs.
 
         Raises:
             TlsFileError: the files cannot be used.
@@ -68,7 +68,7 @@ class MemberTls:
         )
 
     def http_context(self) -> ssl.SSLContext:
-        """Return the context for the next HTTP connection. It requires no certificate, because probes have none."""
+        """Return the context for a new HTTP connection. It requires no client certificate: health probes have none."""
         return self._clients.material.listening
 
     def start(self, die: Die) -> None:
@@ -76,7 +76,7 @@ class MemberTls:
         self._watch = supervise(self._watch_files(), name="tls files", die=die)
 
     def stop(self) -> None:
-        """Stop watching the files; may be called without a start."""
+        """Stop watching the files. This is a no-op if `start` was not called."""
         if self._watch is not None:
             self._watch.cancel()
 

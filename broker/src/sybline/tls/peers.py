@@ -35,10 +35,10 @@ def peer_identities(cluster_id: str) -> tuple[str, ...]:
 
 
 class PeerTls:
-    """TLS between members; the transport's `PeerSecurity`."""
+    """Provides TLS contexts and certificate checks between members. Implements the transport's `PeerSecurity`."""
 
     def __init__(self, store: TlsStore, identities: tuple[str, ...]) -> None:
-        """Every member certificate carries one of the `identities`. Errors name the first."""
+        """A member certificate must have one of `identities` as a URI SAN. Error messages quote the first."""
         self._store = store
         self._identities = identities
 

@@ -43,12 +43,12 @@ def make_key() -> ec.EllipticCurvePrivateKey:
 
 
 def new_ca_name() -> x509.Name:
-    """Return a unique name, because some clients find a CA by its name, and trust two during a rotation."""
+    """Return a unique CA subject name. Some clients look up CAs by name, and two are trusted during a rotation."""
     return _x509_name(f"Sybline CA {secrets.token_hex(4)}")
 
 
 def sign_ca(key: ec.EllipticCurvePrivateKey, name: x509.Name, *, now: datetime, ends: datetime) -> x509.Certificate:
-    """Return the certificate of a CA that may sign members and clients, and no other CA."""
+    """Return a self-signed CA certificate that may sign leaf certificates, but no intermediate CAs."""
     builder = (
         _certificate_builder(name, now, ends)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)

@@ -1,4 +1,4 @@
-"""Holds the last valid TLS material for clients or for peers. It stays in use while the files are invalid.
+"""Holds the last valid certificate, key and CAs (the "material"), which stay in use if the files become invalid.
 
 `check` runs in a thread, one call at a time. The listeners read `material` from the loop and from gRPC's threads.
 """
@@ -31,12 +31,12 @@ class TlsStore:
 
     @property
     def material(self) -> Material:
-        """Return the material for new handshakes."""
+        """Return the current certificate and TLS contexts, for new handshakes."""
         return self._watched.current
 
     @property
     def replaced(self) -> int:
-        """Return how often the material was replaced."""
+        """Return how many times changed TLS files were reloaded successfully."""
         return self._watched.replaced
 
     @property
@@ -46,7 +46,7 @@ class TlsStore:
 
     @property
     def left_s(self) -> float:
-        """Return the seconds until the certificate expires, which are negative once it has."""
+        """Return the seconds until the certificate expires; negative if it has expired."""
         return self.material.certificate.not_after_s - self._clock.wall_ms() / 1000
 
     @property

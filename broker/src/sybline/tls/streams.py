@@ -1,4 +1,4 @@
-"""The server side of TLS on the connections of clients (ADR-0028).
+"""Server-side TLS for client connections, over memory buffers (ADR-0028).
 
 The event loop's own TLS transport cannot postpone a handshake, and allocates 256 KiB for each connection and each read.
 """
@@ -31,9 +31,9 @@ class TlsStream:
         self.failure = ""  # What was invalid.
 
     def do_handshake(self, data: bytes, on_done: Callable[[], None]) -> None:
-        """Continue the handshake when the listener's time budget allows it.
+        """Feed `data` to the handshake. The work is deferred if the listener has used up its event loop time budget.
 
-        Call `on_done` once it is complete or has failed.
+        `on_done` is called when the handshake completes or fails.
 
         Application data may arrive with the last handshake message; `decrypt(b"")` returns it.
         """
@@ -105,7 +105,7 @@ class TlsStream:
         self._send_records()
 
     def _send_records(self) -> None:
-        """Send what TLS itself has produced: a handshake message or an alert."""
+        """Flush pending TLS protocol records, such as handshake messages and alerts, to the socket."""
         if self._outgoing.pending and not self._transport.is_closing():
             self._transport.write(self._outgoing.read())
 

@@ -1,4 +1,4 @@
-"""A listening socket, for members or for clients. It passes on every accepted connection and survives errors.
+"""The TCP accept loop of peer and client ports. It passes each connection to a callback, and survives errors.
 
 It accepts in a reader callback, not in a coroutine, because a coroutine that is cancelled at the wrong moment would
 lose the socket that it has just accepted.
@@ -57,7 +57,7 @@ class Acceptor:
         """Start accepting. `accepted` receives each connection and must close it.
 
         `failed` is called with each error, after which accepting continues. While `has_room` returns False, new
-        connections wait in the backlog, where no timeout runs. With `lane`, accepts are queued behind its other work.
+        connections wait in the kernel's listen backlog. With `lane`, accepts share its time budget (see `turn_budget`).
         """
         self._listener = listener
         self._accepted = accepted

@@ -36,7 +36,7 @@ NUMBERS: Final = "I"  # 4 bytes
 
 
 def column_bytes(column: "array[int]") -> bytes:
-    """Return a column as bytes."""
+    """Serialize an integer array as little-endian bytes."""
     if sys.byteorder == "little":
         return column.tobytes()
     swapped = array(column.typecode, column)
@@ -45,7 +45,7 @@ def column_bytes(column: "array[int]") -> bytes:
 
 
 def column_from_bytes(typecode: str, data: bytes) -> "array[int]":
-    """Return the column that `column_bytes` wrote."""
+    """Parse little-endian bytes into an integer array. This is the inverse of `column_bytes`."""
     column = array(typecode)
     column.frombytes(data)
     if sys.byteorder != "little":
@@ -57,7 +57,7 @@ JOIN_BYTES: Final = 32 * 1024  # Copying a smaller buffer is faster than passing
 
 
 def join_small_parts(parts: Sequence[bytes]) -> list[bytes]:
-    """Return the same bytes in fewer parts. Large parts are not copied."""
+    """Concatenate adjacent small buffers. Buffers of at least JOIN_BYTES are passed on without a copy."""
     if sum(map(len, parts)) < JOIN_BYTES:
         return [b"".join(parts)]
     joined: list[bytes] = []

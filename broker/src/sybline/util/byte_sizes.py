@@ -1,4 +1,4 @@
-"""Reads the sizes in options and limits as people write them: `10GiB`, `1.5 GB`, `500Mi`."""
+"""Parses human-readable byte sizes: `10GiB`, `1.5 GB`, `500Mi`."""
 
 import math
 import re

@@ -27,7 +27,7 @@ _NOT_OURS = (KeyboardInterrupt, SystemExit, asyncio.CancelledError)
 
 
 def end_process(reason: str) -> None:
-    """Log the reason in one line and end the process. No handler runs, and nothing more is written."""
+    """Log the reason and exit the process immediately, without cleanup handlers or flushing buffers."""
     # Log in a thread, because a write to a console without a reader may block forever.
     logger = threading.Thread(target=log.critical, args=("member_stops",), kwargs={"reason": reason}, daemon=True)
     try:
@@ -38,7 +38,10 @@ def end_process(reason: str) -> None:
 
 
 class FailStopEdge:
-    """A context manager that ends the member if its block raises. Tests, where it survives, check `is_broken`."""
+    """A context manager that calls `die` to exit the process if its block raises.
+
+    In tests `die` may return; `is_broken` then shows that a failure occurred.
+    """
 
     def __init__(self, die: Die, *, describe: Callable[[], str] = str) -> None:
         """`describe` returns what the member was doing, for the log, or "" if there is nothing to add."""
@@ -58,7 +61,7 @@ class FailStopEdge:
         return True
 
     def fail(self, error: BaseException) -> None:
-        """End the member for this reason. Only the first call counts."""
+        """Call `die` with a description of the error. Calls after the first are ignored."""
         if self.is_broken:
             return
         self.is_broken = True
@@ -71,7 +74,7 @@ class FailStopEdge:
             self._die(reason)
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Start a task that runs until it is cancelled; an error in it ends the member."""
+        """Start a background task. An exception in it exits the process."""
         task = asyncio.get_running_loop().create_task(work)
         task.add_done_callback(self._on_task_done)
         return task
@@ -82,7 +85,7 @@ class FailStopEdge:
             self.fail(error)
 
     def install_exception_handler(self, loop: asyncio.AbstractEventLoop) -> None:
-        """End the member for a FailStop from any callback of the loop. Other errors are handled as before."""
+        """Exit the process if any event loop callback raises FailStop. Other errors go to the previous handler."""
         before = loop.get_exception_handler()
 
         def handle(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
@@ -112,7 +115,7 @@ def _format_error_line(error: BaseException) -> str:
 
 
 def supervise(coroutine: Coroutine[Any, Any, None], *, name: str, die: Die) -> asyncio.Task[None]:
-    """Run a coroutine in a task until it is cancelled; if it returns or raises before, call `die` with the reason."""
+    """Start a task that must run until cancelled. If it returns or raises instead, call `die` with the reason."""
     task = asyncio.create_task(coroutine, name=name)
     task.add_done_callback(partial(_on_supervised_task_done, die))
     return task

@@ -1,7 +1,7 @@
 """Moves the memory allocated during startup to transparent huge pages (ADR-0042).
 
-A small commit runs hundreds of functions once each, so it waits mostly for the TLB and the caches. Memory that is
-allocated later keeps small pages, which can be returned to the system one by one.
+Committing a small log entry calls hundreds of functions once each, so TLB and cache misses dominate its time. Memory
+that is allocated later keeps small pages, which can be returned to the system one by one.
 """
 
 import ctypes

@@ -15,7 +15,7 @@ _FIXED_BYTES: Final = {_FIXED64: 8, _FIXED32: 4}
 
 
 class DecodedMessage(NamedTuple, Generic[_M]):
-    """A decoded message and the location of its large field, which the message itself may lack."""
+    """A decoded protobuf message. Read its large field from `data[start:end]`, as `message` may omit it."""
 
     message: _M
     data: bytes
@@ -33,12 +33,12 @@ class LargeField(Generic[_M]):
         self._tag = encode_varint(self._number << 3 | _DELIMITED)
 
     def encode(self, message: _M, parts: Iterable[bytes | memoryview], size: int) -> bytes:
-        """Serialize a message that lacks the field, and append the field made of parts with this total size."""
+        """Serialize `message`, whose large field is unset, and append `parts` (`size` bytes in all) as that field."""
         head = self._tag + encode_varint(size) if size else b""
         return b"".join([message.SerializeToString(), head, *parts])
 
     def decode(self, data: bytes) -> DecodedMessage[_M]:
-        """Return a message and its field.
+        """Parse a message and locate its large field, without copying that field where possible.
 
         Raises:
             DecodeError: the bytes are not a valid message of this type.

@@ -1,7 +1,8 @@
 """Derives the sizes of a member's buffers from its memory watermark (Z-7, ADR-0019).
 
-The caches shrink in proportion below a memory limit of 1 GiB. The bytes in flight are a fixed fraction of the spare
-memory at every size, and always leave room for the largest request.
+The watermark is the memory use at which publishes are rejected. Below a memory limit of 1 GiB, caches shrink
+proportionally. The budgets for in-flight bytes are fixed fractions of the headroom between idle use and the watermark,
+but always fit the largest request.
 """
 
 from dataclasses import dataclass
@@ -39,12 +40,12 @@ class MemoryBudget:
 
     @property
     def awaiting_replication_bytes(self) -> int:
-        """Return the byte budget for large publishes that await replication. A frame's size is unknown until read."""
+        """Return the byte budget for large publishes that have been read and await replication."""
         return max(self.spare_bytes * 3 // 4, self.receiving_bytes)
 
     @property
     def replicating_bytes(self) -> int:
-        """Return the byte budget for large publishes being replicated. The leader holds those of all members."""
+        """Return this member's byte budget for large publishes in replication. The leader buffers every member's."""
         return max(self.spare_bytes // 16, self.request_bytes_max)
 
     @property
@@ -60,7 +61,7 @@ class MemoryBudget:
 
     @property
     def stream_bytes(self) -> int:
-        """Return the unconfirmed bytes at which a publish stream is no longer read."""
+        """Return how many unconfirmed bytes a publish stream may have before the member stops reading from it."""
         return self._scale(limits.FRAMES_IN_HAND_BYTES_MAX, 2 * limits.MIB)
 
     @property
@@ -80,12 +81,12 @@ class MemoryBudget:
 
     @property
     def body_cache_bytes(self) -> int:
-        """Return the size of the body cache. It holds the largest batch, which each fetch would otherwise reread."""
+        """Return the message body cache size. It must fit the largest batch, or every fetch would reread that."""
         return self._scale(limits.BODY_CACHE_BYTES_MAX, limits.MESSAGE_BYTES_MAX + limits.MIB)
 
     @property
     def large_buffer_bytes(self) -> int:
-        """Return the size from which a freed buffer goes back to the system. The heap would retain a whole burst."""
+        """Return malloc's mmap threshold: buffers of at least this size are returned to the OS when freed."""
         return self._scale(LARGE_BUFFER_BYTES, _GRPC_SLICE_BYTES)
 
     @property

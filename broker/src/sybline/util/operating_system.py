@@ -1,4 +1,4 @@
-"""The differences between Linux, where members run in production, and other systems, where they can be tried out.
+"""Portability helpers. Production members run on Linux; other systems are supported for development.
 
 Every call that only Linux has is in this module, or is made only if `IS_LINUX` is true.
 """
@@ -26,7 +26,7 @@ _OPEN_FILES_MAX: Final = 10_240  # OPEN_MAX of macOS, which enforces it even whe
 def sync_data(descriptor: int) -> None:
     """Make a file's contents and length durable.
 
-    On macOS, `fsync` leaves them in the cache of the disk, and only F_FULLFSYNC empties that.
+    On macOS this uses F_FULLFSYNC, because `fsync` does not flush the disk's write cache.
     """
     if hasattr(os, "fdatasync"):
         os.fdatasync(descriptor)
@@ -45,7 +45,7 @@ def preallocate(descriptor: int, size: int) -> None:
 
 
 def read_uncached(descriptor: int, offset: int, size: int) -> bytes:
-    """Read from the device with direct I/O. Return nothing where the system or the file system lacks that."""
+    """Read with direct I/O, bypassing the page cache. Return b"" if direct I/O is not supported."""
     if not hasattr(os, "O_DIRECT") or not size:
         return b""
     skipped, flags = offset % mmap.PAGESIZE, fcntl.fcntl(descriptor, fcntl.F_GETFL)

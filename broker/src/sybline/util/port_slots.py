@@ -19,13 +19,13 @@ class PortSlot:
     __slots__ = ("_close", "usage", "vhost")
 
     def __init__(self, usage: PortUsage, close: Callable[[], None]) -> None:
-        """`close` closes the connection after its requests in flight."""
+        """`close` must close the connection gracefully, once its in-flight requests have finished."""
         self.usage = usage
         self.vhost: int | None = None
         self._close: Callable[[], None] | None = close
 
     def assign(self, vhost: int | None) -> None:
-        """Count the connection toward a virtual host, unless it has ended during its request."""
+        """Count the connection toward `vhost` instead of its previous one. This is a no-op after `release`."""
         if self._close is None:
             return
         counts = self.usage.counts
@@ -38,7 +38,7 @@ class PortSlot:
         self.vhost = vhost
 
     def evict(self) -> None:
-        """Close the connection after its requests in flight."""
+        """Close the connection once its in-flight requests have finished."""
         if self._close is not None:
             self._close()
 

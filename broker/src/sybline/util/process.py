@@ -60,7 +60,7 @@ _LIMIT_FILES: Final = ("memory.max", "memory.limit_in_bytes")  # of cgroups vers
 
 
 def tune_memory(large_buffer_bytes: int = LARGE_BUFFER_BYTES) -> None:
-    """Collect cycles less often, exclude existing objects from collection, and release large buffers when freed."""
+    """Freeze existing objects, raise the garbage collector's thresholds, and set malloc's mmap threshold."""
     gc.collect()
     gc.freeze()
     gc.enable()
@@ -107,8 +107,8 @@ def memory_limit_bytes() -> int:
 def cgroup_memory_limits(own_groups: Path, root: Path) -> list[int]:
     """Return the memory limits of the control groups that a process is in, outer ones included.
 
-    `own_groups` has lines like `0::/a/b` (second version) or `4:memory:/a/b` (first), paths below `root`; inside a
-    container the path may be one of the host, and the container's own group stands at the root.
+    The file `own_groups` has lines like `0::/a/b` (cgroup v2) or `4:memory:/a/b` (v1), with paths relative to `root`.
+    In a container, such a path may refer to the host's hierarchy, while the container's group is at `root`.
     """
     found = []
     for directory in _cgroup_directories(own_groups, root):

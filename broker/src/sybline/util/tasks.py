@@ -13,11 +13,11 @@ class Pause:
         self._asked = asyncio.Event()
 
     def end(self) -> None:
-        """End the pause now. If a check is running, another one follows it."""
+        """Interrupt the current `wait`, or make the next one return immediately."""
         self._asked.set()
 
     async def wait(self, most_s: float) -> None:
-        """Return after `most_s`, or as soon as a check is asked for."""
+        """Sleep for `most_s` seconds, or until `end` is called."""
         try:
             async with asyncio.timeout(most_s):  # `wait_for` of Python 3.11 may swallow a cancellation
                 await self._asked.wait()
@@ -27,9 +27,9 @@ class Pause:
 
 
 class Wakeup:
-    """Wakes the one task that waits.
+    """A wakeup signal for a single waiting task.
 
-    It is cheaper than an Event, and does not remember a wakeup: check the condition first.
+    It is cheaper than an asyncio.Event, but a `wake` without a waiter is lost, so check the condition before waiting.
     """
 
     __slots__ = ("_loop", "_waiter")
@@ -60,8 +60,8 @@ class Wakeup:
 def retrieve_exception(task: "asyncio.Future[Any]") -> None:
     """Retrieve a task's exception so that asyncio does not log it.
 
-    Use it as the done callback of a task that may fail after its stream has ended for another reason. It also
-    takes the CancelledError from a cancelled task, whose traceback may keep the task and all its frames in a cycle.
+    Use it as the done callback of a task that nobody awaits. It also retrieves a cancelled task's CancelledError, whose
+    traceback could otherwise keep the task and its frames alive in a reference cycle.
     """
     with suppress(asyncio.CancelledError):
         task.exception()

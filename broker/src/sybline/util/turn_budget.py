@@ -1,7 +1,8 @@
-"""Bounds the work of opening and closing connections in each turn of the event loop (ADR-0028).
+"""Limits the time spent opening and closing connections per event loop iteration, or "turn" (ADR-0028).
 
-When a member fails, all its clients arrive at the others together. Their handshakes and logins would hold the loop for
-seconds, and cause an election. So these steps share one budget, and those that exceed it wait for a later turn.
+When a member fails, all its clients reconnect to the others at once. Their handshakes and logins would block the loop
+for seconds, and cause an election. So each accept, handshake or login is a "step" charged to a shared time budget, and
+steps over the budget wait for a later turn.
 """
 
 import asyncio
@@ -22,7 +23,7 @@ Step = Callable[[], None]
 
 
 class Lane:
-    """A FIFO of one listener's pending steps. Lanes run round-robin, so a burst at one port does not delay a probe.
+    """A FIFO of one listener's pending steps. Lanes run round-robin, so a burst on one port cannot starve another.
 
     Its length is bounded, because each connection has at most one pending step, and accepting is a step too.
     """
@@ -36,7 +37,7 @@ class Lane:
         return self._delay_s if time.perf_counter() - self._delayed_at_s < _DELAY_MEMORY_S else 0.0
 
     def record_delay(self, since_s: float) -> None:
-        """Record how long a step has waited. Only the budget calls this."""
+        """Record the queueing delay of a step that was enqueued at `since_s`. Only `_TurnBudget` calls this."""
         if (now_s := time.perf_counter()) - since_s > self.delay_s:
             self._delay_s, self._delayed_at_s = now_s - since_s, now_s
 
@@ -64,7 +65,7 @@ def _wake(turn: "asyncio.Future[None]") -> None:
 
 
 class _TurnBudget:
-    """The budget of one event loop."""
+    """Runs the steps of all lanes on one event loop, within the time and step limits of each turn."""
 
     def __init__(self) -> None:
         self._spent_s = self._began_s = self._others_s = 0.0

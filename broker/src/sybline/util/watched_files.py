@@ -53,7 +53,7 @@ class WatchedFiles(Generic[Content, Made]):
         self.adopt(content, self._make(content))
 
     def adopt(self, content: Content, made: Made) -> None:
-        """Use an object that the caller has built from this content."""
+        """Make `made` the current object, given the file `content` from which the caller has built it."""
         self._made, self._used, self.refusal = made, content, None
 
     def reload_if_changed(self) -> bool:

@@ -14,7 +14,7 @@ _FINISHED: Final = ("Completed", *_IN_VAIN)
 
 
 class BackupRequests:
-    """The SyblineBackups of one cluster, as of one listing, oldest first. Every method may raise ApiError."""
+    """A snapshot of one cluster's SyblineBackup resources, oldest first. Every method may raise ApiError."""
 
     def __init__(self, api: KubernetesApi, names: Names, now: str) -> None:
         self._api = api

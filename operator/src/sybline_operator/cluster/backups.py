@@ -1,7 +1,7 @@
 """Reconciles a cluster's backups: the CronJobs, a Job for each SyblineBackup, and the status of both.
 
-A failure becomes a condition and blocks nothing else. The Jobs are the record of what happened; the status keeps the
-last success and the last failure after the Jobs are gone.
+A failure only sets a status condition, and does not block other work. Results are read from the Jobs; the status keeps
+the last success and the last failure after the Jobs are deleted.
 """
 
 import contextlib
@@ -66,7 +66,7 @@ class Backups:
     """The backups of one cluster, during one reconcile. Its methods raise ApiError if the API server is unreachable."""
 
     def __init__(self, api: KubernetesApi, wanted: Wanted, before: Json, *, now: str) -> None:
-        """`before` is status.backup."""
+        """`before` is the cluster's `status.backup` from the previous reconcile."""
         self._api = api
         self._wanted = wanted
         self._names = wanted.names
@@ -76,25 +76,25 @@ class Backups:
         self._rejected: dict[str, ApiError] = {}  # by component
 
     def reconcile(self, *, is_bootstrapped: bool, is_available: bool, too_old: str) -> BackupReport:
-        """Apply `spec.backup` and return the backup status. `too_old` is the result of `too_old_for_backups`."""
+        """Apply `spec.backup` and return the backup status. `too_old` is the error for outdated members, or ""."""
         backup = self._wanted.spec.backup
         if backup is None:
             self._requests.mark_all_pending("NotConfigured", "the cluster has no spec.backup")
             for component in (BACKUP, VERIFY) if self._before else (BACKUP,):
-                self._delete_schedule(component)
+                self._delete_cron_job(component)
             return _NOT_ASKED
         jobs: list[ObservedJob] = []
         with self._record_rejection(BACKUP):
             jobs = self._list_jobs()
-            self._serve_requests(backup, jobs, is_available=is_available, too_old=too_old)
+            self._reconcile_requests(backup, jobs, is_available=is_available, too_old=too_old)
             self._clean_up_after_jobs(jobs)
         verifying = verify_cron_job(self._wanted, backup, has_backup=bool(self._before.get("lastSuccess")))
         for component, desired in ((BACKUP, cron_job(self._wanted, backup)), (VERIFY, verifying)):
             with self._record_rejection(component):
                 if not desired["spec"]["schedule"]:
-                    self._delete_schedule(component)
+                    self._delete_cron_job(component)
                 elif is_bootstrapped:
-                    self._apply_schedule(desired, [job for job in jobs if job.component == component])
+                    self._apply_cron_job(desired, [job for job in jobs if job.component == component])
         max_age_s = int(backup.max_age.total_seconds()) if backup.schedule else None
         return self._build_report(jobs, max_age_s, is_verified=bool(backup.verify_schedule))
 
@@ -142,21 +142,23 @@ class Backups:
         pods = [pod for selector in selectors for pod in api.list("v1", "Pod", names.namespace, selector)]
         return [observe_job(api, job, pods, self._now) for job in jobs]
 
-    def _apply_schedule(self, desired: Json, jobs: Sequence[ObservedJob]) -> None:
+    def _apply_cron_job(self, desired: Json, jobs: Sequence[ObservedJob]) -> None:
         apply_if_changed(self._api, self._names, desired)
         for job in jobs:
             is_scheduled = any(each["kind"] == CRON_JOB[1] for each in job.body["metadata"].get("ownerReferences", ()))
             if is_scheduled and _is_stuck_with_old_spec(job, desired["spec"]["jobTemplate"]):
                 job.delete(self._api)  # It would block the schedule until its timeout.
 
-    def _delete_schedule(self, component: str) -> None:
+    def _delete_cron_job(self, component: str) -> None:
         try:
             delete_if_owned(self._api, self._wanted, *CRON_JOB, self._names.cron_job(component))
         except ApiError as error:
             if error.status != HTTPStatus.FORBIDDEN:  # An operator that may not manage CronJobs has created none.
                 raise
 
-    def _serve_requests(self, backup: Backup, jobs: Sequence[ObservedJob], *, is_available: bool, too_old: str) -> None:
+    def _reconcile_requests(
+        self, backup: Backup, jobs: Sequence[ObservedJob], *, is_available: bool, too_old: str
+    ) -> None:
         """Update the status of unfinished SyblineBackups, and start the oldest one if no backup is running."""
         by_name = {job.name: job for job in jobs}
         running = next((job.name for job in jobs if job.phase == "Running" and job.component == BACKUP), "")
@@ -202,7 +204,7 @@ class Backups:
         return {
             "since": self._before.get("since", self._now),
             "lastSuccess": success,
-            "lastSuccessAge": success and _rough_age(seconds_between(success["time"], self._now)),
+            "lastSuccessAge": success and _format_age_in_hours(seconds_between(success["time"], self._now)),
             "lastFailure": _most_recently_finished(failures, self._before.get("lastFailure")),
             "maxAgeSeconds": max_age_s,
         }
@@ -221,10 +223,10 @@ class Backups:
         return Condition(CONDITION, True, "Completed", "; ".join(filter(None, (text, success.get("warning")))))
 
 
-def too_old_for_backups(seen: ObservedCluster) -> str:
-    """Return why members cannot be backed up, or "".
+def why_members_too_old_for_backups(seen: ObservedCluster) -> str:
+    """Return an error message if any member's release is too old for online backups, else "".
 
-    A single old member fails the check, so that a pre-upgrade backup fails instead of waiting.
+    A backup requested before an upgrade then fails at once, instead of staying pending.
     """
     old = sorted(pod for pod, status in seen.statuses.items() if status.version.startswith(("0.1.", "0.2.")))
     return f"online backups need release 0.3.0 or newer, but these members are older: {', '.join(old)}" if old else ""
@@ -242,7 +244,7 @@ def _most_recently_finished(rows: list[Json], stored: Json | None) -> Json | Non
     return max([*rows, *([stored] if stored else [])], key=lambda row: row["finishedAt"], default=None)
 
 
-def _rough_age(seconds: float) -> str:
+def _format_age_in_hours(seconds: float) -> str:
     """Return an age in hours, so that it changes the status only once an hour."""
     return f"{seconds // _HOUR_S:.0f}h" if seconds >= _HOUR_S else "<1h"
 

@@ -1,4 +1,4 @@
-"""The operator's admin client, which reads member status and reads and changes the membership."""
+"""The operator's client for the broker's admin API: member status, membership changes and leadership transfer."""
 
 from collections.abc import Sequence
 from typing import Any, Protocol
@@ -107,7 +107,7 @@ class GrpcAdmin:
         return _parse_member_status(answer)
 
     def may_stop(self, member: int) -> StopVerdict:
-        """Return whether a member may be stopped. A failed call counts as no."""
+        """Ask the cluster whether a member is safe to stop. If the call fails, the verdict is "not allowed"."""
         try:
             answer = self._call("MayStop", admin_pb2.MayStopRequest(id=member))
         except AdminError as error:

@@ -53,7 +53,7 @@ def is_login_rejected(error: BrokerError) -> bool:
 
 
 class BrokerSession:
-    """A session of the Python client. Thread-safe. Every call has a deadline, and raises BrokerError."""
+    """A blocking, thread-safe wrapper of the client's connection. Calls have deadlines, and raise BrokerError."""
 
     def __init__(self, access: Access, *, retry_s: float, is_in_order: bool = False) -> None:
         """Calls are retried for `retry_s`. With `is_in_order`, the first address is tried first, not a random one."""

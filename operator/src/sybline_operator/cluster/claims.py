@@ -20,10 +20,10 @@ RESIZE_CONDITIONS: Final = {"Resizing", "FileSystemResizePending", "ControllerRe
 
 
 def read_claims(api: KubernetesApi, names: Names, size: str, there: Mapping[str, str]) -> dict[str, ObservedClaim]:
-    """Return the cluster's claims by name, and check whether those smaller than `size` can be expanded.
+    """Return the cluster's PVCs by name, and check whether those smaller than `size` can be expanded.
 
-    Claims are matched by name, as pods match them, because a restored claim may have no labels. `there` maps each kind
-    of possible owner to its uid.
+    PVCs are matched by name, because one restored from a backup may have no labels. `there` maps owner kinds to their
+    current UIDs, to detect PVCs that await garbage collection.
 
     Raises:
         ApiError: the API server does not respond.

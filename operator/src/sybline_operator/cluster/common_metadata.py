@@ -14,7 +14,7 @@ from sybline_operator.manifests.user_metadata import user_metadata_patch
 
 
 def common_metadata_writes(api: KubernetesApi, wanted: Wanted) -> Iterator[Callable[[], None]]:
-    """Yield one write for each object whose labels or annotations are out of date.
+    """Yield a callable for each object with outdated labels or annotations, which patches that object.
 
     Raises:
         ApiError: the objects cannot be read.

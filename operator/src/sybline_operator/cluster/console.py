@@ -1,4 +1,4 @@
-"""Reconciles the web console's objects. A failure becomes a condition and blocks nothing else."""
+"""Reconciles the web console's objects. A failure only sets a status condition, and does not block other work."""
 
 from collections.abc import Iterable
 from http import HTTPStatus

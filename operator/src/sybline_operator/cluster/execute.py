@@ -1,4 +1,4 @@
-"""Executes one step: membership changes through the admin API, everything else through the API server.
+"""Executes a planned step: membership changes through the broker's admin API, the rest through Kubernetes.
 
 A rejected step changes nothing. The next reconcile observes the cluster and plans again.
 """
@@ -16,7 +16,7 @@ from sybline_operator.manifests import configuration, workload
 from sybline_operator.manifests.common import Wanted
 from sybline_operator.manifests.disruption import BUDGET
 from sybline_operator.names import LEFT_ANNOTATION
-from sybline_operator.planning.disks import template_size
+from sybline_operator.planning.disks import pvc_template_size
 from sybline_operator.planning.losses import majority
 from sybline_operator.planning.observation import FenceTarget, ObservedCluster
 from sybline_operator.planning.steps import (
@@ -72,7 +72,7 @@ def _dispatch_step(
             delete_if_owned(api, wanted, "v1", "ConfigMap", names.seed_config_map)
             return "No pod may bootstrap the cluster now, because existing disks may belong to one"
         case RenewBlankDisk(victim):
-            _delete_with_disk(api, names.namespace, victim)
+            _delete_pod_and_pvc(api, names.namespace, victim)
             return f"Replacing {victim.pod} and its empty disk, so that the new pod bootstraps the cluster"
         case RecordFounding():
             delete_if_owned(api, wanted, "v1", "ConfigMap", names.seed_config_map)
@@ -109,15 +109,15 @@ def _dispatch_step(
             return _execute_recovery_step(step, api, wanted)
         case _:
             assert admin is not None
-            return _change_members(step, admin, wanted)
+            return _execute_membership_step(step, admin, wanted)
 
 
 def _restart_pod(step: RestartPod, api: KubernetesApi, wanted: Wanted, seen: ObservedCluster) -> str:
     """Delete a pod, by eviction if the cluster stays available without it.
 
-    The disruption budget counts an eviction at once, so a concurrent drain cannot take a second member. The budget is
-    bypassed where it could block forever: one or two members tolerate no failure, and if too few pods are ready, this
-    pod may be the cause.
+    An eviction counts against the PodDisruptionBudget at once, so a concurrent node drain cannot stop a second member.
+    The pod is deleted directly where the budget could block forever: with one or two voters, or if this pod is itself
+    unready. Return the event message, or "" if the eviction must be retried.
     """
     text, where = f"Restarting {step.pod}: {step.why}", wanted.names.namespace
     is_ready = any(pod.uid == step.uid and pod.ready for pod in seen.pods)
@@ -137,10 +137,10 @@ def _restart_pod(step: RestartPod, api: KubernetesApi, wanted: Wanted, seen: Obs
 
 
 def _blocks_all_evictions(api: KubernetesApi, wanted: Wanted, seen: ObservedCluster) -> bool:
-    """Return whether the budget allows no eviction although all pods are ready, so that the wait might never end.
+    """Return whether the PodDisruptionBudget forbids all evictions although every member's pod is ready.
 
-    A member may lag until it is restarted, or the budget may belong to another owner. No drain can evict a member then,
-    so no drain can coincide with the restart.
+    This can last forever: a member may lag until it is restarted, or the budget may have another owner. Bypassing the
+    budget is then safe, because it also keeps node drains from evicting a second member.
     """
     budget = api.get(*BUDGET, wanted.names.namespace, wanted.names.disruption_budget)
     if budget is None:
@@ -154,7 +154,7 @@ def _blocks_all_evictions(api: KubernetesApi, wanted: Wanted, seen: ObservedClus
     )
 
 
-def _delete_with_disk(api: KubernetesApi, namespace: str, victim: FenceTarget) -> None:
+def _delete_pod_and_pvc(api: KubernetesApi, namespace: str, victim: FenceTarget) -> None:
     """Delete a pod and its PVC. The PVC goes first, so that the replacement pod cannot reuse it."""
     if victim.claim_uid:
         api.delete("v1", "PersistentVolumeClaim", namespace, victim.claim, uid=victim.claim_uid)
@@ -175,7 +175,7 @@ def _execute_recovery_step(
             api.create(recovery_record.config_map(wanted, begun))
             return f"Recovering from {begun.pod} alone, as requested by {begun.request}; deleting all other members"
         case FenceMember(victim):
-            _delete_with_disk(api, names.namespace, victim)
+            _delete_pod_and_pvc(api, names.namespace, victim)
             return f"Deleting the pod {victim.pod} and its disk {victim.claim}: it must never serve again"
         case OrderRecovery(fenced):
             api.patch(*record, recovery_record.recovery_file_patch(fenced))
@@ -191,7 +191,7 @@ def _execute_recovery_step(
             return f"The survivor leads the new cluster {step.cluster_uid}; new members will join it"
 
 
-def _change_members(
+def _execute_membership_step(
     step: AddMember | PromoteMember | RemoveMember | UpdateMember | TakeMessages | HandOver,
     admin: BrokerAdmin,
     wanted: Wanted,
@@ -235,7 +235,7 @@ def _write_stateful_set(
 
 
 def _replace_stateful_set(api: KubernetesApi, body: Json, seen: ObservedCluster, *, strictly: bool = False) -> None:
-    """Replace the whole StatefulSet. An apply would keep fields that other programs added to its pods.
+    """Create or replace the whole StatefulSet. Server-side apply would keep third-party edits to the pod template.
 
     Raises:
         ApiError: with status 409 if the StatefulSet has changed.
@@ -261,7 +261,7 @@ def _build_stateful_set(
         wanted,
         replicas=replicas,
         template=template or applied or workload.pod_template(wanted),
-        storage_size=template_size(wanted.spec.storage.size, seen),
+        storage_size=pvc_template_size(wanted.spec.storage.size, seen),
         storage_class=wanted.spec.storage.class_name if found is None else found.storage_class,
         claim_metadata=None if found is None else found.claim_metadata,
         generation=changes + (found.generation if found is not None else 0),
@@ -271,8 +271,8 @@ def _build_stateful_set(
 def repair_stateful_set(api: KubernetesApi, wanted: Wanted, seen: ObservedCluster, *, template: Json) -> None:
     """Restore the StatefulSet if it has drifted from the last write or from the desired state.
 
-    `template` is the desired pod template. While it awaits a restart, the current template is kept as it is, because
-    third-party edits cannot be detected in it.
+    `template` is the desired pod template. If its rollout has not begun, the stored template is kept unchanged, because
+    there is nothing to compare it with.
 
     Raises:
         ApiError: rejected, or the API server does not respond.

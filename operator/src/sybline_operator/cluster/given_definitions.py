@@ -15,7 +15,7 @@ from sybline_operator.resource.spec import Definitions
 
 
 @dataclass(frozen=True, slots=True)
-class GivenDefinitions:
+class DefinitionsFileCheck:
     """The digest and validation result of the stored definitions file."""
 
     # The digest excludes password files: members read them only to create a user, and the digest is not secret.
@@ -23,26 +23,26 @@ class GivenDefinitions:
     problems: tuple[str, ...] = ()  # Errors that would keep members from starting.
 
 
-def read_definitions(api: KubernetesApi, names: Names, asked: Definitions | None) -> GivenDefinitions:
-    """Return the digest and the problems of the file that the spec names.
+def read_definitions(api: KubernetesApi, names: Names, asked: Definitions | None) -> DefinitionsFileCheck:
+    """Return the digest and validation errors of the definitions file that `spec.definitions` refers to.
 
     Raises:
         ApiError: the API server does not respond.
     """
     if asked is None:
-        return GivenDefinitions()
+        return DefinitionsFileCheck()
     files: dict[str, bytes] = {}
     for kind, name in (("Secret", asked.secret_name), ("ConfigMap", asked.config_map_name)):
         found = api.get("v1", kind, names.namespace, name) if name else {}
         if found is None:
             problem = f"spec.definitions: the {kind} {name} does not exist: create it, or name another one"
-            return GivenDefinitions(problems=(problem,))
+            return DefinitionsFileCheck(problems=(problem,))
         for key, value in (found.get("data") or {}).items():
             files[key] = base64.b64decode(value) if kind == "Secret" else value.encode()
     if asked.key not in files:
         problem = f"spec.definitions: there is no key {asked.key}, only {', '.join(sorted(files)) or 'none at all'}"
-        return GivenDefinitions(problems=(problem,))
-    return GivenDefinitions(hashlib.sha256(files[asked.key]).hexdigest(), _find_definition_errors(asked.key, files))
+        return DefinitionsFileCheck(problems=(problem,))
+    return DefinitionsFileCheck(hashlib.sha256(files[asked.key]).hexdigest(), _find_definition_errors(asked.key, files))
 
 
 def _find_definition_errors(key: str, files: Mapping[str, bytes]) -> tuple[str, ...]:

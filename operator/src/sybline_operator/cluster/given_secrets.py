@@ -1,4 +1,4 @@
-"""Validates the Secrets that the spec names, as members would, before a member restarts with them."""
+"""Validates the Secrets that the spec refers to, so that no member restarts with values that it would reject."""
 
 import base64
 import ssl
@@ -58,7 +58,7 @@ def _read_secret_value(value: SecretValue, secret: Json | None) -> bytes:
 def _why_unusable(setting: str, found: Mapping[str, bytes]) -> str:
     """Return why members would reject a value when they start, or "" if they would not.
 
-    A certificate is checked together with its key, which comes after it.
+    A certificate is checked only when `setting` is its key, so it must already be in `found`.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     try:

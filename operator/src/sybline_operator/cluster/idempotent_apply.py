@@ -31,7 +31,8 @@ def is_rejection(error: ApiError) -> bool:
 def is_object_error(error: ApiError) -> bool:
     """Return whether the error concerns only this object: it is rejected, or a webhook for it is down.
 
-    If a webhook is down, the object may still have been written. If the API server itself fails, reads fail, too.
+    A 5xx response to a write counts as a webhook failure, since an API server outage would also fail reads. Such a
+    write may still have been applied.
     """
     return is_rejection(error) or (error.status >= 500 and not error.is_read)
 
@@ -54,7 +55,7 @@ def try_write(write: Callable[[], object]) -> ApiError | None:
 def apply_if_changed(api: KubernetesApi, names: Names, body: Json) -> None:
     """Apply an object unless the stored one already has all desired values.
 
-    A foreign object of the same name is left alone, because an application's Service may have the cluster's name.
+    An object with the same name but another owner, such as an application's Service, is never overwritten.
 
     Raises:
         ApiError: the API server rejects the request, or the object belongs to another owner.
@@ -122,7 +123,7 @@ def _differs_only_by_webhooks(api: KubernetesApi, body: Json, found: Json) -> bo
 
 
 def _contains_fields(found: Any, wanted: Any) -> bool:
-    """Return whether `found` has all fields of `wanted`. The API server adds defaults."""
+    """Return whether `found` recursively contains `wanted`. Extra fields, such as server defaults, are allowed."""
     if isinstance(wanted, dict):
         return isinstance(found, dict) and all(_has_field(found, key, value) for key, value in wanted.items())
     if isinstance(wanted, list):

@@ -120,7 +120,7 @@ def _terminated_state(pod: Json, container: str) -> Json:
 
 
 def _has_running_container(pod: Json) -> bool:
-    """Return whether a container has not ended. Native sidecars are init containers, which Kubernetes stops itself."""
+    """Return whether any regular container has not terminated. Native sidecars (init containers) are ignored."""
     return any("terminated" not in each.get("state", {}) for each in pod["status"].get("containerStatuses", ()))
 
 

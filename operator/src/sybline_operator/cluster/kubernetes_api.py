@@ -142,7 +142,7 @@ class KubernetesApi:
     def patch(
         self, api_version: str, kind: str, namespace: str, name: str, body: Json, *, dry_run: bool = False
     ) -> None:
-        """Merge fields into an object; `dry_run` only asks whether it would be allowed."""
+        """Apply a JSON merge patch. With `dry_run`, only check that the API server would accept it."""
         path = _api_path(api_version, kind, namespace, name)
         if dry_run:
             self._call("dry-run", path, query={"dryRun": "All"}, body=body, content=_MERGE)
@@ -190,7 +190,7 @@ class KubernetesApi:
     def evict(self, namespace: str, pod: str, *, uid: str) -> bool:
         """Evict the pod with this uid, and return False if its disruption budget does not allow that now.
 
-        The budget counts an eviction at once, before the pod terminates.
+        An eviction counts against the budget immediately, before the pod terminates.
         """
         body = {
             "apiVersion": "policy/v1",
@@ -220,7 +220,7 @@ class KubernetesApi:
         return answer
 
     def read_schemas(self, api_version: str) -> tuple[Json, ...]:
-        """Return the published schemas of an API group. Unlike its CRDs, every ServiceAccount may read them."""
+        """Return an API group's OpenAPI schemas. Unlike reading its CRDs, this needs no extra RBAC permission."""
         document = self._call("get", f"/openapi/v3/apis/{api_version}")
         return tuple(document.get("components", {}).get("schemas", {}).values())
 

@@ -1,6 +1,6 @@
 """Observes one cluster: reads objects from the API server, and asks the members about the membership.
 
-Lists come from the API server and not from a cache, because a decision on a stale list may cost data.
+Objects are read directly, without a cache, because acting on stale state could lose data.
 """
 
 import base64
@@ -102,7 +102,7 @@ def observe(
             recovery=read_recovery(api, names, status, now),
             settings_file=_settings_file(api, names),
             has_seed=seed is not None,
-            locked_out=_describe_lockout(names, credentials, admin) if targets else "",
+            locked_out=_describe_operator_login_failure(names, credentials, admin) if targets else "",
             foreign_object=foreign_object,
             bootstrapped_uid=bootstrapped_uid,
             last_backup=_last_backup(status),
@@ -121,7 +121,7 @@ def observe(
 
 
 def _query_members(seen: ObservedCluster, admin: BrokerAdmin) -> ObservedCluster:
-    """Add the membership, statuses and stop verdicts that the members report to the observed state."""
+    """Return `seen` with what the members report: membership, status, and whether each is safe to stop."""
     pods, membership = seen.pods, admin.membership()
     away = {each.name for each in membership.members if not each.connected} if membership is not None else set()
     statuses = _fetch_member_statuses(admin, pods, away)
@@ -192,7 +192,7 @@ def _settings_file(api: KubernetesApi, names: Names) -> str:
 def _orphaned_pod_template(api: KubernetesApi, names: Names) -> Json | None:
     """Return the pod template of a StatefulSet that was deleted and left its pods orphaned, or None.
 
-    Its revisions stay as long as its pods. New pods get the old template, even if the spec has changed since.
+    The template comes from the newest ControllerRevision, so recreated pods keep it even if the spec has changed.
     """
     history = api.list("apps/v1", "ControllerRevision", names.namespace, names.selector)
     templates = [
@@ -300,7 +300,7 @@ def read_credentials(secret: Json | None) -> Credentials | None:
     return Credentials(trim(name), password.removesuffix("\n").removesuffix("\r"))
 
 
-def _describe_lockout(names: Names, credentials: Credentials | None, admin: BrokerAdmin | None) -> str:
+def _describe_operator_login_failure(names: Names, credentials: Credentials | None, admin: BrokerAdmin | None) -> str:
     """Return why members reject the operator's login and how to fix it, or "" if none has rejected it."""
     if credentials is None:
         return f"the Secret {names.admin_secret} does not have the username and the password of an administrator"

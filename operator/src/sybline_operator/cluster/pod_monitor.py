@@ -18,7 +18,7 @@ _DISCOVERY_S: Final = 60.0  # The time that Prometheus may take to find a new po
 
 
 def reconcile_pod_monitor(api: KubernetesApi, wanted: Wanted, seen: ObservedCluster) -> Condition:
-    """Create or delete the PodMonitor as the spec says, and return the condition.
+    """Create or delete the PodMonitor to match the spec, and return the Monitored condition.
 
     Raises:
         ApiError: the API server does not respond. A rejection becomes the condition.
@@ -34,11 +34,11 @@ def reconcile_pod_monitor(api: KubernetesApi, wanted: Wanted, seen: ObservedClus
         missing = "there is no CRD podmonitors.monitoring.coreos.com"
         why = missing if error.status == HTTPStatus.NOT_FOUND else str(error)
         return Condition(CONDITION, False, Refusal.POD_MONITOR_REFUSED, why)
-    return _check_scrapes(seen, parse_duration(wanted.spec.monitoring.interval).total_seconds())
+    return _monitored_condition(seen, parse_duration(wanted.spec.monitoring.interval).total_seconds())
 
 
-def _check_scrapes(seen: ObservedCluster, interval_s: float) -> Condition:
-    """Return the condition, based on the scrapes that members report. A member that has just started is ignored."""
+def _monitored_condition(seen: ObservedCluster, interval_s: float) -> Condition:
+    """Return the Monitored condition from the scrapes that members report, excusing recently started members."""
     counting = {pod: status for pod, status in seen.statuses.items() if status.scrapes is not None}
     if seen.statuses and not counting:
         text = "the PodMonitor exists; members before 0.3.0 do not report whether Prometheus scrapes them"

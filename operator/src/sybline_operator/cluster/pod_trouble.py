@@ -1,6 +1,6 @@
-"""Explains from a pod's status why it does not run. Pure.
+"""Pure functions that explain from a pod's status why it is not running.
 
-Text that changes with every attempt is omitted, so that the status that quotes it is stable.
+Details that change with every retry are omitted, so that the cluster's status is not rewritten each time.
 """
 
 from typing import Final
@@ -28,22 +28,22 @@ def why_pod_is_not_running(pod: Json, main: str) -> str:
     for condition in status.get("conditions", ()):
         if condition["type"] == "PodScheduled" and condition.get("reason") == "Unschedulable":
             return str(condition.get("message") or condition["reason"])
-    if trouble := _container_trouble(container_status(pod, main)):
+    if trouble := _describe_container_problem(container_status(pod, main)):
         return trouble
     for container in (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ())):
-        if trouble := _container_trouble(container):
+        if trouble := _describe_container_problem(container):
             return f"{container['name']}: {trouble}"
     return ""
 
 
 def oom_killed_at(container: Json, now: str) -> str:
-    """Return when a container was killed for lack of memory, or "" if its last exit was different or long ago."""
+    """Return the time of a container's last exit if that was a recent OOM kill, else ""."""
     ended = container.get("state", {}).get("terminated") or container.get("lastState", {}).get("terminated") or {}
     at = str(ended.get("finishedAt") or "") if ended.get("reason") == _OOM_KILLED else ""
     return at if at and seconds_between(at, now) < limits.OOM_REPORTED_S else ""
 
 
-def _container_trouble(container: Json) -> str:
+def _describe_container_problem(container: Json) -> str:
     state, last = container.get("state", {}), container.get("lastState", {}).get("terminated") or {}
     waiting = state.get("waiting", {})
     reason = waiting.get("reason", "")

@@ -1,8 +1,8 @@
-"""Restores a new cluster from `spec.bootstrap.from`, in place of its bootstrap (ADR-0018).
+"""Restores a new cluster from the backup in `spec.bootstrap.from`, instead of bootstrapping it empty (ADR-0018).
 
-The operator creates the first member's claim, and a Job fills it. Until the Job has completed, an annotation on the
-claim keeps the StatefulSet from being created. The planner then finds a disk that belongs to a cluster, and continues
-that cluster. Every step follows from what exists, so the operator may crash at any point.
+The operator creates the first member's PVC, and a Job restores the backup into it. Until the Job completes, an
+annotation on the PVC blocks the creation of the StatefulSet. The planner then adopts the cluster on that volume. Each
+step is derived from the existing objects, so the restore survives an operator crash at any point.
 """
 
 from collections.abc import Callable
@@ -42,7 +42,7 @@ class Restore:
     def advance(self, plan: Plan, seen: ObservedCluster, why_blocked: Callable[[], str]) -> Plan:
         """Take the next step of a restore, and return the plan that applies instead of `plan`.
 
-        `why_blocked` returns why no cluster may be bootstrapped yet.
+        `why_blocked` returns the reason why the restore cannot start yet, or "".
 
         Raises:
             ApiError: the API server does not respond.

@@ -11,7 +11,7 @@ from sybline_operator.names import Names
 
 
 def read_services(api: KubernetesApi, names: Names) -> dict[str, Json]:
-    """Return the existing Services, by name, in the order in which pods should prefer them.
+    """Return the cluster's existing client Services by name, in order of preference for in-cluster clients.
 
     Raises:
         ApiError: the API server does not respond.
@@ -22,7 +22,7 @@ def read_services(api: KubernetesApi, names: Names) -> dict[str, Json]:
 
 
 def apply_services(api: KubernetesApi, wanted: Wanted, *, is_open: bool) -> list[ApiError]:
-    """Apply the Services, and return the errors. An obsolete one is kept until the others are accepted.
+    """Apply the client Services and return the errors. Obsolete Services are deleted only if there were none.
 
     Raises:
         ApiError: the API server does not respond.

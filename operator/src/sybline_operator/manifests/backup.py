@@ -43,7 +43,7 @@ _LATE_START_S: Final = 3_600  # Without a deadline, a CronJob that has missed 10
 
 
 def cron_job(wanted: Wanted, backup: Backup) -> Json:
-    """Return the CronJob for the schedule."""
+    """Return the CronJob that takes backups on `spec.backup.schedule`."""
     job = _job(wanted, wanted.names.backup_cron_job, _backup_spec(wanted, backup, []))
     return _cron_job(wanted, backup, job, backup.schedule, is_suspended=backup.suspend)
 
@@ -78,7 +78,7 @@ def _cron_job(wanted: Wanted, backup: Backup, job: Json, schedule: str, *, is_su
 
 
 def on_demand_backup_job(wanted: Wanted, backup: Backup, request: Json) -> Json:
-    """Return the Job of a SyblineBackup, which owns it."""
+    """Return the Job that takes the backup for the SyblineBackup `request`, which becomes its owner."""
     about = request["metadata"]
     flags = [flag for field, flag in (("full", "--full"), ("pinned", "--pin")) if request["spec"].get(field)]
     spec = _backup_spec(wanted, backup, flags)
@@ -89,7 +89,7 @@ def on_demand_backup_job(wanted: Wanted, backup: Backup, request: Json) -> Json:
 
 
 def restore_claim(wanted: Wanted) -> Json:
-    """Return the first member's PVC, marked as not yet restored. Its owner depends on the retention policy."""
+    """Return the first member's PVC, annotated as awaiting the restore. It has no owner reference yet."""
     storage = wanted.spec.storage
     about = metadata(wanted, wanted.names.claim(0), annotations={RESTORE_ANNOTATION: "true"})
     del about["ownerReferences"]
@@ -147,7 +147,7 @@ def _cap_state_version(template: Json, version: int) -> None:
 
 
 def _source_cluster(wanted: Wanted, source: RestoreSource) -> str:
-    """Return the cluster to restore from: this one, unless the spec names a backup, cluster or location."""
+    """Return `--source-cluster`: this cluster's ID, unless the spec names another backup, cluster or location."""
     if source.cluster_id or source.backup != "latest":
         return source.cluster_id
     own = wanted.spec.backup and wanted.spec.backup.s3
@@ -163,7 +163,7 @@ def _job_spec(template: Json, timeout: timedelta) -> Json:
 
 
 def _job(wanted: Wanted, name: str, spec: Json) -> Json:
-    """Return a Job. Its annotation shows whether it was made from the current spec, because a Job is immutable."""
+    """Return a Job, annotated with its pod template's hash so that an outdated Job can be detected and replaced."""
     about = metadata(wanted, name, annotations={TEMPLATE_ANNOTATION: digest(spec["template"])})
     return {"apiVersion": JOB[0], "kind": JOB[1], "metadata": about, "spec": spec}
 

@@ -52,7 +52,7 @@ def ca_secret(wanted: Wanted, data: dict[str, str], *, request: str) -> Json:
 
 
 def issued_secret(wanted: Wanted, data: dict[str, str]) -> Json:
-    """Return the certificate that the operator's CA issued, in the same form as cert-manager's."""
+    """Return the Secret for a certificate issued by the operator's CA, with the same layout as cert-manager's."""
     return _secret(wanted, wanted.names.issued_secret, data, {})
 
 

@@ -37,7 +37,7 @@ class Owner:
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """The desired state, which is the input of every builder."""
+    """A cluster's desired state: its spec, plus the context needed to build its manifests."""
 
     spec: ClusterSpec
     names: Names
@@ -83,7 +83,7 @@ def metadata(
 
 
 def pod_metadata(wanted: Wanted, component: str) -> Json:
-    """Return the metadata of a pod that is not a member. `component` is also the name of its main container."""
+    """Return the pod metadata for the console or a Job. `component` is also the name of the main container."""
     labels = {
         **wanted.names.component_selector(component),
         "app.kubernetes.io/component": component,

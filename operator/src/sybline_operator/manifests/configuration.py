@@ -11,7 +11,7 @@ from sybline.util.text import trim
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.certificates import TLS_DIRECTORY
 from sybline_operator.manifests.common import Wanted, metadata
-from sybline_operator.manifests.rest import may_share_http_port, rest_port
+from sybline_operator.manifests.rest import may_serve_rest_on_metrics_port, rest_port
 from sybline_operator.names import CLIENT_PORT
 from sybline_operator.resource.sessions import with_sessions
 
@@ -42,7 +42,7 @@ def broker_settings(wanted: Wanted) -> dict[str, Any]:
     rest = {key: value for key, value in (chosen.get("rest") or {}).items() if value not in (None, "")}
     return {
         **chosen,
-        **({} if may_share_http_port(spec) else {"rest": {"on_http_port": False, **rest}}),
+        **({} if may_serve_rest_on_metrics_port(spec) else {"rest": {"on_http_port": False, **rest}}),
         **({"amqp": spec.amqp.settings()} if spec.amqp.enabled else {}),
         **({"management": spec.management.model_dump()} if spec.management.enabled else {}),
         "listen": {"rest_port": rest_port(spec)},
@@ -93,11 +93,11 @@ def restart_settings(wanted: Wanted) -> Json:
 
 
 def settings_file(wanted: Wanted, *, starting_with: Json | None, present: str) -> str:
-    """Render the configuration file from the current startup settings and the spec's live settings.
+    """Render the configuration file: the pod template's startup settings plus the spec's hot-reloadable settings.
 
-    `starting_with` has the startup settings of the current pod template, so that a recreated pod comes back unchanged.
-    It is None if there is no template yet. If the spec's live settings are invalid together with them, those of the
-    `present` file are kept.
+    `starting_with` holds those startup settings, or None if there is no template yet. Using them means that a recreated
+    pod gets no change before its rollout. If the combination is invalid, the hot-reloadable settings are taken from
+    `present`, the text of the existing file.
     """
     restart = {key: value for key, value in _startup_settings(wanted, starting_with).items() if key not in _LISTENERS}
     for live in (
@@ -178,9 +178,9 @@ def config_map(wanted: Wanted, file: str, *, starting_with: Json | None = None) 
 
 
 def seed_config_map(wanted: Wanted, *, voters_awaited: int) -> Json:
-    """Return the seed ConfigMap, which permits the first pod to bootstrap. It exists only until that is done.
+    """Return the seed ConfigMap, which lets the first pod bootstrap the cluster and is deleted afterwards.
 
-    Members reject publishes until `voters_awaited` of them vote, even from clients that bypass the Service.
+    Publishes are rejected until the cluster has `voters_awaited` voters, even from clients that bypass the Service.
     """
     return {
         "apiVersion": "v1",
@@ -196,7 +196,7 @@ def peer_secret(wanted: Wanted, secret: str) -> Json:
 
 
 def admin_secret(wanted: Wanted, password: str) -> Json:
-    """Return the Secret of the first administrator, with the keys of a Service Binding."""
+    """Return the initial administrator's Secret, with the keys of the Kubernetes Service Binding specification."""
     names = wanted.names
     return _secret(
         wanted,
@@ -212,7 +212,7 @@ def admin_secret(wanted: Wanted, password: str) -> Json:
 
 
 def _secret(wanted: Wanted, name: str, values: dict[str, str]) -> Json:
-    """Return a Secret without an owner reference, because retained volumes are unusable without it."""
+    """Return a Secret with no owner reference. It must outlive the cluster resource, as retained volumes need it."""
     fields = metadata(wanted, name)
     del fields["ownerReferences"]
     return {"apiVersion": "v1", "kind": "Secret", "type": "Opaque", "metadata": fields, "stringData": values}

@@ -137,7 +137,7 @@ def service(wanted: Wanted) -> Json:
 
 
 def ingress(wanted: Wanted) -> Json:
-    """Return the Ingress of the spec's host."""
+    """Return the console's Ingress for `spec.console.ingress`."""
     asked, name = wanted.spec.console.ingress, wanted.names.console
     backend = {"service": {"name": name, "port": {"name": "http"}}}
     secret, path = asked.tls_secret_name, asked.path.rstrip("/") or "/"

@@ -36,7 +36,7 @@ def _grpc_port(wanted: Wanted) -> Json:
 
 
 def _rest_port(wanted: Wanted) -> Json:
-    """Return the REST port. Its target is a number, because pods of an earlier operator do not declare the name."""
+    """Return the REST Service port. Its targetPort is numeric, because older pods lack the named port."""
     target, protocol = rest_port(wanted.spec), _app_protocol(wanted, plain="http")
     return {"name": "rest", "port": REST_PORT, "targetPort": target, "protocol": "TCP", "appProtocol": protocol}
 
@@ -55,7 +55,7 @@ def _api_ports(wanted: Wanted) -> list[Json]:
 
 
 def peer_service(wanted: Wanted) -> Json:
-    """Return the headless Service. It publishes unready pods, because members can only become ready together."""
+    """Return the headless Service. It includes unready pods, as members must reach each other to become ready."""
     return {
         "apiVersion": "v1",
         "kind": "Service",
@@ -231,13 +231,13 @@ def _tcp_port(port: int) -> Json:
 
 
 def _ingress_rules(peers: list[Json] | None, ports: list[Json]) -> list[Json]:
-    """Return the rules for peers in the spec. An empty list allows no peer; in a NetworkPolicy it would allow all."""
+    """Return the ingress rules that admit `peers` to `ports`. None admits everyone, and an empty list nobody."""
     if peers is None:
         return [{"ports": ports}]
-    return [{"from": [_normalize_cidr(peer) for peer in peers], "ports": ports}] if peers else []
+    return [{"from": [_normalize_peer_cidrs(peer) for peer in peers], "ports": ports}] if peers else []
 
 
-def _normalize_cidr(peer: Json) -> Json:
+def _normalize_peer_cidrs(peer: Json) -> Json:
     """Normalise 192.0.2.5/24 to 192.0.2.0/24, because Kubernetes 1.36 rejects the first form."""
     block = peer.get("ipBlock")
     if not block:

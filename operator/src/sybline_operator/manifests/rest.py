@@ -12,8 +12,8 @@ def rest_port(spec: ClusterSpec) -> int:
     return next(port for port in count(REST_PORT) if port not in taken)
 
 
-def may_share_http_port(spec: ClusterSpec) -> bool:
-    """Return whether every peer that reaches the metrics port is also allowed as a client.
+def may_serve_rest_on_metrics_port(spec: ClusterSpec) -> bool:
+    """Return whether the NetworkPolicy allows client access to every source that can reach the metrics port.
 
     Otherwise REST must not be served there, because a NetworkPolicy filters ports, not paths.
     """

@@ -1,7 +1,7 @@
 """Merges the user's labels and annotations into an object's metadata. Pure.
 
-An annotation records the merged keys. So a key that leaves the spec can be removed even from objects that the operator
-does not apply whole, such as pods and claims, without touching the keys of other programs.
+An annotation records the merged keys. A key removed from the spec can then be removed from objects that the operator
+only patches, such as pods and PVCs, without touching keys set by other programs.
 """
 
 import json

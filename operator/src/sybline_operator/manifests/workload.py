@@ -1,7 +1,8 @@
 """The StatefulSet and its pods.
 
-With OnDelete, the operator decides every restart. With Parallel, all pods of a stopped cluster start together, because
-they form a quorum only together. Pods are restricted: no root, no capabilities, no token, a read-only root file system.
+The OnDelete update strategy lets the operator control every restart. Parallel pod management starts all pods at once,
+because none becomes ready without a quorum. Pods run as non-root, with no capabilities, no automounted token and a
+read-only root file system.
 """
 
 import math
@@ -133,7 +134,7 @@ def new_claim_metadata(wanted: Wanted) -> Json:
 
 
 def is_claim_metadata_current(about: Json, given: Metadata) -> bool:
-    """Return whether a claim template was made from `given`. It compares a digest, because webhooks add labels."""
+    """Return whether PVC template metadata was built from `given`. Compares digests, as webhooks may add labels."""
     return bool(about.get("annotations", {}).get(_CLAIM_DIGEST_ANNOTATION, "") == _digest_of(given))
 
 
@@ -308,7 +309,8 @@ def pepper_variables(wanted: Wanted) -> list[Json]:
 def _definitions_file_variables(wanted: Wanted) -> list[Json]:
     """Return the environment variable with the path of the definitions file.
 
-    It is not in the configuration file, because a container that starts again in an older pod has no such directory.
+    The path is not in the shared configuration file, because pods with an older template do not mount the directory and
+    would fail on a container restart.
     """
     given = wanted.spec.definitions
     if given is None:
@@ -333,7 +335,7 @@ def _probe(wanted: Wanted, path: str) -> Json:
 
 
 def _startup_probe(wanted: Wanted) -> Json:
-    """Return the startup probe. It suspends the other probes, because reading a long log takes time."""
+    """Return the startup probe, which holds off the other probes while a member replays its log."""
     connection = f'HTTPConnection("127.0.0.1", {HTTP_PORT})'
     if wanted.spec.tls.enabled:  # The member connects to itself, so no verification is needed.
         unverified = "context=__import__('ssl')._create_unverified_context()"
@@ -343,7 +345,7 @@ def _startup_probe(wanted: Wanted) -> Json:
 
 
 def _optional_volumes(wanted: Wanted) -> Iterator[tuple[str, Json]]:
-    """Yield the directories that only some specs need, each with its volume.
+    """Yield (mount path, volume) for each enabled feature that needs files: TLS, logins, Redis and definitions.
 
     Each is a whole directory, because files mounted by `subPath` are never updated.
     """

@@ -30,7 +30,7 @@ def next_bootstrap_step(goal: Goal, seen: ObservedCluster) -> Plan | None:
     if membership is not None and membership.cluster_uid:
         return Plan(RecordFounding(membership.cluster_uid))
     if seen.claims:
-        return _plan_with_existing_disks(goal, seen)
+        return _plan_bootstrap_with_existing_disks(goal, seen)
     if not seen.has_seed:
         return Plan(PermitFounding())
     if seen.workload is None or seen.workload.replicas < goal.replicas:
@@ -41,8 +41,8 @@ def next_bootstrap_step(goal: Goal, seen: ObservedCluster) -> Plan | None:
 def _await_deletion(goal: Goal, seen: ObservedCluster) -> Plan | None:
     """Wait while objects of an earlier resource with this name are being deleted.
 
-    Their pods may still be running on terminating volumes. If that cluster's UID were recorded, the operator would wait
-    for it forever. If a volume is retained, the running cluster is adopted, because only its status was lost.
+    The old pods may still be running on terminating volumes. Recording their cluster's UID would make the operator wait
+    forever for a cluster that is about to vanish. If any volume is retained, that cluster is adopted instead.
     """
     workload = seen.workload
     if workload is not None and workload.deleting:
@@ -60,7 +60,7 @@ def _await_deletion(goal: Goal, seen: ObservedCluster) -> Plan | None:
     return repair_pods(goal, seen) or waits
 
 
-def _plan_with_existing_disks(goal: Goal, seen: ObservedCluster) -> Plan | None:
+def _plan_bootstrap_with_existing_disks(goal: Goal, seen: ObservedCluster) -> Plan | None:
     """Plan the bootstrap when volumes exist but the status has no cluster UID: adopt their cluster, if any.
 
     The status is deleted with the resource, but volumes are retained. Bootstrapping before every volume is known to be
@@ -87,7 +87,7 @@ def _plan_with_existing_disks(goal: Goal, seen: ObservedCluster) -> Plan | None:
 
 
 def _describe_unknown_disks(claims: Sequence[str], seen: ObservedCluster) -> str:
-    """Describe disks that may hold messages. Deletion is not advised while their members may still respond."""
+    """Return the status message for PVCs not known to be empty. It advises deletion only once no reply is expected."""
     asked = [claim for claim in claims if _may_respond_soon(seen.names.pod_of(claim), seen)]
     if asked:
         return f"inspecting {', '.join(asked)}"
@@ -105,7 +105,7 @@ def _may_respond_soon(name: str, seen: ObservedCluster) -> bool:
 
 
 def _replace_first_disk(seen: ObservedCluster) -> Plan:
-    """Plan to recreate the first pod's empty volume, on which its member waits to join instead of bootstrapping."""
+    """Plan to recreate the first pod's empty volume, because its member is waiting to join instead of bootstrapping."""
     pod = seen.pod(0)
     claim = seen.claims.get(seen.names.claim(0))
     if pod is None or claim is None or pod.running_s < limits.BOOTSTRAP_S:

@@ -3,8 +3,8 @@
 Each claim requests the new size, and the provisioner expands the volume. Then the StatefulSet is deleted without its
 pods and recreated, because its claim templates are immutable. Each step is idempotent.
 
-The resource owns the claims that are to be deleted with it. The StatefulSet owns none, because it may be deleted alone,
-by mistake or to be recreated.
+PVCs that should be deleted with the SyblineCluster get it as their owner. The StatefulSet never owns them, because it
+may be deleted on its own, by mistake or to be recreated.
 """
 
 from collections.abc import Iterator
@@ -30,7 +30,7 @@ def next_step(size: str, seen: ObservedCluster) -> ExpandClaim | ReplaceWorkload
     return ReplaceWorkload(workload.uid, size)
 
 
-def relabel_step(seen: ObservedCluster) -> ReplaceWorkload | None:
+def pvc_template_metadata_step(seen: ObservedCluster) -> ReplaceWorkload | None:
     """Return the step that recreates the StatefulSet if its claim template has outdated metadata, or None.
 
     An admission policy may reject new PVCs that lack the user's labels.
@@ -67,7 +67,7 @@ def describe_pending_expansion(size: str, seen: ObservedCluster) -> str:
     return ""
 
 
-def template_size(size: str, seen: ObservedCluster) -> str:
+def pvc_template_size(size: str, seen: ObservedCluster) -> str:
     """Return the size for the claim template of the StatefulSet.
 
     An existing StatefulSet keeps its size. A new one gets the desired size if every disk has it, otherwise the size of
@@ -94,7 +94,7 @@ def _claims_in_use(seen: ObservedCluster) -> list[ObservedClaim]:
     return [claim for claim in found if claim is not None and claim.is_expandable]
 
 
-def owner_patches(wanted: Wanted, seen: ObservedCluster) -> Iterator[tuple[str, Json]]:
+def pvc_owner_patches(wanted: Wanted, seen: ObservedCluster) -> Iterator[tuple[str, Json]]:
     """Yield the claims whose owners do not match `storage.retention.onDelete`, each with its patch."""
     owner = {**wanted.owner.reference(), "controller": False}
     for claim in seen.claims.values():

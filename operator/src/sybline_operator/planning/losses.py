@@ -36,7 +36,7 @@ class Tolerance:
         }
 
 
-def nominal_tolerance(members: int) -> int:
+def max_tolerated_failures(members: int) -> int:
     """Return how many losses a cluster of this size tolerates if each member has its own node."""
     return (members - 1) // 2
 
@@ -46,12 +46,12 @@ def tolerance(seen: ObservedCluster) -> Tolerance:
     fit = [voter for voter in seen.voters if voter.is_healthy_and_caught_up]
     lasting = sum(not seen.is_claim_deleting(voter.name) for voter in fit)
     needed = majority(len(seen.voters))
-    return Tolerance(_tolerated_nodes(fit, needed, seen), max(0, lasting - needed))
+    return Tolerance(_count_tolerated_node_failures(fit, needed, seen), max(0, lasting - needed))
 
 
 def node_losses_tolerated_if_healthy(seen: ObservedCluster) -> int:
     """Return how many nodes the cluster could lose if all voters were healthy. Voters on the same node reduce it."""
-    return _tolerated_nodes(seen.voters, majority(len(seen.voters)), seen)
+    return _count_tolerated_node_failures(seen.voters, majority(len(seen.voters)), seen)
 
 
 def shared_nodes(seen: ObservedCluster) -> dict[str, list[ObservedMember]]:
@@ -62,7 +62,7 @@ def shared_nodes(seen: ObservedCluster) -> dict[str, list[ObservedMember]]:
     return {node: voters for node, voters in sorted(found.items()) if len(voters) > 1}
 
 
-def _tolerated_nodes(voters: Iterable[ObservedMember], needed: int, seen: ObservedCluster) -> int:
+def _count_tolerated_node_failures(voters: Iterable[ObservedMember], needed: int, seen: ObservedCluster) -> int:
     """Return how many nodes may fail while enough voters stay. The nodes with the most voters fail first."""
     on_each = sorted(Counter(_node_of(voter, seen) for voter in voters).values(), reverse=True)
     left, gone = sum(on_each), 0
@@ -88,7 +88,7 @@ def may_accept_clients(replicas: int, seen: ObservedCluster) -> bool:
     """Return whether clients may reach the members.
 
     A new cluster begins with one voter, so its messages would be on one disk only. Clients therefore wait until a
-    majority of `replicas` votes. After that the Service stays open, even if members are lost.
+    majority of `replicas` are voters. After that the Service stays open, even if members are lost.
     """
     return seen.was_open or len(seen.voters) >= majority(replicas)
 
@@ -103,14 +103,13 @@ def was_client_service_opened(status: Json) -> bool:
 
 
 def pdb_min_available(replicas: int, seen: ObservedCluster) -> int | None:
-    """Return the budget's minAvailable, or None for a single member, whose drain is never blocked.
+    """Return the PodDisruptionBudget's minAvailable, or None if there is one member, which never blocks a drain.
 
-    If the claim of a needed disk was deleted, no pod may be evicted, because that would destroy the disk.
+    If the PVC of a needed disk is terminating, no pod may be evicted, because that would destroy the disk.
 
-    Kubernetes counts ready pods and does not know which of them vote. So the result is a quorum of voters, plus all
-    ready pods that do not help this quorum: learners, voters that lag, and pods without a member. A learner that may
-    never arrive does not count. Pods that are not ready need no special rule: Kubernetes allows their eviction while
-    enough others are ready.
+    Kubernetes counts ready pods and does not know which are voters. So the result is a quorum of voters, plus all pods
+    that do not help this quorum: learners, lagging voters, and ready pods without a member. Stuck learners are not
+    counted. Unready pods need no special rule: Kubernetes allows their eviction while enough others are ready.
     """
     if any(seen.would_lose_needed_disk(pod.name) for pod in seen.pods):
         return len(seen.pods)
@@ -129,7 +128,7 @@ def pdb_min_available(replicas: int, seen: ObservedCluster) -> int | None:
     pods += _count_ready_pods_without_member(membership, seen)
     if not membership.committed:
         return pods
-    slack = nominal_tolerance(len(membership.voters)) - _count_unhealthy_voters_missed_by_pdb(membership, seen)
+    slack = max_tolerated_failures(len(membership.voters)) - _count_unhealthy_voters_missed_by_pdb(membership, seen)
     return pods - max(0, slack)
 
 

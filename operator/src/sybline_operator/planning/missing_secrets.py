@@ -11,12 +11,12 @@ from sybline_operator.planning.steps import BeginRecovery, PermitFounding, Resta
 def await_secrets(plan: Plan, missing: Sequence[str], seen: ObservedCluster, *, has_certificate: bool = True) -> Plan:
     """Return the plan, but hold back the first pods, restarts and recoveries while Secrets are missing.
 
-    Pods cannot start without the Secrets, so a restarted member would stay down. Some are user-provided. The others are
-    generated, which a quota may block, and are not regenerated once volumes exist, because members may use the old
-    values. A recovery waits before fencing, because it could not finish without the Secrets.
+    Pods cannot start without the Secrets, so a restarted member would stay down. Even a generated Secret can be
+    missing: a quota may block it, and it is not regenerated once volumes exist, because members may use the old value.
+    A quorum recovery waits before deleting the other members, because it could not finish without the Secrets.
 
-    `has_certificate`: the Secret that pods mount for TLS exists, or is not needed. Until the first certificate exists,
-    the condition TLSReady says why it is missing.
+    `has_certificate` is true if the pods' TLS Secret exists or TLS is off. Otherwise the TLSReady condition gives the
+    reason.
     """
     bootstraps = not seen.claims and isinstance(plan.step, PermitFounding | SetReplicas)
     # Before the bootstrap no member is ready, and a pod may have to terminate so that its disk can be deleted.

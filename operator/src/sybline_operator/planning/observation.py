@@ -117,7 +117,7 @@ class ObservedIntegrity:
 
 @dataclass(frozen=True, slots=True)
 class ObservedMember:
-    """A member of the configuration, as the leader sees it."""
+    """A member of the Raft configuration, with its health as the leader sees it."""
 
     id: int
     name: str
@@ -132,7 +132,7 @@ class ObservedMember:
     integrity: ObservedIntegrity | None = None
 
     @property
-    def rough_lag(self) -> int | None:
+    def rounded_lag(self) -> int | None:
         """Return the lag rounded down to a power of two, so that the status does not change with every entry."""
         return self.lag_entries and 1 << (self.lag_entries.bit_length() - 1)
 
@@ -175,7 +175,7 @@ class ConfiguredMember:
 
 @dataclass(frozen=True, slots=True)
 class ObservedMemberStatus:
-    """The status that a member reports about itself, also without a leader."""
+    """The status that a member reports about itself. It is available even without a leader."""
 
     id: int
     cluster_uid: int  # 0 if it belongs to no cluster yet.
@@ -207,7 +207,7 @@ class ObservedMemberStatus:
 
 @dataclass(frozen=True, slots=True)
 class StopVerdict:
-    """The members' verdict on whether one of them may be stopped now."""
+    """The cluster's answer to whether a member is safe to stop now."""
 
     allowed: bool
     reason: str
@@ -216,7 +216,7 @@ class StopVerdict:
 
 @dataclass(frozen=True, slots=True)
 class FenceTarget:
-    """A pod and claim to fence before the survivor continues alone. A uid is empty if the object is missing."""
+    """A pod and its PVC to delete, such as to fence a member in a recovery. A UID is "" if the object is missing."""
 
     pod: str
     pod_uid: str
@@ -226,7 +226,7 @@ class FenceTarget:
 
 @dataclass(frozen=True, slots=True)
 class RecoveryRecord:
-    """A requested recovery: the survivor, the state of its disk, and the members that are fenced."""
+    """A requested quorum recovery: the surviving member, its log position, and the members to fence (delete)."""
 
     request: str
     pod: str
@@ -317,12 +317,12 @@ class ObservedCluster:
         return sum(pod.ready and pod.name not in silent for pod in self.pods)
 
     def self_reported_status(self, member: int, name: str) -> ObservedMemberStatus | None:
-        """Return the status of a member, or None if its pod does not respond, or responds for another member."""
+        """Return the status of `member` from the pod `name`, or None if that pod is silent or has another member ID."""
         status = self.statuses.get(name)
         return status if status is not None and status.id == member else None
 
     def has_replaced_claim(self, member: int, name: str) -> bool:
-        """Return whether the claim differs from the recorded one, so that the disk is new or a copy."""
+        """Return whether a member's PVC UID differs from the recorded one, meaning a new or restored volume."""
         claim, known = self.claims.get(self.names.claim_of(name)), self.recorded.get(member)
         if claim is None or known is None or not known.claim_uid:
             return False
@@ -345,7 +345,7 @@ class ObservedCluster:
     def needs_disk_of(self, pod: str) -> bool:
         """Return whether losing this pod's volume could cost the quorum or the only copy of the data.
 
-        Of three voters, two can replace the third disk. Two voters need both disks, and a single one has the only copy.
+        With three or more voters, the others can rebuild a lost disk. With one or two, every voter's disk is needed.
         """
         if self.membership is None:
             # The voters are not known, and the record may be lost although the disks exist.

@@ -1,8 +1,8 @@
 """Plans the next step from the observed state, one step at a time. Pure.
 
 The rules are in order of urgency: bootstrap, replace pods that cannot start, replace lost disks, finish membership
-changes, scale down, scale up, restart. If the state is uncertain, the planner waits, because waiting costs minutes and
-a wrong step costs data.
+changes, scale down, scale up, restart. If the state is uncertain, the planner waits, because a wrong step could lose
+data.
 """
 
 from collections.abc import Callable
@@ -53,7 +53,7 @@ def make_plan(goal: Goal, seen: ObservedCluster) -> Plan:
         return Plan(waiting=text, refusal=Refusal.FOREIGN_OBJECT)
     early = (
         recovery.next_step(goal.recovery, seen)
-        or _relabel_claims(seen)
+        or _update_pvc_template_metadata(seen)
         or next_bootstrap_step(goal, seen)
         or repair_pods(goal, seen)
         or _expand_volumes(goal, seen)
@@ -96,8 +96,8 @@ def _plan_without_quorum(seen: ObservedCluster) -> Plan:
 def _lacks_quorum_for_long(seen: ObservedCluster) -> bool:
     """Return whether the quorum has been missing for longer than an election takes.
 
-    A new cluster has no quorum until it is bootstrapped. Its members may wait long for a Secret, a disk or an image, so
-    the time counts from the start of the first one.
+    A new cluster has no quorum until it is bootstrapped, and its pods may wait long for a Secret, a volume or an image.
+    It therefore gets a longer timeout, counted from when its first member started.
     """
     without_s = seen.recovery.without_quorum_s
     if seen.was_open:
@@ -114,13 +114,13 @@ def _reject_foreign_cluster(seen: ObservedCluster, membership: ObservedMembershi
 
 
 # --- disks ---
-def _relabel_claims(seen: ObservedCluster) -> Plan | None:
-    step = disks.relabel_step(seen)
+def _update_pvc_template_metadata(seen: ObservedCluster) -> Plan | None:
+    step = disks.pvc_template_metadata_step(seen)
     return None if step is None else Plan(step)
 
 
 def _expand_volumes(goal: Goal, seen: ObservedCluster) -> Plan | None:
-    """Expand volumes first, because a full disk may be the cause of a lost quorum or of any other wait."""
+    """Plan volume expansion. This has high priority, because a full disk may be what blocks the other steps."""
     step = disks.next_step(goal.storage_size, seen)
     if step is not None:
         return Plan(step)
@@ -142,7 +142,7 @@ def _await_expansion(goal: Goal, seen: ObservedCluster, membership: ObservedMemb
 
 # --- members ---
 def _repair_addresses(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
-    """Restore the address of a member that was changed by hand, because the other members connect to that address."""
+    """Reset a member's manually changed peer address to its pod's address, so that the other members can reach it."""
     taken = {member.address for member in membership.members}
     for member in seen.own_members:
         is_there = seen.self_reported_status(member.id, member.name) is not None
@@ -152,14 +152,14 @@ def _repair_addresses(goal: Goal, seen: ObservedCluster, membership: ObservedMem
 
 
 def _enable_publishes(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
-    """Let a new cluster accept publishes if it still awaits voters, but has enough because `replicas` was lowered."""
+    """Enable publishes on a new cluster that awaits more voters than it needs since `replicas` was lowered."""
     if membership.voters_awaited and may_accept_clients(goal.replicas, seen):
         return Plan(TakeMessages(membership.version))
     return None
 
 
 def _replace_lost_disks(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
-    """Remove a member whose pod came back with another disk. The new disk joins as a learner."""
+    """Remove a member whose pod came back with a different disk. That pod later joins as a new learner."""
     for member in membership.members:
         found = seen.identities.get(member.name)
         if found is None or found.id == member.id or member.connected:
@@ -175,9 +175,9 @@ def _replace_lost_disks(goal: Goal, seen: ObservedCluster, membership: ObservedM
 def _replace_restored_members(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
     """Remove a member whose disk may be an older copy; it joins again as a learner.
 
-    The copy may lack votes and entries that the member acknowledged, so the member must not vote until it has caught
-    up. It still serves, and every disk may be a copy, for example after a move to another storage class. So members are
-    replaced one at a time, each only when all other members are present, and the leader last.
+    A restored copy may lack votes and entries that the member acknowledged, so the member must not vote until it has
+    caught up. All disks may be copies, for example after a move to another storage class. So members are replaced one
+    at a time, each only when all other members are present, and the leader last.
     """
     if len(membership.members) == 1 or _learners_to_promote(goal, seen):
         return None
@@ -208,10 +208,10 @@ def _explain_disk_change(seen: ObservedCluster, member: ObservedMember) -> str:
 def _promote_learners(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
     """Promote learners before starting anything else, one at a time.
 
-    Do not wait for a learner that may never arrive: the next lost member must still be replaced.
+    Stuck learners are skipped, so that they do not block the replacement of other lost members.
 
-    A single voter waits until two learners have caught up, because with two voters the loss of either one stops the
-    cluster. If the second learner may never arrive, two copies are still better than one.
+    With a single voter, promotion waits until two learners have caught up, because with two voters the loss of either
+    stops the cluster. If the second learner is stuck, the first is promoted anyway, to have two copies.
     """
     learners = _learners_to_promote(goal, seen)
     if len(learners) == 1 and len(membership.voters) == 1 and goal.replicas > 2:
@@ -232,7 +232,7 @@ def _promote_learners(goal: Goal, seen: ObservedCluster, membership: ObservedMem
         return _await_learner(member, seen)
     if (sooner := restart_lagging_learner(member, goal, seen)) is not None:
         return sooner
-    lag = "unknown" if member.rough_lag is None else member.rough_lag
+    lag = "unknown" if member.rounded_lag is None else member.rounded_lag
     return Plan(waiting=f"{member.name} catches up, lag {lag}")
 
 
@@ -256,17 +256,17 @@ def _await_learners(goal: Goal, seen: ObservedCluster, membership: ObservedMembe
     return _await_learner(learners[0], seen) if learners else None
 
 
-def _add_before_removing(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
+def _add_members_before_removals(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
     """Add the members that will stay before other members leave. Otherwise too few may be left for a quorum."""
     plan = _scale_up(goal, seen, membership)
     return plan if plan is not None and plan.step is not None else None
 
 
 def _scale_down(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
-    """Remove surplus members, unhealthy ones first, then the highest ordinal. Then remove the pod and perhaps the disk.
+    """Remove surplus members (unhealthy first, then by highest ordinal), their pods and, if configured, their PVCs.
 
-    Remove the pod of each member before the next member leaves: clients stay connected to the pod, and its member
-    cannot serve them any more.
+    Each removed member's pod is deleted before the next removal, because clients would stay connected to a pod that can
+    no longer serve them.
     """
     workload = seen.workload
     assert workload is not None
@@ -282,7 +282,7 @@ def _scale_down(goal: Goal, seen: ObservedCluster, membership: ObservedMembershi
         _, member = min(surplus, key=lambda pair: (pair[1].is_healthy_and_caught_up, -pair[0]))
         if member.voter and member.is_healthy_and_caught_up and len(membership.voters) <= goal.replicas:
             return None  # its copy is needed until the members that will stay have joined
-        return _remove_permanently(member, goal, seen, membership)
+        return _plan_scale_down_removal(member, goal, seen, membership)
     if goal.delete_claims:
         for claim in sorted(seen.claims):
             found, ordinal = seen.claims[claim], seen.names.ordinal_of_claim(claim)
@@ -295,7 +295,7 @@ def _scale_down(goal: Goal, seen: ObservedCluster, membership: ObservedMembershi
     return None
 
 
-def _remove_permanently(
+def _plan_scale_down_removal(
     member: ObservedMember, goal: Goal, seen: ObservedCluster, membership: ObservedMembership
 ) -> Plan:
     """Remove a member, unless the cluster would then need a disk that is being deleted."""
@@ -330,7 +330,7 @@ def _plan_member_removal(member: ObservedMember, membership: ObservedMembership,
 
 
 def _scale_up(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
-    """Start the missing pods, then add their members: the lowest ordinal that can join comes first."""
+    """Scale up the StatefulSet, then add the new pods as learners, lowest ordinal first."""
     workload = seen.workload
     assert workload is not None
     if workload.replicas < goal.replicas:
@@ -349,7 +349,7 @@ def _scale_up(goal: Goal, seen: ObservedCluster, membership: ObservedMembership)
             )
             plan = Plan(waiting=text, refusal=Refusal.FOREIGN_DISK)
         elif found is not None and (owner := _disk_owner(found, membership)):
-            plan = _reject_member_disk(owner, name, seen)
+            plan = _block_pod_with_duplicate_member_id(owner, name, seen)
         elif found is not None:
             return Plan(AddMember(name, membership.version))
         else:
@@ -365,7 +365,7 @@ def _disk_owner(found: ObservedIdentity, membership: ObservedMembership) -> Obse
     return next((member for member in membership.members if member.id == found.id), None)
 
 
-def _reject_member_disk(owner: ObservedMember, name: str, seen: ObservedCluster) -> Plan:
+def _block_pod_with_duplicate_member_id(owner: ObservedMember, name: str, seen: ObservedCluster) -> Plan:
     """Block a new pod whose volume holds an existing member's ID. Advise deletion only if the volume is a clone."""
     text = f"the disk of {name} belongs to member {owner.name}, but has another name: it is in use, keep it"
     if seen.self_reported_status(owner.id, owner.name) is not None:
@@ -394,7 +394,7 @@ def _await_new_pod(name: str, seen: ObservedCluster) -> Plan:
 
 # --- restarts beside the rest ---
 def _scale_up_or_restart(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
-    """Scale up, then do the rolling restart, which does not wait for a new pod that cannot start."""
+    """Plan a scale-up step, or else a rolling restart step. A new pod that cannot start does not block restarts."""
     growth = _scale_up(goal, seen, membership)
     if growth is not None and growth.refusal is None:
         return growth
@@ -403,7 +403,7 @@ def _scale_up_or_restart(goal: Goal, seen: ObservedCluster, membership: Observed
 
 
 def _scale_down_or_restart(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
-    """Scale down; if no member can be removed yet, do the rolling restart, which may restore their health."""
+    """Plan a scale-down step. If unhealthy members block it, plan the rolling restart, which may repair them."""
     shrink = _scale_down(goal, seen, membership)
     if shrink is None or shrink.refusal not in (Refusal.NOT_SAFE_TO_REMOVE, Refusal.NOBODY_TO_LEAD):
         return shrink
@@ -418,7 +418,7 @@ _RULES: tuple[_Rule, ...] = (
     _repair_addresses,
     _replace_lost_disks,
     _promote_learners,
-    _add_before_removing,
+    _add_members_before_removals,
     _replace_restored_members,
     _scale_down_or_restart,
     _scale_up_or_restart,

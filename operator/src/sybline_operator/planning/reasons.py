@@ -72,7 +72,7 @@ FOR_THE_USER: Final = frozenset(
 
 
 def rejected_step_reason(step: str) -> str:
-    """Return the reason of a step that the API server or the members rejected."""
+    """Return the condition reason for a step that the API server or the broker rejected: `<Step>Refused`."""
     return f"{step}Refused"
 
 

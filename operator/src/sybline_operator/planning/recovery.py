@@ -80,7 +80,9 @@ def assess_quorum_loss(seen: ObservedCluster) -> QuorumLoss | None:
     voters = tuple(member for member in survivors[0].status.configured if member.voter)
     ids = {survivor.status.id for survivor in survivors}
     absent = tuple(member for member in voters if member.id not in ids)
-    prospect = _why_quorum_expected(survivors, len(voters), absent, seen) or _warn_of_last_disk(survivors[0].pod, seen)
+    prospect = _why_quorum_may_return(survivors, len(voters), absent, seen) or _terminating_survivor_pvc_warning(
+        survivors[0].pod, seen
+    )
     is_offered = not prospect and seen.recovery.without_quorum_s >= limits.RECOVERY_OFFERED_AFTER_S
     if is_offered:
         prospect = f"to recover from {survivors[0].pod} alone, see status.recovery"
@@ -99,7 +101,7 @@ def assess_quorum_loss(seen: ObservedCluster) -> QuorumLoss | None:
 def _missing_member_has_other_template(
     survivor: Survivor, absent: Iterable[ConfiguredMember], seen: ObservedCluster
 ) -> bool:
-    """Return whether a missing member's pod runs with another template, which may be its only problem."""
+    """Return whether a missing member runs another pod template than the survivor, which may explain its absence."""
     own = seen.pod_named(survivor.pod)
     others = (seen.pod_named(member.name) for member in absent)
     running = {pod.template for pod in others if pod is not None and pod.running and not pod.is_lost}
@@ -118,7 +120,7 @@ def _describe_voters(voters: int, absent: tuple[ConfiguredMember, ...], seen: Ob
     return text
 
 
-def _why_quorum_expected(
+def _why_quorum_may_return(
     survivors: tuple[Survivor, ...], voters: int, absent: tuple[ConfiguredMember, ...], seen: ObservedCluster
 ) -> str:
     """Return why a quorum exists or may come back soon, or "" if none is expected."""
@@ -147,7 +149,7 @@ def _why_quorum_expected(
     return ""
 
 
-def _warn_of_last_disk(survivor: str, seen: ObservedCluster) -> str:
+def _terminating_survivor_pvc_warning(survivor: str, seen: ObservedCluster) -> str:
     """Return a warning if the restart of the survivor would destroy the last disk, or "" if it is safe."""
     if not seen.is_claim_deleting(survivor):
         return ""
@@ -250,7 +252,7 @@ def _may_come_back_soon(member: ConfiguredMember, seen: ObservedCluster) -> bool
 
 # --- steps ---
 def next_step(requested: str, seen: ObservedCluster) -> Plan | None:
-    """Return the next step of a recovery, or None if there is none, or its pods must start first."""
+    """Return the next quorum recovery step, or None if no recovery applies or the survivor's pod must start first."""
     if seen.recovery.is_unreadable:
         return None
     if seen.recovery.record is not None:
@@ -306,7 +308,7 @@ def _build_recovery_record(loss: QuorumLoss, seen: ObservedCluster) -> RecoveryR
 
 
 def _fence_targets(survivor: Survivor, seen: ObservedCluster) -> Iterator[FenceTarget]:
-    """Yield the pods and members to fence, each with the uids of its current pod and disk."""
+    """Yield the pod and PVC of every member and pod except the survivor, for deletion."""
     pods = {pod.name: pod.uid for pod in seen.pods}
     configured = {member.name for member in survivor.status.configured}
     for name in sorted((pods.keys() | configured) - {survivor.pod}):
@@ -327,10 +329,10 @@ def _continue_recovery(record: RecoveryRecord, seen: ObservedCluster) -> Plan | 
         return None  # the survivor's pod must exist first
     if why := _why_cancelled(record, seen):
         return Plan(CancelRecovery(why, record.request))
-    if doomed := _warn_of_last_disk(record.pod, seen):
+    if doomed := _terminating_survivor_pvc_warning(record.pod, seen):
         return Plan(waiting=doomed, refusal=Refusal.DISK_DELETED)
     if seen.recovery.is_ordered:
-        return _start_sole_voter(record, seen)
+        return _plan_survivor_restart(record, seen)
     # Fence only while the survivor responds. Otherwise the last good disk may be among those that are deleted.
     return _plan_fencing(record, seen) if record.pod in seen.statuses else None
 
@@ -378,7 +380,7 @@ def _plan_fencing(record: RecoveryRecord, seen: ObservedCluster) -> Plan:
     return Plan(OrderRecovery(record))
 
 
-def _start_sole_voter(record: RecoveryRecord, seen: ObservedCluster) -> Plan | None:
+def _plan_survivor_restart(record: RecoveryRecord, seen: ObservedCluster) -> Plan | None:
     pod = seen.pod_named(record.pod)
     if pod is None or pod.terminating:
         return Plan(waiting=f"{record.pod} is restarted")

@@ -9,7 +9,7 @@ from sybline_operator.planning.steps import RestartPod, SetReplicas, WriteTempla
 
 
 def repair_pods(goal: Goal, seen: ObservedCluster) -> Plan | None:
-    """Replace pods that cannot start or be created, when the template has changed. Kubernetes never does that."""
+    """Plan to restore a missing StatefulSet or pods, or to replace stuck pods that have an outdated template."""
     if seen.workload is None:
         return Plan(SetReplicas(replicas_needed(goal, seen), "the StatefulSet is gone"))
     if seen.workload.deleting:
@@ -38,7 +38,7 @@ def repair_pods(goal: Goal, seen: ObservedCluster) -> Plan | None:
 def _has_rejected_pods(seen: ObservedCluster, workload: ObservedStatefulSet) -> bool:
     """Return whether pods are missing because the API server rejects them, for example because of a quota.
 
-    A pod that was only just deleted is missing as well, but then the cluster has not been degraded for long.
+    A just-deleted pod is missing too, so a bootstrapped cluster must have been degraded for at least STUCK_S.
     """
     is_late = seen.degraded_s >= limits.STUCK_S or not seen.bootstrapped_uid
     missing = any(seen.pod(ordinal) is None for ordinal in range(workload.replicas))
@@ -65,7 +65,7 @@ def _is_stuck(pod: ObservedPod, goal: Goal, seen: ObservedCluster) -> bool:
     if seen.membership is None:
         if len(seen.recorded) <= 2:
             return is_late and not _waits_for_stopped_peer(pod, seen)
-        return is_late and _are_partitioned(goal, seen)
+        return is_late and _may_be_partitioned_by_templates(goal, seen)
     members = seen.membership.members_named(pod.name)
     if not pod.trouble and _makes_progress(pod, members, seen):
         return False
@@ -74,7 +74,7 @@ def _is_stuck(pod: ObservedPod, goal: Goal, seen: ObservedCluster) -> bool:
 
 
 def _makes_progress(pod: ObservedPod, members: Sequence[ObservedMember], seen: ObservedCluster) -> bool:
-    """Return whether a member that does not serve yet makes progress: it catches up, or waits to be added."""
+    """Return whether an unready member is making progress: catching up, or waiting to be added to the cluster."""
     if not members:
         return pod.name in seen.identities
     return any(member.healthy and not member.caught_up for member in members)
@@ -96,7 +96,7 @@ def _should_await_container_restart(pod: ObservedPod, goal: Goal) -> bool:
     return not goal.may_restart and bool(pod.node) and pod.unready_s < limits.STUCK_S
 
 
-def _are_partitioned(goal: Goal, seen: ObservedCluster) -> bool:
+def _may_be_partitioned_by_templates(goal: Goal, seen: ObservedCluster) -> bool:
     """Return whether differing pod templates may have partitioned the members.
 
     This is the case if no member is ready, the running pods have different templates, and the desired template has not

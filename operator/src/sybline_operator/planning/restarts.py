@@ -85,7 +85,7 @@ def assess_restart(
     outdated = [pod for pod in seen.retained_pods if pod.template != wish.hash]
     if is_written and not outdated:
         return None
-    before = _previous_summary(wish, workload, outdated)
+    before = _previous_template_summary(wish, workload, outdated)
     cause = RestartCause.SPEC if before is None or before.spec != wish.made_of.spec else RestartCause.OPERATOR
     is_approved = approved_with == wish.hash
     is_open = is_in_window(rules.windows, now)
@@ -106,13 +106,13 @@ def assess_restart(
     )
 
 
-def _previous_summary(
+def _previous_template_summary(
     wish: DesiredTemplate, workload: ObservedStatefulSet, outdated: Sequence[ObservedPod]
 ) -> TemplateSummary | None:
     """Return the template summary to compare with: the oldest outdated pod's, or else the StatefulSet's.
 
-    Using only the StatefulSet's summary would let an operator upgrade halt a user's rollout. It is still preferred for
-    pods that have its template, because different specs can produce identical pods.
+    Comparing with the StatefulSet alone could attribute a user's unfinished rollout to an operator upgrade, and halt
+    it. Pods that match its template are skipped, because different specs can produce identical pods.
     """
     applied = read_template_summary(workload.made_of)
     behind = [pod for pod in outdated if pod.template != workload.template_hash and not pod.terminating]

@@ -70,7 +70,10 @@ def _restart_next(outdated: list[ObservedPod], seen: ObservedCluster, membership
 
 
 def restart_lagging_learner(learner: ObservedMember, goal: Goal, seen: ObservedCluster) -> Plan | None:
-    """Restart a learner that keeps lagging, because the new template may give it more CPU. It does not vote."""
+    """Plan to restart a long-lagging, outdated learner, as the new template may give it more CPU.
+
+    Learners do not vote, so this cannot cost the quorum.
+    """
     pod, workload = seen.pod_named(learner.name), seen.workload
     assert workload is not None
     if not goal.may_restart or pod is None or pod.terminating or pod.running_s < limits.START_S:
@@ -83,7 +86,7 @@ def restart_lagging_learner(learner: ObservedMember, goal: Goal, seen: ObservedC
 
 
 def update_template_summary(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
-    """Update the template's summary annotation, because different specs may produce identical pods."""
+    """Plan to refresh the template's summary annotation after a spec change that leaves the pods identical."""
     workload = seen.workload
     assert workload is not None
     if workload.template_hash != goal.template_hash or workload.made_of == goal.made_of:
@@ -92,7 +95,7 @@ def update_template_summary(goal: Goal, seen: ObservedCluster, membership: Obser
 
 
 def await_pods(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
-    """Wait for pods that were only just restarted, because a restart ends when the last member serves again.
+    """Wait for recently restarted pods, so that a rollout counts as finished only when all members are ready.
 
     Kubernetes does not say how long a pod has been missing. `degraded_s` is the best estimate.
     """
@@ -112,7 +115,7 @@ def report_pending_restart(goal: Goal, seen: ObservedCluster, membership: Observ
 
 
 def plan_wait_for_pod(what: str, pod: ObservedPod | None) -> Plan:
-    """Wait for a pod, and report why it does not start."""
+    """Return a plan that waits with the message `what`, plus the reason why the pod cannot start, if known."""
     if pod is None or not pod.trouble:
         return Plan(waiting=what)
     return Plan(waiting=f"{what}: {pod.trouble}", refusal=Refusal.POD_CANNOT_START)

@@ -18,7 +18,7 @@ class PermitFounding:
 
 @dataclass(frozen=True, slots=True)
 class RecordFounding:
-    """Record the bootstrap in the status, and delete the seed."""
+    """Record the bootstrapped cluster's UID in the status, and delete the seed ConfigMap."""
 
     cluster_uid: int
 
@@ -88,7 +88,7 @@ class UpdateMember:
 
 @dataclass(frozen=True, slots=True)
 class TakeMessages:
-    """Let a new cluster accept publishes, because it was scaled down before reaching its original majority."""
+    """Let a new cluster accept publishes with fewer voters than it first required, after `replicas` was lowered."""
 
     expected_version: int
 
@@ -137,7 +137,7 @@ class ReplaceWorkload:
 
 @dataclass(frozen=True, slots=True)
 class BeginRecovery:
-    """Record the requested recovery: the survivor, and the members that are fenced first."""
+    """Start a quorum recovery by recording the surviving member and the members to fence."""
 
     record: RecoveryRecord
 
@@ -158,7 +158,7 @@ class OrderRecovery:
 
 @dataclass(frozen=True, slots=True)
 class CancelRecovery:
-    """Cancel a recovery that was not carried out."""
+    """Cancel a quorum recovery that has not completed."""
 
     why: str
     request: str = ""  # Stored so that the recovery does not restart by itself; empty deletes the record.

@@ -8,8 +8,8 @@ from typing import Final
 from sybline_operator import limits
 from sybline_operator.manifests.workload import amqp_port_of, image_of
 from sybline_operator.planning.losses import (
+    max_tolerated_failures,
     node_losses_tolerated_if_healthy,
-    nominal_tolerance,
     shared_nodes,
     tolerance,
 )
@@ -48,11 +48,11 @@ def list_cluster_problems(seen: ObservedCluster, replicas: int, *, may_share_nod
     """
     found = [
         *([Trouble(Refusal.LOGIN_REFUSED, seen.locked_out)] if seen.locked_out else []),
-        *_report_needed_disks_deleted(seen, replicas),
+        *_report_terminating_pvcs(seen, replicas),
         *_report_rejected_publishes(seen),
         *_report_rejected_logins(seen),
         *_report_rejected_settings(seen),
-        *_too_old_for_amqp(seen),
+        *_report_image_too_old_for_amqp(seen),
         *sorted((*_pod_problems(seen, replicas), *_damage_problems(seen)), key=_urgency),
         *_unhealthy_voters(seen),
         *_resource_alarms(seen),
@@ -75,7 +75,7 @@ def report_missing_stateful_set(seen: ObservedCluster) -> list[Trouble]:
     return [Trouble(DegradedReason.PODS_MISSING, text)]
 
 
-def _report_needed_disks_deleted(seen: ObservedCluster, replicas: int) -> Iterator[Trouble]:
+def _report_terminating_pvcs(seen: ObservedCluster, replicas: int) -> Iterator[Trouble]:
     """Yield problems for terminating PVCs that are still in use. Each volume is lost when its pod terminates."""
     advice = "wait until all other members serve, then delete the pod"
     if replicas < 3:
@@ -83,23 +83,23 @@ def _report_needed_disks_deleted(seen: ObservedCluster, replicas: int) -> Iterat
     if seen.membership is None:
         advice = "do not delete the pod; to change its image, use kubectl set image"
     for pod in seen.pods:
-        if _holds_needed_disk(pod.name, seen):
+        if _has_terminating_needed_pvc(pod.name, seen):
             text = (
                 f"the claim {seen.names.claim_of(pod.name)} was deleted: the disk will be deleted when {pod.name} "
                 f"ends, and too few other disks may have its messages; {advice}"
             )
             yield Trouble(Refusal.DISK_DELETED, text)
-    yield from _report_most_disks_deleted(seen) or _report_spare_disks_deleted(seen)
+    yield from _report_terminating_pvcs_risking_quorum(seen) or _report_terminating_redundant_pvcs(seen)
 
 
-def _holds_needed_disk(pod: str, seen: ObservedCluster) -> bool:
+def _has_terminating_needed_pvc(pod: str, seen: ObservedCluster) -> bool:
     """Return whether the pod has a terminating PVC that the cluster needs, unless a recovery is fencing it."""
     record = seen.recovery.record
     is_fenced = record is not None and pod in {victim.pod for victim in record.fence}
     return seen.would_lose_needed_disk(pod) and not is_fenced
 
 
-def _report_most_disks_deleted(seen: ObservedCluster) -> list[Trouble]:
+def _report_terminating_pvcs_risking_quorum(seen: ObservedCluster) -> list[Trouble]:
     """Report if terminating PVCs threaten the quorum, so that their pods must be deleted one at a time."""
     voters = [member.name for member in seen.voters]
     going = [name for name in voters if seen.is_claim_deleting(name)]
@@ -112,11 +112,11 @@ def _report_most_disks_deleted(seen: ObservedCluster) -> list[Trouble]:
     return []
 
 
-def _report_spare_disks_deleted(seen: ObservedCluster) -> Iterator[Trouble]:
+def _report_terminating_redundant_pvcs(seen: ObservedCluster) -> Iterator[Trouble]:
     """Yield a problem for each terminating PVC whose data can be replicated again from other members."""
     for voter in seen.voters:
         name = voter.name
-        if not seen.is_claim_deleting(name) or _holds_needed_disk(name, seen):
+        if not seen.is_claim_deleting(name) or _has_terminating_needed_pvc(name, seen):
             continue
         text = (
             f"the claim {seen.names.claim_of(name)} was deleted: the disk will be deleted when {name} ends, and the "
@@ -134,7 +134,7 @@ def _report_rejected_publishes(seen: ObservedCluster) -> Iterator[Trouble]:
 
 
 def _resource_alarms(seen: ObservedCluster) -> Iterator[Trouble]:
-    """Yield the members that have a resource alarm, unless the reason for rejected publishes names it already."""
+    """Yield a problem for each member with a resource alarm, unless it is already reported as blocking publishes."""
     said = [_replace_id_with_name(status.publishes_refused_because, seen) for status in seen.statuses.values()]
     for pod, status in seen.statuses.items():
         is_named = len(status.alarms) == 1 and any(text.endswith(f" {pod}") for text in said)
@@ -144,8 +144,8 @@ def _resource_alarms(seen: ObservedCluster) -> Iterator[Trouble]:
 
 
 def _report_shared_nodes(seen: ObservedCluster) -> Iterator[Trouble]:
-    """Yield which members share a node, if the cluster therefore survives the loss of fewer nodes."""
-    borne, wanted = node_losses_tolerated_if_healthy(seen), nominal_tolerance(len(seen.voters))
+    """Yield a problem if voters share a Kubernetes node, so that the cluster tolerates fewer node failures."""
+    borne, wanted = node_losses_tolerated_if_healthy(seen), max_tolerated_failures(len(seen.voters))
     if borne >= wanted:
         return
     shared = shared_nodes(seen)
@@ -163,7 +163,7 @@ def _report_shared_nodes(seen: ObservedCluster) -> Iterator[Trouble]:
 
 def _report_too_few_voters(seen: ObservedCluster, replicas: int) -> Iterator[Trouble]:
     """Report a lower failure tolerance than `replicas` promises. Call it only if no other problem explains that."""
-    if seen.membership is None or tolerance(seen).disks >= nominal_tolerance(replicas):
+    if seen.membership is None or tolerance(seen).disks >= max_tolerated_failures(replicas):
         return
     text = f"{len(seen.voters)} of {replicas} members vote: the others are joining, see status.members"
     yield Trouble(DegradedReason.FEWER_VOTERS, text)
@@ -193,7 +193,7 @@ def _report_rejected_settings(seen: ObservedCluster) -> Iterator[Trouble]:
             yield Trouble(Refusal.SETTINGS_REFUSED, text)
 
 
-def _too_old_for_amqp(seen: ObservedCluster) -> Iterator[Trouble]:
+def _report_image_too_old_for_amqp(seen: ObservedCluster) -> Iterator[Trouble]:
     """Report an image too old for `spec.amqp`, judged by the version reported by members that run it."""
     workload = seen.workload
     if workload is None or amqp_port_of(workload.template) is None:
@@ -231,8 +231,8 @@ def _pod_problems(seen: ObservedCluster, replicas: int) -> Iterator[Trouble]:
 def _explain_missing_pod(ordinal: int, seen: ObservedCluster) -> Trouble:
     """Return why a pod does not exist.
 
-    After a deletion, Kubernetes recreates it at once, unless a quota or a policy rejects it. An event of the
-    StatefulSet may be older than that, so it is quoted only when the pod has been missing for long.
+    Kubernetes recreates a deleted pod at once, unless a quota or a policy rejects it. The StatefulSet's last error
+    event may be stale, so it is quoted only before the bootstrap, or when the pod has been missing for long.
     """
     if seen.workload is None or seen.workload.replicas <= ordinal:
         return Trouble(DegradedReason.PODS_MISSING, "no pod")
@@ -259,8 +259,8 @@ def diagnose_pod(pod: ObservedPod, seen: ObservedCluster) -> Trouble | None:
     if pod.is_lost:
         advice = (
             "do not delete the pod: its claim was deleted, so the disk would be deleted, too"
-            if _holds_needed_disk(pod.name, seen)
-            else f"check whether that node is off; {_advise_on_claim(pod, seen, by_force=True)}"
+            if _has_terminating_needed_pvc(pod.name, seen)
+            else f"check whether that node is off; {_pvc_deletion_advice(pod, seen, by_force=True)}"
         )
         return Trouble(Refusal.NODE_LOST, f"{pod.trouble}; {advice}")
     if not pod.node and "olume" in pod.trouble and "node affinity" in pod.trouble:
@@ -287,8 +287,8 @@ def _explain_unbound_claim(pod: ObservedPod, seen: ObservedCluster) -> str:
 def _explain_volume_affinity(pod: ObservedPod, seen: ObservedCluster) -> Trouble:
     """Explain an unscheduled pod whose disk only some nodes can use.
 
-    The scheduler counts the nodes by the first filter that rejects them, and does not name them. Deleting the disk is
-    mentioned only if nothing suggests that its node is running.
+    The scheduler's message only counts nodes per rejection reason, without naming them. Deleting the disk is suggested
+    only if nothing indicates that its node is still running.
     """
     claim = seen.claims.get(seen.names.claim_of(pod.name))
     node = claim.node if claim is not None else ""
@@ -306,7 +306,7 @@ def _explain_volume_affinity(pod: ObservedPod, seen: ObservedCluster) -> Trouble
         return Trouble(Refusal.POD_CANNOT_START, f"{text} ({pod.trouble})")
     if is_cordoned or "taint" in pod.trouble:  # A cordon is also a taint.
         return Trouble(Refusal.DISK_UNREACHABLE, f"{_explain_cordoned_node(pod, seen)} ({pod.trouble})")
-    text = f"{there}, which is gone or excluded by spec.scheduling: {look}; {_advise_on_claim(pod, seen)}"
+    text = f"{there}, which is gone or excluded by spec.scheduling: {look}; {_pvc_deletion_advice(pod, seen)}"
     return Trouble(Refusal.DISK_UNREACHABLE, f"{text} ({pod.trouble})")
 
 
@@ -316,7 +316,7 @@ def _explain_cordoned_node(pod: ObservedPod, seen: ObservedCluster) -> str:
     node = claim.node if claim is not None else ""
     if not node:
         back = "its disk is on a node that accepts no pods now: run `kubectl uncordon` for the node that was drained"
-        return f"{back}; {_advise_on_claim(pod, seen)}"
+        return f"{back}; {_pvc_deletion_advice(pod, seen)}"
     there = f"its disk is on {node}, which accepts no pods now"
     if others := [other.name for other in seen.pods if other.ready and other.node == node]:
         # The node runs, so the disk is not lost.
@@ -325,10 +325,10 @@ def _explain_cordoned_node(pod: ObservedPod, seen: ObservedCluster) -> str:
             f"does: run `kubectl uncordon {node}`, wait until all members serve, then move one of them as this status "
             "will say"
         )
-    return f"{there}: after a drain, run `kubectl uncordon {node}`; {_advise_on_claim(pod, seen)}"
+    return f"{there}: after a drain, run `kubectl uncordon {node}`; {_pvc_deletion_advice(pod, seen)}"
 
 
-def _advise_on_claim(pod: ObservedPod, seen: ObservedCluster, *, by_force: bool = False) -> str:
+def _pvc_deletion_advice(pod: ObservedPod, seen: ObservedCluster, *, by_force: bool = False) -> str:
     """Advise when a missing pod's claim may be deleted. `by_force` means that the kubelet cannot stop the pod."""
     if seen.membership is None or seen.needs_disk_of(pod.name):
         return "do not delete its claim, because its disk may have messages that no other disk has"
@@ -355,7 +355,7 @@ def _explain_never_ready(pod: ObservedPod, seen: ObservedCluster) -> Trouble | N
 
 
 def _damage_problems(seen: ObservedCluster) -> Iterator[Trouble]:
-    """Yield the members that report lost messages, a disputed state or damaged files."""
+    """Yield a problem for each member that reports lost messages, damaged files, or diverged state."""
     for member in seen.members:
         if (integrity := member.integrity) is not None and integrity.warnings:
             text = f"{member.name}: {'; '.join(integrity.warnings)}"

@@ -102,8 +102,8 @@ watching.watch_objs = _restart_after_errors(watching.watch_objs)
 class RetryDelays:
     """An endless sequence of retry delays, in seconds.
 
-    With a finite series kopf gives up and ends the operator. One of several namespaces may be deleted together with its
-    Role, and may be recreated later.
+    With a finite sequence, kopf would give up and stop the operator. But a watched namespace may be deleted together
+    with its Role, and be recreated much later.
     """
 
     def __iter__(self) -> Iterator[float]:
@@ -147,7 +147,7 @@ async def on_cluster_event(namespace: str | None, name: str | None, memo: Memo, 
 
 
 async def on_topology_event(memo: Memo, **event: Any) -> None:
-    """Handle a resource of KINDS that was created, changed or deleted, or existed at the start."""
+    """Handle a watch event for a topology resource, such as a queue or a user."""
     if memo.topology is not None:
         memo.topology.on_resource(dict(event["body"]), is_deleted=event["type"] == "DELETED")
 

@@ -41,9 +41,9 @@ class Candidate:
 
 
 class Lease:
-    """One process's view of a Lease. `try_acquire` and `release` block and exclude each other; run them in threads.
+    """A client for the leader election Lease. `try_acquire` and `release` block, so run them in threads.
 
-    A renewal in progress still ends after its task was cancelled, and must not take the Lease again after `release`.
+    They share a lock, because a renewal thread outlives its cancelled task and must not retake a released Lease.
     """
 
     def __init__(self, api: KubernetesApi, candidate: Candidate) -> None:
@@ -86,7 +86,7 @@ class Lease:
         return self.is_held
 
     def release(self) -> None:
-        """Release the Lease for good, so that no replica has to wait. Call it when no reconcile is in progress."""
+        """Release the Lease permanently, so that a standby can take over at once. No reconcile may be running."""
         with self._turn:
             self._is_released = True
             self._clear_holder()

@@ -103,13 +103,13 @@ class _Process:
                 await asyncio.wait_for(stop.wait(), limits.DEFINITION_RETRY_S)
                 return
         self._knows_crds = True
-        guard = asyncio.create_task(self._stop_at_newer_crds(), name="release of the CRDs")
+        guard = asyncio.create_task(self._shut_down_when_crds_are_newer(), name="release of the CRDs")
         try:
             await self._run_with_lease(stop)
         finally:
             guard.cancel()
 
-    async def _stop_at_newer_crds(self) -> None:
+    async def _shut_down_when_crds_are_newer(self) -> None:
         """Shut down gracefully when newer CRDs appear, which releases the Lease. The restarted process then waits."""
         while True:
             await asyncio.sleep(limits.CRD_CHECK_S)

@@ -74,7 +74,7 @@ class ReconcileQueue:
         entry.changed.set()
 
     def wake(self, namespace: str, name: str) -> None:
-        """Reconcile a cluster soon, if it is in the queue. A label may name a cluster that does not exist."""
+        """Schedule a reconcile of a known cluster. Unknown names, such as from a stale label, are ignored."""
         entry = self._entries.get((namespace, name))
         if entry is not None:
             entry.changed.set()

@@ -1,4 +1,4 @@
-"""Runs KEDA's external scaler beside the reconciles."""
+"""Runs KEDA's external scaler in the operator process."""
 
 import asyncio
 import contextlib

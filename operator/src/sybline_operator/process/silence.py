@@ -1,4 +1,4 @@
-"""Detects unresponsive members, for example after a power loss, sooner than the 20 to 50 s of Kubernetes.
+"""Detects unresponsive members, for example after a power loss, faster than Kubernetes, which takes 20 to 50 s.
 
 Every few seconds it opens and closes a TCP connection to each ready member. When a member's reachability changes, the
 cluster is reconciled. The reconcile queries the members itself; nothing is decided here.

@@ -194,7 +194,7 @@ class Bootstrap(Part):
     )
 
 
-class BackedUpCluster(Part):
+class BackupClusterRef(Part):
     """The cluster of a SyblineBackup."""
 
     name: str = field("Name of the cluster.", max_length=52, pattern="^[a-z]([-a-z0-9]*[a-z0-9])?$")
@@ -203,7 +203,7 @@ class BackedUpCluster(Part):
 class BackupSpec(Part):
     """The spec of a SyblineBackup."""
 
-    cluster: BackedUpCluster = field("The SyblineCluster, which must be in the same namespace.")
+    cluster: BackupClusterRef = field("The SyblineCluster, which must be in the same namespace.")
     full: bool = field("Uploads every chunk again, which repairs chunks that were damaged in the store.", False)
     pinned: bool | None = field(
         "Keeps the backup until `sybline backup unpin` is run, whatever the retention is.", None

@@ -20,7 +20,7 @@ Count = Annotated[Int64, Schema(minimum=0, maximum=_UINT32_MAX)]
 
 
 def _immutable_rules(kind: str, *names: str) -> tuple[Rule, ...]:
-    """Return the rules for fields that cannot be added, changed or removed."""
+    """Return CEL validation rules that forbid adding, changing or removing the fields `names`."""
     return tuple(
         Rule(
             f"has(self.{name}) == has(oldSelf.{name}) && (!has(self.{name}) || self.{name} == oldSelf.{name})",

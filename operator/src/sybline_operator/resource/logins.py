@@ -15,7 +15,7 @@ ListedText = Annotated[str, Schema(max_length=512, pattern="^[^, ]+$")]
 
 
 class JwksRef(SecretKeyRef):
-    """A reference to a key set in a Secret."""
+    """A reference to a JSON Web Key Set (JWKS) in a Secret."""
 
     key: ObjectName = field("Key of the key set in the Secret.", "jwks.json")
 

@@ -1,6 +1,6 @@
 """Parses and validates the spec of a SyblineCluster.
 
-The API server has checked the schema. Here are the rules that a schema cannot express.
+The API server has already validated the spec against the CRD. This module checks what a schema cannot express.
 """
 
 import re
@@ -184,7 +184,7 @@ def parse_observable_spec(raw: Mapping[str, Any]) -> ClusterSpec:
 
 
 def with_accepted_amqp(cluster: Json) -> Json:
-    """Return the SyblineCluster with an invalid spec's `amqp` replaced by the last accepted (still active) one."""
+    """Return the SyblineCluster. If its spec is invalid, replace `spec.amqp` with the last accepted value."""
     spec, accepted, about = cluster["spec"], cluster.get("status", {}).get("amqp"), cluster["metadata"]
     if accepted is None or accepted == Amqp.model_validate(spec.get("amqp", {})).to_status():
         return cluster
@@ -239,14 +239,14 @@ def _check_resources(spec: ClusterSpec) -> Iterator[str]:
 
 
 def _check_network_policy_peers(field: str, peers: list[Json] | None) -> Iterator[str]:
-    """Yield invalid address ranges. The API server would reject the whole policy, and then every pod could connect."""
+    """Yield an error for each invalid CIDR. One would get the NetworkPolicy rejected, leaving all ports open."""
     blocks = [peer["ipBlock"] for peer in peers or () if peer.get("ipBlock")]
     ranges = (each for block in blocks for each in (block["cidr"], *block.get("except", ())))
     yield from _check_cidrs(f"spec.networkPolicy.{field}", ranges)
 
 
 def _check_service(where: str, service: Service) -> Iterator[str]:
-    """Yield fields that do not fit the type of the Service, because the API server would reject the whole Service."""
+    """Yield an error for each field that is invalid, or not allowed for the Service's type."""
     if service.external_traffic_policy and service.type == "ClusterIP":
         yield f"{where}.externalTrafficPolicy: only for the types NodePort and LoadBalancer"
     if service.load_balancer_source_ranges and service.type != "LoadBalancer":
@@ -315,11 +315,11 @@ def _check_config(spec: ClusterSpec) -> list[str]:
     try:
         validate_settings_tree(given, under="spec.config")
     except ConfigError as error:
-        return [_with_spec_field(problem) for problem in error.problems]
+        return [_rewrite_config_paths_as_spec_fields(problem) for problem in error.problems]
     return []
 
 
-def _with_spec_field(problem: str) -> str:
+def _rewrite_config_paths_as_spec_fields(problem: str) -> str:
     """Rewrite `spec.config` paths in an error to the `spec.amqp` or `spec.sessions.redis` fields they came from."""
     for name, field in Amqp.model_fields.items():
         problem = problem.replace(f"spec.config.amqp.{name}", f"spec.amqp.{field.alias}")

@@ -1,4 +1,4 @@
-"""The base of all parts of the spec, and the types that they share. Pure."""
+"""The base class and shared field types of the custom resources' pydantic models. Pure."""
 
 from datetime import timedelta
 from typing import Annotated, Any, ClassVar
@@ -40,7 +40,7 @@ DnsLabel = Annotated[str, Schema(max_length=63, pattern="^[a-z0-9]([-a-z0-9]*[a-
 
 
 class Part(BaseModel):
-    """A section of a resource, whose keys are in camel case. Its schema in the CRD is derived from it."""
+    """The base model for a section of a spec or status. Keys are camelCase, and the CRD schema is derived from it."""
 
     # Some parts only describe a schema, so validators are built when they are first used.
     model_config = ConfigDict(
@@ -49,14 +49,14 @@ class Part(BaseModel):
     rules: ClassVar[tuple[Rule, ...]] = ()
 
 
-class OpenPart(Part):
+class PartWithExtraFields(Part):
     """A spec section that allows extra Kubernetes fields, which the API server preserves without validation."""
 
     model_config = ConfigDict(extra="allow")
 
 
 class SecretKeyRef(Part):
-    """A value in a Secret of the namespace. Each use has its own default for the key."""
+    """A reference to a key of a Secret in the same namespace. Subclasses define the default key."""
 
     name: ObjectName = field("Name of the Secret.")
     key: str

@@ -1,7 +1,7 @@
 """Checks `spec.podTemplate`: it may not loosen restrictions of pods, nor reach the members' disks and Secrets. Pure.
 
-The CRD has most of these rules. They are checked here again, because another version of the definition may have
-accepted more, and because Kubernetes may get new kinds of volumes.
+The CRD enforces most of these rules. They are checked again here, because another version of the CRD may have been more
+permissive, and because Kubernetes may add volume types.
 """
 
 from collections.abc import Iterator, Mapping, Sequence, Set
@@ -83,7 +83,7 @@ def check_sidecars(where: str, found: Sequence[Json], own: Set[str] = OWN_VOLUME
 
 
 def check_member_object_references(where: str, found: Any, names: Names) -> Iterator[str]:
-    """Yield references to the Secrets and the disks of members, which only the broker's container may use."""
+    """Yield an error for each reference in `found` to the operator's Secrets or to a member's PVC."""
     if isinstance(found, list):
         for each in found:
             yield from check_member_object_references(where, each, names)

@@ -6,7 +6,7 @@ from sybline_operator.json_object import Json
 from sybline_operator.names import PORTS
 from sybline_operator.resource import pod_rules
 from sybline_operator.resource.metadata import Entries
-from sybline_operator.resource.part import Int64, ObjectName, OpenPart, Part
+from sybline_operator.resource.part import Int64, ObjectName, Part, PartWithExtraFields
 from sybline_operator.resource.schema import Rule, Schema, field
 
 # Python writes a list of plain words as CEL does.
@@ -37,7 +37,7 @@ class Resources(Part):
     )
 
 
-class Variable(OpenPart):
+class Variable(PartWithExtraFields):
     """An environment variable."""
 
     name: ObjectName = field("Name of the variable.")
@@ -53,7 +53,7 @@ class Variable(OpenPart):
     )
 
 
-class Port(OpenPart):
+class Port(PartWithExtraFields):
     """A port of a sidecar."""
 
     name: str | None = field("Name of the port.", None, max_length=15)
@@ -70,7 +70,7 @@ class Port(OpenPart):
     )
 
 
-class VolumeMount(OpenPart):
+class VolumeMount(PartWithExtraFields):
     """A mount of a sidecar."""
 
     name: Label = field("Name of the volume.")
@@ -78,7 +78,7 @@ class VolumeMount(OpenPart):
     rules = (_NOT_OWN_VOLUME,)
 
 
-class SeccompProfile(OpenPart):
+class SeccompProfile(PartWithExtraFields):
     """The seccomp profile of a sidecar."""
 
     type: str | None = field("RuntimeDefault or Localhost.", None, max_length=32)
@@ -91,7 +91,7 @@ class Capabilities(Part):
     drop: CapabilityNames | None = field("Capabilities to drop. All are dropped in any case.", None)
 
 
-class SecurityContext(OpenPart):
+class SecurityContext(PartWithExtraFields):
     """The restrictions of a sidecar."""
 
     privileged: bool | None = field("Must not be true.", None)
@@ -124,7 +124,7 @@ class SecurityContext(OpenPart):
     )
 
 
-class Container(OpenPart):
+class Container(PartWithExtraFields):
     """A sidecar."""
 
     name: Label = field("Name of the container.")
@@ -144,7 +144,7 @@ class Container(OpenPart):
     rules = (Rule("self.name != 'broker'", "the container broker is the operator's"),)
 
 
-class Volume(OpenPart):
+class Volume(PartWithExtraFields):
     """A volume for sidecars."""
 
     name: Label = field("Name of the volume.")

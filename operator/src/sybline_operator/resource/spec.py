@@ -72,9 +72,9 @@ class Retention(Part):
 
 
 class Definitions(Part):
-    """The file with the queues, roles, users and settings that the cluster is to have.
+    """A reference to the definitions file, which declares queues, roles, users and settings.
 
-    Members find all keys of the ConfigMap and of the Secret as files in one directory.
+    All keys of the ConfigMap and the Secret are mounted as files in one directory.
     """
 
     config_map_name: ObjectName = field("Name of a ConfigMap in this namespace.", "")
@@ -392,7 +392,7 @@ class NetworkPolicy(Part):
 
 
 class Tenant(Part):
-    """Another namespace that may declare objects in a virtual host, within a prefix."""
+    """Grants another namespace the right to declare objects with a given name prefix in a virtual host."""
 
     namespace: DnsLabel = field("Name of the namespace.")
     vhost: Name = field("The virtual host in which the entry applies. Defaults to the default one.", "")

@@ -56,7 +56,7 @@ class RestoredFrom(Part):
 
 
 class Tolerates(Part):
-    """The failures that a cluster survives."""
+    """How many node and disk failures the cluster currently tolerates."""
 
     nodes: int | None = field("Nodes that may fail before the service stops.", None)
     disks: int | None = field(
@@ -297,7 +297,7 @@ class BackupStatus(Part):
 
 
 class Drift(Part):
-    """A manual change that was undone."""
+    """A manual change in the broker that the operator has reverted."""
 
     time: Time | None = field("When it was repaired.", None)
     message: str | None = field("What was repaired.", None)
@@ -314,7 +314,7 @@ class Condition(Part):
     last_transition_time: Time | None = field("When the status last changed.", None)
 
 
-class DeclaredStatus(Part):
+class BrokerObjectStatus(Part):
     """The status of a resource that declares an object in the broker."""
 
     adoption_changes: str | None = field("What the resource changed when it adopted an existing object.", None)
@@ -332,7 +332,7 @@ class DeclaredStatus(Part):
     )
 
 
-class QueueStatus(DeclaredStatus):
+class QueueStatus(BrokerObjectStatus):
     """The status of a SyblineQueue."""
 
     queue: str | None = field("Name of the queue in the broker.", None)
@@ -347,7 +347,7 @@ class QueueStatus(DeclaredStatus):
     counts_changed_at: Time | None = field("When the counts were last written.", None)
 
 
-class UserStatus(DeclaredStatus):
+class UserStatus(BrokerObjectStatus):
     """The status of a SyblineUser."""
 
     username: str | None = field("Name of the user in the broker.", None)
@@ -359,7 +359,7 @@ class UserStatus(DeclaredStatus):
     )
 
 
-class ClaimedStatus(DeclaredStatus):
+class ClaimedStatus(BrokerObjectStatus):
     """The status of a SyblineVhost, SyblineExchange, SyblineBinding or SyblinePolicy."""
 
     name: str | None = field("Name of the object in the broker. A binding has none.", None)

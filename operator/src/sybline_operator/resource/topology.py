@@ -67,7 +67,7 @@ class VhostObjectSpec(BrokerObjectSpec):
 
 
 class SharedOptions(Part):
-    """The options that mean the same for a queue and for its dead-letter queue."""
+    """The options that both a queue and its dead-letter queue support."""
 
     limits_exclude_unacked: bool | None = field(
         "Does not count unacked messages toward maxMessages and maxBytes. Defaults to false.", None
@@ -384,14 +384,14 @@ def resolve_vhost(cluster: Json, name: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class TenantScope:
-    """The names that a namespace may use in a virtual host of a cluster."""
+    """The name prefixes that a Kubernetes namespace may use in one virtual host, according to `spec.tenants`."""
 
     prefixes: tuple[str, ...]  # Empty if the namespace is not a tenant there.
     is_own: bool = False  # It is the cluster's namespace.
 
     @classmethod
     def of(cls, cluster: Json, namespace: str, vhost: str) -> "TenantScope":
-        """Return the scope of a namespace in a SyblineCluster, whose other fields may be invalid."""
+        """Return a namespace's scope in a virtual host. It reads raw JSON, so it works even if the spec is invalid."""
         if namespace == cluster["metadata"]["namespace"]:
             return cls(("",), is_own=True)
         entries = (each for each in cluster.get("spec", {}).get("tenants", ()) if each["namespace"] == namespace)

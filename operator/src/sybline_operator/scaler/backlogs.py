@@ -31,7 +31,7 @@ T = TypeVar("T")
 
 @dataclass(slots=True)
 class _Cluster:
-    """The last lookup of a cluster, which its queues share for SCALER_LOOKUP_S."""
+    """A cluster's cached resource and session, or lookup error. Its queues share it for SCALER_LOOKUP_S."""
 
     found: tuple[Json, Broker] | str = ""  # the resource and the session, or why the cluster is unavailable
     expires_s: float = 0.0
@@ -49,7 +49,7 @@ class BacklogReader:
         self._threads = ThreadPoolExecutor(limits.WORKERS_MAX, thread_name_prefix="scaler")
 
     async def read(self, namespace: str, name: str, reader: str = "") -> int:
-        """Return the backlog of a SyblineQueue, or a reader's lag, or raise ScalerError."""
+        """Return a SyblineQueue's backlog or, with `reader`, that stream reader's lag. Raises ScalerError."""
         try:
             async with asyncio.timeout(limits.SCALER_TIMEOUT_S):
                 self._close_idle_sessions()

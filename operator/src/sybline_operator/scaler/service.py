@@ -1,6 +1,6 @@
 """Serves KEDA's gRPC service `externalscaler.ExternalScaler`.
 
-It only reads, so every replica of the operator serves it, also one that stands by.
+The service is read-only, so standby replicas of the operator serve it too.
 """
 
 import asyncio
@@ -63,7 +63,7 @@ class _Scaler:
             return keda_pb2.IsActiveResponse(result=await self._is_active(trigger))
 
     async def StreamIsActive(self, request: keda_pb2.ScaledObjectRef, context: _Context) -> None:
-        """Report each activation. An error ends the stream, and KEDA opens a new one.
+        """Push a message whenever the trigger becomes active. An error ends the stream, and KEDA opens a new one.
 
         Deactivations are left to polling, because pushing one makes KEDA before 2.18 scale down despite other triggers.
         """
@@ -82,7 +82,7 @@ class _Scaler:
 
 @contextlib.asynccontextmanager
 async def _trigger_or_abort(reference: keda_pb2.ScaledObjectRef, context: _Context) -> AsyncIterator[Trigger]:
-    """Yield the trigger of a call, and turn a ScalerError of the block into the call's status."""
+    """Yield the request's parsed trigger. A ScalerError in the `with` block aborts the RPC with its status."""
     try:
         yield parse_trigger(reference.namespace, reference.scaler_metadata)
     except ScalerError as error:

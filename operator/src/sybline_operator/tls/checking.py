@@ -1,7 +1,7 @@
 """Validates certificates and keys by the broker's own rules, before any member gets them.
 
-A running member rejects material that it cannot use, and keeps its old material. But a member that restarts has no old
-material, so it could not start.
+A running member would ignore an unusable certificate and keep its old one, but a restarted member has no such fallback
+and would fail to start.
 """
 
 from collections.abc import Sequence
@@ -27,7 +27,7 @@ _NAMES: Final = TlsFiles(
 
 
 def check_usable(material: Material, *, identity: str, hosts: Sequence[str], now_s: float) -> None:
-    """Reject material that members could not use, or that lacks a name which members or clients dial.
+    """Check that members can use the certificate, key and CAs, and that the certificate covers all `hosts`.
 
     Raises:
         TlsFileError: the text names the key in the Secret and the reason.

@@ -1,8 +1,8 @@
 """Parses the TLS material in a Secret: a certificate, its key, and the trusted CAs. Pure.
 
 Everything is parsed and encoded again, so that members and clients get plain PEM even if a user edited the Secret.
-Reading does not check times and names, because the operator must understand an expired certificate, too. `checking`
-says whether members could use the material.
+Expiry and host names are not validated here, because the operator must also handle expired certificates. The module
+`checking` validates them.
 """
 
 import base64

@@ -1,11 +1,10 @@
 """Probes each member at its own address for the certificate that it serves and the CAs that it trusts.
 
-A handshake with the client port shows the certificate there; it must be valid by the given CAs alone. The member's
-metrics, over a second verified connection, name the certificate for other members and the trusted CAs. They describe
-the contexts that the member's next handshakes use.
+A verified TLS handshake with the client port reveals the certificate served there. The member's metrics, read over a
+second verified connection, identify the peer certificate and trusted CAs that its next handshakes will use.
 
-The operator does not ask at the peer port: the NetworkPolicy closes it to the operator. Besides, under TLS 1.3 a member
-rejects a certificate only after the handshake, by closing the connection, which it may also do for other reasons.
+The peer port is not probed, because the NetworkPolicy closes it to the operator. Also, under TLS 1.3 a member rejects a
+certificate by closing the connection after the handshake, which looks like any other disconnect.
 """
 
 import http.client
@@ -109,7 +108,7 @@ def probing_context(authorities: Iterable[Ca], pair: Material) -> ssl.SSLContext
 
 
 def _parse_metrics(page: str, shown: CertificateId) -> MemberTls:
-    """Combine a metrics page with the certificate that the client port presented."""
+    """Return a member's TLS state from its metrics `page` and the certificate `shown` on its client port."""
     marks: dict[tuple[str, str], set[CertificateId]] = {}
     # Parse only these lines: the page may be long. Names that clients chose may contain other line breaks than "\n".
     ours = "\n".join(line for line in page.split("\n") if line.startswith((_SHOWN, _TRUSTED)))

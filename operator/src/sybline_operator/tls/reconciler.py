@@ -1,4 +1,4 @@
-"""Reconciles a cluster's certificates: reads the source, the mounted Secret and the members, then takes one step.
+"""Reconciles a cluster's certificates by comparing the desired ones with the mounted Secret and with the members.
 
 A pass takes at most one rotation step. It never blocks the cluster's own steps: a failure here becomes a condition, and
 the reconcile continues. Progress is derived from the Secrets and the members each time, and stored nowhere else.
@@ -76,7 +76,7 @@ class CertificateReconciler:
         before: Json,
         may_write: bool,
     ) -> None:
-        """`before` is the stored status.tls."""
+        """`before` is the cluster's `status.tls` from the previous reconcile."""
         self._api = api
         self._wanted = wanted
         self._recorder = recorder
@@ -126,13 +126,13 @@ class CertificateReconciler:
         return GrpcAdmin(targets, credentials, tls)
 
     def finish(self, seen: ObservedCluster) -> Report:
-        """Ask the members for their certificates, take the next step, and return the result."""
+        """Probe the members' certificates, take the next rotation step, and return the TLS status."""
         if not self._wanted.spec.tls.enabled:
             return Report(Condition(CONDITION, False, "Disabled", "connections are in plain text"), None)
         found = self._probe_members(seen)
         members = {name: _with_pod_state(tls, name, seen) for name, tls in found.items()}
         replacement, trouble = self._advance_rotation(members)
-        is_quiet = replacement is None or replacement.is_done or _waits_for_lost_nodes(replacement, seen)
+        is_quiet = replacement is None or replacement.is_done or _waits_only_for_unreachable_nodes(replacement, seen)
         return self._build_report(replacement, members, trouble, is_quiet=is_quiet)
 
     # --- members ---
@@ -150,7 +150,7 @@ class CertificateReconciler:
         applied = self._composed.material
         given = self._given.material if isinstance(self._given, SourceMaterial) else applied
         try:
-            context = probing_context(verifying_authorities(given, applied), applied)
+            context = probing_context(cas_for_probing(given, applied), applied)
         except ssl.SSLError as error:
             return {name: MemberTls(trouble=f"cannot be asked: {error}") for name in addresses}
         return Probe(context, self._wanted.names.client_host).probe_all(addresses)
@@ -209,7 +209,7 @@ class CertificateReconciler:
         apply_if_changed(self._api, self._wanted.names, certificates.client_ca(self._wanted, composed.material.bundle))
 
     def _normalise_stored_pem(self, composed: MountedMaterial) -> None:
-        """Rewrite the Secret if its PEM is not normalised, because earlier operators copied a user's Secret."""
+        """Rewrite the Secret if its PEM is not normalised. Older operators copied a user's Secret verbatim."""
         stored = self._found["data"] if self._found is not None else {}
         data = composed.material.to_data()
         if any(stored.get(key) != value for key, value in data.items()):
@@ -292,17 +292,17 @@ class CertificateReconciler:
         return Condition(CONDITION, True, "Replacing", plan.waiting)
 
 
-def verifying_authorities(given: Material, applied: Material) -> frozenset[Ca]:
+def cas_for_probing(given: Material, applied: Material) -> frozenset[Ca]:
     """Return the CAs with which to verify members' certificates when probing.
 
-    Once the source's certificate is applied, only the source's CAs are used, because the others will be dropped. Whole
-    chains are compared, because the same leaf may need new intermediates under a new root.
+    Once the desired certificate (`given`) is mounted (`applied`), only its own CAs are used, because the others will be
+    dropped. Whole chains are compared, because the same leaf may need new intermediates under a new root.
     """
     is_given = given.certificate == applied.certificate
     return given.authorities if is_given else applied.authorities
 
 
-def _waits_for_lost_nodes(plan: RotationPlan, seen: ObservedCluster) -> bool:
+def _waits_only_for_unreachable_nodes(plan: RotationPlan, seen: ObservedCluster) -> bool:
     """Return whether the rotation waits only for pods on unreachable nodes, whose next event triggers a reconcile."""
     lost = {pod.name for pod in seen.pods if pod.is_lost}
     return plan.act is None and bool(plan.behind) and plan.behind.keys() <= lost
@@ -318,8 +318,8 @@ def _with_pod_state(found: MemberTls, name: str, seen: ObservedCluster) -> Membe
 def _is_gone(name: str, seen: ObservedCluster) -> bool:
     """Return whether the member is disconnected and its pod is missing, not running or terminating.
 
-    A pod on an unreachable node may keep running, cut off from the other members. It comes back unchanged, unless
-    it is being deleted.
+    A pod on an unreachable node does not count unless it is terminating: it may still be running, and come back with
+    its old certificate.
     """
     pod, membership = seen.pod_named(name), seen.membership
     if membership is not None and any(each.connected for each in membership.members_named(name)):

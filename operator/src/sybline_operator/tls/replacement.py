@@ -3,16 +3,15 @@
 During a replacement, any two members can verify each other. Clients that use the published CAs can verify every member.
 Four rules ensure this:
 
-- Every member trusts a CA before any member uses a certificate of it.
+- Every member trusts a CA before any member uses a certificate issued by it.
 - Clients get time to trust the CA, too.
-- A CA stays as long as a member may still serve a certificate of it.
+- A CA stays trusted as long as a member may still serve a certificate issued by it.
 - A CA is dropped when every member serves another CA's certificate. An expired CA is dropped when another is added.
 
 So each step may be repeated or interrupted, and the source may change its material at any time.
 
-The plan does not wait for a member whose pod does not run, because it starts with the current material. It waits for
-all other members. A quorum is enough only if the current certificate is about to expire, because without a new
-certificate no new connection would succeed.
+The plan waits for all running members; a stopped one will start with the current files anyway. If the current
+certificate is about to expire, a quorum of members is enough, because after expiry no new connection would succeed.
 """
 
 from collections.abc import Callable, Mapping
@@ -47,7 +46,7 @@ class MemberTls:
 
 @dataclass(frozen=True, slots=True)
 class RotationPlan:
-    """The next step, or the reason to wait. Both are empty once all running members serve the source's material."""
+    """The next rotation step, or the reason to wait. Both are empty when the rotation is complete."""
 
     act: CertificateStep | None = None
     composed: MountedMaterial | None = None  # the material to write with `act`

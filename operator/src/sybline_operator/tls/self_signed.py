@@ -1,7 +1,7 @@
-"""The operator's own CA: when the CA and its certificates are replaced, and how. Pure, except that keys are random.
+"""Creates and renews the operator's self-signed CA and member certificates. Pure, except that keys are random.
 
-A CA is replaced if the next certificate would outlive it, or if the user asks. It is not replaced while another
-replacement is in progress, because each one needs every member.
+The CA is rotated if the next certificate would outlive it, or on the user's request. Unless it has expired, this waits
+for any rotation in progress to finish.
 """
 
 import base64

@@ -1,6 +1,7 @@
 """The source of a cluster's certificate: the operator's own CA, cert-manager, or a Secret of the user.
 
-A source returns validated TLS material, or raises SourceUnusable. `replacement` then decides when members get it.
+A source returns a validated certificate, key and CAs (the "material"), or raises SourceUnusable. The module
+`replacement` then plans the rollout to the members.
 """
 
 from dataclasses import dataclass
@@ -57,7 +58,7 @@ class Source:
         self._now = now
 
     def material(self, applied: Material | None, *, may_write: bool) -> SourceMaterial:
-        """Return the material that members should get; `applied` is their present material.
+        """Return the desired certificate, key and CAs. `applied` holds those that the pods mount now.
 
         Raises:
             SourceUnusable: the source has no material that members could use.
@@ -129,7 +130,7 @@ class Source:
         names, terms, now = self._wanted.names, self._parameters(), self._now
         ca_found, issued_found = self._get_secret(names.ca_secret), self._get_secret(names.issued_secret)
         authority, request = self._read_ca(ca_found)
-        issued, kept = _read_issued(issued_found), ""
+        issued, kept = _read_issued_material(issued_found), ""
         if may_write:
             asked = self._wanted.spec.tls.rotate_ca
             due = DueRenewals(authority=True, leaf=True)
@@ -146,9 +147,9 @@ class Source:
                 if due.authority and ca_found is not None and not is_ours(ca_found, names):
                     due, kept = find_due_renewals(may_rotate=False), _describe_foreign_secret(names.ca_secret)
             if authority is None or due.authority:
-                authority, request = self._new_authority(terms, ca_found, asked), asked
+                authority, request = self._create_ca(terms, ca_found, asked), asked
             if due.leaf:
-                issued = self._new_leaf(authority, terms, issued_found)
+                issued = self._issue_member_certificate(authority, terms, issued_found)
         if issued is None:
             raise SourceUnusable(Refusal.CERTIFICATE_MISSING, "no certificate has been created yet")
         return SourceMaterial(issued, request, kept)
@@ -165,7 +166,7 @@ class Source:
             raise SourceUnusable(Refusal.CERTIFICATE_UNUSABLE, text) from error
         return authority, annotations.get(certificates.REQUEST_ANNOTATION, "")
 
-    def _new_authority(self, terms: CertificateParameters, found: Json | None, request: str) -> Authority:
+    def _create_ca(self, terms: CertificateParameters, found: Json | None, request: str) -> Authority:
         """Generate a CA and store it, replacing the Secret `found`. Rotation starts once it issues a certificate."""
         if found is not None:
             self._check_operator_owns(found, self._wanted.names.ca_secret)
@@ -180,7 +181,9 @@ class Source:
         )
         return made
 
-    def _new_leaf(self, authority: Authority, terms: CertificateParameters, found: Json | None) -> Material:
+    def _issue_member_certificate(
+        self, authority: Authority, terms: CertificateParameters, found: Json | None
+    ) -> Material:
         """Write a new certificate. It replaces ours, or the one that cert-manager issued for this cluster."""
         names = self._wanted.names
         if found is not None:
@@ -221,7 +224,7 @@ def create_or_update(api: KubernetesApi, body: Json, found: Json | None) -> None
         raise ApiError(f"create {body['metadata']['name']}", HTTPStatus.CONFLICT, "it was created concurrently")
 
 
-def _read_issued(found: Json | None) -> Material | None:
+def _read_issued_material(found: Json | None) -> Material | None:
     """Return the issued material, or None if it is missing or cannot be used, so a new one is issued."""
     try:
         return None if found is None else read_material(found.get("data", {}))

@@ -1,1 +1,1 @@
-"""Reconciles SyblineQueue and SyblineUser resources (ADR-0017)."""
+"""Reconciles the resources that declare broker objects, such as queues, users and exchanges (ADR-0017)."""

@@ -1,7 +1,7 @@
 """Applies the changes of several resources atomically, in one call (ADR-0038).
 
-The reconcile then applies each resource individually, using its listing from before the batch. The repeated calls are
-no-ops, but that pass records ownership, and reports the errors of resources left out of the batch.
+Afterwards the reconcile still applies each resource individually. The repeated changes are no-ops, but that pass
+records ownership, and reports the errors of resources left out of the batch.
 """
 
 from collections.abc import Iterable, Sequence
@@ -56,7 +56,7 @@ def apply_as_batch(
         planned.setdefault(owned.owner, []).extend(changes)
     if not needs_batch([each for group in planned.values() for each in group], len(vhost.queues)):
         return
-    accepted = _select_accepted(vhost, [*filter(None, planned.values())])
+    accepted = _changes_passing_dry_run(vhost, [*filter(None, planned.values())])
     try:
         _send_batches(vhost, accepted, is_dry_run=False)
     except Rejected as error:
@@ -84,13 +84,17 @@ def _plan_resources(topology: Topology, vhost: Vhost, resources: Iterable[Resour
     return planned
 
 
-def _select_accepted(vhost: Vhost, groups: list[list[Change]]) -> list[Change]:
+def _changes_passing_dry_run(vhost: Vhost, groups: list[list[Change]]) -> list[Change]:
     """Return the changes of the groups that pass a dry run, bisecting to exclude the rejected groups."""
     changes, middle = [each for group in groups for each in group], len(groups) // 2
     try:
         _send_batches(vhost, changes, is_dry_run=True)
     except Rejected:
-        return _select_accepted(vhost, groups[:middle]) + _select_accepted(vhost, groups[middle:]) if middle else []
+        return (
+            _changes_passing_dry_run(vhost, groups[:middle]) + _changes_passing_dry_run(vhost, groups[middle:])
+            if middle
+            else []
+        )
     return changes
 
 

@@ -52,7 +52,7 @@ def unreachable(names: Names, why: str) -> ClusterUnavailable:
 
 
 class Broker:
-    """The first administrator's session with one cluster. Thread-safe."""
+    """The operator's session with one cluster, logged in as the initial administrator. Thread-safe."""
 
     def __init__(self, names: Names, access: Access) -> None:
         self.names = names

@@ -172,7 +172,8 @@ class _Binding(ClaimedObject):
     def check_scope(self, scope: TenantScope, spec: Json) -> Iterator[str]:
         """Yield scope violations.
 
-        A source outside the scope would read another team's messages; a destination would publish to it.
+        Binding from an exchange outside the scope would read another tenant's messages, and binding to a destination
+        outside it would publish to that tenant.
         """
         yield from scope.check("spec.source", [self._key.source])
         yield from scope.check("spec.destination", [self._key.destination])
@@ -221,7 +222,7 @@ class _Policy(ClaimedObject):
         return ApplyResult(found is None, changes)
 
     def restrict_to_scope(self, vhost: Vhost, scope: TenantScope) -> None:
-        """Delete the policy if its tenant is now limited to a prefix, as it could divert others' dead letters."""
+        """Delete the policy if its tenant is now limited to a name prefix: it could match other tenants' queues."""
         is_shared = bool(scope.prefixes) and not scope.allows("")
         if is_shared and not self.is_administrative and (self.name, False) in vhost.policies:
             self.delete(vhost)
@@ -286,7 +287,7 @@ def create_or_update_object(topology: Topology, vhost: Vhost, resource: Resource
     return claimed.apply(topology, vhost, resource.spec)
 
 
-def apply_claimed(topology: Topology, resource: Resource, outcome: Outcome) -> None:
+def apply_and_claim_object(topology: Topology, resource: Resource, outcome: Outcome) -> None:
     """Create or update a resource's broker object, then record ownership, so that a failed resource owns nothing.
 
     Raises:

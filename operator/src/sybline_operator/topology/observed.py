@@ -1,4 +1,4 @@
-"""The objects and resources of one cluster, as a reconcile has read them, and who owns what."""
+"""A snapshot of one cluster's broker objects during a reconcile, with the Kubernetes resources that own them."""
 
 import json
 from collections.abc import Collection, Iterator
@@ -45,7 +45,7 @@ class Outcome:
 class Vhost:
     """A snapshot of a virtual host's objects, cached for one reconcile.
 
-    Objects that record no owner are listed lazily, when a resource first needs them.
+    Exchanges, bindings and policies are listed lazily, when a resource first needs them.
     """
 
     def __init__(self, broker: Broker, name: str, about: vhosts_pb2.Vhost) -> None:
@@ -68,7 +68,7 @@ class Vhost:
 
     @contextmanager
     def collect_batchable_changes(self) -> Iterator[list[Change]]:
-        """Collect the changes that can be a part of a batch, instead of making them."""
+        """Within the `with` block, make `call` append batchable changes to the yielded list instead of sending them."""
         self._recorded = []
         try:
             yield self._recorded
@@ -99,7 +99,7 @@ class Vhost:
         return {(each.name, each.operator): each for each in listed.policies}
 
     def claim(self, name: str) -> accounts_pb2.Owner:
-        """Return the owner of a claim. Its name is empty if the claim has no owner."""
+        """Return the owner recorded for an object such as "exchange/orders". Its name is "" if there is no owner."""
         return self.claims.get(name, accounts_pb2.Owner())
 
     def set_claim(self, name: str, owner: accounts_pb2.Owner) -> None:
@@ -263,8 +263,11 @@ class Topology:
         data = {"onDelete": on_delete, "cluster": self._incarnation, **({"waiting": True} if is_waiting else {})}
         return accounts_pb2.Owner(name=name, data=json.dumps(data))
 
-    def recorded_policy(self, owner: accounts_pb2.Owner) -> OnDelete:
-        """Return the `onDelete` in an owner's data. After a restore it is Retain: the resource may be applied later."""
+    def recorded_deletion_policy(self, owner: accounts_pb2.Owner) -> OnDelete:
+        """Return the deletion policy stored in an owner record.
+
+        After a restore return Retain, so that the object survives until its Kubernetes resource is reapplied.
+        """
         policies: tuple[OnDelete, ...] = ("Delete", "DeleteIfEmpty")
         for policy in policies:
             if any(owner == self.build_owner(owner.name, policy, is_waiting=each) for each in (False, True)):
@@ -272,7 +275,7 @@ class Topology:
         return "Retain"
 
     def is_from_backup(self, owner: accounts_pb2.Owner) -> bool:
-        """Return whether an object came with a restore or a forced recovery, and no resource has been applied since.
+        """Return whether an object predates a restore or quorum recovery, and its resource has not been applied since.
 
         This includes a user that was disabled because its SyblineCluster was recreated.
         """

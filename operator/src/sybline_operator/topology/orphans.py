@@ -1,4 +1,4 @@
-"""Deletes or releases an object whose resource is gone. This takes the place of finalizers (ADR-0017)."""
+"""Deletes or disowns a broker object whose Kubernetes resource was deleted. This replaces finalizers (ADR-0017)."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -35,7 +35,8 @@ def delete_or_release_orphan(
 ) -> Event | None:
     """Apply an orphaned object's deletion policy: delete it, release ownership, or wait until it is empty.
 
-    `final` is the policy of the deleted resource, if a watch saw the deletion. `resources` are those that exist.
+    `final` is the deleted resource's last `onDelete`, or None if no watch saw the deletion. `resources` are the
+    cluster's remaining resources.
 
     Raises:
         NotReady: the broker rejected a call, or does not respond.
@@ -57,7 +58,7 @@ def delete_or_release_orphan(
     if (
         owned.kind == VHOST_KIND
         and policy != "Retain"
-        and (user := _find_resource_in(topology, claimed.name, resources))
+        and (user := _find_resource_using_vhost(topology, claimed.name, resources))
     ):
         text = f"{owned.owner} is gone, and vhost {claimed.name} stays while resources name it, such as {user.owner}"
         return Event("VhostInUse", text, "Warning")
@@ -71,11 +72,11 @@ def delete_or_release_orphan(
 def choose_deletion_policy(
     topology: Topology, owned: OwnedObject, owner: accounts_pb2.Owner, final: OnDelete | None
 ) -> OnDelete:
-    """Return the deletion policy for a queue or a claimed object.
+    """Return the deletion policy for an orphaned queue, virtual host, exchange, binding or policy.
 
     The arguments and the ValueError are those of `delete_or_release_orphan`.
     """
-    policy = final or topology.recorded_policy(owner)
+    policy = final or topology.recorded_deletion_policy(owner)
     if policy == "Delete" and final is None:  # The policy may have been changed while the operator was down.
         policy = "DeleteIfEmpty"
     scope = TenantScope.of(topology.cluster, namespace_of(owner.name) or "", owned.vhost)
@@ -97,7 +98,7 @@ def _awaits_replacement(topology: Topology, owned: OwnedObject, resources: Seque
     return False
 
 
-def _find_resource_in(topology: Topology, vhost: str, resources: Sequence[Resource]) -> Resource | None:
+def _find_resource_using_vhost(topology: Topology, vhost: str, resources: Sequence[Resource]) -> Resource | None:
     """Return a resource that blocks deletion of `vhost`, or None. Namespaces without access to it are ignored."""
     named = (each for each in resources if each.vhost == vhost)
     return next((each for each in named if TenantScope.of(topology.cluster, each.namespace, vhost).prefixes), None)
@@ -128,7 +129,7 @@ def _delete_or_release_claimed(topology: Topology, vhost: Vhost, owned: OwnedObj
 def _delete_or_release_user(
     topology: Topology, owned: OwnedObject, owner: accounts_pb2.Owner, final: OnDelete | None
 ) -> Event:
-    name, delete = owned.key, (final or topology.recorded_policy(owner)) == "Delete"
+    name, delete = owned.key, (final or topology.recorded_deletion_policy(owner)) == "Delete"
     reach_crash_point("before-collect")
     if delete:
         strip_privileges(topology, topology.users[name])

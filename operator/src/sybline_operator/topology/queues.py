@@ -63,7 +63,7 @@ def restrict_queue_to_scope(topology: Topology, resource: Resource, scope: Tenan
 
 
 def plan_queue(topology: Topology, vhost: Vhost, resource: Resource) -> list[Change]:
-    """Return the changes after which a queue matches its resource, or raise NotReady."""
+    """Return the changes that make the broker's queue match its SyblineQueue, or raise NotReady."""
     name = resource.target
     found = vhost.queues.get(name)
     if found is not None and found.dead_letters_of:
@@ -79,7 +79,7 @@ def plan_queue(topology: Topology, vhost: Vhost, resource: Resource) -> list[Cha
 
 
 def apply_queue(topology: Topology, resource: Resource, outcome: Outcome) -> None:
-    """Make the broker's queue match a resource, and fill in the outcome as far as that succeeds.
+    """Make the broker's queue match a SyblineQueue. Progress is recorded in `outcome`, even if a later step fails.
 
     Raises:
         NotReady: it cannot be applied.
@@ -104,7 +104,7 @@ def apply_queue(topology: Topology, resource: Resource, outcome: Outcome) -> Non
     if found.owner.name != resource.owner:
         _record_queue_owner(topology, vhost, resource)
     outcome.status |= _message_counts(vhost, found)
-    _change_or_undo(topology, vhost, name, changes)
+    _apply_changes_or_roll_back(topology, vhost, name, changes)
     _record_queue_owner(topology, vhost, resource)  # A new `onDelete` applies only with the rest of its edit.
     if resource.was_applied:
         outcome.drift += (change.text for change in changes)
@@ -122,7 +122,7 @@ def _record_queue_owner(topology: Topology, vhost: Vhost, resource: Resource) ->
         queue.owner.CopyFrom(owner)  # A later resource of this reconcile may name the same queue.
 
 
-def _change_or_undo(topology: Topology, vhost: Vhost, name: str, changes: list[Change]) -> None:
+def _apply_changes_or_roll_back(topology: Topology, vhost: Vhost, name: str, changes: list[Change]) -> None:
     """Make all changes of a queue. If the broker rejects one, undo those before it, and raise that error."""
     for done, change in enumerate(sorted(changes, key=lambda each: _ORDER.get(each.method, 0))):
         try:
@@ -170,7 +170,10 @@ def _report_option_warnings(vhost: Vhost, resource: Resource, outcome: Outcome) 
 
 
 def _check_access_lists(topology: Topology, vhost: Vhost, resource: Resource) -> None:
-    """Reject unknown names in access lists first, because the broker would leave the new queue unrestricted."""
+    """Raise NotReady if an access list names an unknown user or role.
+
+    This is checked up front, because the broker would reject only the list and leave a new queue unrestricted.
+    """
     has = topology.definitions(vhost).queues.get(resource.target, {})
     known = {
         *topology.users,

@@ -1,6 +1,7 @@
-"""Reconciles all resources that declare objects in one cluster, with one listing of the broker.
+"""Reconciles the resources that declare one cluster's broker objects, against a single snapshot of the broker.
 
-New and changed resources are applied at once. The others are checked in rounds, for drift and for their counts.
+New and changed resources are applied at once. The others are checked in periodic rounds, to repair drift and to update
+message counts.
 """
 
 import math
@@ -26,7 +27,7 @@ from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, OnDelete, 
 from sybline_operator.tls.material import CA_KEY
 from sybline_operator.topology.batches import apply_as_batch, belongs_in_batch
 from sybline_operator.topology.brokers import Brokers, Rejected, has_tls
-from sybline_operator.topology.claims import apply_claimed, check_claimed_scope, restrict_claimed_to_scope
+from sybline_operator.topology.claims import apply_and_claim_object, check_claimed_scope, restrict_claimed_to_scope
 from sybline_operator.topology.index import Index
 from sybline_operator.topology.observed import Outcome, Topology
 from sybline_operator.topology.orphans import Event, choose_deletion_policy, delete_or_release_orphan
@@ -45,7 +46,12 @@ from sybline_operator.topology.restored_users import disable_restored_user
 from sybline_operator.topology.status import Reporter
 from sybline_operator.topology.user_privileges import revoke_extra_privileges
 from sybline_operator.topology.user_secret import Listeners
-from sybline_operator.topology.users import apply_user, check_user_scope, create_without_secret, restrict_user_to_scope
+from sybline_operator.topology.users import (
+    apply_user,
+    check_user_scope,
+    create_user_without_secret,
+    restrict_user_to_scope,
+)
 
 log = structlog.get_logger(__name__)
 _CHECKS: Final = {QUEUE_KIND: check_queue_scope, USER_KIND: check_user_scope}  # The other kinds are claims.
@@ -68,7 +74,7 @@ class _DriftCheckRound:
 
 
 class TopologyReconciler:
-    """Reconciles clusters. Several threads may call it, but not for the same cluster."""
+    """Reconciles clusters' broker objects. Concurrent calls are safe only for different clusters."""
 
     def __init__(
         self, brokers: Brokers, index: Index, now: Callable[[], str], may_act: Callable[[], None] = lambda: None
@@ -117,7 +123,7 @@ class _Reconcile:
             self._topology = Topology(cluster, self._brokers.connect(cluster))
         except NotReady as error:
             return self._report_unavailable(ClusterUnavailable(error.reason, str(error)))
-        owned = {each for found in self._find_owned() for each in self._topology.equivalent_references(found)}
+        owned = {each for found in self._find_owned_objects() for each in self._topology.equivalent_references(found)}
         resources = self._list_resources({namespace_of(each.owner) or "" for each in owned})
         self._topology.existing = set(map(self._topology.object_reference, resources))
         self._topology.listed_namespaces = self._listed
@@ -129,15 +135,15 @@ class _Reconcile:
         try:
             wanted = {each.target for each in resources if each.kind == USER_KIND}
             for name in sorted(self._topology.users.keys() - wanted):  # first, because their logins may be revoked
-                self._disable_restored(name)
-            return min(self._apply_due(resources), self._handle_due_orphans(resources))
+                self._disable_user_if_restored(name)
+            return min(self._apply_due_resources(resources), self._handle_due_orphans(resources))
         except ClusterUnavailable:  # The next reconcile reports it, unless it was only an election.
             return limits.REQUEUE_S
 
     def _list_resources(self, more: Iterable[str] = ()) -> list[Resource]:
         """Return the cluster's resources.
 
-        A namespace that cannot be listed is skipped, and its objects are not orphans.
+        A namespace that cannot be listed is skipped, and its broker objects are not treated as orphans.
         """
         found = []
         for namespace in filter(self._brokers.watches, sorted({*self._index.namespaces(self._key), *more})):
@@ -188,14 +194,14 @@ class _Reconcile:
         problems = "; ".join(check(resource, scope))
         return NotReady(Reason.NOT_ALLOWED, f"{problems} (spec.tenants of cluster {cluster})") if problems else None
 
-    def _apply_due(self, resources: list[Resource]) -> float:
+    def _apply_due_resources(self, resources: list[Resource]) -> float:
         """Apply the resources that this round has not checked, and return the seconds until more are due."""
         progress = self._round
         if progress.next_s is not None and self._began_s >= progress.next_s:
             progress.checked.clear()
             progress.next_s = None
         is_stale = False
-        for resource in self._iterate_due(resources):
+        for resource in self._due_resources_in_order(resources):
             mark = self._version_key(resource)
             if self._index.clock() >= self._ends_s:
                 return 0.0  # List again, so that newer changes go first.
@@ -209,7 +215,7 @@ class _Reconcile:
                 and problem.reason is not Reason.WAITING
             ):
                 self._failed_users.add(resource.owner)
-                self._disable_restored(resource.target)
+                self._disable_user_if_restored(resource.target)
             if isinstance(problem, ApiError) or not self._reporter.report(resource, outcome, problem):
                 is_stale = True
                 continue
@@ -235,7 +241,7 @@ class _Reconcile:
         about = self._topology.cluster["metadata"]
         return resource.version, about["uid"], about["generation"]
 
-    def _iterate_due(self, resources: list[Resource]) -> Iterator[Resource]:
+    def _due_resources_in_order(self, resources: list[Resource]) -> Iterator[Resource]:
         """Yield unchecked resources in order: new objects, edits, new users, unchanged ones, timed-out ones."""
         live = (each for each in resources if "deletionTimestamp" not in each.metadata)
         due = sorted(
@@ -255,7 +261,7 @@ class _Reconcile:
             if not _is_new_user(each):
                 yield each
             elif each.target in listed and self._index.clock() < self._ends_s:
-                self._create_without_secret(each)
+                self._create_user_without_secret(each)
         yield from (each for each in self._apply_batches([*edits.values()], resources) if each.owner not in slow)
         yield from filter(_is_new_user, others)
         yield from (each for each in others if each.was_applied)
@@ -263,12 +269,12 @@ class _Reconcile:
             if each.owner not in edits or self._topology.vhost_key(each.vhost) in self._batched:
                 yield each
 
-    def _create_without_secret(self, resource: Resource) -> None:
+    def _create_user_without_secret(self, resource: Resource) -> None:
         if resource.target in self._topology.users or self._check_scope(resource) is not None:
             return
         self._may_act()
         try:
-            create_without_secret(self._api, self._topology, resource)
+            create_user_without_secret(self._api, self._topology, resource)
         except ClusterUnavailable:
             self._round.slow[resource.owner] = self._index.clock()
             raise
@@ -344,7 +350,7 @@ class _Reconcile:
                 self._check_new_user_may_proceed(resource)
                 apply_user(self._api, topology, resource, outcome, self._listeners)
             else:
-                apply_claimed(topology, resource, outcome)
+                apply_and_claim_object(topology, resource, outcome)
         except NotReady as error:
             if not scope.is_own and not isinstance(error, ClusterUnavailable):
                 with suppress(NotReady):  # An earlier spec still applies, and may have had a wider scope.
@@ -371,7 +377,7 @@ class _Reconcile:
         return str(ca)
 
     # --- objects without a resource ---
-    def _disable_restored(self, name: str) -> None:
+    def _disable_user_if_restored(self, name: str) -> None:
         """Disable a user that was restored from a backup.
 
         It is safe without checking for a SyblineUser, because applying one enables the user again.
@@ -391,7 +397,7 @@ class _Reconcile:
     def _handle_due_orphans(self, resources: list[Resource]) -> float:
         """Delete or release objects that have been orphaned for a short delay. Return the seconds until more are due.
 
-        The delay lets the watch report the final spec, and lets a resource that is replaced come back.
+        The delay lets the watch report the deleted resource's final spec, and lets a recreated resource reappear.
         """
         now_s, before = self._index.clock(), self._round.missing_since_s
         # The reverse order of creation, so that an exchange is empty once its bindings are gone.
@@ -412,7 +418,7 @@ class _Reconcile:
                 self._handle_orphan(owned, owner, resources)
         return again_s
 
-    def _find_owned(self) -> dict[OwnedObject, accounts_pb2.Owner]:
+    def _find_owned_objects(self) -> dict[OwnedObject, accounts_pb2.Owner]:
         """Return the objects that resources own, plus ownerless users whose resource was deleted."""
         users = ((owned, self._topology.users.get(owned.key)) for owned in self._index.deleted_users(self._key))
         return self._topology.owned() | {owned: user.owner for owned, user in users if user and not user.owner.name}
@@ -420,13 +426,14 @@ class _Reconcile:
     def _find_orphans(self, resources: list[Resource]) -> Iterator[tuple[OwnedObject, accounts_pb2.Owner]]:
         """Yield objects whose owning resource is gone, unless another resource declares them, as after a rename.
 
-        A user is yielded even if that other resource fails, or if its namespace can no longer be listed.
+        A user is still yielded if that other resource cannot be applied. So is a user whose resource was seen to be
+        deleted, even if its namespace can no longer be listed.
         """
         topology = self._topology
         located = (topology.object_reference(each) for each in resources if self._check_scope(each) is None)
         wanted = {(each.kind, each.vhost, each.key) for each in located if each.owner not in self._failed_users}
         deleted = self._index.deleted_users(self._key).difference(topology.existing)
-        for owned, owner in self._find_owned().items():
+        for owned, owner in self._find_owned_objects().items():
             if (
                 owned.kind == USER_KIND
                 and topology.is_from_backup(owner)

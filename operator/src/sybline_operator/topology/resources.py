@@ -60,7 +60,7 @@ class ClusterUnavailable(NotReady):
 
 
 class OwnedObject(NamedTuple):
-    """An object in the broker, and the resource that owns or wants it."""
+    """Identifies a broker object together with the Kubernetes resource that owns or declares it."""
 
     owner: str  # As `Resource.owner`.
     vhost: str  # Where the broker records the owner. That is "" for the default virtual host, and for a user.
@@ -160,9 +160,9 @@ class Resource:
         return bool(self.status.get("appliedGeneration") == self.metadata["generation"])
 
     def manages(self, owner: str) -> bool:
-        """Return whether this resource manages its object, given the object's owner.
+        """Return whether this resource manages its broker object, whose recorded owner is `owner`.
 
-        A manually recreated object has no owner.
+        An ownerless object counts if this resource was applied before, because it was then recreated manually.
         """
         return owner == self.owner or (not owner and "appliedGeneration" in self.status)
 

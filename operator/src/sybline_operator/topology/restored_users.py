@@ -1,7 +1,7 @@
 """Disables users restored from a backup until their SyblineUser is applied, so that revoked logins stay revoked.
 
-Since state version 4 the restore itself disables them (M-6). This code also covers older images and a forced recovery.
-Until a resource is applied, the user's owner keeps the UID of the old cluster, so a crash only repeats work.
+Since state version 4 the restore itself disables them (M-6); this module covers older releases and quorum recovery. The
+owner record keeps the old cluster's UID until the resource is applied, so the work is safe to repeat after a crash.
 """
 
 import json

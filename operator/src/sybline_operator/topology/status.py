@@ -52,7 +52,7 @@ class Reporter:
             status["lastDrift"] = {"time": self._now(), "message": text}
             self.record_event(resource.body, "Warning", "DriftRepaired", text)
         changed = {key for key, value in status.items() if resource.status.get(key) != value}
-        if changed and changed <= {*COUNTS} and not self._are_counts_due(resource):
+        if changed and changed <= {*COUNTS} and not self._is_message_count_update_due(resource):
             return True
         if changed.intersection(COUNTS):
             status["countsChangedAt"] = self._now()
@@ -93,7 +93,7 @@ class Reporter:
             and seconds_between(ready["lastTransitionTime"], self._now()) >= limits.TENANT_ENTRY_DELAY_S
         )
 
-    def _are_counts_due(self, resource: Resource) -> bool:
+    def _is_message_count_update_due(self, resource: Resource) -> bool:
         written = resource.status.get("countsChangedAt")
         return written is None or seconds_between(written, self._now()) >= self._counts_interval_s
 

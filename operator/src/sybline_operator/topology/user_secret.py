@@ -35,7 +35,7 @@ class Listeners:
 
 
 class UserSecret:
-    """The Secret that the operator writes for a resource."""
+    """A SyblineUser's connection Secret, with the broker's URL, the credentials and the CAs."""
 
     def __init__(self, api: KubernetesApi, resource: Resource, spec: UserSpec, vhost: str) -> None:
         """Read the Secret. `vhost` is "" for the default virtual host.
@@ -151,7 +151,7 @@ class UserSecret:
         return {"apiVersion": "v1", "kind": "Secret", "metadata": about, "data": data}
 
 
-def read_given_password(api: KubernetesApi, namespace: str, source: PasswordRef) -> str:
+def read_referenced_password(api: KubernetesApi, namespace: str, source: PasswordRef) -> str:
     """Return the password that spec.passwordFrom names.
 
     Raises:

@@ -18,7 +18,7 @@ from sybline_operator.topology.observed import Outcome, Topology
 from sybline_operator.topology.resources import NotReady, Reason, Resource
 from sybline_operator.topology.restored_users import DISABLED, enable_restored_user
 from sybline_operator.topology.user_privileges import ROOT, apply_privileges, check_adoption, check_tags
-from sybline_operator.topology.user_secret import Listeners, UserSecret, read_given_password
+from sybline_operator.topology.user_secret import Listeners, UserSecret, read_referenced_password
 
 ACTIONS: Final = {  # by field of the spec
     "publish": ("SubmitMessage", "SubmitBatchedMessages"),
@@ -118,7 +118,7 @@ def _restrict_to_vhost(topology: Topology, resource: Resource, user: pb.User, vh
 def apply_user(
     api: KubernetesApi, topology: Topology, resource: Resource, outcome: Outcome, listeners: Listeners
 ) -> None:
-    """Make the broker's user and its Secret match a resource, and fill in the outcome as far as that succeeds.
+    """Make the broker's user and its Secret match a SyblineUser. Progress is recorded in `outcome`, even on failure.
 
     A new password is set in the broker first, then written to the Secret, then confirmed to the broker (M-4).
 
@@ -172,7 +172,7 @@ def apply_user(
         raise NotReady(Reason.DISABLED, f"user {name} is disabled; `sybline users enable {name}` enables it")
 
 
-def create_without_secret(api: KubernetesApi, topology: Topology, resource: Resource) -> None:
+def create_user_without_secret(api: KubernetesApi, topology: Topology, resource: Resource) -> None:
     """Create a user before its Secret, so that queue access lists can refer to it. Raises as `apply_user` does."""
     spec = UserSpec.model_validate(resource.spec)
     _check_spec(topology, resource, spec)
@@ -217,7 +217,7 @@ def _split_pem(bundle: str) -> set[str]:
 
 def _choose_password(api: KubernetesApi, resource: Resource, spec: UserSpec, secret: UserSecret) -> str:
     if spec.password_from is not None:
-        return read_given_password(api, resource.namespace, spec.password_from)
+        return read_referenced_password(api, resource.namespace, spec.password_from)
     if secret.password and not secret.is_rotation_due:
         return secret.password
     return secrets.token_urlsafe(limits.PASSWORD_BYTES)

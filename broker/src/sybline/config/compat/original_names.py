@@ -90,12 +90,12 @@ _POD_NAME: Final = re.compile(r"(.+)-(0|[1-9][0-9]{0,4})")
 _BOOL: Final = TypeAdapter(bool)
 
 
-def original_name_of(key: str) -> str | None:
+def legacy_variable_for(key: str) -> str | None:
     """Return the legacy environment variable for a setting."""
     return next((name for name, aliased in (*ALIASES, *REDIS_ALIASES) if aliased == key), None)
 
 
-def read_original_names(environment: Mapping[str, str], *, with_redis: bool) -> SourceValues:
+def read_legacy_variables(environment: Mapping[str, str], *, with_redis: bool) -> SourceValues:
     """Return the values from variables of earlier versions. Empty variables count as missing."""
     texts = {name: trim(environment[name]) for name in NAMES if name in environment}
     present = {name: text for name, text in texts.items() if text and not is_service_link(name, text)}
@@ -118,14 +118,14 @@ def read_original_names(environment: Mapping[str, str], *, with_redis: bool) -> 
     return reading
 
 
-def settings_implied_by(original: SourceValues) -> SourceValues:
-    """Return `member.bootstrap` if a legacy variable sets the member id, which makes it an initial member."""
+def implied_bootstrap_setting(original: SourceValues) -> SourceValues:
+    """Return `member.bootstrap: true` if a legacy variable sets the member id, as that marks an initial member."""
     number = original.given.get("member.id")
     return SourceValues() if number is None else SourceValues({"member.bootstrap": RawSetting(number.name, "true")})
 
 
 def check_member_id_is_set(given: Mapping[str, RawSetting]) -> list[str]:
-    """Report a member that has peers but no id, because it would wait forever."""
+    """Return an error if the legacy variables list peers but no member id: the member would wait forever to join."""
     peers = given.get("member.peers")
     has_bootstrap_setting = "member.bootstrap" in given or "member.bootstrap_seed_file" in given
     if peers is None or peers.name != _PEERS or has_bootstrap_setting:
@@ -150,7 +150,7 @@ def _find_ignored_variables(environment: Mapping[str, str]) -> dict[str, str]:
 
 
 def _clamp_checkpoint_interval(reading: SourceValues) -> None:
-    """Raise the short checkpoint intervals of old manifests, which suited small checkpoints, to the minimum."""
+    """Increase a legacy SNAPSHOT_THRESHOLD that is below the minimum checkpoint interval, with a warning."""
     key, least = "raft.checkpoint_entries", limits.CHECKPOINT_ENTRIES_MIN
     given = reading.given.get(key)
     if given is not None and _SMALL_NUMBER.fullmatch(str(given.value)) and int(str(given.value)) < least:
@@ -195,7 +195,7 @@ def _read_peers(present: Mapping[str, str], reading: SourceValues) -> None:
 
 
 def _read_stateful_set(present: Mapping[str, str], reading: SourceValues) -> None:
-    """Compute id and peers from the pod's name: member id = ordinal + 1, on every pod alike."""
+    """Derive the member id (pod ordinal + 1) and the peer addresses from the StatefulSet pod's name."""
     reading.warnings += [
         f"{name}: has no effect: K8S_AUTO computes the peers" for name in PEER_NAMES if name in present
     ]

@@ -1,8 +1,8 @@
 """Finds a member's data if release 0.1.0 resolved its path differently.
 
-That release kept whitespace around a path, and let the container image's default override the user's setting. A member
-either uses the data that it has there or fails to start, so it never starts without its messages. Only file names are
-checked.
+That release kept whitespace around a path, and let the container image's default override the user's setting. If data
+exists at the old path, the member uses it or fails to start, so it never starts without its messages. Only the
+existence of files is checked, not their contents.
 """
 
 import contextlib
