@@ -78,6 +78,6 @@ def test_latest_backup_of_a_store_with_several_clusters_needs_a_cluster_id() -> 
 
 def test_ambiguous_backup_id_requires_cluster_uid() -> None:
     listed = [backup(A, 1, 1), backup(B, 1, 1)]
-    with pytest.raises(BackupError, match=f"name {A}/"):
+    with pytest.raises(BackupError, match=f"specify {A}/"):
         choose_backup(listed, listed[0].id, "the store")
     assert choose_backup(listed, f"{B}/{listed[0].id}", "the store").cluster_uid == B
