@@ -203,6 +203,8 @@ class Host:
                 on_damage=OnDamage.RECOVER if manner.recovers else OnDamage.REJECT,
             )
         except CorruptData as error:
+            if "simulated:" in error.reason and self.disk.errors > self._errors_before and not manner.recovers:
+                raise OSError(error.reason) from error  # Injected read errors stop this start, but not the next.
             raise Violation("cannot start", f"member {self.member}: {error}") from error
         assert isinstance(journal, WatchedJournal)
         journal.watch(self._checker, self.member)
