@@ -101,7 +101,7 @@ def test_pepper_in_spec_config_is_rejected_until_moved_to_a_secret(api: Kubernet
     assert told(api, names)["SpecValid"]["status"] == "True"
 
 
-def test_new_cluster_gets_its_child_objects_and_a_bootstrap_seed(api: KubernetesApi, names: Names) -> None:
+def test_new_cluster_gets_its_child_objects_and_a_bootstrap_config_map(api: KubernetesApi, names: Names) -> None:
     api.apply(cluster(names, image=IMAGE))
     for _ in range(3):
         reconcile_once(api, names)
@@ -144,7 +144,7 @@ def assert_steady_state(api: KubernetesApi, names: Names, times: list[str], *, w
     assert writes <= api.writes - before <= writes + pods_changed * len(pods)
 
 
-def test_unowned_config_map_with_the_bootstrap_seed_name_is_neither_used_nor_deleted(
+def test_unowned_config_map_named_like_the_bootstrap_config_map_is_neither_used_nor_deleted(
     api: KubernetesApi, names: Names
 ) -> None:
     where = {"name": names.seed_config_map, "namespace": names.namespace}

@@ -206,7 +206,7 @@ def test_manifest_is_installed_and_removed_by_the_documented_commands() -> None:
     assert " -l " in delete, "without a selector every cluster would go"
 
 
-def test_only_objects_outside_test_namespaces_count_as_foreign() -> None:
+def test_check_for_preexisting_objects_ignores_e2e_test_namespaces() -> None:
     def body(kind: str, name: str, namespace: str = "") -> Json:
         return {"kind": kind, "metadata": {"name": name, "namespace": namespace}}
 

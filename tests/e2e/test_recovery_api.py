@@ -122,7 +122,7 @@ def test_fencing_does_not_delete_a_pod_or_pvc_with_a_different_uid(place: Place)
     assert place.is_there("PersistentVolumeClaim", place.claim)
 
 
-def test_ordering_a_quorum_recovery_before_it_has_begun_fails(place: Place) -> None:
+def test_instructing_the_survivor_to_recover_fails_without_the_recovery_config_map(place: Place) -> None:
     record = record_of(place, FenceTarget("", "", "", ""))
     with pytest.raises(ApiError, match="not found"):
         place.do(OrderRecovery(record))

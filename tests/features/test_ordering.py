@@ -16,7 +16,7 @@ async def test_message_group_is_blocked_until_its_first_message_is_acked_while_o
         assert [first.body, second.body, (await receive(consumer)).body] == [b"ann 1", b"bob", b"ann 2"]
 
 
-async def test_a_retry_keeps_the_order_of_its_group(broker: Broker) -> None:
+async def test_nacked_message_is_redelivered_before_later_messages_of_its_group(broker: Broker) -> None:
     await broker.create_queue("q")
     await broker.publish_many("q", [b"1", b"2"], group="g")
     async with broker.consume("q", prefetch=10) as consumer:

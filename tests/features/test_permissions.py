@@ -122,7 +122,7 @@ async def test_an_impersonator_publishes_as_another_user_until_it_loses_the_tag(
         assert await publish(channel, "jobs", user_id="bob") == reply
 
 
-async def test_requester_needs_no_permission_for_its_replies(amqp, api):
+async def test_direct_reply_to_consumer_needs_no_read_permission(amqp, api):
     permit(api, write=DEFAULT)
     requester, responder = await confirming(amqp, user="ann"), await confirming(amqp)
     await requester.call("basic.consume", queue=limits.DIRECT_REPLY_TO, no_ack=True)
@@ -142,7 +142,7 @@ async def test_python_client_request_reply_works_with_narrow_regex_permissions(a
         await serving
 
 
-def test_publish_with_regex_permissions_skips_the_generic_enqueue_handler():
+def test_publish_with_regex_permissions_uses_the_enqueue_fast_path():
     replicas = Replicas()
     ann = replicas.user("ann")
     replicas.declare("jobs")
@@ -151,7 +151,7 @@ def test_publish_with_regex_permissions_skips_the_generic_enqueue_handler():
         assert isinstance(replicas.apply(batch(ann, ("jobs", b"1"))), Enqueued)
 
 
-def test_expensive_topic_permission_regex_counts_toward_the_routing_budget():
+def test_expensive_topic_permission_regex_counts_toward_the_routing_cost_limit():
     replicas = Replicas()
     replicas.apply(c.SetTopicPermissions(replicas.root, "root", "amq.topic", c.TopicExpressions("a{2000}", "", "/")))
     messages = [(f"{number:0250}", b"1") for number in range(30)]

@@ -80,7 +80,7 @@ async def test_queue_dead_letter_exchange_overrides_the_policy(amqp, arguments, 
     assert await drain(channel, target) == [b"1"]
 
 
-async def test_untyped_queue_rejects_publishes_when_full_unless_policy_sets_drop_head(amqp):
+async def test_full_queue_declared_without_a_type_rejects_publishes_unless_a_policy_sets_drop_head(amqp):
     async with amqp.api.client() as client:
         await call(client, "", "DeclareQueue", name="q")
         put_policy(amqp.api, {"max-length": 1})
@@ -196,7 +196,7 @@ async def test_listing_exchanges_yields_to_the_event_loop_between_expensive_poli
 
 
 @pytest.mark.parametrize(("key", "reason"), [("ha-mode", "UNROUTABLE"), ("alternate-exchange", "ROUTE_TOO_COMPLEX")])
-async def test_alternate_exchange_policy_patterns_count_toward_the_routing_budget(amqp, key, reason):
+async def test_matching_alternate_exchange_policies_counts_toward_the_routing_cost_limit(amqp, key, reason):
     for number in range(20):
         put_policy(amqp.api, {key: "all"}, "a.{250}c", name=str(number))
     amqp.api.log.apply(DeclareExchange(amqp.api.admin, "a" * 250, "direct"))
@@ -257,7 +257,7 @@ async def test_policy_overrides_python_client_defaults_but_not_explicit_updates(
         assert (await broker.queue_info("q")).max_messages == 5
 
 
-async def test_redefining_a_queue_keeps_its_messages_and_earlier_declarations_valid(amqp):
+async def test_changing_the_queue_type_keeps_messages_and_allows_redeclaring_with_old_or_new_arguments(amqp):
     channel = await confirming(amqp, "q")
     await publish(channel, "q", b"1")
     put_policy(amqp.api, {"max-length": 5}, apply_to="quorum_queues")

@@ -62,7 +62,7 @@ async def test_delayed_messages_and_dead_letters_get_their_offsets_when_they_arr
     assert (message.offset, message.body, message.dead_letter.queue) == (1, b"dead", "q")
 
 
-async def test_a_named_reader_resumes_after_its_last_contiguous_ack(broker: Broker) -> None:
+async def test_named_stream_consumer_resumes_after_its_last_contiguous_ack(broker: Broker) -> None:
     await fill(broker, 4)
     async with broker.consume("s", start="first", reader="r", prefetch=4) as consumer:
         messages = await read(consumer, 4)
@@ -73,7 +73,7 @@ async def test_a_named_reader_resumes_after_its_last_contiguous_ack(broker: Brok
         assert [each.offset for each in await read(consumer, 2)] == [2, 3]
 
 
-async def test_a_named_reader_gets_a_nacked_message_again(broker: Broker) -> None:
+async def test_nacked_message_is_redelivered_to_a_named_stream_consumer(broker: Broker) -> None:
     await fill(broker, 1)
     async with broker.consume("s", start="first", reader="r") as consumer:
         (await anext(consumer)).nack(delay=0.01)
@@ -81,7 +81,7 @@ async def test_a_named_reader_gets_a_nacked_message_again(broker: Broker) -> Non
     assert (again.offset, again.failures) == (0, 1)
 
 
-async def test_displaced_named_reader_becomes_standby_and_resumes_when_its_replacement_closes(broker: Broker) -> None:
+async def test_stream_consumer_is_on_standby_while_a_newer_consumer_with_the_same_name_is_open(broker: Broker) -> None:
     await fill(broker, 2)
     async with broker.consume("s", start="first", reader="r", prefetch=1) as old:
         stale = await anext(old)
@@ -112,7 +112,7 @@ async def test_stream_filter_is_exact_and_the_offset_advances_past_skipped_messa
         assert (await anext(reader)).offset == 5
 
 
-async def test_offset_next_is_resolved_when_the_reader_opens(broker: Broker) -> None:
+async def test_consumer_starting_at_offset_next_gets_only_messages_published_after_it_opens(broker: Broker) -> None:
     await fill(broker, 1)
     async with broker.consume("s", start="next") as reader:
         await broker.publish("s", b"new")

@@ -79,7 +79,7 @@ async def test_logout_requeues_immediately_without_counting_a_failure(cluster: C
     assert await client.drain("a6") == [b"a"]
 
 
-async def test_a_resumed_session_keeps_its_leases(cluster: Cluster, other: Client) -> None:
+async def test_resumed_session_keeps_its_unacked_messages(cluster: Cluster, other: Client) -> None:
     async with await logged_in(cluster.addresses[0]) as client:
         await client.create_queue("a6-resume")
         await client.publish("a6-resume", b"a")

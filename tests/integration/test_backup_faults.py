@@ -157,7 +157,7 @@ async def test_plain_and_encrypted_backups_from_earlier_releases_can_be_restored
             assert await drain(restored) == BODIES[:2]
 
 
-async def test_restore_of_latest_backup_fails_if_a_restore_drill_has_forked_the_backup_history(
+async def test_restoring_latest_fails_if_the_original_cluster_and_a_restored_copy_both_kept_taking_backups(
     own_cluster: MakeCluster, tmp_path: Path
 ) -> None:
     store = Store(str(tmp_path / "store"))

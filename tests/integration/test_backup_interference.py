@@ -164,7 +164,7 @@ def test_store_errors_beyond_the_retry_timeout_neither_corrupt_backups_nor_mark_
         assert not command.startswith("take") or (4 in found) == (status == 0), "a complete backup is no failure"
 
 
-def test_concurrent_backup_commands_keep_backups_complete_and_respect_pins(site: Site) -> None:
+def test_concurrent_backup_commands_leave_backups_complete_and_never_delete_pinned_backups(site: Site) -> None:
     for command, point, rival in site.trials(RIVALS):
         statuses = site.race(command, rival, lambda _, point=point: len(site.s3.requests) > point)
         found = site.check()
@@ -178,7 +178,9 @@ def test_concurrent_backup_commands_keep_backups_complete_and_respect_pins(site:
 
 
 @pytest.mark.parametrize(("method", "folder", "status"), [("GET", "chunks", 0), ("DELETE", "backups", 1)])
-def test_pin_during_pruning_protects_the_backup_or_fails(site: Site, method: str, folder: str, status: int) -> None:
+def test_pinning_a_backup_during_a_prune_either_preserves_it_or_fails(
+    site: Site, method: str, folder: str, status: int
+) -> None:
     site.reset()
     assert site.race("prune", "pin", lambda each: each.method == method and f"/{folder}/" in each.key) == (0, status)
     assert (1 in site.check()) == (status == 0)

@@ -355,7 +355,9 @@ async def test_malformed_messages_become_dead_letters(local: Application, api: A
 
 
 @pytest.mark.parametrize("pool", ["prefork", "solo", "gevent"])
-async def test_a_task_starts_only_after_its_early_ack_is_stored(local: Application, api: Api, pool: str) -> None:
+async def test_without_acks_late_a_task_starts_only_after_its_ack_is_stored(
+    local: Application, api: Api, pool: str
+) -> None:
     """The ack of one task fails, because another consumer got it meanwhile. The next one kills the worker at once."""
     # The jump in time would end the subscription of the control queue, and so make the worker reconnect.
     local.configure(task_acks_late=False, worker_prefetch_multiplier=1, worker_enable_remote_control=False)

@@ -17,7 +17,7 @@ async def test_short_chaos_run_finds_no_violations(tmp_path: Path) -> None:
     assert outcome.is_clean, outcome.summary()
 
 
-async def test_the_guarantees_hold_through_outages_and_damaged_files(tmp_path: Path) -> None:
+async def test_documented_guarantees_hold_during_outages_and_file_corruption(tmp_path: Path) -> None:
     done = await run_guarantees(tmp_path, SEED, damages=8, faults=QUICK_FAULTS)
     assert done["running"]
     assert done["stopped"]

@@ -33,7 +33,7 @@ def damage(member: Member, body: bytes, *, truncates: bool = False) -> None:
             file.write(bytes([body[0] ^ 1]))
 
 
-async def test_members_that_are_all_damaged_in_different_records_recover_without_a_leader(tmp_path: Path) -> None:
+async def test_cluster_recovers_if_each_member_has_a_different_corrupt_log_record(tmp_path: Path) -> None:
     bodies = [f"<message {number}>".encode() for number in range(8)]
     with Cluster(tmp_path) as cluster:
         await cluster.start_and_wait()

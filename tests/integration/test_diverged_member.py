@@ -36,7 +36,7 @@ runpy.run_module("sybline", run_name="__main__")
 """
 
 
-async def test_a_reader_gets_nothing_from_a_diverged_member_until_it_is_repaired(
+async def test_diverged_member_delivers_no_stream_messages_until_it_is_repaired(
     own_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     cluster = own_cluster(settings=STEADY)

@@ -122,7 +122,7 @@ async def test_unread_responses_apply_backpressure_to_their_handlers(member: Mem
         await raw.until(lambda: sum(":status" in each for each in raw.fields.values()) == 100)
 
 
-async def test_unauthenticated_calls_get_no_flow_control_credit_for_unread_data(member: Member) -> None:
+async def test_unauthenticated_calls_get_no_http2_window_update_for_unread_data(member: Member) -> None:
     streams = range(1, 401, 2)
     async with bounded(member) as raw:
         for stream in streams:

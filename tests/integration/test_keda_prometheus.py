@@ -39,7 +39,7 @@ async def test_scrape_counter_ignores_metrics_requests_that_are_not_from_prometh
         await wait_until(has_aged, what="the last scrape ages", poll_s=0.5)
 
 
-async def test_keda_query_counts_the_backlog_of_one_replica_and_is_empty_without_a_quorum(tmp_path: Path) -> None:
+async def test_keda_query_does_not_double_count_replicas_and_is_empty_without_a_quorum(tmp_path: Path) -> None:
     assert TRIGGER["metadata"]["ignoreNullValues"] == "false", "KEDA would take an empty result for 0"
     with Cluster(tmp_path / "cluster") as cluster, prometheus(cluster, tmp_path) as url:
         await cluster.start_and_wait()

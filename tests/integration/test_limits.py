@@ -93,7 +93,9 @@ async def _large_client(address: str) -> Client:
     return client
 
 
-async def test_small_messages_fit_4_mib_fetch_responses_despite_a_raised_body_limit(tmp_path: Path) -> None:
+async def test_fetch_responses_stay_within_4_mib_for_small_messages_even_if_the_body_limit_is_raised(
+    tmp_path: Path,
+) -> None:
     settings = {"SYBLINE_LIMITS__BODY_BYTES_MAX": "16MiB", "ELECTION_TIMEOUT": "3"}
     with Cluster(tmp_path, members=1, settings=settings) as cluster:
         await cluster.start_and_wait()

@@ -142,7 +142,9 @@ def stepping(source: Side, target: Side, listed: RunningQueue) -> Iterator[Queue
         yield queue
 
 
-def test_first_migrated_consumer_does_not_get_the_whole_backlog(source: Side, target: Side) -> None:
+def test_move_pauses_while_the_target_has_a_backlog_and_the_source_still_has_consumers(
+    source: Side, target: Side
+) -> None:
     source.fill("shared", numbered(50))
     target.fill("shared", [b"slow"])
     with (
@@ -165,7 +167,7 @@ def test_move_batch_is_cut_off_at_the_byte_limit(source: Side, target: Side, mon
     assert 50 <= target.depth("heavy") <= 50 + 32
 
 
-def test_keepalive_of_an_expiring_quorum_queue_leaves_its_messages_available(
+def test_preventing_expiry_of_a_source_quorum_queue_leaves_its_messages_available(
     source: Side, target: Side, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(BrokerConnection, "is_rabbitmq", True)
@@ -247,7 +249,7 @@ async def test_follow_mode_moves_only_queues_with_consumers_on_the_target_and_su
     assert source.bodies("abandoned") == [b"waits"]
 
 
-async def test_migration_origin_header_needs_the_impersonator_tag_and_never_evicts_a_message(
+async def test_publish_with_the_origin_header_needs_the_impersonator_tag_and_is_nacked_by_a_full_queue(
     clusters: tuple[Cluster, Cluster], target: Side
 ) -> None:
     def publish(side: Side, origin: object, exchange: str = "") -> None:

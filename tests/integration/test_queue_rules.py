@@ -181,7 +181,7 @@ async def test_a_batch_with_an_unknown_key_stores_nothing(client: Client) -> Non
     assert await fetch_bodies(client, "q14") == []
 
 
-async def test_a_batch_over_several_keys_keeps_the_request_order(client: Client) -> None:
+async def test_batch_with_several_routing_keys_keeps_the_publish_order(client: Client) -> None:
     await client.create_queue("q15", key="q15-0")
     for number in (1, 2):
         request = mq_pb2.AddRoute(queueName="q15", routeName=f"q15-{number}")

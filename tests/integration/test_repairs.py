@@ -85,7 +85,7 @@ async def reaches(cluster, member, metric, value):
     await wait_until(has_value, what=f"{metric} is {value}")
 
 
-async def test_readers_get_every_message_in_order_although_every_member_is_damaged(tmp_path):
+async def test_consumers_get_every_message_in_order_despite_a_corrupt_body_on_each_member(tmp_path):
     with Cluster(tmp_path, amqp=True, settings=STEADY) as cluster:
         await fill(cluster)
         for member, body in ((1, b"<s 1>"), (2, b"<s 3>"), (3, b"<q 2>")):

@@ -70,7 +70,7 @@ def begin_restore(kube: Kube) -> None:
     assert {CLAIM, RESTORE} <= kube.objects.keys()
 
 
-def test_backup_jobs_can_reach_members_but_do_not_match_their_selector_or_restart_them() -> None:
+def test_backup_pods_pass_the_network_policy_without_member_labels_and_enabling_backups_causes_no_restart() -> None:
     desired = wanted(backup=BACKUP, bootstrap={"from": {}})
     assert pod_template(desired) == pod_template(wanted())
     scheduled = backup.cron_job(desired, desired.spec.backup)["spec"]["jobTemplate"]

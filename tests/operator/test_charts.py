@@ -95,7 +95,7 @@ def test_aggregated_view_and_edit_roles_grant_read_and_write_verbs() -> None:
     assert {"create", "update", "patch", "delete"} <= given["edit"]
 
 
-def test_no_active_operator_alert_is_evaluated_per_namespace_and_job() -> None:
+def test_alert_for_a_missing_operator_leader_is_evaluated_per_namespace_and_job() -> None:
     groups = yaml.safe_load(ALERTS.read_text())["groups"]
     rules = {rule["alert"]: rule["expr"] for group in groups for rule in group["rules"]}
     assert "unless max by (namespace, job)" in rules["SyblineOperatorNobodyActs"]

@@ -60,13 +60,13 @@ def waits(reason: str, text: str) -> Condition:
     return Condition("Progressing", True, reason, text)
 
 
-def test_step_that_stays_blocked_emits_only_one_event(resource: Resource) -> None:
+def test_operation_that_stays_blocked_emits_only_one_event(resource: Resource) -> None:
     for lag in (9, 7, 5):
         resource.reconcile_once(waits(Refusal.NOT_SAFE_TO_STOP, f"lag {lag}"))
     assert resource.events() == [("NotSafeToStop", "lag 9", 1)]
 
 
-def test_repeatedly_blocked_step_increments_the_existing_event_count(resource: Resource) -> None:
+def test_repeatedly_blocked_operation_increments_the_existing_event_count(resource: Resource) -> None:
     for reason in (Refusal.NO_QUORUM, "Waiting", Refusal.NO_QUORUM):
         resource.reconcile_once(waits(reason, "nobody leads"))
     assert resource.events() == [("NoQuorum", "nobody leads", 2)]
@@ -83,7 +83,7 @@ def test_normal_waiting_emits_no_event(resource: Resource) -> None:
     assert resource.events() == []
 
 
-def test_a_step_is_reported_and_counted_each_time_it_is_taken(resource: Resource) -> None:
+def test_each_executed_operation_increments_its_event_count_and_metric(resource: Resource) -> None:
     for _ in range(3):
         resource.teller().record_step("RestartPod", "Restarting orders-1")
     assert resource.events() == [("RestartPod", "Restarting orders-1", 3)]

@@ -71,7 +71,9 @@ def test_wrong_password_is_reported_without_marking_the_cluster_unavailable(lock
         assert (told[kind].reason, told[kind].message) == (Refusal.LOGIN_REFUSED, "members refuse the password")
 
 
-def test_locked_out_cluster_without_ready_pods_is_reported_unavailable(locked_out: ObservedCluster) -> None:
+def test_cluster_is_reported_unavailable_if_the_operator_login_is_rejected_and_no_pod_is_ready(
+    locked_out: ObservedCluster,
+) -> None:
     pods = tuple(replace(pod, ready=False) for pod in locked_out.pods)
     told = facts(replace(locked_out, pods=pods))
     assert not told["Available"].is_true

@@ -34,7 +34,7 @@ def test_each_member_reports_whether_it_may_be_stopped_and_why_not() -> None:
     assert may_stop(world)[left] == (False, "TOO_FEW_HEALTHY")
 
 
-def test_next_step_is_reported_before_it_runs() -> None:
+def test_status_reports_the_next_planned_operation_before_it_runs() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     goal, seen = Goal(3, "b"), world.observe()

@@ -43,7 +43,7 @@ def test_disruption_budget_covers_the_member_pods_and_allows_no_eviction_before_
     assert budget["minAvailable"] == 3
 
 
-def test_deferred_reconcile_step_reports_progressing_and_emits_no_event(
+def test_deferred_operation_is_shown_in_the_progressing_condition_and_emits_no_event(
     kube: Kube, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sybline_operator.reconcile.execute_step", lambda *_: "")
@@ -320,7 +320,7 @@ def test_no_member_restarts_or_joins_while_an_object_cannot_be_written(
     assert ("failed calling webhook" in told["message"]) == is_down
 
 
-def test_no_step_starts_once_the_cluster_is_paused(kube: Kube) -> None:
+def test_pausing_during_a_reconcile_keeps_the_operator_from_undoing_a_manual_scale_to_zero(kube: Kube) -> None:
     """backup.md says so: pause, then scale the StatefulSet to 0. A reconcile may be under way."""
     settle(kube)
     add_claim(kube)
@@ -371,7 +371,7 @@ def test_certificates_are_renewed_while_the_rest_of_the_spec_is_rejected(kube: K
     assert after["ca.crt"] == before["ca.crt"]
 
 
-def test_ca_rotation_does_not_wait_for_an_external_member(kube: Kube) -> None:
+def test_ca_rotation_does_not_wait_for_a_member_outside_kubernetes(kube: Kube) -> None:
     """The operator does not know where such a member gets its certificates."""
     settle(kube)
     guest = ObservedMember(9, "vm-1", "vm-1:1111", True, False, True, True, True, 0)

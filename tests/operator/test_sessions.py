@@ -47,7 +47,7 @@ def add_secret(kube: Kube, values: dict[str, bytes]) -> None:
     kube.objects[SECRET] = {"metadata": {"name": "redis", "uid": "s", "resourceVersion": "1"}, "data": data}
 
 
-def test_every_file_in_the_settings_is_mounted() -> None:
+def test_every_file_referenced_by_the_redis_settings_is_mounted() -> None:
     desired = wanted(sessions=sessions(), config={"sessions": {"outage_s": 60}})
     tree = yaml.safe_load(settings_file(desired, starting_with=None, present=""))
     assert tree["sessions"] == {"store": "redis", "realm": "shop", "outage_s": 60}

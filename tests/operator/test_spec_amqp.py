@@ -155,7 +155,7 @@ def test_image_without_amqp_is_reported_with_a_remedy(version: str) -> None:
     [(ON, "0.3.0", True), (ON, "0.10.0", True), ({}, "0.1.0", True), (ON, "0.1.0", False)],
     ids=["new", "much newer", "not asked for", "upgrade in the same change"],
 )
-def test_members_too_old_is_not_reported_unless_an_old_image_runs_with_amqp_enabled(
+def test_outdated_image_is_not_reported_unless_it_is_running_with_amqp_enabled(
     amqp: Json, version: str, is_restarted: bool
 ) -> None:
     assert degraded(observe(wanted(amqp=amqp), version, is_restarted=is_restarted)) == "AllFit: "

@@ -12,7 +12,7 @@ FORMED_S = 10.0
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_election_is_due_within_60_ms_after_the_leader_disconnects(seed: int) -> None:
+def test_election_timeout_drops_to_at_most_60_ms_when_the_leader_disconnects(seed: int) -> None:
     cluster = Simulation(Configuration(timing=Timing(), slow_sync_rate=0.0, is_hasty=False), f"failover {seed}")
     for host in cluster.hosts.values():
         host.start()

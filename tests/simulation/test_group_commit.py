@@ -94,7 +94,7 @@ def stage_after_callers(callers: int = CALLERS) -> tuple[Stage, Hasty]:
 
 
 @pytest.mark.parametrize("callers", [1, 2, CALLERS])
-def test_busy_leader_flushes_once_all_callers_have_proposed(callers: int) -> None:
+def test_busy_leader_flushes_once_the_expected_number_of_proposals_has_arrived(callers: int) -> None:
     _, node = stage_after_callers(callers)
     last = node.journal.last
     for _ in range(callers - 1):
@@ -149,7 +149,7 @@ def test_lingering_proposals_are_rejected_when_leadership_is_lost() -> None:
     assert refusals == [False, False]
 
 
-def test_commit_notification_gets_a_reply_only_if_rejected() -> None:
+def test_follower_replies_to_a_commit_index_update_only_if_it_rejects_the_update() -> None:
     stage, node = leading_stage()
     propose(node)
     stage.exchange(1, 2)
@@ -170,7 +170,7 @@ def test_commit_notification_gets_a_reply_only_if_rejected() -> None:
     assert not refusal.ok
 
 
-def test_append_reply_requests_a_tick_only_if_it_advances_the_commit_index() -> None:
+def test_append_reply_wakes_the_leader_raft_loop_only_if_it_advances_the_commit_index() -> None:
     stage, node = leading_stage()
     propose(node)
     wanted = []
@@ -194,7 +194,7 @@ def stage_with_pending_commit_notice() -> tuple[Stage, Hasty]:
     return stage, node
 
 
-def test_commit_notifications_are_delayed_briefly_if_no_caller_waits() -> None:
+def test_commit_index_updates_to_followers_are_delayed_briefly_if_no_request_awaits_them() -> None:
     stage, node = stage_with_pending_commit_notice()
     first = node.journal.last
     propose(node)
@@ -209,7 +209,7 @@ def test_commit_notifications_are_delayed_briefly_if_no_caller_waits() -> None:
     assert stage.nodes[2].commit_index == first + 1
 
 
-def test_read_flushes_pending_commit_notifications() -> None:
+def test_read_sends_delayed_commit_index_updates_to_followers() -> None:
     stage, node = stage_with_pending_commit_notice()
     node.read_index(lambda _index: None)
     propose(node)
@@ -217,7 +217,7 @@ def test_read_flushes_pending_commit_notifications() -> None:
     assert stage.nodes[2].commit_index == node.commit_index
 
 
-def test_append_requests_a_follower_tick_only_if_it_advances_the_commit() -> None:
+def test_append_wakes_the_follower_raft_loop_only_if_it_advances_the_commit_index() -> None:
     stage, node = stage_with_pending_commit_notice()
     wanted = []
     for after_s in (0.0, limits.COMMIT_NOTICE_DELAY_S):
@@ -229,7 +229,7 @@ def test_append_requests_a_follower_tick_only_if_it_advances_the_commit() -> Non
     assert wanted == [False, True]
 
 
-def test_configuration_entry_requests_a_follower_tick() -> None:
+def test_membership_change_entry_wakes_the_follower_raft_loop() -> None:
     stage, _ = stage_with_pending_commit_notice()
     assert stage.change(1, Remove(5))
     assert stage.nodes[2].receive(1, decode(*stage._under_way[1, 2].pop(0)))
@@ -245,14 +245,14 @@ def commit_requests_tick(stage: Stage) -> bool:
     return is_asked
 
 
-def test_commit_is_applied_without_a_new_tick_if_one_is_scheduled() -> None:
+def test_committed_entry_is_applied_without_waking_the_raft_loop_if_a_wakeup_is_already_scheduled() -> None:
     stage, node = stage_with_pending_commit_notice()
     propose(node)
     assert not commit_requests_tick(stage)
     assert node.applied_index == node.journal.last
 
 
-def test_configuration_commit_requests_a_tick() -> None:
+def test_committing_a_membership_change_wakes_the_raft_loop() -> None:
     stage, _ = stage_with_pending_commit_notice()
     assert stage.change(1, Remove(5))
     assert commit_requests_tick(stage)
@@ -289,7 +289,7 @@ def test_follower_is_notified_immediately_when_its_own_proposal_commits() -> Non
     assert stage.nodes[4].commit_index == node.commit_index == node.journal.last
 
 
-def test_membership_change_completes_even_if_the_next_one_starts_before_a_tick() -> None:
+def test_membership_change_completes_even_if_the_next_change_starts_before_the_raft_loop_runs() -> None:
     stage, node = leading_stage()
     made = []
     node.change_members(Remove(5), expected_version=node.configuration.version, force=True, done=made.append)

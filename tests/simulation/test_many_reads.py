@@ -85,7 +85,7 @@ def test_leader_under_read_load_keeps_leadership_despite_slow_replies() -> None:
         assert leader.node.quorum_confirmed
 
 
-def test_stale_snapshot_reply_confirms_no_read_after_a_leader_restart() -> None:
+def test_stale_snapshot_reply_does_not_count_toward_the_read_index_quorum_after_a_restart() -> None:
     """The reply has a round number from before the restart, which the leader may not have reached yet."""
     stage = Stage(forgetful=(1,), voters=(1, 2, 5))
     stage.lead(1, 2)

@@ -43,7 +43,7 @@ def test_rollback_simulation_covers_restores_with_and_without_divergence() -> No
     assert any(not each["diverged"] for each in restored)
 
 
-def test_a_rolled_back_follower_gets_the_entries_again_and_the_leader_logs_it() -> None:
+def test_leader_resends_entries_to_a_follower_whose_disk_was_rolled_back_and_logs_the_rollback() -> None:
     stage = led_by_1()
     snapshot = stage.disks[2].durable_copy()
     replicate(stage, 10)

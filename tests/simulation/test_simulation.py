@@ -60,7 +60,7 @@ def test_regression_seeds_pass(name: str, seed: int) -> None:
 
 
 @pytest.mark.parametrize("name", SCHEDULES)
-def test_the_scripted_schedule_keeps_all_invariants(name: str) -> None:
+def test_scripted_fault_scenario_violates_no_invariant(name: str) -> None:
     SCHEDULES[name]()
 
 
@@ -84,5 +84,5 @@ def test_a_seed_gives_the_same_run_in_every_process() -> None:
 
 
 @pytest.mark.parametrize("seed", [2001535, 2001725])
-def test_simulation_does_not_count_as_quiescent_while_a_disconnect_is_undetected(seed: int) -> None:
+def test_undetected_disconnect_causes_no_false_invariant_violation(seed: int) -> None:
     assert simulate("membership-partitions", seed, 4.0).violation is None

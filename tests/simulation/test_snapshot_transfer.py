@@ -84,7 +84,7 @@ def test_a_snapshot_transfer_that_cannot_fit_does_not_start_and_sends_no_data(st
     assert stage.nodes[BEHIND].leader == LEADER
 
 
-def test_a_member_that_receives_only_a_snapshot_is_not_ready_before_it_is_installed(stage: Stage) -> None:
+def test_member_that_needs_a_snapshot_is_not_ready_until_the_snapshot_is_installed(stage: Stage) -> None:
     behind = stage.nodes[BEHIND]
     fill(stage.disks[BEHIND])
     pass_heartbeats(stage, 4)
@@ -230,5 +230,5 @@ def test_paused_transfer_restarts_from_the_newest_snapshot(stage: Stage) -> None
     assert image.snapshot.index == stage.journal(LEADER).checkpoint_index
 
 
-def test_snapshot_reply_has_no_pause_by_default() -> None:
+def test_snapshot_reply_requests_no_transfer_pause_by_default() -> None:
     assert SnapshotReply(1, 2, 3, 4, 5, 6).pause_ms == 0

@@ -76,7 +76,7 @@ class MemoryBroker:
     ("name", "leaves_some"),
     [("one", True), ("calls-8", True), ("send-100", True), ("latency", False), ("backlog", False)],
 )
-async def test_each_measurement_returns_a_value_per_row_and_consumes_the_expected_messages(
+async def test_each_benchmark_returns_all_its_metrics_and_consumes_the_expected_messages(
     name: str, leaves_some: bool
 ) -> None:
     broker, figure = MemoryBroker(), next(figure for figure in FIGURES if figure.name == name)
@@ -200,7 +200,7 @@ def test_updating_the_docs_inserts_every_table_and_keeps_the_prose(tmp_path: Pat
 
 
 @pytest.mark.usefixtures("pages")
-def test_docs_update_writes_the_worst_benchmark_result_and_the_break_even_core_count(tmp_path: Path) -> None:
+def test_docs_update_writes_the_worst_result_and_the_cores_rabbitmq_needs_to_match_sybline(tmp_path: Path) -> None:
     rabbitmq, rows = Column("RabbitMQ 4", "peer"), flow_rows("20 queues")
     results = {(column, row): [6_000.0] for column in (OURS, OVER_AMQP, rabbitmq) for row in ROWS}
     page.update_docs(tmp_path, "a test.", ROWS, results | {(rabbitmq, rows["members_us"]): [4_500.0]})

@@ -99,7 +99,7 @@ def test_a_server_that_never_responds_causes_a_timeout(stub: ApiStub) -> None:
             silent.get("v1", "Pod", "here", "orders-0")
 
 
-def test_the_api_server_gets_a_shorter_timeout_so_that_it_reports_a_hanging_webhook(
+def test_server_side_request_timeout_is_shorter_than_the_client_timeout(
     stub: ApiStub, api: KubernetesApi, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked: list[str] = []

@@ -39,7 +39,7 @@ def seen_in(body: dict[str, object] | None, status: dict[str, object]) -> Observ
     return read_recovery(OneConfigMap(body), NAMES, status, NOW)
 
 
-def test_recovery_record_round_trips_with_and_without_the_recovery_file() -> None:
+def test_recovery_state_round_trips_through_its_config_map() -> None:
     body = config_map(wanted(), RECORD)
     assert seen_in(body, {}) == ObservedRecovery(RECORD)
     ordered = {**body, "data": {**body["data"], **recovery_file_patch(RECORD)["data"]}}
@@ -65,7 +65,7 @@ def test_quorum_loss_duration_is_read_from_the_condition() -> None:
     assert seen_in(None, {"conditions": [{**condition, "status": "True"}]}).without_quorum_s == 0.0
 
 
-def test_recovery_request_is_read_from_the_status_only_if_completed() -> None:
+def test_completed_recovery_id_is_empty_unless_the_status_phase_is_completed() -> None:
     told = recovery.completed_recovery_status("r")
     assert seen_in(None, {"recovery": told}).completed == "r"
     assert seen_in(None, {"recovery": {**told, "phase": "Offered"}}).completed == ""

@@ -127,7 +127,7 @@ def test_whitespace_around_spec_config_values_is_stripped() -> None:
     )
 
 
-def test_reloadable_keys_are_written_immediately_and_others_at_the_restart() -> None:
+def test_reloadable_settings_are_written_immediately_and_other_settings_only_on_restart() -> None:
     before = wanted(raft={"heartbeat_s": 0.1}, limits={"disk_low_mark_ratio": 0.1})
     after = wanted(raft={"heartbeat_s": 0.2}, queues={"lease_s": 5}, limits={"body_bytes_max": 5_000})
     tree = written(after, before)
@@ -137,7 +137,7 @@ def test_reloadable_keys_are_written_immediately_and_others_at_the_restart() -> 
     assert written(after, after)["limits"] == {"body_bytes_max": 5_000}
 
 
-def test_reloadable_key_waits_for_a_restart_if_it_depends_on_a_pending_key() -> None:
+def test_reloadable_setting_is_deferred_if_it_depends_on_a_setting_that_needs_a_restart() -> None:
     before = wanted(limits={"body_bytes_max": "32MiB"}, queues={"lease_s": 7})
     after = wanted(limits={"memory_high_mark_bytes": "256MiB"}, queues={"lease_s": 5})
     present = settings_file(before, starting_with=None, present="")

@@ -35,7 +35,7 @@ def optional_settings(desired: Wanted) -> Any:
         ({"clients": [SHOP], "metrics": [SHOP, PROMETHEUS]}, False),
     ],
 )
-def test_rest_is_served_on_the_metrics_port_only_if_that_port_is_restricted_to_clients(
+def test_rest_is_served_on_the_metrics_port_only_if_that_does_not_bypass_the_client_allow_list(
     policy: dict[str, Any], is_on_http_port: bool
 ) -> None:
     settings = optional_settings(wanted(networkPolicy=policy))

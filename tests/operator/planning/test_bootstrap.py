@@ -44,7 +44,7 @@ def test_volume_of_a_removed_member_does_not_set_the_cluster_uid(made_again: Obs
         assert "delete the claims that are not needed" in plan.waiting
 
 
-def test_volume_deletion_is_not_advised_before_members_can_respond(made_again: ObservedCluster) -> None:
+def test_pvc_deletion_is_not_advised_while_members_are_still_starting(made_again: ObservedCluster) -> None:
     """When the resource was deleted, these disks were kept because of their messages."""
     starting = tuple(replace(pod, ready=False, unready_s=5.0) for pod in made_again.pods)
     silent = replace(made_again, membership=None, statuses={}, identities={}, pods=starting)
@@ -70,7 +70,7 @@ def test_cluster_uid_is_not_recorded_while_volumes_are_terminating(made_again: O
     assert make_plan(GOAL, gone).step == PermitFounding()
 
 
-def test_pod_is_restarted_to_release_an_empty_terminating_volume() -> None:
+def test_pod_is_restarted_so_that_deletion_of_its_empty_pvc_can_finish() -> None:
     """The operator may crash between deleting the claim and the pod. The claim remains while the pod exists."""
     world = World("a")
     for _ in range(3):

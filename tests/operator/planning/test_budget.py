@@ -81,7 +81,7 @@ def test_a_member_that_is_down_may_be_evicted_while_the_others_are_a_quorum() ->
     assert sum(pod.ready for pod in seen.pods) >= needed
 
 
-def test_learner_blocks_drains_only_while_it_can_still_join() -> None:
+def test_starting_learner_blocks_evictions_unless_its_node_is_unreachable() -> None:
     seen = members(3, learners=1)
     assert seen.membership is not None
     silent = replace(seen.membership.members[3], healthy=False, caught_up=False)
@@ -102,7 +102,9 @@ def test_a_pod_whose_member_has_left_does_not_count_for_the_quorum() -> None:
 
 
 @pytest.mark.parametrize(("is_healthy_and_caught_up", "away"), [(True, 1), (False, 0)])
-def test_external_member_counts_as_a_voter_but_not_as_a_pod(is_healthy_and_caught_up: bool, away: int) -> None:
+def test_pdb_counts_a_member_outside_kubernetes_as_a_voter_but_not_as_a_pod(
+    is_healthy_and_caught_up: bool, away: int
+) -> None:
     seen = members(3)
     assert seen.membership is not None
     guest = replace(seen.membership.members[2], id=99, name="vm-1", healthy=is_healthy_and_caught_up)

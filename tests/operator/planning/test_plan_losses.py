@@ -106,7 +106,9 @@ def test_single_member_keeps_its_restored_volume() -> None:
 
 @pytest.mark.parametrize("replicas", [1, 2])
 @pytest.mark.parametrize("template", ["b", "bad"])
-def test_restart_does_not_destroy_the_only_volume_after_its_claim_was_deleted(replicas: int, template: str) -> None:
+def test_pod_is_not_restarted_if_its_terminating_pvc_holds_the_only_copy_of_the_data(
+    replicas: int, template: str
+) -> None:
     world = World("a")
     settle(world, Goal(replicas, "a"))
     world.delete_claim(0)
@@ -149,7 +151,7 @@ def test_new_cluster_bootstraps_even_if_its_claims_were_deleted() -> None:
     assert len(world.voters()) == 3
 
 
-def test_bootstrap_is_recorded_even_if_a_volume_claim_was_deleted() -> None:
+def test_cluster_with_a_lost_status_and_a_terminating_pvc_still_scales_up() -> None:
     world = World("a")
     settle(world, Goal(2, "a"))
     world.delete_claim(1)
@@ -169,7 +171,7 @@ def test_no_member_is_removed_while_another_volume_is_terminating() -> None:
     settle(world, Goal(1, "a"))
 
 
-def test_no_step_is_planned_without_a_quorum() -> None:
+def test_no_operation_is_planned_without_a_quorum() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.kill(0)

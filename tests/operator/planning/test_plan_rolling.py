@@ -274,7 +274,7 @@ def test_rollout_ends_only_when_the_last_member_is_ready() -> None:
     assert make_plan(Goal(3, "b"), replace(left, degraded_s=limits.START_S)).is_done
 
 
-def test_surplus_pod_on_an_unreachable_node_does_not_block_the_rollout() -> None:
+def test_unreachable_pod_left_by_a_scale_down_does_not_block_the_rollout() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     seen = world.observe()

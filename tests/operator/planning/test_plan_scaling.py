@@ -64,7 +64,7 @@ def test_second_voter_is_added_although_the_third_pod_is_unschedulable() -> None
     assert isinstance(make_plan(Goal(3, "a"), unplaced).step, PromoteMember)
 
 
-def test_external_member_does_not_block_convergence_or_rollouts() -> None:
+def test_member_outside_kubernetes_does_not_block_convergence_or_rollouts() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     seen = world.observe()
@@ -78,7 +78,7 @@ def test_external_member_does_not_block_convergence_or_rollouts() -> None:
     assert isinstance(make_plan(Goal(3, "b"), rolling).step, RestartPod)
 
 
-def test_external_learner_is_not_promoted() -> None:
+def test_learner_outside_kubernetes_is_not_promoted() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     seen = world.observe()
@@ -88,7 +88,7 @@ def test_external_learner_is_not_promoted() -> None:
     assert make_plan(Goal(3, "a"), replace(seen, membership=membership)).is_done
 
 
-def test_stable_cluster_needs_no_step() -> None:
+def test_no_operation_is_planned_for_a_stable_cluster() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     assert settle(world, Goal(3, "a")) == []
@@ -143,7 +143,7 @@ def test_scale_down_transfers_leadership_to_a_member_that_will_remain() -> None:
     assert plan.step.target == next(m.id for m in world.members if m.name == NAMES.pod(0))
 
 
-def test_scale_down_completes_if_the_pvcs_of_surplus_members_are_already_terminating() -> None:
+def test_scale_down_completes_if_the_pvcs_of_the_members_to_remove_are_already_terminating() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.delete_claim(1)
@@ -198,7 +198,7 @@ def test_second_voter_is_added_although_the_third_never_starts(third: str) -> No
     assert step.pod == NAMES.pod(1)
 
 
-def test_bootstrap_seed_is_removed_after_a_crash_between_bootstrap_and_status_update() -> None:
+def test_bootstrap_config_map_is_removed_after_a_crash_between_bootstrap_and_status_update() -> None:
     world = World("a")
     settle(world, Goal(1, "a"))
     world.has_seed = True
@@ -214,7 +214,7 @@ def test_learner_promotion_takes_precedence_over_scaling_and_rollouts() -> None:
 
 
 @pytest.mark.parametrize(("before", "after", "lost"), [(3, 1, {1}), (5, 3, {1, 3})])
-def test_failed_surplus_member_is_removed_before_healthy_ones(before: int, after: int, lost: set[int]) -> None:
+def test_scale_down_removes_failed_members_before_healthy_members(before: int, after: int, lost: set[int]) -> None:
     world = World("a")
     settle(world, Goal(before, "a"))
     world.unreachable = lost

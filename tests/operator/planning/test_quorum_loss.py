@@ -72,7 +72,7 @@ def test_status_explains_how_to_start_over_if_all_volumes_are_empty() -> None:
     assert plan_for(world).step == PermitFounding()
 
 
-def test_disks_whose_pods_were_removed_for_a_backup_are_not_reported_as_empty() -> None:
+def test_disks_are_not_reported_as_empty_while_the_statefulset_is_scaled_to_zero() -> None:
     seen = lost(1, 2).observe()
     assert seen.workload is not None
     away = replace(seen, pods=(), statuses={}, workload=replace(seen.workload, replicas=0))
@@ -97,7 +97,7 @@ def test_tie_between_survivors_prefers_a_volume_that_is_not_terminating() -> Non
     assert request_of(world).startswith("orders-0/")
 
 
-def test_status_advises_reverting_a_pod_template_that_only_lost_members_run() -> None:
+def test_status_advises_reverting_the_spec_if_only_unavailable_members_run_the_new_pod_template() -> None:
     world = lost(1, 2)
     seen = world.observe()
     pods = tuple(replace(pod, template="b", running=True) if pod.ordinal else pod for pod in seen.pods)
@@ -151,7 +151,7 @@ def test_bootstrapping_cluster_does_not_report_quorum_loss() -> None:
             world.execute_step(step)
 
 
-def test_no_recovery_is_offered_while_enough_members_for_a_quorum_are_starting() -> None:
+def test_recovery_is_not_suggested_while_enough_members_for_a_quorum_are_starting() -> None:
     world = LostWorld.of(3)
     world.lose_node(1, 2)
     world.wait()
@@ -176,7 +176,7 @@ def test_status_advises_waiting_if_a_majority_responds_but_has_no_leader() -> No
     assert loss.text.endswith("enough to elect a leader: wait")
 
 
-def test_no_recovery_is_offered_if_no_member_with_data_responds() -> None:
+def test_recovery_is_not_suggested_if_no_member_with_data_responds() -> None:
     world = lost(1, 2)
     world.lose_node(0)
     loss = recovery.assess_quorum_loss(world.observe())
@@ -196,7 +196,7 @@ def test_ready_but_unreachable_members_are_reported() -> None:
     assert {fact.type: fact.is_true for fact in found}["Available"], "clients are served"
 
 
-def test_no_recovery_is_offered_if_members_belong_to_different_clusters() -> None:
+def test_recovery_is_not_suggested_if_members_belong_to_different_clusters() -> None:
     world = lost(1, 2)
     seen = world.observe()
     stranger = replace(seen.statuses["orders-0"], cluster_uid=9)
@@ -316,7 +316,7 @@ def test_members_with_a_different_cluster_uid_are_not_modified() -> None:
     assert plan.refusal is Refusal.FOREIGN_CLUSTER
 
 
-def test_no_recovery_is_offered_while_a_member_rejects_the_operators_credentials() -> None:
+def test_recovery_is_not_suggested_while_a_member_rejects_the_operators_credentials() -> None:
     seen = lost(1, 2).observe()
     loss = recovery.assess_quorum_loss(replace(seen, shut=frozenset({"orders-1"})))
     assert loss is not None

@@ -21,7 +21,7 @@ def test_quorum_recovery_does_not_start_unless_requested() -> None:
 
 
 @pytest.mark.parametrize("change", [lambda r: r + " ", lambda r: r[:-1], lambda _: "yes", str.upper])
-def test_recovery_request_that_differs_from_the_offered_one_is_rejected_with_both_values(change) -> None:
+def test_recovery_annotation_differing_from_the_suggested_value_is_rejected_and_both_values_are_shown(change) -> None:
     world = lost(1, 2)
     asked = change(request_of(world))
     assert plan_for(world, recovery=asked).step is None
@@ -31,7 +31,7 @@ def test_recovery_request_that_differs_from_the_offered_one_is_rejected_with_bot
     assert repr(request_of(world)) in message
 
 
-def test_recovery_request_is_rejected_before_it_is_offered_or_while_a_quorum_exists() -> None:
+def test_recovery_request_is_rejected_just_after_quorum_loss_or_while_a_quorum_exists() -> None:
     world = lost(1, 2)
     request = request_of(world)
     world.without_quorum_s = 0.0
@@ -42,7 +42,7 @@ def test_recovery_request_is_rejected_before_it_is_offered_or_while_a_quorum_exi
     assert "remove the annotation" in facts(healthy, recovery=request)["Recovery"][2]
 
 
-def test_stale_request_does_not_match_a_later_quorum_loss() -> None:
+def test_recovery_request_from_an_earlier_quorum_loss_does_not_apply_to_a_later_loss() -> None:
     world = lost(1, 2)
     request = request_of(world)
     world.positions[world.disks[0]] = (5, 101)  # a leader was there meanwhile
@@ -59,7 +59,7 @@ def take_steps(world: LostWorld, goal: Goal, count: int) -> None:
         world.pass_time()
 
 
-def test_no_recovery_is_offered_if_a_restart_would_delete_the_last_volume() -> None:
+def test_recovery_is_rejected_if_the_last_surviving_pvc_is_terminating() -> None:
     world = lost(1, 2)
     request = request_of(world)
     world.delete_claim(0)
@@ -71,7 +71,7 @@ def test_no_recovery_is_offered_if_a_restart_would_delete_the_last_volume() -> N
 
 
 @pytest.mark.parametrize("done", [1, 2, 3, 4])
-def test_running_recovery_keeps_the_last_volume_despite_a_deleted_claim(done: int) -> None:
+def test_running_recovery_keeps_the_last_volume_even_if_its_pvc_is_terminating(done: int) -> None:
     world = lost(1, 2)
     goal = Goal(3, "a", recovery=request_of(world))
     last = world.disks[0]
@@ -100,7 +100,7 @@ def _with_more_on_a_silent_node() -> LostWorld:
     return world
 
 
-def test_no_other_member_is_fenced_once_the_survivor_has_lost_its_disk() -> None:
+def test_recovery_is_cancelled_and_keeps_other_disks_if_the_chosen_survivor_loses_its_disk() -> None:
     """The disk of another member may then be the last one, for instance if the survivor's was lost during a pause."""
     world = lost(2, 3, 4, replicas=5)
     last = world.disks[0]
@@ -201,7 +201,7 @@ def test_recovery_waits_for_a_pod_on_an_unreachable_node() -> None:
     assert world.cluster_uid != 77
 
 
-def test_pod_recreated_on_a_fenced_volume_is_fenced_too() -> None:
+def test_recovery_completes_if_a_pod_is_recreated_while_its_pvc_is_being_deleted() -> None:
     """The StatefulSet may make the pod before the claim is gone. The claim then waits for that pod."""
     world = lost(1, 2)
     goal = _begun(world)
@@ -240,7 +240,7 @@ def test_cancelled_recovery_restarts_only_if_requested_again() -> None:
     assert world.record is not None, "asked for once more, it begins"
 
 
-def test_no_recovery_is_offered_while_a_member_with_a_possibly_newer_log_is_starting() -> None:
+def test_recovery_is_not_suggested_while_a_member_with_a_possibly_newer_log_is_starting() -> None:
     world = _with_more_on_a_silent_node()
     world.node_is_back(1)
     assert request_of(world).startswith("orders-1/")
@@ -280,7 +280,7 @@ def test_recovery_is_cancelled_if_the_survivors_log_position_changes() -> None:
     assert type(plan.step).__name__ == "CancelRecovery"
 
 
-def test_survivor_that_started_without_the_recovery_file_is_restarted() -> None:
+def test_survivor_is_restarted_again_if_it_started_before_the_recovery_instructions_were_mounted() -> None:
     world = lost(1, 2)
     world.is_mounted_late = True
     goal = Goal(3, "a", recovery=request_of(world))

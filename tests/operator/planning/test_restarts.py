@@ -184,7 +184,7 @@ def test_reloadable_setting_causes_no_restart() -> None:
     assert wish(before).hash == wish(after).hash
 
 
-def test_new_default_image_is_an_operator_change_and_waits_for_approval() -> None:
+def test_restart_for_a_new_default_image_is_attributed_to_the_operator_and_needs_approval() -> None:
     found = pending(wanted("sybline:1"), wanted("sybline:2"))
     assert (found.cause, found.may_restart, found.may_repair) == (RestartCause.OPERATOR, False, False)
     assert found.changes == ("broker image sybline:1 -> sybline:2",)
@@ -330,7 +330,7 @@ def test_started_rollout_pauses_outside_the_maintenance_window() -> None:
     assert not waiting.may_restart
 
 
-def test_template_without_a_summary_annotation_is_treated_as_a_spec_change() -> None:
+def test_restart_is_attributed_to_the_spec_if_the_template_lacks_the_annotation_listing_its_inputs() -> None:
     seen = running(wanted())
     assert seen.workload is not None
     silent = replace(seen, workload=replace(seen.workload, made_of=""))
@@ -339,7 +339,7 @@ def test_template_without_a_summary_annotation_is_treated_as_a_spec_change() -> 
     assert found.cause is RestartCause.SPEC
 
 
-def test_a_downgrade_of_the_operator_restarts_no_member_for_unknown_fields() -> None:
+def test_operator_downgrade_restarts_no_member_if_the_template_annotation_has_unknown_fields() -> None:
     seen = running(wanted())
     assert seen.workload is not None
     later = json.dumps({**json.loads(seen.workload.made_of), "sidecars": ["audit"]})
@@ -387,7 +387,7 @@ def test_every_template_change_caused_by_the_spec_is_listed_in_the_pending_resta
     assert pending(before, after).changes not in ((), ("the operator's own part of the pod template",))
 
 
-def test_template_summary_annotation_round_trips_and_does_not_affect_the_template_hash() -> None:
+def test_annotation_listing_the_template_inputs_round_trips_and_does_not_affect_the_template_hash() -> None:
     template = workload.pod_template(wanted())
     text = template["metadata"]["annotations"][MADE_OF_ANNOTATION]
     assert read_template_summary(text) == wish(wanted()).made_of

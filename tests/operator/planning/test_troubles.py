@@ -104,7 +104,7 @@ def test_overridden_settings_are_reported_without_degrading_the_cluster() -> Non
     assert not facts[-1].is_true, "it may be what an administrator wants, so nothing is degraded"
 
 
-def test_members_that_cannot_use_redis_are_reported_with_its_reason() -> None:
+def test_redis_failure_is_reported_with_the_affected_members_and_the_error() -> None:
     said = {NAMES.pod(0): "wrong password", NAMES.pod(1): "", NAMES.pod(2): "wrong password"}
     statuses = {name: own_status(1, session_store_unreachable_because=why) for name, why in said.items()}
     [trouble] = list_cluster_problems(replace(well(), statuses=statuses), 3)
@@ -251,7 +251,7 @@ def test_member_status_response_with_an_unexpected_member_id_is_ignored() -> Non
     assert row(other, 1)["version"] == ""
 
 
-def test_member_records_are_kept_without_a_leader() -> None:
+def test_status_keeps_member_ids_and_pvc_uids_without_a_leader() -> None:
     known = {each: RecordedMember(NAMES.pod(each - 1), f"claim-{each}") for each in (1, 2, 3)}
     seen = replace(well(), membership=None, statuses={}, recorded=known)
     rows = member_rows(seen)
@@ -367,7 +367,7 @@ def test_terminating_pvc_is_reported_while_its_volume_is_in_use(deleted: int, ad
     assert [bool(row["trouble"]) for row in rows] == [at < deleted for at in range(3)]
 
 
-def test_just_deleted_pod_is_reported_as_missing_before_it_counts_as_unable_to_start() -> None:
+def test_deleted_pod_is_reported_first_as_missing_and_then_as_unable_to_start() -> None:
     gone = replace(well(), bootstrapped_uid=77, workload=ObservedStatefulSet(3, {}, "a", "10Gi"), degraded_s=3_600.0)
     gone = replace(gone, pods=gone.pods[:2])
     for before, reason in (("NodeLost", DegradedReason.PODS_MISSING), ("PodsMissing", Refusal.POD_CANNOT_START)):

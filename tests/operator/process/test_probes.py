@@ -67,6 +67,6 @@ def test_condition_and_certificate_metrics_exist_until_the_cluster_is_deleted() 
     assert "cluster_condition{" not in metrics.render().decode()
 
 
-def test_every_reason_for_a_blocked_step_is_documented() -> None:
+def test_every_reason_that_blocks_reconciliation_is_documented() -> None:
     document = DOCUMENT.read_text()
     assert [reason for reason in Refusal if reason not in document] == []

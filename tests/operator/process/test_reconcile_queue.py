@@ -163,7 +163,7 @@ async def test_stopping_waits_for_the_reconcile_under_way_and_starts_no_other(
     assert seen.under_way.total() == 0
 
 
-async def test_a_cluster_that_no_watch_reports_is_found_by_listing(
+async def test_periodic_listing_finds_a_cluster_missed_by_the_watches(
     seen: Seen, queue: ReconcileQueue, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "RECONCILE_IDLE_S", 0.01)

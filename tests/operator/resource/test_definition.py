@@ -66,7 +66,7 @@ def test_crd_schemas_are_backward_compatible_with_earlier_releases(commit: str, 
         assert list(losses(version["schema"]["openAPIV3Schema"], SCHEMAS[released["names"]["kind"]])) == []
 
 
-def test_no_item_of_a_list_has_a_default() -> None:
+def test_crd_fields_inside_list_items_have_no_defaults() -> None:
     """Argo CD compares whole lists. If the API server added a default, a cluster would be out of sync for ever."""
     assert [path for path, part in fields(SCHEMA) if "[]" in path and "default" in part] == []
 
@@ -83,7 +83,7 @@ def test_pepper_secret_may_be_added_after_creation() -> None:
     assert not [rule for rule in rules if "pepper" in rule["rule"]]
 
 
-def test_minimum_renew_before_exceeds_reconcile_interval_plus_client_grace_period() -> None:
+def test_minimum_certificate_renewal_lead_time_exceeds_reconcile_interval_plus_client_grace_period() -> None:
     rules = SCHEMA["properties"]["spec"]["properties"]["tls"]["x-kubernetes-validations"]
     floor = re.compile(r"duration\(self\.renewBefore\) >= duration\('(\d+)m'\)")
     [minutes] = [int(m[1]) for rule in rules if (m := floor.fullmatch(rule["rule"]))]

@@ -93,11 +93,11 @@ def test_ca_rotation_waits_for_a_member_that_may_be_running(
     assert rests is pod.is_lost, "a node that comes back is news, which wakes a reconcile"
 
 
-def test_ca_rotation_skips_a_surplus_pod_on_an_unreachable_node(kube: Kube) -> None:
+def test_ca_rotation_skips_an_unreachable_pod_left_by_a_scale_down(kube: Kube) -> None:
     assert rotate(kube, EVICTED, replicas=0) == ("Serving", True)
 
 
-def test_no_member_is_called_in_plaintext_while_no_certificate_is_applied(kube: Kube) -> None:
+def test_operator_does_not_fall_back_to_plaintext_before_a_certificate_is_installed(kube: Kube) -> None:
     api = KubernetesApi(kube.new_client())
     tell = EventRecorder(api, Metrics(), CLUSTER, lambda: NOW)
     now = datetime.fromisoformat(NOW)

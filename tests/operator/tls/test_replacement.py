@@ -95,7 +95,7 @@ def test_no_certificate_of_a_ca_is_used_while_one_member_does_not_trust_it() -> 
     assert plan.behind == {NAMES[2]: "does not trust the new CA yet"}
 
 
-def test_a_member_that_does_not_respond_blocks_the_next_phase_and_is_reported() -> None:
+def test_unresponsive_member_blocks_ca_rotation_and_is_reported() -> None:
     world = serving(material(1))
     world.source = material(2)
     world.act(world.look())
@@ -164,7 +164,7 @@ def waiting_for(*silent: str, had_s: float, left_s: float) -> TlsWorld:
     ("had_s", "patient_s", "ending_s"),
     [(30 * DAY_S, 11 * DAY_S, 9 * DAY_S), (3600.0, 1900.0, 1700.0), (300.0, 160.0, 140.0)],
 )
-def test_near_expiry_rotation_proceeds_with_a_quorum_and_reports_the_unresponsive_member(
+def test_ca_rotation_near_certificate_expiry_needs_only_a_quorum_and_reports_the_unresponsive_member(
     had_s: float, patient_s: float, ending_s: float
 ) -> None:
     world = waiting_for(NAMES[1], had_s=had_s, left_s=patient_s)
@@ -208,7 +208,7 @@ def test_old_ca_stays_while_any_member_serves_its_certificate() -> None:
     assert world.decide(world.look()).behind == {NAMES[2]: "presents another certificate"}
 
 
-def test_trusted_cas_follow_additions_and_removals_in_the_source() -> None:
+def test_cas_added_to_or_removed_from_the_source_bundle_are_propagated_to_members() -> None:
     world = serving(material(1))
     first = world.source
     world.source = first.with_trusted_cas(material(1, others=(2,)).authorities)
@@ -227,7 +227,9 @@ def test_rotation_converges_if_the_source_certificate_changes_in_any_phase() -> 
 
 
 @pytest.mark.parametrize("is_expired", [True, False])
-def test_ca_rotation_skips_the_trust_phase_only_if_the_current_certificate_has_expired(is_expired: bool) -> None:
+def test_new_certificate_is_served_before_its_ca_is_trusted_only_if_the_current_certificate_has_expired(
+    is_expired: bool,
+) -> None:
     world = serving(material(1))
     assert world.composed is not None
     world.source = material(2)

@@ -21,7 +21,7 @@ def time_out(monkeypatch: pytest.MonkeyPatch, *methods: str) -> set[str]:
     return slow
 
 
-async def test_user_secret_waits_for_pending_bindings_but_not_for_rejected_bindings(
+async def test_user_secret_is_not_created_while_bindings_are_pending_but_rejected_bindings_do_not_block_it(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     slow = time_out(monkeypatch, "Exchanges.Bind")
@@ -37,7 +37,7 @@ async def test_user_secret_waits_for_pending_bindings_but_not_for_rejected_bindi
     assert (world.reason(typo), world.reason(user), bool(world.secret("app"))) == ("Rejected", "Applied", True)
 
 
-async def test_a_user_and_the_access_list_that_names_it_are_applied_together(world: World) -> None:
+async def test_user_and_a_queue_listing_it_as_a_producer_can_be_created_together(world: World) -> None:
     paths = world.user("app"), world.queue("orders", producers=["shop.app"])
     await world.settle()
     assert ({*map(world.reason, paths)}, world.events()) == ({"Applied"}, [])

@@ -89,7 +89,7 @@ async def test_duplicate_resource_never_deletes_the_queue_and_adopts_it_once_the
         ("Retain", "Delete", True, False, False),
     ],
 )
-async def test_nonempty_queue_is_deleted_only_if_a_watch_saw_its_resource_deleted_with_delete_policy(
+async def test_delete_policy_removes_a_nonempty_queue_only_if_the_operator_saw_the_resource_deletion(
     world: World, recorded: str, final: str, *, is_seen: bool, full_stays: bool, empty_stays: bool
 ) -> None:
     for name in ("full", "empty"):
@@ -152,7 +152,9 @@ async def test_unreachable_outdated_or_missing_cluster_is_reported_in_the_queue_
     assert (world.reason(path), world.machine.vhost(0).queue_names()) == ("ClusterNotFound", [QUEUE])
 
 
-async def test_tenant_is_confined_to_its_prefixes_and_loses_bindings_under_a_revoked_one(world: World) -> None:
+async def test_tenant_may_use_only_its_name_prefixes_and_revoking_a_prefix_removes_matching_bindings(
+    world: World,
+) -> None:
     shop, billing = ({"namespace": "shop", "prefix": prefix} for prefix in ("shop.", "billing."))
     paths = world.queue("orders", routingKeys=["billing.paid"]), world.queue("theirs", name="billing.x")
     await world.settle()
@@ -196,7 +198,7 @@ async def test_invalid_forbidden_or_conflicting_queue_options_are_reported(world
     assert world.machine.vhost(0).queue_names() == ["shop.taken"]
 
 
-async def test_revoking_a_prefix_removes_dead_letter_targets_under_it(world: World) -> None:
+async def test_revoking_a_tenant_name_prefix_clears_dead_letter_exchange_options_that_use_it(world: World) -> None:
     shop, billing = ({"namespace": "shop", "prefix": prefix} for prefix in ("shop.", "billing."))
     world.set_cluster(tenants=[shop, billing])
     world.queue("orders", deadLetterExchange="billing.failed")

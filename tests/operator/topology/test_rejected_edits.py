@@ -151,7 +151,7 @@ async def test_a_rejected_edit_changes_nothing(world: World, kind: str, field: s
 
 
 @pytest.mark.parametrize("ending", ["deleted", "prefix lost"])
-async def test_binding_with_a_rejected_edit_is_removed_on_resource_deletion_or_prefix_revocation(
+async def test_binding_with_a_rejected_edit_is_removed_when_its_resource_is_deleted_or_its_tenant_loses_access(
     world: World, ending: str
 ) -> None:
     world.set_cluster(tenants=WHOLE)
@@ -168,7 +168,7 @@ async def test_binding_with_a_rejected_edit_is_removed_on_resource_deletion_or_p
     assert await bindings(world) == []
 
 
-async def test_edits_beyond_a_tenants_prefix_change_nothing(world: World) -> None:
+async def test_edits_using_names_outside_the_tenant_name_prefix_change_nothing(world: World) -> None:
     states = []
     for name in ("shop.orders", "billing.orders"):
         paths = [
@@ -183,7 +183,7 @@ async def test_edits_beyond_a_tenants_prefix_change_nothing(world: World) -> Non
 
 
 @pytest.mark.parametrize("amqp", [{}, {"enabled": True, "virtualHost": "other"}], ids=str)
-async def test_a_rejected_edit_of_the_cluster_changes_no_users_secret(world: World, amqp: Json) -> None:
+async def test_rejected_cluster_spec_edit_leaves_user_secrets_unchanged(world: World, amqp: Json) -> None:
     world.set_cluster(tenants=WHOLE, amqp={"enabled": True})
     world.user("app")
     await world.settle()

@@ -176,7 +176,9 @@ async def test_an_unsupported_policy_key_is_reported(world: World) -> None:
     )
 
 
-async def test_narrowing_a_tenant_prefix_removes_bindings_alternates_and_policies_outside_it(world: World) -> None:
+async def test_narrowing_a_tenant_name_prefix_removes_disallowed_bindings_alternate_exchanges_and_policies(
+    world: World,
+) -> None:
     world.set_cluster(tenants=WHOLE)
     world.queue("orders")
     world.exchange("events", alternate="billing.rest")
@@ -191,7 +193,7 @@ async def test_narrowing_a_tenant_prefix_removes_bindings_alternates_and_policie
     assert ((await exchange(world)).alternate, await policies(world)) == ("", [])
 
 
-async def test_forged_ownership_claim_deletes_no_operator_policy(world: World) -> None:
+async def test_forged_ownership_record_cannot_cause_deletion_of_an_operator_policy(world: World) -> None:
     world.policy("limit", namespace="messaging", operator=True)
     await world.settle()
     [claim] = (await world.call("Vhosts.ListClaims", vhosts_pb2.ListClaimsRequest())).claims
@@ -204,7 +206,7 @@ async def test_forged_ownership_claim_deletes_no_operator_policy(world: World) -
     assert await policies(world) == ["limit", "manual"]
 
 
-async def test_forged_ownership_claim_blocks_no_operator_policy(world: World) -> None:
+async def test_forged_ownership_record_cannot_block_applying_an_operator_policy(world: World) -> None:
     claim = vhosts_pb2.SetClaimRequest(name="operator-policy/limit", owner={"name": "a controller"})
     await world.call("Vhosts.SetClaim", claim)
     first = world.policy("limit", namespace="messaging", operator=True)
@@ -239,7 +241,7 @@ async def test_only_a_permanent_rejection_is_marked_stalled(world: World) -> Non
     assert [world.status(path)["conditions"][-1]["type"] for path in paths] == ["Stalled", "Stalled", "Ready"]
 
 
-async def test_resource_without_a_tenant_is_marked_stalled_only_after_a_grace_period(world: World) -> None:
+async def test_resource_in_a_non_tenant_namespace_is_marked_stalled_only_after_a_grace_period(world: World) -> None:
     world.set_cluster()
     path = world.exchange("events")
     await world.settle()
@@ -249,7 +251,7 @@ async def test_resource_without_a_tenant_is_marked_stalled_only_after_a_grace_pe
     assert (world.reason(path), world.status(path)["conditions"][-1]["type"]) == ("NotAllowed", "Stalled")
 
 
-async def test_a_restored_policy_or_binding_without_a_resource_gets_a_warning(world: World) -> None:
+async def test_policy_or_binding_restored_from_backup_without_its_custom_resource_emits_a_warning(world: World) -> None:
     world.set_cluster(tenants=WHOLE)
     world.queue("orders")
     paths = world.binding("all", source="amq.topic"), world.policy("short")

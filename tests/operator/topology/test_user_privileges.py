@@ -76,7 +76,7 @@ async def test_a_resource_that_was_never_applied_deletes_no_user(world: World) -
 
 
 @pytest.mark.parametrize("is_restored", [True, False], ids=["restored", "recreated"])
-async def test_user_without_a_resource_is_disabled_after_the_cluster_is_recreated(
+async def test_user_whose_custom_resource_is_gone_is_disabled_after_the_cluster_is_recreated(
     world: World, *, is_restored: bool
 ) -> None:
     path = world.user("app")

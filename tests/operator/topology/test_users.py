@@ -28,7 +28,7 @@ async def accepts(world: World, password: str) -> bool:
     return any([await world.api.hasher.verify(password, each, deadline_s=HANG_S) for each in hashes])
 
 
-async def test_a_user_gets_its_permissions_and_a_secret_with_the_users_metadata(world: World) -> None:
+async def test_user_gets_its_permissions_and_a_credentials_secret_with_the_labels_from_its_spec(world: World) -> None:
     path = world.user("app", publish=["shop.*"], consume=["shop.orders"], commonMetadata={"labels": {"team": "shop"}})
     await world.settle()
     values, about = world.secret("app"), world.kube.objects[world.secret_path("app")]["metadata"]
@@ -72,7 +72,7 @@ async def test_the_secret_has_an_amqp_url_while_the_cluster_serves_amqp(world: W
     assert (world.secret("app"), world.events().count("DriftRepaired")) == (before, 0)
 
 
-async def test_configure_permission_limits_declare_and_bind_to_its_names(world: World) -> None:
+async def test_configure_permission_allows_declare_and_bind_only_for_matching_names(world: World) -> None:
     world.user("app", configure=["shop.tmp.*"])
     await world.settle()
     for action in NAMED_ACTIONS:

@@ -71,7 +71,7 @@ async def test_connection_url_in_the_user_secret_gives_access_only_to_its_vhost(
     await tenant.assert_at_rest()
 
 
-async def test_the_scaler_reads_the_vhost_of_the_queue_only_while_it_is_granted(tenant: World) -> None:
+async def test_scaler_reads_a_queue_backlog_only_in_a_vhost_granted_to_the_tenant(tenant: World) -> None:
     await tenant.call("Queues.CreateQueue", queues_pb2.CreateQueueRequest(name="orders"))
     tenant.publish("orders")
     tenant.queue("orders", name="orders", vhost=SHOP)
@@ -188,7 +188,7 @@ async def test_user_recreated_in_another_vhost_loses_its_roles_in_the_old_one(
     assert (await roles(tenant, SHOP), await roles(tenant, "billing")) == ([], [f"user.{USER}"] * is_granted)
 
 
-async def test_vhost_access_of_a_user_follows_the_tenant_grant(tenant: World) -> None:
+async def test_user_has_vhost_roles_only_while_its_tenant_is_granted_that_vhost(tenant: World) -> None:
     path = tenant.user("app", vhost=SHOP, publish=["*"])
     await tenant.settle()
     tenant.set_cluster(tenants=[{"namespace": "shop", "prefix": ""}])
@@ -225,7 +225,7 @@ async def test_restored_user_without_a_resource_is_disabled_and_gains_no_access_
         ("Delete", False, True, True),
     ],
 )
-async def test_nonempty_vhost_is_deleted_only_if_a_watch_saw_its_resource_deleted_with_delete_policy(
+async def test_delete_policy_removes_a_nonempty_vhost_only_if_the_operator_saw_the_resource_deletion(
     world: World, policy: str, *, is_seen: bool, stays: bool, stays_if_empty: bool
 ) -> None:
     path = world.vhost("shop", onDelete=policy)
@@ -284,7 +284,9 @@ async def test_vhost_access_is_revoked_even_while_the_user_spec_is_invalid(tenan
     assert (tenant.reason(path), await roles(tenant, SHOP)) == ("InvalidSpec", [])
 
 
-async def test_a_restored_user_whose_resource_fails_is_disabled_in_its_vhost(tenant: World) -> None:
+async def test_user_restored_from_backup_is_disabled_in_its_vhost_if_its_password_secret_is_missing(
+    tenant: World,
+) -> None:
     path = tenant.user("app", vhost=SHOP, publish=["*"])
     await tenant.settle()
     tenant.set_cluster(cluster_uid="8", tenants=WHOLE)
