@@ -132,7 +132,7 @@ def test_definitions_file_warns_about_an_unroutable_dead_letter_key() -> None:
     assert warning.startswith("queue b: the dead-letter routing key typo reaches no queue")
 
 
-async def test_ineffective_queue_options_warn_and_a_long_retry_delay_raises_its_maximum(
+async def test_ineffective_options_warn_and_retry_delay_max_grows_to_retry_delay(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async with serving_api() as api, sybline.connect(api.address, username=ADMIN, password=ADMIN_PASSWORD) as broker:

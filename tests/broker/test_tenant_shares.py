@@ -183,7 +183,7 @@ async def test_tenants_can_exceed_the_cluster_exchange_limit_only_by_a_bounded_r
                 await each.add_exchange("more")
 
 
-async def test_closed_channels_and_consumers_no_longer_count_toward_max_share(
+async def test_closed_channels_and_consumers_no_longer_count_toward_the_vhost_quota(
     amqp: Amqp, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "AMQP_CONSUMERS_MAX", 10)
@@ -195,7 +195,9 @@ async def test_closed_channels_and_consumers_no_longer_count_toward_max_share(
         await (channel if closes_channel else channel.client).close()
 
 
-async def test_reply_queues_count_toward_their_own_tenants_share(amqp: Amqp, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_reply_queues_count_toward_the_queue_quota_of_their_own_vhost(
+    amqp: Amqp, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "QUEUES_MAX", 4)
     for name in ("leaky", "quiet"):
         await add_tenant(amqp.api, name, add_vhost(amqp.api, name), "PRODUCER")
@@ -207,7 +209,7 @@ async def test_reply_queues_count_toward_their_own_tenants_share(amqp: Amqp, mon
 
 
 # --- ports ---
-async def test_concurrent_grpc_calls_are_limited_by_the_vhosts_max_share(
+async def test_concurrent_grpc_calls_are_limited_by_the_vhost_quota(
     amqp: Amqp, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "CALLS_AT_ONCE_MAX", MOST)
@@ -222,7 +224,7 @@ async def test_concurrent_grpc_calls_are_limited_by_the_vhosts_max_share(
         await work(quiet)
 
 
-async def test_grpc_connections_beyond_the_vhosts_max_share_are_closed(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_grpc_connections_beyond_the_vhost_quota_are_closed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "CLIENT_CONNECTIONS_MAX", MOST)
     async with (
         serving_amqp() as amqp,
@@ -259,7 +261,7 @@ async def test_grpc_connections_beyond_the_vhosts_max_share_are_closed(monkeypat
         (serving_management, "/api/whoami"),
     ],
 )
-async def test_http_connections_beyond_the_vhosts_max_share_are_closed(amqp: Amqp, serving: Any, path: str) -> None:
+async def test_http_connections_beyond_the_vhost_quota_are_closed(amqp: Amqp, serving: Any, path: str) -> None:
     async with (
         tenant(amqp, "leaky", max_share=25),
         tenant(amqp, "quiet"),
@@ -361,7 +363,7 @@ async def test_stalled_uploads_cannot_exhaust_receive_memory(amqp: Amqp, max_sha
         await work(quiet, LARGE)
 
 
-async def test_http_uploads_wait_for_memory_within_their_tenants_share(amqp: Amqp) -> None:
+async def test_http_uploads_wait_when_their_vhost_has_used_its_memory_quota(amqp: Amqp) -> None:
     message = {"routing_key": "q", "payload": "x" * len(LARGE), "payload_encoding": "string", "properties": {}}
     receiving = amqp.api.api_context.in_flight.receiving
     async with tenant(amqp, "busy", max_share=25), tenant(amqp, "quiet"), serving_management(amqp.api) as site:

@@ -61,7 +61,9 @@ async def test_tenant_cannot_see_or_change_another_tenants_objects(site: Site) -
 
 
 @pytest.mark.usefixtures("tenants")
-async def test_monitor_sees_totals_and_its_vhosts_queues_but_no_messages(site: Site) -> None:
+async def test_monitoring_user_sees_cluster_totals_and_the_queues_of_its_vhosts_but_cannot_get_messages(
+    site: Site,
+) -> None:
     await site.change("PUT", "/users/eye", {"password": "eye", "tags": ["monitoring"]})
     await site.change("PUT", "/permissions/a/eye", dict.fromkeys(ALL, "^$"))
     assert (await site.names("/queues", "eye"), len(await site.get("/nodes", "eye")) > 0) == (["queue-a"], True)

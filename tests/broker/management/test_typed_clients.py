@@ -65,7 +65,9 @@ async def test_a_publish_to_the_empty_exchange_name_reaches_the_queue_and_counts
     assert (await site.get("/queues/%2F/q"))["message_stats"]["deliver"] == 1
 
 
-async def test_parked_dead_letters_count_in_messages_and_messages_dlx_but_not_ready(site: Site) -> None:
+async def test_blocked_dead_letters_count_in_the_messages_and_messages_dlx_fields_but_not_in_messages_ready(
+    site: Site,
+) -> None:
     arguments = {"x-dead-letter-exchange": "missing", "x-dead-letter-strategy": "at-least-once", "x-message-ttl": 100}
     await site.change("PUT", "/queues/%2F/q", {"durable": True, "arguments": {"x-queue-type": "quorum", **arguments}})
     site.api.log.apply(batch(site.api.admin, ("q", b"a")))

@@ -66,7 +66,7 @@ def test_voter_with_an_empty_disk_is_rejected_after_bootstrap() -> None:
     assert kind(view(unformed, own=Introduction(1)), blank) is None
 
 
-def test_a_single_member_accepts_only_members_that_it_added() -> None:
+def test_single_member_cluster_accepts_a_peer_only_after_adding_it_to_the_configuration() -> None:
     """On a new disk, the member has bootstrapped another cluster and must not vote in the old one."""
     alone = with_cluster_uid(static_configuration((1,)), 88)
     grown = apply_change(alone, AddLearner(70_000, "", "h:1"))
@@ -97,7 +97,7 @@ def test_an_uncommitted_removal_is_no_reason_to_reject_a_member() -> None:
     assert kind(view(shrunk, committed=FORMED), Introduction(3, cluster_uid=77, version=1)) is None
 
 
-def test_a_member_that_joined_while_this_one_was_away_is_accepted() -> None:
+def test_unknown_peer_with_a_newer_cluster_configuration_is_accepted() -> None:
     assert kind(view(), Introduction(70_000, cluster_uid=77, version=5)) is None
 
 

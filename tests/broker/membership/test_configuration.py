@@ -123,7 +123,7 @@ def test_configuration_round_trips_and_invalid_bytes_are_rejected() -> None:
             decode_configuration(wrong)
 
 
-def test_bootstrap_wait_for_voters_does_not_resume_when_a_voter_is_removed() -> None:
+def test_minimum_voter_count_for_bootstrap_is_cleared_once_reached_and_stays_cleared_after_a_removal() -> None:
     founded = first_configuration([MemberInfo(1, "a", "a:1", voter=True)], 77, voters_awaited=2)
     steps: list[MemberChange] = [AddLearner(2, "b", "b:1"), Remove(2), AddLearner(3, "c", "c:1")]
     for change in steps:
@@ -136,7 +136,7 @@ def test_bootstrap_wait_for_voters_does_not_resume_when_a_voter_is_removed() -> 
     assert alone.voters_awaited == 0
 
 
-def test_configuration_without_awaited_voters_encodes_as_in_release_0_1() -> None:
+def test_configuration_without_a_minimum_voter_count_for_bootstrap_encodes_as_in_release_0_1() -> None:
     stored = bytes.fromhex(
         "920183a776657273696f6e00ab636c75737465725f75696400a76d656d62657273"
         "9184a2696401a46e616d65a0a761646472657373a0a5766f746572c3"

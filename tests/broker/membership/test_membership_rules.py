@@ -79,7 +79,7 @@ def test_uncommitted_cluster_uid_is_not_persisted() -> None:
     assert uids == {table.nodes[1].configuration.cluster_uid}
 
 
-def test_initial_member_with_an_empty_disk_participates_after_contacting_enough_peers() -> None:
+def test_initial_member_with_an_empty_disk_votes_and_replicates_only_after_connecting_to_enough_peers() -> None:
     table = Table(1, 2, 3)
     node = table.start(3, meets=False)
     asked = RequestVote(term=5, last=0, last_term=0, transfer=False)
@@ -224,7 +224,7 @@ def test_learner_replicates_but_counts_toward_no_quorum() -> None:
     assert not leader.quorum_confirmed, "it hears only members that do not vote"
 
 
-def test_new_member_replies_to_the_leader_without_a_configuration() -> None:
+def test_joining_member_grants_a_vote_before_it_has_a_cluster_configuration() -> None:
     table = formed(1, 2, 3)
     learner = table.start(JOINER)
     learner.receive(2, RequestVote(term=9, last=5, last_term=1, transfer=False))
@@ -286,7 +286,7 @@ def test_unresponsive_removed_member_is_disconnected_after_a_timeout() -> None:
     assert leader.leaving == frozenset()
 
 
-def test_removed_member_does_not_campaign_until_a_leader_sends_entries() -> None:
+def test_member_notified_of_its_removal_stops_campaigning_until_a_leader_replicates_to_it_again() -> None:
     table = formed(1, 2, 3)
     node = table.nodes[3]
     node.on_reported_removed()

@@ -100,7 +100,7 @@ async def test_each_permission_fix_starts_with_state_version_6(tmp_path: Path, v
             assert (before, after) == ((False, True) if version == 5 else (is_allowed, is_allowed)), attempt
 
 
-async def test_scope_routing_keys_restrict_an_administrator_over_amqp_as_in_rabbitmq(tmp_path: Path) -> None:
+async def test_routing_keys_in_oauth_scopes_restrict_an_administrator_over_amqp_as_in_rabbitmq(tmp_path: Path) -> None:
     async with serving_trials(tmp_path, versions.KNOWN) as trials:
         await trials.begin(Identity(scopes=("sybline.read:*/events/b", "sybline.write:*/*"), tags=("administrator",)))
         attempts = [Attempt("amqp", "queue.bind", BINDING | {"routing_key": key}) for key in "bc"]

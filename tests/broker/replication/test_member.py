@@ -111,7 +111,7 @@ class Leaser:
             self.leases.append((self._member.status().last_index, add(checkout, deadline_s=DEADLINE_S)))
 
 
-async def test_lease_is_proposed_without_waiting_for_its_publish_to_be_stored(tmp_path: Path) -> None:
+async def test_delivery_is_proposed_before_the_publish_of_its_message_is_appended_to_the_log(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         leader = await group.leader()
         root = await Root.create(leader)
@@ -244,7 +244,7 @@ async def test_a_stop_completes_all_waiting_calls(tmp_path: Path) -> None:
         assert isinstance(await outcome(late), NotApplied)
 
 
-async def test_a_member_that_stops_after_the_others_does_not_wait_for_a_majority(
+async def test_shutdown_without_a_quorum_fails_pending_and_new_proposals_before_their_deadline(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running(Group(tmp_path)) as group:
@@ -271,7 +271,7 @@ async def test_read_barrier_sees_all_acknowledged_writes(tmp_path: Path) -> None
             assert messages(reader) == number + 1
 
 
-async def test_only_the_leader_replies_to_leader_queries(tmp_path: Path) -> None:
+async def test_query_piggybacked_on_a_read_barrier_is_answered_by_the_leader(tmp_path: Path) -> None:
     group = Group(tmp_path, on_note=lambda number: lambda note: note + b" to %d" % number)
     async with running(group):
         leader = number_of(await group.leader())

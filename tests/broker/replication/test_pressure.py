@@ -72,7 +72,7 @@ def test_alarms_of_non_members_are_ignored() -> None:
 
 
 # --- headroom ---
-def test_disk_headroom_is_the_minimum_of_the_leader_and_the_quorum_with_most_space() -> None:
+def test_cluster_disk_headroom_is_the_most_that_a_majority_including_the_leader_has() -> None:
     pressure = three()
     assert pressure.disk_headroom(1) == float("inf")
     for member, headroom in ((1, 9.0), (2, 2.0), (3, 5.0), (4, 1.0)):

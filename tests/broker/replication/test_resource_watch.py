@@ -127,7 +127,7 @@ async def test_disk_alarm_is_logged_when_raised_and_cleared(bench: Bench) -> Non
     assert bench.pressure.resource_alarm(MEMBER) is None
 
 
-async def test_log_without_reserved_space_raises_the_disk_alarm(bench: Bench) -> None:
+async def test_disk_alarm_is_raised_when_the_log_cannot_preallocate_space(bench: Bench) -> None:
     bench.machine.log_is_full = True
     assert await bench.events() == [("resource_short", "disk")]
     assert bench.watch.use.alarms == {"disk"}

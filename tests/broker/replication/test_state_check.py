@@ -148,7 +148,7 @@ async def test_member_that_cannot_read_its_state_skips_the_comparison(
     assert not any(group.deaths.values())
 
 
-async def test_single_voter_accepts_publishes_despite_diverged_marker(tmp_path: Path) -> None:
+async def test_single_voter_accepts_publishes_despite_a_state_divergence_marker_file(tmp_path: Path) -> None:
     async with running(Group(tmp_path, size=1)) as group:
         root = await Root.create(await group.leader())
         await group.stop()

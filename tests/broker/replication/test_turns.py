@@ -11,7 +11,9 @@ from tests.support.manual_clock import ManualClock
 
 
 @pytest.mark.parametrize(("wait_s", "is_timer"), [(0.0, False), (0.0003, True)])
-def test_due_work_runs_immediately_and_short_waits_use_a_timer(wait_s: float, is_timer: bool) -> None:
+def test_scheduler_uses_a_plain_callback_for_a_zero_delay_and_a_timer_for_a_short_delay(
+    wait_s: float, is_timer: bool
+) -> None:
     async def wait_once() -> asyncio.Handle | None:
         has_run = asyncio.Event()
 

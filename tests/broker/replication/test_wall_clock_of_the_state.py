@@ -59,7 +59,7 @@ async def test_leader_with_a_wrong_clock_is_reported_and_does_not_set_the_replic
         await until(lambda: is_on_time(group, leader), "the next report makes a majority")
 
 
-async def test_short_lease_expires_without_waiting_for_the_next_tick_poll(
+async def test_short_lease_expires_without_waiting_for_the_periodic_timer_check(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(log_time, "TICK_POLL_S", 10 * DEADLINE_S)

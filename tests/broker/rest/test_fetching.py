@@ -102,7 +102,7 @@ async def test_head_request_leases_no_message(site: Site) -> None:
 
 
 @pytest.mark.slow
-async def test_a_large_response_counts_as_in_flight_until_its_caller_has_read_it(site: Site) -> None:
+async def test_large_response_counts_toward_the_send_memory_limit_until_the_client_has_read_it(site: Site) -> None:
     await site.create_queue("orders")
     await site.publish("orders", "x" * 5_000_000)  # more than the sockets buffer
     sending = site.api.api_context.in_flight.sending

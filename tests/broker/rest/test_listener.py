@@ -74,7 +74,7 @@ async def test_connection_above_the_limit_is_served_once_a_slot_is_free() -> Non
             assert (await read_response(second)).status == 200
 
 
-async def test_a_request_takes_the_slot_of_a_connection_that_has_long_been_idle() -> None:
+async def test_idle_connection_is_evicted_for_a_new_request_at_the_connection_limit() -> None:
     async with serving_rest(capacity=2) as site:
         await wait_for(lambda: not site.connections, what="the connection of the login has closed")
         async with dialled(site.port) as used, dialled(site.port) as leaked:

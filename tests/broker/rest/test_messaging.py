@@ -85,7 +85,7 @@ async def test_rejected_publish_has_an_error_status_and_skipped_queues_are_liste
         assert (answer.status, answer.data["reason"]) == (status, reason)
 
 
-async def test_an_idempotency_key_stores_a_message_once_and_a_rejection_does_not_use_it_up(site: Site) -> None:
+async def test_idempotency_key_deduplicates_publishes_and_stays_usable_after_a_rejected_publish(site: Site) -> None:
     assert (await publish(site, "once", body="YQ==")).status == 404
     await site.create_queue("orders")
     assert [(await publish(site, "once", body="YQ==")).status for _ in range(2)] == [200, 200]

@@ -145,7 +145,9 @@ async def test_purge_and_redrive_reject_an_empty_selection(site: Site) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("character", ["ж", "\x01"])
-async def test_the_largest_body_is_accepted_when_all_of_it_is_escaped(site: Site, character: str) -> None:
+async def test_body_of_the_maximum_size_is_accepted_when_every_character_is_json_escaped(
+    site: Site, character: str
+) -> None:
     await site.create_queue("orders")
     text = character * (BODY_BYTES_MAX // len(character.encode()))
     assert (await site.ask("POST", "/broker/submit", {"routingKey": "orders", "data": text})).status == 202

@@ -221,7 +221,7 @@ def test_a_name_cannot_inject_text_into_an_error(reason: Reason, name: str) -> N
         (("maxBytes", 9, 0), "'q' has max_bytes 9; you asked for no limit"),
     ],
 )
-def test_limit_conflict_uses_the_documented_name_in_text_and_the_old_name_in_metadata(
+def test_queue_limit_conflict_error_has_the_current_option_name_in_text_and_the_legacy_name_in_metadata(
     difference: tuple[str, int, int], text: str
 ) -> None:
     error = rejection_error(Rejected(Reason.QUEUE_EXISTS, "q", difference))

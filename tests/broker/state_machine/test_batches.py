@@ -86,7 +86,7 @@ def test_batch_is_equivalent_to_its_commands_in_sequence(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 9))])
 @pytest.mark.usefixtures("separate_runs")
-def test_fast_paths_are_equivalent_to_the_general_rules(seed: int) -> None:
+def test_publish_and_ack_fast_paths_give_the_same_replies_and_state_as_the_slow_paths(seed: int) -> None:
     fast, general = StateMachine(), StateMachine()
     for meta, command in build_log(seed, 600):
         with pytest.MonkeyPatch.context() as patch:
@@ -155,7 +155,7 @@ def test_a_publish_in_a_batch_does_not_get_the_headers_of_another(replicas, seco
     assert list(HeaderRows(messages_of(EnqueueBatch((first, other))).headers).header_runs(0, 2)) == rows
 
 
-def test_publishes_of_a_batch_with_one_routing_key_follow_their_own_exchanges(replicas):
+def test_batched_publishes_with_the_same_routing_key_are_each_routed_by_their_own_exchange(replicas):
     root = replicas.root
     for name in ("a", "b"):
         replicas.declare(name)
@@ -211,7 +211,7 @@ def test_a_consumer_cannot_ack_the_message_of_another_one_in_its_batch(replicas:
     )
 
 
-def test_batched_ack_frees_space_for_a_parked_dead_letter(replicas: Replicas) -> None:
+def test_batched_ack_in_a_full_dead_letter_queue_frees_space_for_a_blocked_dead_letter(replicas: Replicas) -> None:
     root, letters = replicas.root, "small" + limits.DEAD_LETTER_SUFFIX
     replicas.declare("small", size=1, dead_letter=True)
     for _ in range(2):
@@ -223,7 +223,7 @@ def test_batched_ack_frees_space_for_a_parked_dead_letter(replicas: Replicas) ->
     assert (replicas.stats("small").parked, replicas.stats(letters).ready) == (0, 1)
 
 
-def test_broken_stream_counts_a_failed_attempt_only_for_its_own_message(replicas: Replicas) -> None:
+def test_broken_consume_rpc_counts_a_failed_attempt_only_for_its_own_message(replicas: Replicas) -> None:
     root = replicas.root
     replicas.publish("q", 2)
     poisoned, healthy = stream_of(root, "one"), stream_of(root, "other")
@@ -248,7 +248,7 @@ def test_renew_all_extends_only_leases_of_the_given_process_and_consumer_id_rang
     assert replicas.stats("q").leased == 0
 
 
-def test_renewed_leases_need_no_tick(replicas: Replicas) -> None:
+def test_leases_renewed_in_time_trigger_no_expiry_timer(replicas: Replicas) -> None:
     stream = stream_of(replicas.root, "one")
     replicas.publish("q")
     replicas.apply(first_lease(stream, replicas.root))

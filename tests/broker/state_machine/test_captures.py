@@ -121,7 +121,7 @@ def test_unchanged_pages_are_not_rewritten() -> None:
     assert disk.written == 0
 
 
-def test_all_pages_are_rewritten_if_the_loaded_checkpoint_was_not_kept() -> None:
+def test_all_pages_are_rewritten_if_the_files_of_the_loaded_checkpoint_cannot_be_reused() -> None:
     machine, disk = StateMachine(), Disk()
     for meta, command in build_log(3, LENGTH):
         machine.apply(meta, command)

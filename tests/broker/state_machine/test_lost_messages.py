@@ -32,7 +32,7 @@ def test_a_stream_keeps_the_offsets_of_discarded_messages_and_counts_them_once()
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
-def test_discard_releases_only_the_discarded_bodies(seed):
+def test_discarding_lost_messages_leaves_all_other_message_bodies_referenced(seed):
     machine, rng = StateMachine(), random.Random(seed)
     for meta, command in CommandLog(seed).write(600):
         machine.apply(meta, command)

@@ -105,7 +105,7 @@ def test_message_in_any_state_prevents_delete_if_empty(replicas: Replicas) -> No
     assert replicas.machine.vhost(0).queue_names() == []
 
 
-def test_only_the_owner_deletes_a_queue_with_its_dead_letters(replicas: Replicas) -> None:
+def test_only_the_owning_controller_can_delete_an_owned_queue_and_its_dead_letter_queue(replicas: Replicas) -> None:
     root = replicas.root
     replicas.publish("orders", 3)
     replicas.discard(root, "orders", replicas.fetch(root, "orders", 1))
@@ -131,7 +131,7 @@ def test_apply_user_sets_roles_and_permissions_but_does_not_enable_a_disabled_us
     assert machine.vhost(0).user("ann").roles == ("DENY", "user.ann")
 
 
-def test_a_restored_user_is_disabled_until_its_owner_sends_a_password(replicas: Replicas) -> None:
+def test_user_restored_from_a_backup_is_disabled_until_its_controller_sets_a_password(replicas: Replicas) -> None:
     machine = replicas.machine
     apply_user(replicas)
     apply_user(replicas, SECOND)
@@ -192,14 +192,16 @@ def test_a_rotation_keeps_sessions_and_the_previous_password_for_the_grace_perio
     assert passwords(replicas) == (THIRD, None), "a shorter grace period applies at once"
 
 
-def test_password_rotations_without_a_version_keep_the_original_as_the_previous_password(replicas: Replicas) -> None:
+def test_two_rotations_with_an_empty_password_version_keep_the_original_password_for_the_grace_period(
+    replicas: Replicas,
+) -> None:
     apply_user(replicas)
     apply_user(replicas, SECOND, password_version="")
     apply_user(replicas, THIRD, password_version="")
     assert passwords(replicas) == (THIRD, FIRST)
 
 
-def test_apply_user_keeps_a_preexisting_password_for_the_grace_period_and_reverts_manual_changes(
+def test_controller_rotates_an_existing_users_password_with_a_grace_period_and_reverts_manual_resets(
     replicas: Replicas,
 ) -> None:
     replicas.apply(CreateUser(replicas.root, "ann", FIRST))

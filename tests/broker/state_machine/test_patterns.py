@@ -99,7 +99,9 @@ def test_any_number_of_expensive_patterns_takes_bounded_memory() -> None:
         (r"^\w{2}\b", ["aa"]),
     ],
 )
-def test_a_pattern_of_state_version_4_keeps_its_meaning(expression: str, matching: list[str]) -> None:
+def test_legacy_regex_syntax_of_state_version_4_still_matches_the_same_names(
+    expression: str, matching: list[str]
+) -> None:
     names = ["amq.gen-1", "aa", "Orders", "&", "ü"]
     assert list(filter(version4.compile_pattern(expression).matches, names)) == matching
 

@@ -54,7 +54,7 @@ def test_header_bytes_count_toward_the_quota_until_the_ack(version: int) -> None
     assert replicas.machine.vhost(0).usage().body_bytes == 0
 
 
-def test_ticks_remove_the_queues_of_all_deleted_virtual_hosts() -> None:
+def test_queues_of_all_deleted_virtual_hosts_are_removed_in_the_background() -> None:
     replicas = Replicas()
     for name in ("east", "west"):
         replicas.apply(c.PutVhost(replicas.root, name, c.VhostSettings()))

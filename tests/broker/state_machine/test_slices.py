@@ -96,7 +96,7 @@ def with_backlog(runs: int) -> StateMachine:
 
 
 @pytest.mark.parametrize("row", [0, 1_023, 1_024, 2_499])
-def test_corrupt_queued_message_size_changes_the_digest_in_one_of_three_rounds(row: int) -> None:
+def test_corrupt_message_size_in_a_large_queue_is_detected_by_one_of_three_consecutive_state_digests(row: int) -> None:
     sound = with_backlog(2_500)
     wrong = restarted(sound)
     wrong._state.numbers[1].fresh._chunks[row // 1_024].sizes[row % 1_024] ^= 1
@@ -110,7 +110,7 @@ def test_explicit_default_option_does_not_change_the_digest() -> None:
     assert read_passes(one) == read_passes(other)
 
 
-def test_only_queue_options_omit_defaults_from_the_digest() -> None:
+def test_only_queue_options_and_definitions_are_serialized_with_omit_defaults() -> None:
     """The bytes of such a structure depend on object identity. In the row of a table, it would cause false alarms."""
     sources = (ROOT / "broker/src/sybline/state_machine").rglob("*.py")
     assert {each.name for each in sources if "omit_defaults" in each.read_text()} == {
@@ -119,14 +119,16 @@ def test_only_queue_options_omit_defaults_from_the_digest() -> None:
     }
 
 
-def test_digest_slices_cover_the_state_exactly_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_state_digest_has_the_same_parts_whether_computed_at_once_or_incrementally(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     machine = with_backlog(10)
     [whole] = read_passes(machine)
     monkeypatch.setattr(slices, "SLICE_BYTES", 1)
     assert read_passes(machine) == [[part] for part in whole]
 
 
-def test_each_digest_round_reads_one_index_page_per_stream() -> None:
+def test_each_pass_of_the_state_digest_reads_one_index_page_per_stream() -> None:
     machine, read = with_backlog(0), []
     history = machine._state.numbers[1].history = StreamHistory()
     for number in range(1, 101):

@@ -66,7 +66,7 @@ def test_a_policy_overrides_the_retention_by_bytes() -> None:
 @pytest.mark.parametrize(
     ("own", "vhost_bytes"), [({"max_bytes": 40}, None), ({"max_messages": 10}, None), ({}, 40)], ids=str
 )
-def test_a_retention_by_bytes_makes_room_in_a_stream_that_is_already_full(
+def test_max_length_bytes_policy_lets_a_full_stream_be_trimmed_and_accept_publishes_again(
     own: dict[str, int], vhost_bytes: int | None
 ) -> None:
     log = with_stream(**own)
@@ -179,7 +179,7 @@ def test_stream_replay_skips_messages_deleted_by_retention() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2])
-def test_retained_bodies_survive_compaction_and_power_loss_and_trimmed_ones_free_the_disk(
+def test_stream_bodies_survive_compaction_and_power_loss_and_trimming_frees_disk_space(
     monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
     monkeypatch.setattr(history, "SEGMENT_RUNS", 7)

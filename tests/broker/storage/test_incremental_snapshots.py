@@ -84,7 +84,7 @@ def test_a_crash_at_any_step_leaves_the_old_or_the_new_state(power: bool) -> Non
     assert found == {25, 45}
 
 
-def test_full_disk_while_merging_files_fails_only_the_snapshot() -> None:
+def test_snapshot_verification_fails_on_a_full_disk_and_a_retry_succeeds_once_space_is_freed() -> None:
     pair = after_absence()
     installation = pair.transfer()
     pair.disks[2].capacity = pair.disks[2].used()
@@ -95,7 +95,7 @@ def test_full_disk_while_merging_files_fails_only_the_snapshot() -> None:
     assert (pair.follower.last, pair.wrong_bodies()) == (45, [])
 
 
-def test_damaged_follower_body_is_still_reported_after_the_snapshot() -> None:
+def test_corrupt_body_on_a_follower_is_reported_as_damage_after_installing_an_incremental_snapshot() -> None:
     pair = after_absence()
     span = pair.follower.disk_range_of(3)
     data = bytearray(pair.disks[2].peek(span.path))
@@ -125,7 +125,7 @@ def stage_after_absence() -> Stage:
     return stage
 
 
-def test_incremental_snapshot_waits_for_space_for_the_next_segment() -> None:
+def test_follower_needing_an_incremental_snapshot_reports_out_of_disk_space_while_its_log_is_full() -> None:
     stage = stage_after_absence()
     with mock.patch.object(type(stage.journal(5)), "is_full", True):
         stage.remind(1, 5)

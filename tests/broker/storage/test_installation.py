@@ -45,7 +45,7 @@ def test_most_snapshot_bytes_are_verified_before_the_last_chunk(pair: JournalPai
     assert (pair.follower.last, pair.wrong_bodies()) == (100, [])
 
 
-def test_a_damaged_body_in_an_early_file_rejects_the_snapshot(pair: JournalPair) -> None:
+def test_snapshot_is_rejected_if_one_of_its_first_files_has_a_corrupt_message_body(pair: JournalPair) -> None:
     span = pair.leader.disk_range_of(3)
     data = bytearray(pair.disks[1].peek(span.path))
     data[span.start + 50] ^= 1

@@ -152,7 +152,7 @@ def files_of(disk: SimulatedDisk) -> list[Path]:
 
 
 @pytest.mark.parametrize("name", ["IDENTITY", "group-0/VOTE", "group-0/CURRENT"])
-def test_missing_identity_vote_or_current_file_prevents_startup(name: str) -> None:
+def test_missing_identity_file_vote_file_or_log_directory_pointer_file_prevents_startup(name: str) -> None:
     disk, journal = journal_of_every_record_kind(TINY_SEGMENTS)
     journal.close()
     disk.remove(Path("/data") / name)
@@ -184,7 +184,7 @@ def test_every_missing_segment_and_checkpoint_is_noticed_at_startup(kept: bool) 
             journal_on(copy, options=TINY_SEGMENTS)
 
 
-def test_missing_group_or_generation_directory_prevents_startup() -> None:
+def test_missing_raft_group_directory_or_log_directory_prevents_startup() -> None:
     disk, journal = journal_of_every_record_kind(TINY_SEGMENTS)
     journal.close()
     moved = disk.durable_copy()
@@ -207,7 +207,7 @@ def test_swapped_segments_are_rejected() -> None:
         journal_on(disk)
 
 
-def test_a_segment_from_an_earlier_directory_of_the_same_member_is_rejected() -> None:
+def test_log_segment_from_another_data_directory_with_the_same_member_id_is_rejected() -> None:
     disk, journal = journal_of_every_record_kind(TINY_SEGMENTS)
     journal.close()
     other = SimulatedDisk(random.Random(8))
@@ -285,7 +285,7 @@ def test_compacted_log_without_its_checkpoint_is_rejected() -> None:
 
 
 @pytest.mark.parametrize("name", ["gen-0000000001/log-0000000001", "VOTE", "CURRENT"])
-def test_empty_segment_vote_or_current_file_prevents_startup(name: str) -> None:
+def test_empty_segment_vote_file_or_log_directory_pointer_file_prevents_startup(name: str) -> None:
     disk, journal = journal_of_every_record_kind(TINY_SEGMENTS)
     journal.close()
     disk.poke(GROUP / name, b"")

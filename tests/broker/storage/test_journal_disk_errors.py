@@ -198,7 +198,7 @@ def test_member_restarts_without_space_for_the_clean_shutdown_marker() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(60))
-def test_failed_fsync_during_open_neither_revives_nor_loses_entries(seed: int) -> None:
+def test_failed_fsync_during_open_neither_restores_discarded_entries_nor_loses_synced_entries(seed: int) -> None:
     disk = SimulatedDisk(random.Random(seed))
     model = JournalModel(disk, random.Random(seed))
     model.open()
@@ -220,7 +220,7 @@ def test_failed_fsync_during_open_neither_revives_nor_loses_entries(seed: int) -
 
 @pytest.mark.parametrize("wipe_fails", [False, True], ids=["wiped at once", "after a failed sync"])
 @pytest.mark.parametrize("seed", range(20))
-def test_record_after_a_torn_write_is_never_revived(seed: int, wipe_fails: bool) -> None:
+def test_record_discarded_after_a_torn_write_never_reappears_on_restart(seed: int, wipe_fails: bool) -> None:
     disk = SimulatedDisk(random.Random(seed))
     journal = opened(disk)
     add(journal)
@@ -299,7 +299,7 @@ def test_checkpoint_on_a_full_disk_is_aborted_and_frees_its_space() -> None:
     assert save_state(journal, 3, bytes(1000))
 
 
-def test_a_checkpoint_makes_room_on_a_full_disk() -> None:
+def test_checkpoint_frees_log_space_on_a_full_disk() -> None:
     disk = SimulatedDisk(random.Random(2))
     journal = opened(disk)
     for _ in range(60):

@@ -103,7 +103,7 @@ def test_member_can_write_right_after_a_snapshot_although_obsolete_files_fill_it
 @pytest.mark.slow
 @pytest.mark.parametrize("power", [False, True], ids=["killed", "power-loss"])
 @pytest.mark.parametrize("pieces", range(0, 30, 3))
-def test_crash_during_cleanup_keeps_the_current_generation(
+def test_crash_while_deleting_obsolete_files_keeps_the_installed_snapshot_and_log(
     source: Journal, target: Journal, disk: SimulatedDisk, pieces: int, power: bool
 ) -> None:
     send_image(source, target, 100).abandon()

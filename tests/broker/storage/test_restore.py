@@ -73,7 +73,9 @@ def test_every_kind_of_file_is_restored(source: Source, tmp_path: Path, cluster_
 
 
 @pytest.mark.parametrize("offset", [12, -9], ids=["header", "content"])
-def test_rewriting_file_headers_does_not_mask_damage(source: Source, tmp_path: Path, offset: int) -> None:
+def test_restore_under_another_cluster_id_still_detects_corrupt_files(
+    source: Source, tmp_path: Path, offset: int
+) -> None:
     for name in (name for name in source.snapshot.sizes if not name.endswith(".index")):
         with pytest.raises(CorruptData), stage_restore(FILES, tmp_path) as staged:
             source.stage(staged, "another", damaged=name, offset=offset)

@@ -37,7 +37,9 @@ def test_worker_finishes_its_jobs_without_errors_after_the_event_loop_has_closed
     assert not caplog.records
 
 
-async def test_event_loop_blocks_only_for_fast_disk_work(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_event_loop_waits_synchronously_for_a_fast_disk_job_but_not_for_a_slow_one(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(threads, "QUICK_S", HANG_S)
     worker = Worker("test", edge=FailStopEdge(pytest.fail), clock=SystemClock(), then=lambda: None)
     events: list[str] = []

@@ -393,7 +393,7 @@ def test_message_age_grows_without_new_entries(metrics: Metrics) -> None:
     assert page(metrics)[name] == 31
 
 
-def test_queues_beyond_the_series_limit_are_aggregated_under_the_other_label(
+def test_queues_over_the_cardinality_limit_are_summed_in_the_catch_all_series(
     metrics: Metrics, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "QUEUE_METRIC_SERIES_MAX", 2)
@@ -422,7 +422,7 @@ def test_queues_beyond_the_series_limit_are_aggregated_under_the_other_label(
     assert values["sybline_consumers"] == 4
 
 
-def test_queue_named_like_the_aggregate_label_is_aggregated(metrics: Metrics) -> None:
+def test_queue_with_the_same_name_as_the_catch_all_series_is_counted_in_that_series(metrics: Metrics) -> None:
     metrics.watch_member(Member(Machine(queue("_other", bytes=5), queue("q", bytes=1))))
     lines = metrics.render().decode().splitlines()
     assert [line for line in lines if line.startswith("sybline_queue_bytes")] == [

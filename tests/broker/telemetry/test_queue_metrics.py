@@ -51,7 +51,7 @@ def test_temporary_queues_are_aggregated_with_a_separate_fill_ratio_per_overflow
     assert page['sybline_queue_fill_ratio{queue="_other",limit="messages",overflow="skip"}'] == 1
 
 
-def test_queue_that_becomes_temporary_adds_only_new_counts_to_the_other_label() -> None:
+def test_queue_that_becomes_temporary_adds_only_later_counter_increments_to_the_catch_all_series() -> None:
     table = QueueMetrics()
     scrape(queue("q", counters=QueueCounters(published=5_000)), table=table)
     page = scrape(
@@ -86,7 +86,7 @@ def test_the_messages_of_a_deleted_queue_are_counted_under_its_name_for_ten_minu
     assert removals(scrape(table=table, now_ms=600_000)) == {}
 
 
-def test_deleted_messages_of_a_recreated_queue_are_counted_under_the_other_label() -> None:
+def test_messages_deleted_with_a_queue_count_in_the_catch_all_series_if_its_name_is_reused() -> None:
     table = QueueMetrics()
     scrape(queue("q", number=1, counters=QueueCounters(removed={"purged": 2})), table=table)
     deleted = {1: QueueCounters(removed={"purged": 2, "queue_deleted": 5})}
@@ -94,7 +94,7 @@ def test_deleted_messages_of_a_recreated_queue_are_counted_under_the_other_label
     assert removals(page) == {'queue="_other",reason="queue_deleted"}': 5}
 
 
-def test_removals_of_temporary_queues_between_scrapes_are_counted() -> None:
+def test_messages_removed_from_temporary_queues_are_counted_even_if_the_queue_was_never_scraped() -> None:
     replicas, table = Replicas(), QueueMetrics()
     machine = replicas.machine
 
@@ -134,7 +134,7 @@ def test_removals_of_a_deleted_queue_are_not_merged_with_a_same_named_queue() ->
     assert removed == {'sybline_messages_removed_total{queue="q",vhost="shop",reason="queue_deleted"}': 4}
 
 
-def test_queues_of_a_deleted_vhost_are_counted_under_the_other_label() -> None:
+def test_queues_of_a_deleted_vhost_are_counted_in_the_catch_all_series() -> None:
     page = scrape(replace(queue("q", ready=5), vhost=7))
     assert {name: n for name, n in page.items() if "backlog" in name} == {'sybline_queue_backlog{queue="_other"}': 5}
 
@@ -158,7 +158,7 @@ def test_a_virtual_host_has_series_for_its_usage_and_for_the_limits_that_are_set
     }
 
 
-def test_large_virtual_host_does_not_use_up_the_series_cap() -> None:
+def test_vhost_at_the_cardinality_limit_leaves_per_queue_series_for_other_vhosts() -> None:
     leaked = [queue(f"leak-{number}", number=number) for number in range(2, limits.QUEUE_METRIC_SERIES_MAX + 2)]
     page = scrape(*leaked, queue("orders", number=1, vhost=1, ready=3))
     assert page['sybline_queue_backlog{queue="orders",vhost="shop"}'] == 3

@@ -162,7 +162,7 @@ def test_rejected_clock_correction_is_proposed_again(leader: Leader) -> None:
     assert leader.turn() == [SetClock]
 
 
-def test_clock_is_set_directly_after_the_version_upgrade_and_not_before() -> None:
+def test_leader_proposes_set_clock_right_after_raising_the_state_version_to_3_and_not_before() -> None:
     leader = Leader(version=1)
     leader.upgrade_target = 2
     assert leader.turn() == [RaiseVersion]
@@ -202,7 +202,7 @@ def test_disconnected_peers_do_not_count_toward_confirming_a_clock_jump(leader: 
     assert leader.turn() == []
 
 
-def test_a_pause_between_reading_the_clocks_causes_no_correction(leader: Leader) -> None:
+def test_process_pause_between_two_clock_reads_is_not_mistaken_for_clock_drift(leader: Leader) -> None:
     pauses_ms = [40]
 
     def paused_wall_ms() -> int:

@@ -28,7 +28,7 @@ def test_first_timestamp_comes_from_the_wall_clock() -> None:
     assert log_time.stamp_ms() == clock.wall
 
 
-def test_wall_clock_jumps_do_not_move_log_time() -> None:
+def test_wall_clock_jumps_do_not_affect_log_entry_timestamps() -> None:
     clock = ManualClock()
     log_time = LogTime(clock)
     first = log_time.stamp_ms()
@@ -96,7 +96,7 @@ class Ticker:
         return self.source.next_check_s
 
 
-def test_a_tick_is_never_proposed_before_something_is_due() -> None:
+def test_tick_command_is_not_proposed_before_the_earliest_timer_is_due() -> None:
     ticker = Ticker()
     ticker.due_ms = 5_000
     now_s = 0.0

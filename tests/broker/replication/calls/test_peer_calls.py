@@ -279,7 +279,9 @@ def test_follower_forwards_a_command_and_receives_its_rejection(bench: Bench) ->
     assert answer.done()
 
 
-def test_busy_follower_forwards_a_batch_at_the_previous_batch_size_or_the_linger_timeout(bench: Bench) -> None:
+def test_follower_buffers_proposals_until_the_previous_batch_size_or_the_linger_timeout_is_reached(
+    bench: Bench,
+) -> None:
     bench.lead(PEER)
     bench.propose_in_one_turn(CALLERS)
     assert len(bench.wire.sent) == CALLERS, "no others are expected: at once"
@@ -307,7 +309,7 @@ def test_busy_follower_buffers_commands_until_its_previous_batch_is_answered(ben
 
 
 @pytest.mark.parametrize(("version", "notice"), [(4, []), (5, [FlushRequest])], ids=["release 0.4.0", "later"])
-def test_only_an_urgent_batch_requests_a_flush_and_only_if_the_leader_supports_it(
+def test_follower_asks_to_skip_group_commit_linger_only_for_urgent_proposals_and_if_the_leader_supports_it(
     bench: Bench, version: int, notice: list
 ) -> None:
     bench.wire.version = version

@@ -31,7 +31,7 @@ def test_single_member_ignores_an_unauthenticated_removal_notice() -> None:
     assert not table.nodes[1].is_removed
 
 
-def test_single_member_ignores_an_unauthenticated_lost_disk_rejection() -> None:
+def test_single_member_keeps_running_if_an_unauthenticated_peer_claims_that_it_lost_its_disk() -> None:
     peer_directory(Table(1), 1, is_authenticated=False).rejected_by(9, LOST_DISK)  # FailStop would fail it
 
 

@@ -100,7 +100,7 @@ def with_absent_follower() -> tuple[Member, Progress]:
     return member, member.lose_follower()
 
 
-def test_little_log_is_retained_for_a_follower_if_the_snapshot_is_small() -> None:
+def test_leader_retains_little_log_for_an_offline_follower_if_a_snapshot_would_be_small() -> None:
     member = Member()
     member.lose_follower()
     assert member.apply(500) < 120 * KIB
@@ -115,7 +115,7 @@ def test_the_log_is_retained_for_an_absent_follower_until_it_is_larger_than_a_sn
 
 
 @pytest.mark.parametrize("responds", [False, True])
-def test_fixed_retention_limit_applies_only_to_an_absent_follower(
+def test_byte_limit_on_log_retained_for_a_lagging_follower_applies_only_while_it_is_offline(
     responds: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "ABSENT_LOG_BYTES_MAX", 150 * KIB)
@@ -127,7 +127,7 @@ def test_fixed_retention_limit_applies_only_to_an_absent_follower(
 
 
 @pytest.mark.parametrize("reason", ["caught up", "low disk"])
-def test_retained_log_is_released_without_further_traffic(reason: str) -> None:
+def test_idle_leader_frees_log_retained_for_a_follower_once_it_catches_up_or_disk_space_is_low(reason: str) -> None:
     member, follower = with_absent_follower()
     member.apply(300)
     if reason == "caught up":

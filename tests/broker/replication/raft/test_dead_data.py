@@ -31,7 +31,7 @@ def follower(own=FULL, other=SOUND, leader_bytes=GB, own_bytes=10 * GB, commit=2
     )
 
 
-def test_follower_with_a_full_disk_discards_its_data_and_stops_after_repeated_checks() -> None:
+def test_follower_whose_disk_stays_full_deletes_its_log_and_state_and_exits() -> None:
     watch = FullDiskRecovery(node := follower())
     for _ in range(DISCARD_AFTER_CHECKS - 1):
         watch.check()
@@ -53,7 +53,7 @@ DOUBTS = {
 
 
 @pytest.mark.parametrize("doubt", DOUBTS)
-def test_data_is_kept_unless_every_deletion_condition_holds(doubt: str) -> None:
+def test_follower_with_a_full_disk_keeps_its_data_if_any_safety_condition_for_deletion_fails(doubt: str) -> None:
     watch = FullDiskRecovery(node := follower(**DOUBTS[doubt]))
     for _ in range(2 * DISCARD_AFTER_CHECKS):
         watch.check()
@@ -76,4 +76,4 @@ def test_data_is_kept_unless_every_deletion_condition_holds(doubt: str) -> None:
 )
 def test_mutation_test_catches_removal_of_each_deletion_guard(function: str, condition: str, doubt: str) -> None:
     with Edit(FullDiskRecovery, function, condition, "").applied(), pytest.raises(FailStop):
-        test_data_is_kept_unless_every_deletion_condition_holds(doubt)
+        test_follower_with_a_full_disk_keeps_its_data_if_any_safety_condition_for_deletion_fails(doubt)

@@ -163,7 +163,7 @@ def test_truncated_or_missing_file_is_detected_at_startup_and_repaired(kind, has
         scene.require_everything()
 
 
-def test_repair_of_all_cold_files_produces_normally_sized_files(monkeypatch):
+def test_repair_after_losing_all_archived_log_files_keeps_each_new_file_under_three_segment_sizes(monkeypatch):
     monkeypatch.setattr("sybline.replication.raft.repair.peer_copies.ENTRIES_PER_REQUEST", 2)
     scene = Scene()
     member = scene.followers[0]
@@ -268,7 +268,7 @@ def test_repair_skips_an_invalid_entry_copy_from_a_peer(forge, monkeypatch):
     scene.require_everything()
 
 
-def test_scrub_finds_a_live_body_that_compaction_removed(monkeypatch):
+def test_scrub_detects_a_body_that_compaction_wrongly_removed_and_it_is_repaired(monkeypatch):
     scene = Scene()
     member, rewrites = scene.followers[0], scene.followers[0].journal.cold.rewrites
     with monkeypatch.context() as patch:
@@ -470,7 +470,7 @@ def test_members_without_a_usable_checkpoint_recover_once_a_file_is_restored():
     scene.require_everything()
 
 
-def test_a_checkpoint_finds_damage_in_a_page_file_that_it_reuses():
+def test_incremental_checkpoint_detects_corruption_in_a_file_reused_from_the_previous_checkpoint():
     scene = Scene()
     for member in scene.members:
         member.node.checkpointing.distance = CheckpointThresholds()
@@ -487,10 +487,10 @@ def test_a_checkpoint_finds_damage_in_a_page_file_that_it_reuses():
 def test_mutation_test_catches_skipped_verification_of_reused_page_files():
     edit = Edit(checkpoint_store.CheckpointStore, "_finish", "self._verify_reused_files(kept)", "pass")
     with edit.applied(), pytest.raises(AssertionError):
-        test_a_checkpoint_finds_damage_in_a_page_file_that_it_reuses()
+        test_incremental_checkpoint_detects_corruption_in_a_file_reused_from_the_previous_checkpoint()
 
 
-def test_mutation_test_catches_repair_accepting_an_entry_without_a_live_body(monkeypatch):
+def test_mutation_test_catches_repair_accepting_an_entry_copy_that_lacks_a_referenced_body(monkeypatch):
     edit = Edit(PeerCopies, "fetch_entries", "self._state.find_removed_ranges(entry.payload, needed[index])", "False")
     with edit.applied(), pytest.raises(AssertionError):
         test_repair_skips_an_invalid_entry_copy_from_a_peer(thinned, monkeypatch)

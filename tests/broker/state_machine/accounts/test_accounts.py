@@ -376,7 +376,7 @@ def test_retry_deduplication_covers_only_the_newest_operations_of_a_session(
     assert replies == [Rejected(Reason.USER_NOT_FOUND, "a"), AGAIN, AGAIN]
 
 
-def test_retry_records_expire_and_are_deleted_with_their_session(replicas: Replicas) -> None:
+def test_deduplication_records_of_account_commands_expire_and_are_deleted_on_logout(replicas: Replicas) -> None:
     empty = replicas.machine.next_due_ms()
     replicas.user("ann")
     create_role(replicas, "r")
@@ -390,7 +390,7 @@ def test_retry_records_expire_and_are_deleted_with_their_session(replicas: Repli
     assert replicas.machine.next_due_ms() == empty
 
 
-def test_retry_records_expire_by_each_sessions_latest_operation(replicas: Replicas) -> None:
+def test_deduplication_records_of_a_session_expire_relative_to_its_latest_operation(replicas: Replicas) -> None:
     other = replicas.session("other")
     for caller, name in ((replicas.root, "ann"), (other, "bob"), (replicas.root, "ann")):
         replicas.now_ms += 1_000

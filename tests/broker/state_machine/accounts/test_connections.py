@@ -116,9 +116,7 @@ def test_exclusive_queues_are_deleted_however_their_connection_ends(replicas: Re
     assert queues(replicas) == ["other", "shared"]
 
 
-def test_tick_closes_expired_connections_within_its_work_budget(
-    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_expired_connections_are_closed_in_bounded_batches(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(subscriptions, "ENDED_PER_TICK_MAX", 2)
     logins = [connect(replicas, name) for name in "dcba"]
     for name in "xyz":

@@ -80,7 +80,9 @@ def test_recreated_user_inherits_no_sessions(replicas: Replicas) -> None:
     assert is_admitted(replicas, external_caller(replicas, "ann"))
 
 
-def test_logout_requeues_messages_and_is_remembered_until_all_tokens_expire(replicas: Replicas) -> None:
+def test_logout_requeues_messages_and_its_revocation_is_stored_until_the_session_cannot_be_resumed(
+    replicas: Replicas,
+) -> None:
     caller = external_caller(replicas)
     quiet = replicas.machine.next_due_ms()
     replicas.publish("q")

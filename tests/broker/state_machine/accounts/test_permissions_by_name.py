@@ -92,7 +92,7 @@ def test_name_scoped_role_cannot_bind_a_routing_key_outside_its_scope(replicas: 
 
 
 @pytest.mark.parametrize(("binding", "expected"), [("deny:bank.*", "AddRoutingKey bank.q"), ("deny", None)])
-def test_create_permission_covers_the_first_binding_unless_its_key_is_denied(
+def test_create_queue_permission_allows_the_initial_binding_unless_its_routing_key_is_denied(
     replicas: Replicas, binding: str, expected: str | None
 ) -> None:
     ann = user(replicas, CreateQueue="allow", AddRoutingKey=binding)

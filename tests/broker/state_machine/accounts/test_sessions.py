@@ -28,7 +28,7 @@ def refusal(replicas: Replicas, caller: Caller) -> Reason:
 
 
 # --- login and tokens (S-1, S-2) ---
-def test_a_login_is_known_to_every_replica_at_once(replicas: Replicas) -> None:
+def test_login_creates_a_replicated_session(replicas: Replicas) -> None:
     reply = replicas.open_session("root", "new", token_ms=TOKEN_MS)
     consumer = consumer_named("new")
     assert reply == SessionOpened(consumer, replicas.now_ms + TOKEN_MS, resumed=False)
@@ -43,7 +43,7 @@ def test_token_is_valid_only_for_its_user(replicas: Replicas) -> None:
     assert replicas.holder_of("unknown", "ann") is None
 
 
-def test_token_expires_exactly_on_time_through_a_tick(replicas: Replicas) -> None:
+def test_token_expires_exactly_at_its_deadline(replicas: Replicas) -> None:
     caller = replicas.login("root", "short", token_ms=TOKEN_MS)
     replicas.tick(TOKEN_MS - 1)
     assert replicas.holder_of("short") == caller
@@ -106,7 +106,7 @@ def test_deleting_a_user_ends_its_sessions_without_counting_a_failure(replicas: 
     assert all(refusal(replicas, caller) is Reason.UNAUTHENTICATED for caller in callers)
 
 
-def test_user_with_many_leases_is_deleted_immediately_and_ticks_requeue_them(
+def test_deleting_a_user_is_immediate_and_its_unacked_messages_are_requeued_in_batches(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Requeuing 200,000 leases in one command would block every member for 5 s."""
@@ -149,7 +149,9 @@ def test_lease_keeps_its_deadline_after_token_expiry(replicas: Replicas) -> None
     assert replicas.counts("q-dlq") == (1, 0, 0), "a failed attempt at the limit of one"
 
 
-def test_leases_expire_with_the_resume_window_and_count_as_failures(replicas: Replicas) -> None:
+def test_unacked_messages_count_a_failed_attempt_once_their_expired_session_can_no_longer_be_resumed(
+    replicas: Replicas,
+) -> None:
     caller = replicas.login("root", "short", token_ms=1_000)
     replicas.publish("q")
     replicas.fetch(caller, "q", lease_ms=3_000_000)
@@ -160,7 +162,7 @@ def test_leases_expire_with_the_resume_window_and_count_as_failures(replicas: Re
     assert replicas.counts("q-dlq") == (1, 0, 0)
 
 
-def test_expired_sessions_are_removed_from_the_state_over_several_ticks(
+def test_expired_sessions_are_removed_from_the_state_in_batches(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "EXPIRIES_PER_TICK_MAX", 7)
@@ -177,7 +179,7 @@ def test_expired_sessions_are_removed_from_the_state_over_several_ticks(
 
 
 # --- resume (S-6, S-7) ---
-def test_resume_keeps_the_consumer_id_and_retry_records(replicas: Replicas) -> None:
+def test_resume_keeps_the_consumer_id_and_repeated_acks_stay_idempotent(replicas: Replicas) -> None:
     caller = replicas.login("root", "t1")
     sent = replicas.publish("q")
     replicas.fetch(caller, "q")

@@ -45,7 +45,7 @@ def test_random_valid_policies_give_storable_options_for_random_queues():
 
 
 @pytest.mark.slow
-def test_upgraded_queue_keeps_its_options_and_never_drops_messages_sooner():
+def test_upgraded_queue_keeps_its_options_and_no_policy_makes_it_drop_more_messages_than_before():
     rng = random.Random(2)
     for _ in range(3_000):
         definition = random_definition(rng)
@@ -87,7 +87,7 @@ def test_an_export_reads_back_as_the_same_definitions():
         assert read_request(request).to_definition(DEFAULTS) == log.machine.queue_definition(request.name)
 
 
-def test_ticks_upgrade_the_queues_of_release_0_4_and_keep_their_messages():
+def test_queues_of_release_0_4_are_migrated_in_the_background_and_keep_their_messages():
     machine = replay_pinned()
     vhost = machine.vhost(machine.vhost_number("pinned"))
     before = {name: machine.queue(vhost.queue_key(name)) for name in vhost.queue_names()}

@@ -56,7 +56,7 @@ def test_equal_sequence_numbers_from_different_processes_are_not_duplicates(repl
     assert replicas.counts("q") == (2, 0, 0)
 
 
-def test_requests_below_the_acknowledged_sequence_are_rejected(replicas: Replicas) -> None:
+def test_request_with_a_sequence_number_below_the_proposers_low_water_mark_is_rejected(replicas: Replicas) -> None:
     publish(replicas, 1)
     publish(replicas, 3, answered_below=3)
     for sequence in (1, 2):  # one that was applied and one that was not, which cannot be distinguished

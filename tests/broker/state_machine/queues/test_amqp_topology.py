@@ -90,7 +90,7 @@ def test_publish_by_queue_name_respects_denies_and_access_lists(replicas: Replic
     assert replicas.stats(queue).ready == 2
 
 
-def test_queue_bound_to_its_own_name_needs_permission_on_that_key(replicas: Replicas) -> None:
+def test_publish_by_queue_name_needs_permission_on_that_name_if_it_is_also_a_binding_key(replicas: Replicas) -> None:
     replicas.declare("q")
     apply_all(replicas, Bind(replicas.root, "q", "other"))
     user = user_with(replicas, "ann", Permission(PUBLISH, ("other",), ()))

@@ -142,7 +142,7 @@ def test_batched_publish_fast_path_gives_the_same_results_as_the_per_message_pat
     check_live_bodies(twins.fast)
 
 
-def test_batched_publishes_merge_into_one_range_despite_a_policy_a_quota_and_permissions() -> None:
+def test_batched_publishes_are_stored_as_one_id_range_even_with_a_policy_a_quota_and_permissions() -> None:
     replicas = Replicas()
     root, app = replicas.root, replicas.user("app")
     replicas.declare("q")

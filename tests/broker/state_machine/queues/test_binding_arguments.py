@@ -34,7 +34,7 @@ def test_non_amqp_unbind_removes_all_argument_sets() -> None:
     assert not routes_after_unbind(replicas, None)
 
 
-def test_unbind_with_unmatched_arguments_removes_the_pre_upgrade_binding() -> None:
+def test_binding_from_before_state_version_4_is_removed_by_an_unbind_with_unknown_arguments() -> None:
     replicas = bound(3)
     replicas.apply(RaiseVersion(4))
     assert replicas.apply(AddBinding(replicas.root, *BINDING)) == Done(changed=False)

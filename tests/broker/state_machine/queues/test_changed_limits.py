@@ -33,7 +33,7 @@ def test_redeclaration_accepts_original_or_current_limits_and_reports_conflicts(
     assert replicas.stats("q").size == 8
 
 
-def test_enlarged_dead_letter_queue_admits_parked_messages_and_has_no_attempt_limit() -> None:
+def test_enlarged_dead_letter_queue_accepts_blocked_dead_letters_and_ignores_an_attempt_limit() -> None:
     replicas = Replicas()
     replicas.declare("q", size=2, dead_letter=True)
     for _ in range(2):

@@ -50,7 +50,7 @@ def drain(replicas, name):
     return ids
 
 
-def test_dead_letters_are_parked_when_a_target_with_overflow_skip_is_full(replicas):
+def test_dead_letters_wait_in_the_source_queue_if_their_target_is_full_even_with_overflow_set_to_skip(replicas):
     declare(replicas, "late", 2, overflow="skip")
     declare(replicas, "orders", message_ttl_ms=100, dead_letter_routing_key="late")
     ids = replicas.publish("orders", 5)
@@ -60,7 +60,7 @@ def test_dead_letters_are_parked_when_a_target_with_overflow_skip_is_full(replic
 
 
 @pytest.mark.parametrize(("has_other", "parked"), [(True, 0), (False, 1)])
-def test_full_temporary_queue_is_skipped_only_if_another_takes_the_dead_letter(replicas, has_other, parked):
+def test_dead_letter_skips_a_full_temporary_queue_only_if_another_target_queue_accepts_it(replicas, has_other, parked):
     declare(replicas, "viewer", 1, key="dead", overflow="skip", auto_delete=True)
     declare(replicas, "archive", key="dead" if has_other else "elsewhere")
     declare(replicas, "q", dead_letter_routing_key="dead")
@@ -91,7 +91,7 @@ def test_expiring_queue_dead_letters_its_expired_messages_before_it_is_deleted(r
     assert (replicas.machine.queue("wait"), replicas.fetch(replicas.root, "work")) == (None, [job])
 
 
-def test_a_queue_does_not_expire_with_parked_dead_letters(replicas):
+def test_queue_does_not_expire_while_its_dead_letters_wait_for_a_target(replicas):
     declare(replicas, "wait", message_ttl_ms=1_000, expires_ms=2_000, dead_letter_routing_key="work")
     ids = replicas.publish("wait")
     for _ in range(3):
@@ -138,7 +138,7 @@ def test_dead_lettering_to_a_queue_by_name_needs_permission_on_that_queue(replic
     assert replicas.apply(command) == Done()
 
 
-def test_a_full_queue_drops_the_lowest_priority_first_whatever_the_groups(replicas):
+def test_full_queue_drops_the_lowest_priority_message_first_regardless_of_message_groups(replicas):
     declare(replicas, "q", 3, overflow="drop_oldest", max_priority=200)
     marks = [c.DeliveryOptions(priority=priority, group=group) for priority, group in ((200, "g"), (5, ""), (1, "g"))]
     first, routine, _ = (publish(replicas, "q", each) for each in marks)
@@ -146,7 +146,7 @@ def test_a_full_queue_drops_the_lowest_priority_first_whatever_the_groups(replic
     assert [each.position for each in replicas.machine.peek("q", 0)] == [first, routine, second]
 
 
-def test_dead_letters_parked_at_state_version_3_reach_their_target_after_the_upgrade():
+def test_dead_letters_blocked_at_state_version_3_reach_their_target_after_the_upgrade():
     replicas = Replicas(version=3)
     declare(replicas, "q", dead_letter_routing_key="dead")
     ids = replicas.publish("q", 2)

@@ -101,7 +101,7 @@ def test_poison_message_does_not_block_later_messages(replicas: Replicas) -> Non
 
 
 @pytest.mark.parametrize(("version", "good_ones_lost"), [(1, 9), (2, 0)])
-def test_poison_message_dead_letters_the_rest_of_its_fetch_only_at_state_version_1(
+def test_messages_fetched_with_a_poison_message_are_dead_lettered_too_only_at_state_version_1(
     version: int, good_ones_lost: int
 ) -> None:
     """A consumer fetches ten messages, crashes on the poison message, and restarts (N-5)."""
@@ -130,7 +130,9 @@ def test_messages_whose_leases_expire_together_are_redelivered_in_shrinking_batc
     assert replicas.fetch(replicas.root, "q-dlq") == sent[:1]
 
 
-def test_failure_is_attributed_to_the_last_unacked_message_of_a_fetch(replicas: Replicas) -> None:
+def test_lease_expiry_dead_letters_a_message_at_max_attempts_if_the_rest_of_its_batch_was_acked(
+    replicas: Replicas,
+) -> None:
     replicas.declare("q", retry_limit=1, dead_letter=True)
     sent = replicas.publish("q", 3)
     replicas.fetch(replicas.root, "q")
@@ -139,7 +141,7 @@ def test_failure_is_attributed_to_the_last_unacked_message_of_a_fetch(replicas: 
     assert replicas.fetch(replicas.root, "q-dlq") == [sent[1]]
 
 
-def test_lease_expiry_split_over_ticks_dead_letters_no_message(
+def test_messages_fetched_together_are_not_dead_lettered_when_their_lease_expiry_is_processed_in_batches(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "EXPIRIES_PER_TICK_MAX", 4)
@@ -197,7 +199,7 @@ def test_dead_letters_keep_the_order_of_their_failures(replicas: Replicas) -> No
 
 
 # --- a full dead-letter queue (D-4) ---
-def test_smaller_parked_message_does_not_overtake_a_larger_one(replicas: Replicas) -> None:
+def test_small_dead_letter_does_not_overtake_a_larger_one_that_waits_for_space(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1, dead_letter=True, max_bytes=100)
     first = publish_dead_letters(replicas, body=b"x" * 60)
     large = publish_dead_letters(replicas, body=b"x" * 60)
@@ -209,7 +211,7 @@ def test_smaller_parked_message_does_not_overtake_a_larger_one(replicas: Replica
     assert replicas.fetch(replicas.root, "q-dlq") == large + small
 
 
-def test_all_replicas_keep_a_message_parked_if_its_target_refills_before_the_tick(
+def test_dead_letter_stays_blocked_on_all_replicas_if_its_target_fills_up_again_before_the_deferred_move(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """In version 3, only a member that was not restarted remembers that there was room; see `unparking.poll_parked`."""
@@ -233,7 +235,7 @@ def test_all_replicas_keep_a_message_parked_if_its_target_refills_before_the_tic
     assert replicas.counts("q") == (0, 0, 1)
 
 
-def test_large_rejected_batch_is_dead_lettered_over_several_ticks(
+def test_large_rejected_batch_is_dead_lettered_incrementally(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 2)
@@ -246,7 +248,7 @@ def test_large_rejected_batch_is_dead_lettered_over_several_ticks(
     assert replicas.fetch(replicas.root, "q-dlq") == positions
 
 
-def test_many_separately_published_nacked_messages_are_dead_lettered_over_several_ticks(
+def test_many_separately_published_nacked_messages_are_dead_lettered_incrementally(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The bound holds however the messages were published, because a command cannot be interrupted."""
@@ -260,7 +262,7 @@ def test_many_separately_published_nacked_messages_are_dead_lettered_over_severa
     assert replicas.fetch(replicas.root, "q-dlq") == positions
 
 
-def test_remaining_dead_letter_does_not_retain_metadata_of_removed_ones() -> None:
+def test_metadata_of_removed_dead_letters_is_freed_while_an_older_dead_letter_remains() -> None:
     moves = MoveRecords(Paged())
     for number in range(70_000):  # more than the numbers of one chunk
         moves.add(number + 1, number, DeadLetterInfo("q", "delivery_limit", 1, number, number))
@@ -271,7 +273,7 @@ def test_remaining_dead_letter_does_not_retain_metadata_of_removed_ones() -> Non
     assert len(moves._chunks[0].dead_letter_info) < 100
 
 
-def test_purging_the_dead_letter_queue_admits_parked_messages(replicas: Replicas) -> None:
+def test_purging_a_full_dead_letter_queue_lets_it_accept_blocked_dead_letters(replicas: Replicas) -> None:
     replicas.declare("q", size=2, retry_limit=1, dead_letter=True)
     publish_dead_letters(replicas, count=2)
     parked = publish_dead_letters(replicas, count=2)
@@ -280,7 +282,7 @@ def test_purging_the_dead_letter_queue_admits_parked_messages(replicas: Replicas
     assert replicas.fetch(replicas.root, "q-dlq") == parked
 
 
-def test_purge_removes_parked_messages_and_frees_capacity(replicas: Replicas) -> None:
+def test_purging_the_source_queue_removes_blocked_dead_letters_and_frees_capacity(replicas: Replicas) -> None:
     replicas.declare("q", size=2, retry_limit=1, dead_letter=True)
     dead = publish_dead_letters(replicas, count=2)
     publish_dead_letters(replicas, count=2)
@@ -292,7 +294,9 @@ def test_purge_removes_parked_messages_and_frees_capacity(replicas: Replicas) ->
     assert replicas.publish("q", 2)
 
 
-def test_deleting_a_queue_drops_parked_messages_and_keeps_dead_letters(replicas: Replicas) -> None:
+def test_deleting_a_queue_drops_its_blocked_dead_letters_and_keeps_those_in_the_dead_letter_queue(
+    replicas: Replicas,
+) -> None:
     replicas.declare("q", size=2, retry_limit=1, dead_letter=True)
     dead = publish_dead_letters(replicas, count=2)
     publish_dead_letters(replicas)
@@ -319,7 +323,7 @@ def test_last_binding_of_a_dead_letter_queue_can_be_removed(replicas: Replicas) 
     assert replicas.machine.vhost(0).queues_of("letters") is None
 
 
-def test_dead_letter_queue_over_its_limit_after_source_recreation_accepts_messages_once_drained(
+def test_dead_letter_queue_shrunk_by_recreating_its_source_accepts_messages_once_below_the_new_limit(
     replicas: Replicas,
 ) -> None:
     replicas.declare("q", size=5, retry_limit=1, dead_letter=True)
@@ -431,7 +435,7 @@ def test_redrive_from_a_dead_letter_exchange_target_needs_version_4(version: int
     assert replicas.apply(Redrive(replicas.root, "failures", 1, positions=ranges_of(sent))) == reply
 
 
-def test_parked_dead_letter_entering_a_full_drop_oldest_queue_drops_only_one_message(replicas: Replicas) -> None:
+def test_unblocked_dead_letter_evicts_only_one_message_from_a_full_drop_oldest_queue(replicas: Replicas) -> None:
     root = replicas.root
     features = QueueFeatures(overflow="drop_oldest", limits_exclude_unacked=True, dead_letter_routing_key="both")
     replicas.apply(DeclareQueue(root, "q", "q", 2, -1, False, features=features))
@@ -459,7 +463,7 @@ def test_redrive_needs_an_explicit_target_if_the_source_queue_is_deleted(replica
     assert replicas.fetch(replicas.root, "other") == dead
 
 
-def test_ticks_move_the_parked_dead_letters_that_exceed_the_per_command_limit(
+def test_unblocked_dead_letters_beyond_the_per_command_limit_are_moved_in_the_background(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 2)

@@ -51,7 +51,7 @@ def publish(replicas, key, *rows):
     return reply, [reply.index * limits.BATCH_MESSAGES_MAX + number for number in range(total)]
 
 
-def test_due_delayed_messages_become_ready_over_several_ticks_in_due_order(replicas):
+def test_due_delayed_messages_become_ready_in_batches_ordered_by_due_time(replicas):
     declare(replicas, "q")
     _, ids = publish(
         replicas, "q", (9, DeliveryOptions(delay_ms=200)), (3, DeliveryOptions(delay_ms=100)), (1, DeliveryOptions())
@@ -177,7 +177,9 @@ def test_drop_oldest_queue_accepts_large_bursts_while_its_dead_letter_target_has
 
 
 @pytest.mark.parametrize(("acked", "dropped"), [(0, 10), (5, 5)])
-def test_ticks_finish_deferred_overflow_drops_unless_consumers_free_space(replicas, monkeypatch, acked, dropped):
+def test_overflow_beyond_the_per_entry_drop_limit_is_dropped_later_unless_acks_free_space_first(
+    replicas, monkeypatch, acked, dropped
+):
     monkeypatch.setattr(overflow, "DROPPED_PER_ENTRY_MAX", 2)
     monkeypatch.setattr(overflow, "_INSPECTED_MAX", 2)
     declare(replicas, "q", 10, overflow="drop_oldest")
@@ -204,7 +206,7 @@ def test_a_temporary_queue_moves_its_dead_letters_before_it_is_deleted(replicas,
     assert (replicas.machine.queue("q"), replicas.fetch(root, "dead")) == (None, ids)
 
 
-def test_the_exclusive_queues_of_a_connection_are_deleted_over_several_ticks(replicas, monkeypatch):
+def test_exclusive_queues_of_a_connection_are_deleted_in_batches(replicas, monkeypatch):
     monkeypatch.setattr(deletion, "RETIRED_PER_ENTRY_MAX", 2)
     connection = connect(replicas, "client")
     for name in "abcde":

@@ -59,7 +59,9 @@ def test_self_dead_lettering_queue_does_not_drop_messages_being_rejected() -> No
 
 
 @pytest.mark.parametrize("version", [3, 4])
-def test_consumers_of_a_temporary_queue_and_its_dead_letter_queue_expire_together(version: int) -> None:
+def test_auto_delete_queue_and_its_dead_letter_queue_are_deleted_when_their_consumers_time_out_together(
+    version: int,
+) -> None:
     replicas = Replicas(version=version)
     heavy_loads.declare(replicas, "q", dead_letter=True, auto_delete=True, overflow="skip")
     for consumer, queue in (b"consumer", "q"), (b"observer", "q-dlq"):
@@ -79,7 +81,7 @@ def test_drop_oldest_resumes_after_an_unroutable_dead_letter_key_is_removed() ->
     assert replicas.stats("q").parked == 1
 
 
-def test_parked_dead_letter_moves_once_its_full_target_can_be_skipped() -> None:
+def test_blocked_dead_letter_reaches_other_targets_once_the_full_target_has_overflow_set_to_skip() -> None:
     replicas = Replicas()
     declare(replicas, "free", 9, QueueFeatures())
     declare(replicas, "full", 1, QueueFeatures(overflow="drop_oldest", auto_delete=True))
@@ -95,7 +97,7 @@ def test_parked_dead_letter_moves_once_its_full_target_can_be_skipped() -> None:
     assert replicas.fetch(replicas.root, "free") == letters
 
 
-def test_orphaned_exclusive_queue_has_no_owner_until_a_tick_deletes_it() -> None:
+def test_orphaned_exclusive_queue_has_no_owner_until_background_cleanup_deletes_it() -> None:
     log = PlainLog()
     connection = heavy_loads.connect(log, "client")
     last = heavy_loads.declare_many(log, RETIRED_PER_ENTRY_MAX + 1, by=connection, exclusive=True)[-1]
@@ -108,7 +110,7 @@ def test_orphaned_exclusive_queue_has_no_owner_until_a_tick_deletes_it() -> None
 
 
 @pytest.mark.parametrize(("version", "purged"), [(3, 0), (4, 1), (6, 1)])
-def test_a_purge_of_the_first_parked_message_releases_those_behind_it(version: int, purged: int) -> None:
+def test_purging_the_first_blocked_dead_letter_unblocks_later_dead_letters(version: int, purged: int) -> None:
     replicas = Replicas(version=version)
     replicas.declare("target", max_bytes=10)
     declare(replicas, "source", 9, QueueFeatures(dead_letter_routing_key="target"))

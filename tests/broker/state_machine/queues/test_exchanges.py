@@ -182,7 +182,7 @@ def publish(replicas: Replicas, exchange: str, key: str) -> Reason | None:
     return reply.keys[0].refused.reason if isinstance(reply, PartlyEnqueued) else reason_of(reply)
 
 
-def test_a_publish_enters_all_queues_of_its_route_or_none(replicas: Replicas) -> None:
+def test_publish_is_enqueued_in_all_matching_queues_or_in_none(replicas: Replicas) -> None:
     declare(replicas, "x", "topic")
     declare(replicas, "y", "fanout")
     for binding in (("x", "k.*", "a"), ("x", "k.#", "a"), ("x", "k.1", "y"), ("y", "", "b")):
@@ -209,7 +209,7 @@ def test_publish_is_rejected_if_matching_its_routing_key_exceeds_the_step_limit(
     assert replicas.stats("a").ready == 1
 
 
-def test_remaining_exchange_keys_of_a_batch_are_rejected_once_its_routing_step_limit_is_exceeded(
+def test_batch_over_its_routing_cost_limit_rejects_remaining_keys_except_on_the_default_exchange(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     replicas.declare("d", size=10)

@@ -60,7 +60,7 @@ def test_message_with_an_expired_lease_is_redelivered_despite_queue_and_group_un
     assert replicas.fetch(replicas.session("other"), "q") == held
 
 
-def test_a_paused_queue_does_not_expire_and_needs_no_tick() -> None:
+def test_paused_queue_does_not_expire_and_its_expiry_timer_restarts_on_resume() -> None:
     replicas = filled(expires_ms=1_000, paused=True)
     assert replicas.tick(100_000) == 0
     assert not replicas.machine.has_leasable_messages("q", b"", replicas.now_ms)
@@ -72,7 +72,7 @@ def test_a_paused_queue_does_not_expire_and_needs_no_tick() -> None:
 
 
 @pytest.mark.parametrize(("limit", "unacked"), [(0, 6), (1, 6), (3, 18)])
-def test_changed_group_max_unacked_is_enforced_while_it_is_applied_incrementally(
+def test_changed_group_max_unacked_is_enforced_before_the_background_update_reaches_every_group(
     monkeypatch, limit: int, unacked: int
 ) -> None:
     monkeypatch.setattr(flow_control, "SWEPT_PER_TICK_MAX", 1)
@@ -120,7 +120,9 @@ def test_flow_control_options_require_state_version_6() -> None:
         ("", {"rate_limit": 100}, "", 10),
     ],
 )
-def test_metrics_name_the_active_limit_and_count_only_deliverable_messages(groups, options, held_by, backlog) -> None:
+def test_metrics_show_which_limit_blocks_delivery_and_the_backlog_counts_only_deliverable_messages(
+    groups, options, held_by, backlog
+) -> None:
     replicas = filled(groups, **options)
     replicas.fetch(replicas.root, "q", 4)
     page = QueueMetrics().render([replicas.stats("q")], now_ms=replicas.now_ms, deleted={}, vhosts={0: ""}).splitlines()

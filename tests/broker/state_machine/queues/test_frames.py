@@ -26,7 +26,7 @@ def send(
     return replicas.apply(command)
 
 
-def test_rejected_routing_key_does_not_fail_the_rest_of_its_frame(replicas: Replicas) -> None:
+def test_rejected_routing_key_does_not_fail_the_other_messages_of_a_publish_batch(replicas: Replicas) -> None:
     replicas.declare("small", size=1)
     reply = send(replicas, 1, ("q", b"1"), ("nowhere", b"2"), ("small", b"3"), ("small", b"4"), ("q", b"5"))
     assert isinstance(reply, PartlyEnqueued)
@@ -40,7 +40,7 @@ def test_rejected_routing_key_does_not_fail_the_rest_of_its_frame(replicas: Repl
     assert replicas.stats("small").counters.refused == {"queue_full": 1}
 
 
-def test_frame_is_stored_up_to_the_length_limit_of_its_queues(replicas: Replicas) -> None:
+def test_publish_batch_is_partly_stored_up_to_the_length_limit_of_its_target_queues(replicas: Replicas) -> None:
     replicas.declare("wide", key="k", size=5)
     replicas.declare("narrow", key="k", size=3)
     replicas.declare("other", size=5)
@@ -55,7 +55,7 @@ def test_frame_is_stored_up_to_the_length_limit_of_its_queues(replicas: Replicas
     assert replicas.stats("narrow").counters.refused == {"queue_full": 2}
 
 
-def test_frame_is_stored_up_to_the_byte_limit(replicas: Replicas) -> None:
+def test_publish_batch_is_partly_stored_up_to_the_byte_limit(replicas: Replicas) -> None:
     replicas.declare("small", max_bytes=10)
     reply = send(replicas, 1, *(("small", b"x" * size) for size in (3, 1, 4, 2, 5)))
     assert isinstance(reply, PartlyEnqueued)
@@ -67,7 +67,7 @@ def test_frame_is_stored_up_to_the_byte_limit(replicas: Replicas) -> None:
     assert (replicas.counts("small"), replicas.stats("small").bytes) == ((2, 1, 0), 7)
 
 
-def test_resent_frame_is_stored_once_and_gets_the_same_rejections(replicas: Replicas) -> None:
+def test_resent_publish_batch_is_stored_once_and_gets_the_same_rejections(replicas: Replicas) -> None:
     whole = (("q", b"1"), ("q", b"2"))
     assert isinstance(send(replicas, 1, *whole), Enqueued)
     partly = send(replicas, 3, ("q", b"3"), ("nowhere", b"4"))
@@ -76,7 +76,7 @@ def test_resent_frame_is_stored_once_and_gets_the_same_rejections(replicas: Repl
     assert replicas.counts("q") == (3, 0, 0)
 
 
-def test_frame_after_a_sequence_gap_is_rejected(replicas: Replicas) -> None:
+def test_publish_batch_after_a_gap_in_producer_sequence_numbers_is_rejected(replicas: Replicas) -> None:
     send(replicas, 1, ("q", b"1"))
     assert send(replicas, 3, ("q", b"3")) == Rejected(Reason.FRAME_MISSING, values=(1, 2))
     assert isinstance(send(replicas, 2, ("q", b"2")), Enqueued)
@@ -84,7 +84,7 @@ def test_frame_after_a_sequence_gap_is_rejected(replicas: Replicas) -> None:
     assert replicas.counts("q") == (3, 0, 0)
 
 
-def test_deduplication_is_per_user_and_skips_frames_without_a_producer(replicas: Replicas) -> None:
+def test_deduplication_is_per_user_and_skips_batches_without_a_producer_id(replicas: Replicas) -> None:
     ann = replicas.user("ann", "PRODUCER")
     for by in (replicas.root, ann):
         assert isinstance(send(replicas, 1, ("q", b"1"), by=by), Enqueued)
@@ -113,7 +113,7 @@ def test_oldest_producer_is_evicted_at_the_limit(replicas: Replicas, monkeypatch
     assert reason_of(send(replicas, 2, ("q", b"1"), producer=b"b")) is Reason.FRAME_MISSING
 
 
-def test_frame_from_an_unauthorized_or_logged_out_session_stores_nothing(replicas: Replicas) -> None:
+def test_publish_batch_from_an_unauthorized_or_logged_out_session_stores_nothing(replicas: Replicas) -> None:
     consumer = replicas.user("ann", "CONSUMER")
     reply = send(replicas, 1, ("q", b"1"), by=consumer)
     assert isinstance(reply, PartlyEnqueued)

@@ -22,7 +22,7 @@ def reloaded(table, loaded):
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_timetable_matches_a_dict_model_and_finds_the_earliest_due_message_after_random_changes(seed, monkeypatch):
+def test_due_time_table_matches_a_dict_model_and_finds_the_earliest_due_message_after_random_changes(seed, monkeypatch):
     monkeypatch.setattr(key_table, "CHUNK_ROWS", 3)
     rng = random.Random(seed)
     table, model, end = DueTimeTable(Paged(), OBJECTS), {}, 0
@@ -68,7 +68,9 @@ def test_timetable_matches_a_dict_model_and_finds_the_earliest_due_message_after
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_delayed_ranges_find_the_earliest_message_and_serialize_like_plain_ranges(seed, monkeypatch):
+def test_delayed_message_set_finds_the_earliest_deadline_and_has_the_checkpoint_format_of_a_range_set(
+    seed, monkeypatch
+):
     monkeypatch.setattr(ranges, "CHUNK_RANGES", 4)
     monkeypatch.setattr("sybline.state_machine.queues.structures.delays._STALE_ENTRIES", 2)
     rng = random.Random(seed)

@@ -37,7 +37,7 @@ def test_fetch_omits_messages_already_leased_to_the_session_from_state_version_2
     assert replicas.fetch(replicas.root, "q", 4) == [sent[at] for at in second]
 
 
-def test_queue_has_no_work_for_a_session_that_leases_all_its_messages_unless_it_retries_a_fetch(
+def test_messages_leased_to_a_session_are_available_to_it_again_only_for_a_retried_fetch(
     replicas: Replicas,
 ) -> None:
     replicas.publish("q")
@@ -115,7 +115,7 @@ def test_refetching_extends_a_lease_for_at_most_an_hour(replicas: Replicas) -> N
 
 
 # --- afterwards (L-6) ---
-def test_former_holder_may_ack_until_the_message_is_leased_again(replicas: Replicas) -> None:
+def test_consumer_can_ack_after_its_lease_expires_until_the_message_is_redelivered(replicas: Replicas) -> None:
     other = replicas.session("other")
     late, lost = replicas.publish("q", 2)
     replicas.fetch(replicas.root, "q")
@@ -154,7 +154,9 @@ def test_nacked_message_returns_to_the_same_consumer_after_ten_seconds(replicas:
     assert replicas.fetch(replicas.root, "q") == sent
 
 
-def test_queue_looks_empty_to_the_poller_that_nacked_all_its_messages(replicas: Replicas) -> None:
+def test_nacked_messages_are_temporarily_hidden_from_the_consumer_that_nacked_them_if_others_are_polling(
+    replicas: Replicas,
+) -> None:
     """Otherwise each poll would write a log entry that leases nothing (Q-8)."""
     root, other, machine = replicas.root, replicas.session("other"), replicas.machine
     sent = replicas.publish("q")

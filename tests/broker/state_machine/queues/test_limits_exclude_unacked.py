@@ -128,7 +128,9 @@ def test_drop_oldest_keeps_a_new_message_when_delayed_messages_exceed_the_limit(
     assert replicas.fetch(ann, "q") == newest
 
 
-def test_a_lease_in_a_dead_letter_queue_makes_room_for_a_parked_dead_letter(replicas: Replicas, ann: Caller) -> None:
+def test_fetch_from_a_full_dead_letter_queue_frees_capacity_for_a_blocked_dead_letter(
+    replicas: Replicas, ann: Caller
+) -> None:
     replicas.declare("q", dead_letter=True)
     replicas.apply(ConfigureQueue(replicas.root, "q-dlq", 1, -1, 0, EXCLUDING))
     replicas.discard(ann, "q", hold(replicas, ann, 2))
@@ -139,7 +141,7 @@ def test_a_lease_in_a_dead_letter_queue_makes_room_for_a_parked_dead_letter(repl
 
 
 @ROOM_FOR_ONE
-def test_routed_dead_letters_can_use_capacity_freed_by_leases(
+def test_unacked_messages_of_the_target_do_not_count_toward_its_limit_when_dead_lettering(
     replicas: Replicas, ann: Caller, size: int, max_bytes: int
 ) -> None:
     declare(replicas, size, max_bytes)
@@ -151,7 +153,9 @@ def test_routed_dead_letters_can_use_capacity_freed_by_leases(
 
 
 @ROOM_FOR_ONE
-def test_redrive_can_use_capacity_freed_by_leases(replicas: Replicas, ann: Caller, size: int, max_bytes: int) -> None:
+def test_unacked_messages_of_the_target_do_not_count_toward_its_limit_in_a_redrive(
+    replicas: Replicas, ann: Caller, size: int, max_bytes: int
+) -> None:
     declare(replicas, size, max_bytes, dead_letter=True)
     replicas.apply(ConfigureQueue(replicas.root, "q-dlq", 100, -1, 0))
     replicas.discard(ann, "q", hold(replicas, ann, 3)[:2])

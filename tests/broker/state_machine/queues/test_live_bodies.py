@@ -93,7 +93,9 @@ def test_dead_lettered_messages_keep_their_original_bodies_live() -> None:
 
 
 @pytest.mark.parametrize("streams", [1, 2, 10])
-def test_scan_of_interleaved_streams_fills_each_batch_and_reads_few_pages(streams: int) -> None:
+def test_live_body_scan_of_interleaved_streams_returns_nearly_full_batches_and_reads_few_index_pages(
+    streams: int,
+) -> None:
     def read_page(number: int) -> bytes:
         reads.append(number)
         return pages[number]

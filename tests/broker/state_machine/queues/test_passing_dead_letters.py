@@ -100,7 +100,7 @@ def test_upgrade_releases_messages_blocked_by_an_unroutable_dead_letter() -> Non
     assert delays.take("mail") == [mail]
 
 
-def test_dead_letters_beyond_the_limit_of_blocked_routes_hold_up_all_routes_until_a_purge(
+def test_too_many_unroutable_dead_letter_keys_block_all_dead_lettering_of_the_queue_until_a_purge(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(limits, "PARKED_ROUTES_MAX", 2)
@@ -113,7 +113,7 @@ def test_dead_letters_beyond_the_limit_of_blocked_routes_hold_up_all_routes_unti
 
 
 @pytest.mark.parametrize("options", [{}, {"dead_letter_routing_key": "q"}], ids=["in a lane", "in the line"])
-def test_purging_some_parked_dead_letters_keeps_the_order_of_the_rest(
+def test_purging_some_blocked_dead_letters_keeps_the_order_of_the_rest(
     monkeypatch: pytest.MonkeyPatch, options: Any
 ) -> None:
     monkeypatch.setattr(lanes, "_ROWS_PER_PAGE", 2)

@@ -95,7 +95,7 @@ def test_batch_nack_at_max_attempts_removes_only_the_given_ids(replicas: Replica
         assert replicas.fetch(replicas.root, "q-dlq") == [sent[3]]
 
 
-def test_a_batch_nack_by_a_session_that_holds_nothing_is_rejected(replicas: Replicas) -> None:
+def test_batch_nack_by_a_session_without_unacked_messages_is_rejected(replicas: Replicas) -> None:
     other = replicas.session("other")
     replicas.declare("q", retry_limit=1)
     sent = replicas.publish("q", 2)
@@ -237,7 +237,9 @@ def test_a_batch_over_several_keys_keeps_the_order_of_the_request(replicas: Repl
     assert replicas.fetch(replicas.root, "q") == list(range(first, first + len(messages)))
 
 
-def test_message_at_max_attempts_is_parked_while_the_dead_letter_queue_is_full(replicas: Replicas) -> None:
+def test_message_at_max_attempts_waits_in_its_source_queue_while_the_dead_letter_queue_is_full(
+    replicas: Replicas,
+) -> None:
     replicas.declare("q", size=2, retry_limit=1, dead_letter=True)
     old = replicas.publish("q", 2)
     replicas.fetch(replicas.root, "q")

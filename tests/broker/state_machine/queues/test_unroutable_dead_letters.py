@@ -73,7 +73,9 @@ def test_a_dead_letter_without_a_route_is_dropped_counted_and_logged(
 
 
 @pytest.mark.parametrize("drops", [True, False])
-def test_a_deleted_queue_does_not_stall_a_shared_retry_queue(replicas: Replicas, drops: bool) -> None:
+def test_dead_letter_for_a_deleted_queue_does_not_block_others_in_a_shared_retry_queue(
+    replicas: Replicas, drops: bool
+) -> None:
     assert replicas.apply(DeclareExchange(replicas.root, "work", "direct", "")) == Done()
     declare(replicas, "q", drops=drops, message_ttl_ms=TTL_MS, dead_letter_exchange="work")
     for name in ("gone", "alive"):
@@ -87,7 +89,9 @@ def test_a_deleted_queue_does_not_stall_a_shared_retry_queue(replicas: Replicas,
     assert replicas.counts("q") == (0, 0, 0 if drops else 1)
 
 
-def test_dead_letter_for_a_full_target_is_parked_until_the_target_is_deleted(replicas: Replicas) -> None:
+def test_dead_letter_waits_for_a_full_target_and_is_dropped_as_unroutable_once_the_target_is_deleted(
+    replicas: Replicas,
+) -> None:
     declare(replicas, "dead", 1)
     declare(replicas, "q", drops=True, message_ttl_ms=TTL_MS, dead_letter_routing_key="dead")
     replicas.publish("dead")
@@ -116,7 +120,7 @@ def test_drop_oldest_with_unroutable_dead_letters_rejects_publishes_unless_dropp
     assert (replicas.fetch(replicas.root, "q") != first) == drops
 
 
-def test_enabling_drop_unroutable_drops_already_parked_dead_letters_over_several_ticks(
+def test_enabling_drop_unroutable_drops_already_blocked_dead_letters_in_batches(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 2)
@@ -133,7 +137,7 @@ def test_enabling_drop_unroutable_drops_already_parked_dead_letters_over_several
     assert (replicas.counts("q"), replicas.stats("q").counters.removed) == ((0, 0, 0), {"unroutable": 5})
 
 
-def test_parked_dead_letters_stay_if_the_queue_no_longer_names_a_target(replicas: Replicas) -> None:
+def test_blocked_dead_letters_are_kept_when_the_dead_letter_exchange_option_is_removed(replicas: Replicas) -> None:
     declare(replicas, "q", message_ttl_ms=TTL_MS, dead_letter_exchange="missing")
     expire_one(replicas)
     features = QueueFeatures(drop_unroutable_dead_letters=True)

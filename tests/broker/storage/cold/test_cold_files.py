@@ -109,7 +109,7 @@ def test_disk_usage_tracks_live_bytes_despite_one_unacked_message_per_batch(comp
     require_bodies(broker, stuck)
 
 
-def test_promptly_consumed_queue_leaves_no_cold_files_behind() -> None:
+def test_promptly_consumed_queue_leaves_no_archived_log_files() -> None:
     broker = broker_on()
     for number in range(150):
         broker.publish(*[body_of(number)] * 20)
@@ -121,7 +121,9 @@ def test_promptly_consumed_queue_leaves_no_cold_files_behind() -> None:
     assert sum(name.startswith("log-") for name in names) < 12
 
 
-def test_startup_reads_only_the_headers_of_cold_files_that_have_an_index_file(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_startup_reads_only_the_headers_of_archived_log_files_that_have_an_index_file(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     broker = broker_on()
     positions = {p: body_of(n) for n in range(120) for p in broker.publish(*[body_of(n)] * 20)}
     finish_compaction(broker)
@@ -156,7 +158,7 @@ def open_and_scrub(disk: SimulatedDisk) -> Journal | CorruptData:
     return journal
 
 
-def test_corruption_is_detected_in_cold_files_and_harmless_in_their_index_files() -> None:
+def test_corruption_is_detected_in_archived_log_files_and_harmless_in_their_index_files() -> None:
     broker = broker_on()
     stuck = publish_and_ack_most(broker, 30, count=6)
     finish_compaction(broker)
@@ -309,7 +311,7 @@ def checkpoint_only_when_wanted(broker: LoneBroker) -> None:
 
 
 @pytest.mark.usefixtures("little_may_be_dead")
-def test_one_bulk_ack_deletes_all_unreferenced_cold_files_without_further_writes() -> None:
+def test_one_bulk_ack_deletes_all_unreferenced_archived_log_files_without_further_writes() -> None:
     broker = broker_on()
     positions = publish_all_then_lease(broker, 80)
     checkpoint_only_when_wanted(broker)
@@ -431,7 +433,9 @@ def test_a_file_whose_only_live_bodies_are_empty_is_kept_and_rewritten() -> None
 
 
 @pytest.mark.slow
-def test_fragmented_files_do_not_delay_the_scan_of_later_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_fragmented_files_do_not_delay_the_garbage_collection_scan_of_newer_files(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr("sybline.replication.raft.upkeep.ROUND_RUNS_MAX", 20)
     monkeypatch.setattr(limits, "SURVEY_RUNS", 16)
     broker = broker_on()

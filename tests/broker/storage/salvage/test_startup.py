@@ -36,7 +36,9 @@ def position(journal: Journal) -> EntryId:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("checkpoint", "is_closed"), [(0, False), (7, True)])
-def test_damage_never_lowers_the_log_position_required_for_a_vote(checkpoint: int, is_closed: bool) -> None:
+def test_log_corruption_never_lowers_the_last_term_and_index_that_a_candidate_must_match(
+    checkpoint: int, is_closed: bool
+) -> None:
     original = stored_log(checkpoint=checkpoint, is_closed=is_closed)
     for path, data in files_of(original).items():
         places = range(len(data.rstrip(b"\0")))
@@ -49,7 +51,7 @@ def test_damage_never_lowers_the_log_position_required_for_a_vote(checkpoint: in
             assert len(kept(journal)) >= (9 if is_flip_beside_the_seed else 6), (path, damaged)
 
 
-def test_power_loss_during_salvage_keeps_intact_entries_and_the_log_position_required_for_a_vote() -> None:
+def test_power_loss_during_log_salvage_keeps_intact_entries_and_the_last_term_and_index_used_for_voting() -> None:
     original = stored_log(checkpoint=5)
     flip_entry(original, 3)
     for step in itertools.count(1):
@@ -66,7 +68,7 @@ def test_power_loss_during_salvage_keeps_intact_entries_and_the_log_position_req
     assert step > 20
 
 
-def test_losing_salvaged_files_keeps_the_log_position_required_for_a_vote() -> None:
+def test_deleting_quarantined_log_files_keeps_the_last_term_and_index_used_for_voting() -> None:
     disk = stored_log()
     flip_entry(disk, 3)
     start(disk).close()
@@ -78,7 +80,9 @@ def test_losing_salvaged_files_keeps_the_log_position_required_for_a_vote() -> N
 
 @pytest.mark.parametrize("name", ["CURRENT", "MEMBERS"])
 @pytest.mark.parametrize("content", [None, b"{}"], ids=["missing", "damaged"])
-def test_missing_or_damaged_current_or_members_file_loses_no_entries(name: str, content: bytes | None) -> None:
+def test_missing_or_damaged_log_directory_pointer_or_membership_file_loses_no_entries(
+    name: str, content: bytes | None
+) -> None:
     disk = stored_log(voters=1, checkpoint=5)
     disk.damage(GROUP / name, content)
     journal = start(disk)
@@ -94,7 +98,7 @@ def test_single_member_with_a_lost_entry_changes_nothing_and_advises_recovery() 
     assert (files_of(disk), disk.names(GROUP)) == before
 
 
-def test_saved_membership_survives_loss_of_the_seed_members_log() -> None:
+def test_saved_membership_survives_log_loss_on_the_member_that_bootstrapped_the_cluster() -> None:
     disk, grown = stored_log(voters=1), with_learner(static_configuration([1], 9), 2, "second", "localhost:1")
     start(disk).salvage.save_peers(grown)
     for path in files_of(disk):
@@ -129,7 +133,7 @@ def test_torn_last_write_is_dropped_with_a_warning(sector: int) -> None:
     assert [line["event"] for line in lines] == ["last_write_dropped"]
 
 
-def test_entry_ranges_of_two_terms_join_only_if_the_previous_term_matches() -> None:
+def test_salvaged_entry_ranges_of_two_terms_are_joined_only_if_the_previous_log_term_matches() -> None:
     earlier = [EntryRun(1, 1, 3, term_before=0), EntryRun(1, 4, 9)]
     assert most_up_to_date_log(NO_ENTRY, [*earlier, EntryRun(3, 7, 8)]) == [EntryRun(0, 1, 0), EntryRun(1, 1, 9, 0)]
     assert most_up_to_date_log(NO_ENTRY, [*earlier, EntryRun(3, 7, 8, 2)])[-1].end == (1, 9)
