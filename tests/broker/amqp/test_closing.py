@@ -104,7 +104,7 @@ async def test_a_blocked_connection_that_breaks_requeues_its_messages_at_once(me
     await until(lambda: counts(member) == (2, 0))
 
 
-async def test_consumer_that_starts_on_a_closing_connection_leases_nothing(member: Amqp) -> None:
+async def test_basic_consume_pipelined_with_connection_close_takes_no_message_from_the_queue(member: Amqp) -> None:
     channel = await with_queue(member, b"1")
     channel.send("basic.consume", queue="q", nowait=True)
     channel.send("queue.declare", queue="other", nowait=True)
@@ -178,7 +178,7 @@ async def test_connection_that_closes_under_load_leaks_nothing(
     await until(lambda: counts(member)[1] == 0 and counts(member)[0] >= 2)
 
 
-async def test_session_committed_after_its_client_disconnected_is_closed(member: Amqp) -> None:
+async def test_session_is_closed_if_its_client_disconnected_before_the_login_was_committed(member: Amqp) -> None:
     log, client = member.api.log, await member.dial()
     log.released.clear()
     logging_in = asyncio.create_task(client.log_in())

@@ -97,7 +97,7 @@ async def sharing(member: Amqp, queues: str, prefetch: int) -> Channel:
     return channel
 
 
-async def test_shared_prefetch_does_not_overlease_and_serves_queues_round_robin(member: Amqp) -> None:
+async def test_channel_prefetch_limits_unacked_messages_across_queues_and_serves_them_round_robin(member: Amqp) -> None:
     channel, served = await sharing(member, "abc", 1), ""
     for tag in range(1, 10):
         served += (await channel.receive())["consumer_tag"]
@@ -117,7 +117,7 @@ async def test_a_queue_that_gets_a_message_in_every_commit_does_not_starve_the_o
     assert served == "ababab"
 
 
-async def test_unused_shared_prefetch_goes_to_the_other_consumers(member: Amqp) -> None:
+async def test_unused_channel_prefetch_goes_to_the_other_consumers(member: Amqp) -> None:
     channel = await member.channel()
     await channel.call("basic.qos", prefetch_count=1, global_=True)
     await fill(channel, "b")
@@ -129,7 +129,7 @@ async def test_unused_shared_prefetch_goes_to_the_other_consumers(member: Amqp) 
     assert (await channel.receive())["consumer_tag"] == "b"
 
 
-async def test_deleting_a_queue_frees_its_slots_of_a_shared_prefetch(member: Amqp) -> None:
+async def test_deleting_a_queue_frees_its_slots_of_the_channel_prefetch(member: Amqp) -> None:
     channel = await sharing(member, "ab", 1)
     assert (await channel.receive())["consumer_tag"] == "a"
     member.api.log.apply(DeleteQueue(member.api.admin, "a"))
@@ -168,7 +168,9 @@ async def test_a_cancelled_consumer_keeps_its_unacked_messages(member: Amqp) -> 
     assert counts(member) == (1, 0)
 
 
-async def test_cancel_requeues_a_pending_lease_without_counting_an_attempt(member: Amqp) -> None:
+async def test_basic_cancel_requeues_a_message_about_to_be_delivered_without_counting_a_failed_attempt(
+    member: Amqp,
+) -> None:
     channel = await consuming(member, arguments=ONE_ATTEMPT)
     other = await member.channel()
     member.api.log.released.clear()
@@ -322,7 +324,7 @@ async def test_the_consumer_timeout_closes_the_channel_and_counts_an_attempt(mem
     assert "timed out after 60 s" in close["reply_text"]
 
 
-async def test_a_lease_lasts_until_the_ack_timeout_of_the_member(member: Amqp) -> None:
+async def test_message_can_be_acked_until_the_configured_ack_timeout_closes_the_channel(member: Amqp) -> None:
     member.context.ack_timeout_s = 3_700
     channel = await consuming(member, b"1", b"2")
     await until(lambda: _has_seen_delivery(member))
@@ -372,7 +374,7 @@ async def test_an_ack_after_a_lost_lease_closes_the_channel(member: Amqp) -> Non
     assert "after its lease had expired" in close["reply_text"]
 
 
-async def test_consumer_outlives_the_streaming_session_timeout(member: Amqp) -> None:
+async def test_amqp_consumer_still_gets_messages_after_the_grpc_consumer_session_timeout(member: Amqp) -> None:
     channel, session_s = await consuming(member, b"1"), limits.STREAM_SESSION_MS / 1000
     channel.send("basic.ack", delivery_tag=1)
     await settle(channel)

@@ -56,7 +56,7 @@ async def test_messages_of_a_batch_are_routed_by_their_own_headers(amqp):
     assert [each.body for each in channel.inbox if each.name == "basic.return"] == [b"3"]
 
 
-async def test_many_distinct_header_sets_do_not_hit_the_routing_key_limit_of_a_publish_frame(amqp):
+async def test_batched_publishes_with_1200_distinct_header_values_are_each_routed_by_a_headers_exchange(amqp):
     channel = await confirming(amqp, "even")
     await bind_headers(channel, "even", odd="0")
     async with sybline.connect(f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{amqp.api.address}") as broker:
@@ -67,7 +67,7 @@ async def test_many_distinct_header_sets_do_not_hit_the_routing_key_limit_of_a_p
         assert (await broker.queue_info("even")).ready == 600
 
 
-async def test_frame_prepared_before_the_headers_exchange_existed_gets_a_retryable_error(amqp):
+async def test_publish_batched_before_its_headers_exchange_existed_is_rejected_with_routes_changed(amqp):
     channel = await confirming(amqp, "q")
     await bind_headers(channel, "q", to="q")
     headers = join_headers((1, Headers(texts={"to": to}).SerializeToString()) for to in "q?")
@@ -169,7 +169,7 @@ async def bound_by_name(amqp):
     return channel
 
 
-async def test_exchange_matched_by_one_cc_key_routes_by_all_keys(amqp):
+async def test_exchange_to_exchange_binding_matched_by_a_cc_key_forwards_all_routing_keys(amqp):
     channel = await bound_by_name(amqp)
     await channel.call("exchange.bind", destination="amq.direct", source="amq.topic", routing_key="b")
     await publish(channel, "a", exchange="amq.topic", headers=COPIES)

@@ -214,7 +214,7 @@ async def test_incomplete_large_message_loses_its_memory_reservation_at_the_dead
     assert len((await waiting.call("basic.get", queue="q", no_ack=True)).body) == 2 * MIB
 
 
-async def test_commit_keeps_the_memory_reservation_of_a_partly_read_message(amqp: Amqp) -> None:
+async def test_partly_received_message_keeps_its_memory_reservation_when_another_publish_commits(amqp: Amqp) -> None:
     """Otherwise every waiting connection could hold such a message, beyond the member's budget."""
     channels = [await amqp.channel() for _ in range(5)]
     for channel in channels:

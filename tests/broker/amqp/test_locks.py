@@ -87,7 +87,9 @@ async def test_declare_or_consume_succeeds_once_the_exclusive_lock_of_a_dead_mem
 
 
 @pytest.mark.parametrize("lock", LOCKS)
-async def test_method_waiting_for_a_lock_fails_once_the_lock_is_renewed(member: Amqp, lock: str) -> None:
+async def test_method_waiting_for_an_exclusive_lock_to_expire_fails_when_the_owner_renews_the_lock(
+    member: Amqp, lock: str
+) -> None:
     async def renew() -> None:
         await pass_time(member, 1)
         member.api.log.apply(RenewSubscriptions(PROCESS))
@@ -157,7 +159,7 @@ async def redeclare_exchanges(member: Amqp) -> Channel:
     return channel
 
 
-async def test_redeclared_auto_delete_exchange_survives_a_dead_connection(member: Amqp) -> None:
+async def test_redeclared_auto_delete_exchange_survives_the_cleanup_of_a_dead_members_connection(member: Amqp) -> None:
     member.api.log.heard_ages_s[2] = math.inf
     channel, names = await redeclare_exchanges(member), member.api.log.machine.vhost(0).exchange_names
     await pass_time(member, 16)
@@ -168,7 +170,7 @@ async def test_redeclared_auto_delete_exchange_survives_a_dead_connection(member
     assert not names()
 
 
-async def test_exchange_redeclaration_proposes_no_keep_exchange_command_while_all_members_are_alive(
+async def test_redeclaring_an_auto_delete_exchange_needs_no_raft_command_to_retain_it_if_all_members_are_alive(
     member: Amqp,
 ) -> None:
     await redeclare_exchanges(member)

@@ -34,7 +34,9 @@ async def test_full_reject_publish_queue_is_reported_as_rejecting(amqp: Amqp, ar
     assert [ratio for labels, ratio in samples if ratio >= 1 and "overflow" not in labels] == [1]
 
 
-async def test_queue_with_overflow_skip_is_reported_as_rejecting_after_a_nack(amqp: Amqp) -> None:
+async def test_full_queue_with_overflow_skip_is_reported_as_rejecting_only_after_an_amqp_publish_is_nacked(
+    amqp: Amqp,
+) -> None:
     amqp.api.log.apply(DeclareQueue(amqp.api.admin, "q", "q", 1, -1, False, features=QueueFeatures(overflow="skip")))
     async with amqp.api.client() as client:
         for _ in range(2):

@@ -217,7 +217,7 @@ async def test_invalid_routing_keys_are_treated_as_unroutable(member: Amqp, exch
     assert (member.server.count().unroutable, member.api.log.machine.internal_errors) == (len(keys), 0)
 
 
-async def test_publishes_that_together_exceed_the_routing_step_limit_are_all_confirmed(
+async def test_publishes_are_all_confirmed_even_if_their_combined_topic_routing_exceeds_the_work_limit(
     member: Amqp, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "FRAME_ROUTE_STEPS_MAX", 50)

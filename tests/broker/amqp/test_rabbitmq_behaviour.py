@@ -130,7 +130,9 @@ async def test_a_delay_that_is_not_a_number_is_an_ordinary_header(member: Amqp) 
     assert (await channel.call("basic.get", queue="q")).properties["headers"] == {"x-delay": "PT5S"}
 
 
-async def test_redeclaration_ignores_consumer_arguments_and_the_durability_of_exclusive_queues(member: Amqp) -> None:
+async def test_queue_redeclare_ignores_consumer_arguments_and_the_durable_flag_of_an_exclusive_queue(
+    member: Amqp,
+) -> None:
     channel = await with_queue(member, arguments={"x-consumer-timeout": 60_000})
     for arguments in ({"x-consumer-timeout": 120_000}, {}, {"x-priority": 5}):
         await channel.call("queue.declare", queue="q", arguments=arguments)

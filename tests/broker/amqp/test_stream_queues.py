@@ -47,7 +47,9 @@ async def test_reader_at_the_tail_gets_new_messages_and_is_cancelled_on_deletion
     assert (await channel.receive()).name == "basic.cancel"
 
 
-async def test_named_reader_resumes_and_puts_its_predecessor_on_standby(amqp: Amqp) -> None:
+async def test_consumer_reusing_a_reader_name_resumes_at_the_stored_offset_and_the_previous_consumer_is_paused(
+    amqp: Amqp,
+) -> None:
     arguments, channels = {OFFSET: "first", "x-stream-reader": "r"}, []
     for offset in (0, 1, 1):
         channels.append(channel := await open_stream(amqp, *[{}] * (len(channels) < 2)))

@@ -70,7 +70,7 @@ async def test_a_commit_whose_acks_have_an_unknown_outcome_is_not_confirmed(memb
     assert ending(await channel.ask("tx.commit")) == ("connection", 320)
 
 
-async def test_commit_waits_for_acks_of_a_consumer_displaced_by_an_exclusive_one(member: Amqp) -> None:
+async def test_tx_commit_waits_for_the_acks_of_a_consumer_cancelled_by_an_exclusive_consumer(member: Amqp) -> None:
     channel, log = await with_queue(member, b"1"), member.api.log
     await channel.call("tx.select")
     await channel.call("basic.consume", queue="q")

@@ -40,7 +40,7 @@ def test_every_type_of_number_has_the_size_and_sign_that_pamqp_reads() -> None:
             assert typed(decode_table(data)) == typed(decode.field_table(with_length_prefix(data, 4))[1]), data
 
 
-def test_a_decimal_is_signed_as_pamqp_encodes_it() -> None:
+def test_negative_decimal_from_pamqp_is_decoded() -> None:
     assert decode_table(encode.field_table({"a": Decimal("-1.25")})[4:]) == {"a": Decimal("-1.25")}
 
 

@@ -40,7 +40,7 @@ def to_amqp(values: dict[str, str | bytes]) -> bytes:
     return read_properties(pb.Headers(texts=texts, data=data).SerializeToString())
 
 
-def test_a_message_without_properties_stores_nothing() -> None:
+def test_empty_amqp_properties_are_encoded_as_zero_bytes() -> None:
     assert (amqp_header_set(NO_PROPERTIES), read_properties(b""), from_amqp(NO_PROPERTIES)) == (b"", NO_PROPERTIES, {})
 
 

@@ -219,7 +219,7 @@ async def test_only_one_of_two_concurrent_password_changes_succeeds(
     await other.login(ADMIN, "first")
 
 
-async def test_password_change_succeeds_if_its_own_earlier_attempt_commits_first(
+async def test_retried_password_change_succeeds_if_the_original_request_commits_concurrently(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await client.create_queue("q")

@@ -40,7 +40,7 @@ async def test_caller_can_read_its_identity_and_permissions(api: Api) -> None:
         assert 0 < me.token_ends_in_ms <= TOKEN_S * 1000
 
 
-async def test_monitoring_tag_allows_listing_only_sessions_that_hold_messages(
+async def test_monitoring_tag_allows_listing_only_sessions_with_unacked_messages(
     api: Api, client: Client, call: Call
 ) -> None:
     await api.add_user("ann")

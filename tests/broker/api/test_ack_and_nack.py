@@ -104,7 +104,9 @@ async def test_duplicate_ack_or_nack_succeeds(client: Client, queue: str) -> Non
     await client.batch_ack(queue, [one])
 
 
-async def test_former_holder_may_ack_or_nack_after_lease_expiry(api: Api, client: Client, queue: str) -> None:
+async def test_consumer_can_still_ack_or_nack_a_message_after_its_lease_expired(
+    api: Api, client: Client, queue: str
+) -> None:
     one, two, three = await ids_of(client, queue)
     api.log.advance(LEASE_S)
     await client.ack(queue, one)

@@ -39,7 +39,7 @@ async def test_headers_are_delivered_and_malformed_ones_fail_no_other_message(cl
     assert [body for _, body in await client.fetch("q")] == [b"0", b"1", b"3", b"1"]
 
 
-async def test_member_requests_prompt_commit_notifications_even_without_consumer_credit(
+async def test_member_asks_for_immediate_commit_index_updates_while_it_has_a_consumer_even_one_without_credit(
     api: Api, client: Client
 ) -> None:
     await client.publish("q", b"first")
@@ -67,7 +67,9 @@ async def test_long_headers_keep_responses_within_the_client_size_limit(client: 
         assert found == sets * 2
 
 
-async def test_stopping_member_confirms_accepted_messages_and_ends_streams_cleanly(api: Api, client: Client) -> None:
+async def test_stopping_member_confirms_accepted_messages_and_ends_streaming_rpcs_cleanly(
+    api: Api, client: Client
+) -> None:
     async with stream(client, "Publish") as publish, stream(client, "Consume") as consume:
         await consume.write(pb.ConsumeRequest(queue="q", credit=1))
         await publish.write(frame(1, b"x"))
@@ -124,7 +126,9 @@ async def test_two_consume_rpcs_of_one_session_get_different_messages(client: Cl
         assert sorted(found) == [b"1", b"2"]
 
 
-async def test_publish_commits_together_with_the_lease_of_one_waiting_consumer(api: Api, client: Client) -> None:
+async def test_publish_and_its_delivery_to_one_waiting_consumer_share_one_commit_round(
+    api: Api, client: Client
+) -> None:
     async with stream(client, "Consume") as one, stream(client, "Consume") as other:
         for consume in (one, other):
             await consume.write(pb.ConsumeRequest(queue="q", credit=5))
@@ -144,7 +148,9 @@ async def test_publish_commits_together_with_the_lease_of_one_waiting_consumer(a
         assert count_leases(api) == 1
 
 
-async def test_a_closed_stream_requeues_unacked_messages_without_a_failed_attempt(client: Client) -> None:
+async def test_closing_a_consume_rpc_requeues_unacked_messages_without_counting_a_failed_attempt(
+    client: Client,
+) -> None:
     await client.publish_batch([("q", b"1"), ("q", b"2")])
     async with stream(client, "Consume") as consume:
         await consume.write(pb.ConsumeRequest(queue="q", credit=2))
@@ -158,7 +164,7 @@ async def test_a_closed_stream_requeues_unacked_messages_without_a_failed_attemp
         assert (bodies_of(response), list(response.failures)) == ([b"2"], [])
 
 
-async def test_stream_closes_even_if_its_session_end_cannot_be_committed(
+async def test_consume_rpc_closes_even_if_closing_its_session_cannot_be_committed(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise the last member of a stopping cluster would wait for its consumers until the drain timeout."""
@@ -172,7 +178,7 @@ async def test_stream_closes_even_if_its_session_end_cannot_be_committed(
         await consume.read_all()
 
 
-async def test_a_broken_stream_requeues_its_messages(api: Api, client: Client) -> None:
+async def test_aborted_consume_rpc_requeues_its_messages(api: Api, client: Client) -> None:
     await client.publish("q", b"1")
     async with stream(client, "Consume") as consume:
         await consume.write(pb.ConsumeRequest(queue="q", credit=1))
@@ -182,7 +188,7 @@ async def test_a_broken_stream_requeues_its_messages(api: Api, client: Client) -
 
 
 @pytest.mark.slow
-async def test_broken_stream_counts_a_failed_attempt_for_its_only_message(client: Client) -> None:
+async def test_aborted_consume_rpc_counts_a_failed_attempt_for_its_only_unacked_message(client: Client) -> None:
     """gRPC reports a broken stream in two steps, whose order varies."""
     await client.publish("q", b"1")
     for number in range(200):
@@ -237,7 +243,7 @@ async def test_nacked_messages_count_as_failed_and_rejected_ones_are_not_redeliv
         ),
     ],
 )
-async def test_invalid_consume_request_ends_the_stream_with_its_cause(
+async def test_invalid_consume_request_fails_the_rpc_with_the_cause(
     client: Client, request_: pb.ConsumeRequest, code: grpc.StatusCode, text: str
 ) -> None:
     async with stream(client, "Consume") as consume:
@@ -274,7 +280,7 @@ async def test_no_message_is_delivered_after_the_shutdown_notice(api: Api, clien
         assert not response.ids
 
 
-async def test_consumer_gets_the_shutdown_notice_when_another_consumer_wins_its_pending_lease(
+async def test_consumer_is_notified_of_shutdown_even_if_its_pending_lease_command_returns_no_messages(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise a stopping member would wait for this consumer until the drain timeout."""
@@ -351,7 +357,9 @@ async def test_messages_go_to_other_consumers_when_a_disk_read_hangs(
     assert [body for _, body in await client.fetch("q")] == [b"1"]
 
 
-async def test_closing_stream_does_not_swallow_the_wakeup_of_another_consumer(api: Api, client: Client) -> None:
+async def test_new_message_wakes_another_waiting_consumer_while_the_first_consume_rpc_is_closing(
+    api: Api, client: Client
+) -> None:
     async with stream(client, "Consume") as first:
         await first.write(pb.ConsumeRequest(queue="q", credit=1))
         await wait_for(lambda: api.waiting("q") == 1, what="the first consumer waits", deadline_s=READ_S)
@@ -365,7 +373,7 @@ async def test_closing_stream_does_not_swallow_the_wakeup_of_another_consumer(ap
             assert (await receive(other, 1))[1] == [b"x"]
 
 
-async def test_connection_grace_period_exceeds_the_maximum_stream_lifetime(api: Api) -> None:
+async def test_connection_grace_period_exceeds_the_maximum_lifetime_of_a_streaming_rpc(api: Api) -> None:
     assert api.server.build_listener().connection_grace_s >= 1.1 * 300 + limits.LEASE_RENEWAL_MS_MAX / 1000
 
 
@@ -452,7 +460,7 @@ async def test_ack_request_for_more_than_10000_messages_is_rejected(
         assert await consume.fails_with() == (grpc.StatusCode.INVALID_ARGUMENT, text)
 
 
-async def test_ack_of_the_largest_possible_id_is_reported_as_late(client: Client) -> None:
+async def test_ack_of_the_maximum_uint64_message_id_is_treated_like_an_ack_after_lease_expiry(client: Client) -> None:
     async with stream(client, "Consume") as consume:
         await consume.write(pb.ConsumeRequest(queue="q", done=pb.MessageRanges(ids=[2**64 - 1])))
         assert (await consume.read()).answered_too_late == 1
@@ -474,7 +482,7 @@ async def test_a_keepalive_gets_a_response_and_an_empty_request_does_not(client:
 @pytest.mark.parametrize(
     ("fields", "is_held"), [({"credit": 1}, True), ({}, False), ({"credit": 1, "awaits_answer": True}, False)]
 )
-async def test_busy_member_piggybacks_ack_confirms_unless_the_client_waits(
+async def test_busy_member_piggybacks_ack_confirmations_on_deliveries_unless_the_client_awaits_them(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch, fields: dict[str, int], is_held: bool
 ) -> None:
     monkeypatch.setattr(Multiplexer, "is_busy", True)

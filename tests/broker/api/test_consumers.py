@@ -122,7 +122,7 @@ async def test_every_member_lists_the_consumers_of_all_members(client: Client, a
         await wait_until(both_list_both, what="the reports of both members")
 
 
-async def test_consumers_are_listed_from_leases_if_the_leader_ignores_reports(
+async def test_consumers_with_unacked_messages_are_listed_even_if_the_leader_ignores_consumer_reports(
     api: Api, client: Client, at_follower: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(api.polls, "on_note", lambda _: b"")

@@ -44,7 +44,7 @@ def test_message_id_is_sixteen_bytes_and_encodes_its_position(position: int) -> 
     assert RequestedIds([message_id], IDS).ranges == (PositionRange(position, 1),)
 
 
-def test_foreign_or_invalid_message_id_maps_to_the_placeholder_position() -> None:
+def test_invalid_or_other_clusters_message_id_maps_to_a_log_position_that_holds_no_message() -> None:
     foreign = (MessageIds("another").encode(PER_ENTRY), IDS.tag + bytes(8), IDS.tag + b"\xff" * 8, b"\xff" * 16)
     for message_id in foreign:
         assert RequestedIds([message_id], IDS).ranges == (PositionRange(0, 1),)
@@ -69,7 +69,7 @@ def test_requested_ids_round_trip_through_valid_position_ranges(known: Sequence[
     assert sorted(found) == sorted(set(given_ids))
 
 
-def test_invalid_message_ids_map_to_placeholder_positions_and_back() -> None:
+def test_invalid_message_ids_round_trip_through_unused_log_positions() -> None:
     named = RequestedIds([IDS.encode(PER_ENTRY + 1), b"\xff" * 16, b"\x00" * 16], IDS)
     assert named.ranges == (PositionRange(0, 2), PositionRange(PER_ENTRY + 1, 1))
     assert named.id_at(0) == b"\xff" * 16
@@ -121,7 +121,7 @@ def test_batch_parsed_in_parts_has_the_same_content(messages: list[tuple[str, by
     assert reader.content() == read_batch(batch(*messages))
 
 
-def test_run_length_encoding_limit_fits_a_full_batch_of_100_byte_messages() -> None:
+def test_largest_batch_of_alternating_100_and_101_byte_bodies_is_within_the_run_length_encoding_limit() -> None:
     two = mq_pb2.BatchMessages(messages=batch(("q", bytes(100)), ("q", bytes(101))))
     assert 2 * (limits.MESSAGE_BYTES_MAX // two.ByteSize()) <= limits.PUBLISHED_RUNS_MAX
 

@@ -79,7 +79,9 @@ async def test_delivery_omits_the_routing_key_only_if_it_equals_the_queue_name(a
     assert (other.destinations, other.destination_numbers) == ([pb.Destination(routing_key="q")], [])
 
 
-async def test_long_keys_count_toward_the_size_of_a_response(api: Api, client: Client) -> None:
+async def test_routing_keys_and_group_names_count_toward_the_consume_response_size_limit(
+    api: Api, client: Client
+) -> None:
     bind_to_events(api)
     rows, messages = limits.MARKED_ROWS_MAX, 3 * limits.MARKED_ROWS_MAX
     for first in range(0, messages, rows):
@@ -131,7 +133,7 @@ async def test_message_dead_lettered_from_several_queues_gets_a_distinct_id_per_
     assert not (await call(client, "PeekMessages", name="q")).messages
 
 
-async def test_peek_shows_message_options_and_the_reason_for_waiting(api: Api, client: Client) -> None:
+async def test_peek_shows_message_options_and_the_ready_blocked_or_scheduled_state(api: Api, client: Client) -> None:
     now_ms = api.log.now_ms()
     options = {"groups": ["g", "g", ""], "ttls_ms": [9_000, 0, 0], "delays_ms": [0, 0, 5_000], "priorities": [0, 3, 0]}
     await publish_frame(client, routed_frame(1, b"first", b"second", b"", **options))
@@ -178,7 +180,9 @@ async def test_long_poll_keeps_a_queue_from_expiring(api: Api, client: Client, m
     assert [each.data for each in (await polling).messages] == [b"x"]
 
 
-async def test_consume_rpc_takes_over_the_subscription_of_the_same_name(api: Api, client: Client) -> None:
+async def test_exclusive_queue_accepts_a_second_consume_rpc_only_with_the_same_subscription_name(
+    api: Api, client: Client
+) -> None:
     declare(api, "mine", exclusive=True, overflow="skip")
     request = pb.ConsumeRequest(queue="mine", subscription="s", keepalive=True)
     async with stream(client, "Consume") as first, stream(client, "Consume") as second:

@@ -83,7 +83,7 @@ async def consuming(api: Api, client: Client) -> AsyncIterator[DirectCall]:
 
 
 @pytest.mark.parametrize(("is_backed_up", "expected"), [(False, "callback"), (True, "task")])
-async def test_single_message_takes_the_fast_path_unless_the_client_lags(
+async def test_single_message_takes_the_fast_path_unless_the_rpc_has_write_backpressure(
     api: Api, client: Client, is_backed_up: bool, expected: str
 ) -> None:
     async with consuming(api, client) as consume, opened(api, client, PublishStream) as publish:
@@ -94,7 +94,9 @@ async def test_single_message_takes_the_fast_path_unless_the_client_lags(
         assert (writer, bodies_of(delivered)) == (expected, [b"one"])
 
 
-async def test_a_confirm_reports_an_invalid_message_and_covers_pipelined_frames(api: Api, client: Client) -> None:
+async def test_publish_confirm_lists_invalid_messages_and_is_cumulative_over_pipelined_frames(
+    api: Api, client: Client
+) -> None:
     async with opened(api, client, PublishStream) as publish:
         publish.send(frame(1, b"one", b""))
         _, response = await publish.receive(pb.PublishResponse)
@@ -114,7 +116,7 @@ async def test_body_on_disk_is_delivered_on_the_slow_path(api: Api, client: Clie
         assert (writer, bodies_of(delivered)) == ("task", [b"cold"])
 
 
-async def test_an_exception_in_a_delivery_ends_only_its_stream(
+async def test_exception_in_a_delivery_fails_only_its_consume_rpc(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(consume_stream, "fill_response", lambda *_: 1 // 0)
@@ -126,7 +128,7 @@ async def test_an_exception_in_a_delivery_ends_only_its_stream(
     assert [body for _, body in await client.fetch("q")] == [b"one"]
 
 
-async def test_busy_member_confirms_the_last_ack_after_piggybacking_earlier_ones(
+async def test_busy_member_confirms_the_last_ack_after_piggybacking_earlier_confirmations_on_deliveries(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Multiplexer, "is_busy", True)

@@ -118,7 +118,9 @@ async def test_token_expires_after_its_lifetime(api: Api, client: Client) -> Non
         await client.create_queue("q")
 
 
-async def test_state_machine_rejects_a_session_that_ended_at_another_member(api: Api, client: Client) -> None:
+async def test_publish_on_a_session_closed_at_another_member_is_rejected_when_the_raft_command_is_applied(
+    api: Api, client: Client
+) -> None:
     await client.create_queue("q")
     command = api.log.proposed[-1]
     api.log.commit_elsewhere(CloseSession(command.caller))

@@ -138,7 +138,7 @@ async def test_every_exchange_or_binding_change_needs_its_permission(api: Api) -
 
 
 @pytest.mark.parametrize(("entity", "versions"), [("*", [1, 2]), ("shop", [3, 3])])
-async def test_only_name_scoped_roles_need_state_version_3(
+async def test_role_needs_state_version_3_only_if_it_limits_an_admin_action_to_specific_names(
     api: Api, client: Client, entity: str, versions: list[int]
 ) -> None:
     document = f'{{"role": "first", "actions": {{"DeleteQueue": "allow:{entity}"}}}}'

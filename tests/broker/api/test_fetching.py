@@ -66,13 +66,15 @@ async def test_fetch_returns_at_most_the_requested_amount_and_the_next_fetch_get
     assert await client.fetch(queue, 3, repeated=True) == [*first, *second]
 
 
-async def test_the_header_syb_repeated_accepts_only_true(client: Client, queue: str) -> None:
+async def test_fetch_retry_header_rejects_values_other_than_true(client: Client, queue: str) -> None:
     request = mq_pb2.RequestMessageData(queueName=queue, amount=1)
     with refused("INVALID_ARGUMENT", "syb-repeated must be true, or left out"):
         await client.call("GetMessages", request, more=(("syb-repeated", "yes"),))
 
 
-async def test_state_version_1_treats_every_fetch_as_a_retry(client: Client, api: Api, queue: str) -> None:
+async def test_at_state_version_1_every_fetch_returns_the_sessions_unacked_messages_again(
+    client: Client, api: Api, queue: str
+) -> None:
     api.log.machine._state.version = versions.FIRST
     await client.publish(queue, b"a")
     first = await client.fetch(queue)
@@ -210,13 +212,13 @@ async def test_a_follower_reports_a_poller_to_the_leader_periodically(api: Api, 
     assert api.log.notes.count(note) == 2
 
 
-async def test_a_poll_of_an_unknown_queue_is_not_remembered(api: Api, client: Client) -> None:
+async def test_fetch_from_an_unknown_queue_registers_no_polling_consumer(api: Api, client: Client) -> None:
     with refused("NOT_FOUND"):
         await client.fetch("no-such-queue")
     assert len(api.polls) == 0
 
 
-async def test_nacked_message_prefers_another_poller_but_returns_to_a_sole_one(
+async def test_nacked_message_is_redelivered_to_the_same_polling_consumer_only_if_there_is_no_other(
     client: Client, other: Client, queue: str
 ) -> None:
     await client.publish(queue, b"a")

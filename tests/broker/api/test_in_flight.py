@@ -124,7 +124,9 @@ async def test_rejected_publishes_release_their_memory_reservation(client: Clien
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("queue")
-async def test_a_client_that_never_sends_its_requests_blocks_no_other(api: Api, client: Client, other: Client) -> None:
+async def test_client_that_never_sends_its_request_bodies_does_not_block_other_clients(
+    api: Api, client: Client, other: Client
+) -> None:
     async with unfinished_calls(api.address, SUBMIT, 20, headers=client.metadata):
         await wait_for(lambda: waiting(api.api_context.in_flight.receiving) == 18, what="only two are being read")
         await other.publish("q", BODY)
@@ -133,7 +135,7 @@ async def test_a_client_that_never_sends_its_requests_blocks_no_other(api: Api, 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("queue")
-async def test_clients_that_read_no_responses_hold_only_their_share_of_memory(
+async def test_session_that_does_not_read_its_responses_cannot_exhaust_the_response_memory_budget(
     api: Api, client: Client, other: Client
 ) -> None:
     for _ in range(6):

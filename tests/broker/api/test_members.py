@@ -226,7 +226,9 @@ async def test_member_status_reports_alarms_expiring_certificates_and_removal(ap
 
 
 # --- the verdict ---
-async def test_may_stop_allows_a_follower_based_on_the_leaders_view(api: Api, call: Call) -> None:
+async def test_safe_to_stop_check_allows_a_follower_if_the_leader_sees_a_quorum_without_it(
+    api: Api, call: Call
+) -> None:
     verdict = await call("MayStop", pb.MayStopRequest(id=2))
     assert (verdict.allowed, verdict.reason) == (True, pb.STOP_REASON_ALLOWED)
     assert list(verdict.evidence.fit_without_it) == [1, 3]
@@ -243,7 +245,7 @@ async def test_a_leader_must_transfer_leadership_before_it_stops(api: Api, call:
     assert verdict.evidence.hand_over_to in (2, 3)
 
 
-async def test_may_stop_returns_false_without_a_leader(api: Api, call: Call) -> None:
+async def test_safe_to_stop_check_returns_false_without_a_leader(api: Api, call: Call) -> None:
     api.log.leading = None
     verdict = await call("MayStop", pb.MayStopRequest(id=2))
     assert (verdict.allowed, verdict.reason) == (False, pb.STOP_REASON_VIEW_UNCONFIRMED)
@@ -302,7 +304,7 @@ async def test_member_too_old_for_the_state_version_is_not_added(api: Api, call:
     assert api.log.changes == []
 
 
-async def test_membership_changes_reach_the_leader_unmodified(api: Api, call: Call) -> None:
+async def test_promote_update_and_remove_rpcs_pass_their_arguments_to_the_raft_leader(api: Api, call: Call) -> None:
     await call("AddMember", pb.AddMemberRequest(address=NEW, expected_version=4))
     await call("PromoteMember", pb.PromoteMemberRequest(id=JOINER, expected_version=5))
     await call("UpdateMember", pb.UpdateMemberRequest(id=3, address="h:3", expected_version=6))

@@ -73,7 +73,7 @@ async def test_concurrent_guesses_are_throttled_like_sequential_ones(api: Api) -
     assert codes.count(grpc.StatusCode.UNAUTHENTICATED) == limits.FAILED_LOGINS_PER_MINUTE
 
 
-async def test_configured_password_does_not_reset_the_login_throttle(api: Api) -> None:
+async def test_basic_auth_with_the_configured_admin_password_does_not_reset_the_failed_login_count(api: Api) -> None:
     """The password may have been changed since, and an attacker may know the configured one."""
     async with Client(api.address) as somebody:
         for number in range(limits.FAILED_LOGINS_PER_MINUTE):
@@ -89,7 +89,7 @@ async def test_session_is_accepted_despite_an_authorization_header_from_a_proxy(
     assert (await call_as(client, "ListMembers", REQUESTS["ListMembers"])).membership.members
 
 
-async def test_without_a_leader_basic_auth_can_list_members_and_may_stop_returns_false(api: Api) -> None:
+async def test_without_a_leader_basic_auth_can_list_members_and_the_safe_to_stop_check_returns_false(api: Api) -> None:
     api.log.error, api.log.leading = NoLeader("nobody leads"), None
     async with Client(api.address) as nobody:
         nobody.metadata = basic(ADMIN, ADMIN_PASSWORD)

@@ -64,7 +64,9 @@ async def test_calls_that_never_read_their_response_block_no_other_client(
     assert [body for _, body in await client.fetch("q")] == [b"a"]
 
 
-async def test_evicting_a_request_that_just_timed_out_is_safe(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_evicting_an_unauthenticated_call_that_just_timed_out_still_raises_the_timeout_error(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(limits, "UNAUTHENTICATED_AWAITED_MAX", 1)
     strangers = UnauthenticatedCalls(PendingRequests(limits.MESSAGE_BYTES_MAX))
     late = asyncio.create_task(strangers.read_request(_Context(), deadline_s=0.0))
@@ -107,7 +109,9 @@ async def test_pending_requests_are_not_evicted_during_their_grace_period(monkey
     assert await asyncio.gather(*calls) == [b"request"] * len(calls)
 
 
-async def test_stream_requests_count_toward_the_pending_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_streaming_rpcs_count_toward_the_limit_of_unauthenticated_calls_awaiting_a_request(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(limits, "UNAUTHENTICATED_AWAITED_MAX", 1)
     monkeypatch.setattr(limits, "UNAUTHENTICATED_REQUEST_S_MIN", 0.0)
     awaited = PendingRequests(limits.MESSAGE_BYTES_MAX)
@@ -153,7 +157,9 @@ class _Context:
         return await self.request
 
 
-async def test_health_watchers_do_not_use_up_the_call_limit(api: Api, client: Client) -> None:
+async def test_health_watchers_at_the_unauthenticated_call_limit_do_not_block_authenticated_calls(
+    api: Api, client: Client
+) -> None:
     request = health_pb2.HealthCheckRequest()
     async with Client(api.address) as stranger:
         stub = health_pb2_grpc.HealthStub(stranger.channel)

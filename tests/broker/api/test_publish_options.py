@@ -75,7 +75,7 @@ async def test_publish_frame_needs_state_version_3_only_for_options_exchanges_or
         assert versions.required_state_version(last_frame(api)) == version, request
 
 
-async def test_empty_body_stays_rejected_when_its_frame_is_resent_after_an_upgrade(
+async def test_message_rejected_for_an_empty_body_is_rejected_again_when_resent_after_an_upgrade(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     request = frame(1, b"", b"stored")
@@ -122,7 +122,7 @@ async def test_an_invalid_option_rejects_only_its_message(api: Api, client: Clie
 
 
 @pytest.mark.usefixtures("in_1970")
-async def test_a_delivery_time_too_far_ahead_is_still_rejected_when_its_frame_is_resent(api: Api, client: Client):
+async def test_message_rejected_for_too_long_a_delay_is_rejected_again_when_resent_later(api: Api, client: Client):
     too_far_ms = api.clock.wall_ms() + limits.DELAY_MS_MAX + 60_000
     request = routed_frame(1, b"1", b"2", deliver_at_ms=[0, too_far_ms])
     for _ in range(2):
@@ -132,7 +132,7 @@ async def test_a_delivery_time_too_far_ahead_is_still_rejected_when_its_frame_is
     assert [body for _, body in await client.fetch("q")] == [b"1"]
 
 
-async def test_an_inconsistent_frame_ends_the_stream(client: Client) -> None:
+async def test_inconsistent_frame_fails_the_publish_rpc(client: Client) -> None:
     rows = limits.MARKED_ROWS_MAX + 1
     nested = routed_frame(1, b"x")
     with_unknown_field(nested.destinations[0])
@@ -174,7 +174,7 @@ async def test_confirm_names_the_full_queue_that_was_skipped(api: Api, client: C
     assert len(await client.fetch("q")) == 3
 
 
-def test_skipped_queues_are_reported_only_for_stored_messages() -> None:
+def test_confirm_reports_skipped_full_queues_only_for_messages_that_were_not_rejected() -> None:
     rows = [EnqueueRun(0, 2, 1), EnqueueRun(0, 1, 1), EnqueueRun(1, 1, 1), EnqueueRun(0, 4, 1)]
     keys = (
         KeyRejected(0, Rejected(Reason.SKIPPED, "small"), stored=1),
@@ -186,7 +186,7 @@ def test_skipped_queues_are_reported_only_for_stored_messages() -> None:
     assert skipped == [(11, 1, "small"), (14, 2, "small")]
 
 
-def test_ready_message_counts_are_per_exchange_and_exclude_delayed_messages() -> None:
+def test_ready_messages_of_a_publish_are_counted_by_routing_key_and_exchange_excluding_delayed_ones() -> None:
     runs = (EnqueueRun(0, 2, 0), EnqueueRun(1, 3, 0), EnqueueRun(1, 4, 0), EnqueueRun(0, 5, 0))
     marks = (
         NO_DELIVERY_OPTIONS,

@@ -71,7 +71,7 @@ async def test_next_frame_is_stored_after_all_parts_of_a_split_frame() -> None:
 
 @pytest.mark.parametrize("parts_stored", [1, 4, 8, 10])
 @pytest.mark.parametrize("later_cost_max", [12, 70, 10_000])
-async def test_resent_frame_has_the_same_outcome_however_it_is_split(
+async def test_resent_publish_frame_has_the_same_outcome_however_it_is_split_into_log_entries(
     monkeypatch: pytest.MonkeyPatch, parts_stored: int, later_cost_max: int
 ) -> None:
     async with serving_api() as api, api.client() as client:

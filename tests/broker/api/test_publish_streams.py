@@ -110,7 +110,7 @@ async def test_resent_frame_is_stored_once(client: Client) -> None:
         ),
     ],
 )
-async def test_malformed_frame_ends_the_stream_with_its_cause(
+async def test_malformed_frame_fails_the_publish_rpc_with_the_cause(
     client: Client, request_: pb.PublishRequest, text: str
 ) -> None:
     async with stream(client, "Publish") as publish:
@@ -119,14 +119,14 @@ async def test_malformed_frame_ends_the_stream_with_its_cause(
     assert await client.fetch("q") == []
 
 
-async def test_disk_alarm_ends_the_stream_with_its_reason(api: Api, client: Client) -> None:
+async def test_disk_alarm_fails_the_publish_rpc_with_the_alarm_reason(api: Api, client: Client) -> None:
     api.log.short = ResourceAlarm(2, Resource.DISK)
     async with stream(client, "Publish") as publish:
         await publish.write(frame(1, b"x"))
         assert await publish.fails_with() == (grpc.StatusCode.RESOURCE_EXHAUSTED, "disk is almost full on member 2")
 
 
-async def test_a_stream_without_a_session_is_rejected(client: Client) -> None:
+async def test_streaming_rpc_without_a_session_is_rejected(client: Client) -> None:
     client.metadata = ()
     async with stream(client, "Publish") as publish:
         assert await publish.fails_with() == (grpc.StatusCode.UNAUTHENTICATED, "no valid auth token provided")
@@ -171,7 +171,7 @@ async def test_publisher_of_large_messages_gets_backpressure(api: Api, client: C
 
 
 @pytest.mark.slow
-async def test_unread_stream_data_is_bounded(api: Api, client: Client) -> None:
+async def test_unread_data_of_a_streaming_rpc_is_bounded(api: Api, client: Client) -> None:
     body, sent = b"x" * 500_000, 0
     async with stream(client, "Publish") as publish:
         for number in range(1, 100):  # gRPC learns how much the connection carries
@@ -209,7 +209,7 @@ async def test_idle_publish_rpc_does_not_keep_its_last_frame_in_memory(client: C
         assert tracemalloc.get_traced_memory()[0] < 5_000_000
 
 
-async def test_frame_arriving_after_its_stream_ended_is_drained_and_discarded(api: Api) -> None:
+async def test_frame_arriving_after_its_rpc_ended_is_read_and_discarded(api: Api) -> None:
     """Otherwise gRPC would never free it."""
     is_reading, arrives, is_read = asyncio.Event(), asyncio.Event(), asyncio.Event()
 

@@ -85,7 +85,7 @@ async def test_permission_is_checked_before_existence_and_denies_the_whole_batch
     assert published(api) == []
 
 
-async def test_batch_with_too_many_body_size_changes_is_rejected_before_replication(
+async def test_batch_exceeding_the_run_length_encoding_limit_is_rejected_before_replication(
     api: Api, client: Client, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "PUBLISHED_RUNS_MAX", 2)

@@ -116,7 +116,7 @@ async def test_thousands_of_concurrent_calls_all_get_a_response(
 
 
 # --- health ---
-async def test_health_check_follows_set_serving_and_rejects_unknown_services(
+async def test_health_check_reports_the_current_serving_status_and_rejects_unknown_services(
     api: Api, channel: grpc.aio.Channel
 ) -> None:
     for service in ("", "MQ.MQEndpoints", "sybline.v1.Admin"):

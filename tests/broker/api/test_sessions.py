@@ -351,7 +351,7 @@ async def test_logout_at_another_member_applies_immediately(api: Api, client: Cl
 
 
 # --- who leads ---
-async def test_leader_check_is_true_only_with_a_quorum(api: Api, stranger: Client) -> None:
+async def test_is_leader_rpc_returns_true_only_if_a_quorum_confirms_the_leadership(api: Api, stranger: Client) -> None:
     assert await stranger.is_leader()
     api.log.quorum_confirmed = False
     assert not await stranger.is_leader()
@@ -359,7 +359,7 @@ async def test_leader_check_is_true_only_with_a_quorum(api: Api, stranger: Clien
     assert not await stranger.is_leader()
 
 
-async def test_without_a_leader_the_leader_check_succeeds_with_false(
+async def test_is_leader_rpc_returns_false_instead_of_an_error_when_there_is_no_leader(
     api: Api, stranger: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked_s: list[float] = []
@@ -378,7 +378,7 @@ async def test_without_a_leader_the_leader_check_succeeds_with_false(
     assert asked_s[1] < 29.0, "answers before its caller gives up"
 
 
-async def test_leader_check_is_true_for_a_member_elected_during_the_call(api: Api, stranger: Client) -> None:
+async def test_is_leader_rpc_returns_true_on_a_member_elected_during_the_call(api: Api, stranger: Client) -> None:
     """The previous leader has died, so returning false would leave the client without a member."""
 
     async def elected(*, deadline_s: float, note: bytes = b"") -> bytes:
@@ -390,7 +390,7 @@ async def test_leader_check_is_true_for_a_member_elected_during_the_call(api: Ap
     assert await stranger.is_leader()
 
 
-async def test_leader_check_is_true_on_every_member_behind_a_shared_address(api: Api, stranger: Client) -> None:
+async def test_is_leader_rpc_returns_true_on_followers_behind_a_load_balancer(api: Api, stranger: Client) -> None:
     api.has_shared_address = True
     api.log.is_leader = False
     assert await stranger.is_leader()
@@ -401,7 +401,7 @@ async def test_leader_check_is_true_on_every_member_behind_a_shared_address(api:
 
 
 @pytest.mark.parametrize(("is_shared", "connected"), [(True, 9), (False, 3)])
-async def test_legacy_clients_behind_a_load_balancer_all_connect_only_with_shared_address_set(
+async def test_legacy_clients_behind_a_load_balancer_connect_reliably_only_with_the_shared_address_setting(
     *, is_shared: bool, connected: int
 ) -> None:
     async with contextlib.AsyncExitStack() as members:

@@ -86,7 +86,7 @@ def test_replication_errors_state_whether_the_command_was_applied(
     assert (error.retry_after_s is not None) == (code in ("UNAVAILABLE", "RESOURCE_EXHAUSTED"))
 
 
-def test_no_leader_text_is_used_only_when_there_is_no_leader() -> None:
+def test_legacy_non_leader_error_text_is_used_only_when_there_is_no_leader() -> None:
     text = "cannot communicate with non-leader nodes"
     assert to_call_error(NoLeader("none"), 1.0).text == text
     others = (Behind, Overloaded, NotProposed, OutcomeUnknown, DeadlinePassed)

@@ -55,7 +55,9 @@ async def client(api: Api) -> AsyncIterator[Client]:
         yield logged_in
 
 
-async def test_redis_session_enters_the_replicated_state_only_with_its_first_fetch(api: Api, client: Client) -> None:
+async def test_session_stored_in_redis_is_added_to_the_raft_state_only_on_its_first_fetch(
+    api: Api, client: Client
+) -> None:
     before = api.log.machine.session_count()
     await client.create_queue("q")
     await client.publish("q", b"a")
@@ -67,7 +69,7 @@ async def test_redis_session_enters_the_replicated_state_only_with_its_first_fet
     api.log.machine.check_invariants()
 
 
-async def test_redis_key_is_the_token_hash_and_expires_after_the_resume_window(
+async def test_redis_does_not_store_the_plain_token_and_its_key_expires_when_the_session_cannot_be_resumed(
     redis: RedisServer, options: StoreOptions, client: Client
 ) -> None:
     token = dict(client.metadata)["syb-token"]
@@ -163,7 +165,7 @@ async def test_session_can_renew_its_token_and_end_the_users_other_sessions(api:
         await client.create_queue("q")
 
 
-async def test_stream_ends_when_its_token_expires(api: Api, client: Client) -> None:
+async def test_streaming_rpc_ends_when_its_token_expires(api: Api, client: Client) -> None:
     await client.create_queue("q")
     api.log.advance(TOKEN_S - 0.1)
     stream = client.channel.stream_stream("/sybline.v1.Streams/Publish")(metadata=client.metadata)

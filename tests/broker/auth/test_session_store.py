@@ -366,7 +366,7 @@ async def until_healthy(store: SessionStore) -> None:
 
 
 @pytest.mark.usefixtures("redis_has_time")
-async def test_the_first_write_after_a_failover_behind_one_address_succeeds(tmp_path: Path) -> None:
+async def test_first_write_succeeds_after_the_redis_endpoint_fails_over_to_a_new_primary(tmp_path: Path) -> None:
     old, new = RedisServer(tmp_path / "old"), RedisServer(tmp_path / "new")
     with running(old, new):
         async with Endpoint(old) as endpoint, opened(StoreOptions("single", (endpoint.address,), "r")) as store:

@@ -24,7 +24,7 @@ def latest(*listed: ListedBackup, **options: str) -> Manifest:
     return choose_backup(listed, "latest", "the store", **options)
 
 
-def test_latest_backup_is_chosen_by_restore_lineage_and_not_by_timestamp() -> None:
+def test_backup_of_a_restored_cluster_is_newer_than_those_of_its_source_cluster_regardless_of_timestamps() -> None:
     last = backup(C, 40, 2, BackupOrigin(B, 35))  # recovered from a member that was ahead of the last backup
     listed = (
         backup(A, 10, 9),

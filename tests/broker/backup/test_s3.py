@@ -137,7 +137,9 @@ def test_no_error_prints_a_credential(server: FaultyS3) -> None:
 
 
 @pytest.mark.parametrize("kind", ["IRSA", "pod identity"])
-def test_the_token_of_a_service_account_is_exchanged_for_keys(server: FaultyS3, tmp_path: Path, kind: str) -> None:
+def test_service_account_token_is_exchanged_for_temporary_aws_credentials(
+    server: FaultyS3, tmp_path: Path, kind: str
+) -> None:
     (token := tmp_path / "token").write_text("of-the-account")
     variables = {
         "IRSA": {

@@ -105,7 +105,7 @@ async def test_countdowns_always_use_delayed_delivery_if_a_nack_would_lose_the_t
         ({}, {"ignore_result": True, "countdown": 3_600, "expiration": 3_610}, 10),
     ],
 )
-async def test_an_expired_task_leaves_its_queue(
+async def test_expired_task_is_removed_after_its_grace_period(
     api: Api, options: dict[str, Any], task: dict[str, Any], expires_after_s: float
 ) -> None:
     await use(api, lambda connection: send(connection, 1, **{"expiration": 10} | task), transport_options=options)

@@ -14,7 +14,7 @@ def lease(*, is_lost: bool = False) -> Mock:
 
 
 @pytest.mark.parametrize("is_lost", [False, True])
-def test_a_message_that_was_cancelled_or_lost_in_the_inbox_is_not_dispatched(is_lost: bool) -> None:
+def test_buffered_message_is_not_dispatched_if_its_consumer_was_cancelled_or_its_lease_was_lost(is_lost: bool) -> None:
     """Otherwise the worker would run a task that its queue delivers again."""
     inbox, subscription, arrived, deliver = Inbox(), Subscription("tasks", Mock()), lease(is_lost=is_lost), Mock()
     inbox._put(subscription, arrived, deliver)

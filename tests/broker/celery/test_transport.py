@@ -92,7 +92,7 @@ async def test_sending_a_task_recreates_its_deleted_queue(api: Api) -> None:
     assert await use(api, program) == [2]
 
 
-async def test_stale_queue_of_release_0_2_0_does_not_block_control_commands(api: Api) -> None:
+async def test_full_temporary_queue_left_by_a_0_2_0_worker_does_not_block_celery_control_commands(api: Api) -> None:
     commands = Exchange("commands", "fanout", durable=False)
 
     def abandon(connection: Connection) -> None:
@@ -177,7 +177,7 @@ async def test_unreachable_member_is_reported_immediately() -> None:
             await asyncio.to_thread(Connection(f"sybline://shop@{address}").transport.establish_connection)
 
 
-async def test_cancelled_consumer_keeps_only_messages_in_progress(api: Api) -> None:
+async def test_cancelling_a_consumer_requeues_prefetched_messages_but_not_those_being_processed(api: Api) -> None:
     def program(connection: Connection) -> list[Any]:
         queue, held = Queue("shared"), []
         consumer = Consumer(connection, [queue], callbacks=[lambda _, message: held.append(message)], prefetch_count=4)
@@ -274,7 +274,7 @@ async def test_documented_role_is_sufficient_for_a_worker(api: Api) -> None:
     assert await use(api, program, user="shop:shop") == (1, 1, None)
 
 
-async def test_role_limited_to_the_routing_keys_of_release_0_2_0_still_works(api: Api) -> None:
+async def test_role_with_a_release_0_2_0_style_routing_key_permission_can_still_publish(api: Api) -> None:
     role = {"role": "sender", "actions": {"SubmitBatchedMessages": "allow:orders/paid"}}
     async with api.client() as admin:
         await admin.call("CreateRole", mq_pb2.CreateRoleRequest(role=json.dumps(role)))
@@ -380,7 +380,7 @@ def hold_one(connection: Connection, queue: str, prefetch: int) -> list[Any]:
     return held
 
 
-async def test_a_message_that_is_redelivered_to_its_holder_is_not_dispatched_twice(api: Api) -> None:
+async def test_message_redelivered_to_the_worker_still_processing_it_is_not_dispatched_twice(api: Api) -> None:
     loop = asyncio.get_running_loop()
 
     def program(connection: Connection) -> list[Any]:

@@ -154,7 +154,7 @@ async def test_redeclaring_a_cli_created_exchange_as_internal_fails_with_406(cha
     assert (await channel.ask("exchange.declare", exchange="x", internal=True))["reply_code"] == 406
 
 
-async def test_an_exchange_that_is_its_own_alternate_does_not_block_definitions(
+async def test_definitions_apply_succeeds_if_an_exchange_is_its_own_alternate_exchange(
     channel: Channel, typed: Typed, tmp_path: Path
 ) -> None:
     await channel.call("exchange.declare", exchange="x", arguments={"alternate-exchange": "x"})

@@ -41,7 +41,7 @@ def test_invalid_arguments_are_reported(arguments: list[str], told: str, capsys:
     assert told in capsys.readouterr().err
 
 
-def test_fleet_benchmark_needs_a_consumer_for_each_queue(
+def test_bench_fleet_rejects_fewer_consumers_than_queues(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("SYB_PASSWORD", "unused")

@@ -109,7 +109,7 @@ def test_invalid_environment_variable_is_reported(
 
 
 @pytest.mark.slow
-async def test_whitespace_around_a_secret_is_stripped_unless_the_password_has_it(
+async def test_whitespace_around_a_secret_is_ignored_unless_it_is_part_of_the_stored_password(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with serving_api() as api:

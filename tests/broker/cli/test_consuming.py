@@ -159,7 +159,7 @@ async def test_peek_keeps_the_order_and_counts_no_attempt(
     assert await left(api) == MESSAGES
 
 
-async def test_token_login_reports_a_missing_queue_as_queue_not_found(api: Api) -> None:
+async def test_missing_queue_is_reported_as_queue_not_found_when_a_token_is_used(api: Api) -> None:
     async with api.client() as client, connect(api) as broker:
         await broker.delete_queue("orders")
         process = await start(api, SYB_TOKEN=dict(client.metadata)["syb-token"])
@@ -167,7 +167,7 @@ async def test_token_login_reports_a_missing_queue_as_queue_not_found(api: Api) 
     assert b"QUEUE_NOT_FOUND" in told
 
 
-async def test_peek_is_rejected_with_a_token_because_its_session_outlives_the_command(api: Api) -> None:
+async def test_with_a_session_token_peek_is_rejected_and_unread_messages_stay_unacked_after_exit(api: Api) -> None:
     async with api.client() as client:
         token = dict(client.metadata)["syb-token"]
         process = await start(api, "--peek", SYB_TOKEN=token)

@@ -305,7 +305,7 @@ async def test_apply_enables_a_disabled_user_only_with_explicit_disabled_false(
         assert ("DENY" in api.log.machine.vhost(0).user("shop").roles) == (value == "true")
 
 
-async def test_only_a_new_dead_letter_queue_inherits_the_consumer_access_list(
+async def test_dead_letter_queue_inherits_the_consumer_access_list_only_at_creation(
     api: Api, typed: Typed, file: Path
 ) -> None:
     await api.add_user("ann")

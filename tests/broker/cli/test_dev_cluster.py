@@ -50,7 +50,7 @@ def test_members_get_valid_and_consistent_settings(options: DevOptions) -> None:
     assert len({settings.admin.password.get_secret_value() for settings in every}) == 1
 
 
-def test_guest_option_excludes_all_interfaces_and_restricts_rest_origins(options: DevOptions) -> None:
+def test_guest_flag_conflicts_with_the_all_interfaces_flag_and_restricts_rest_origins(options: DevOptions) -> None:
     with pytest.raises(DevError, match="--guest and --all-interfaces are mutually exclusive"):
         plan(replace(options, with_guest=True, on_all_interfaces=True))
     first = plan(replace(options, with_guest=True))[0]
@@ -118,7 +118,9 @@ def test_amqp_avoids_standard_ports_that_other_options_use(options: DevOptions, 
     assert (len({*ports, *range(standard - 1, standard + 3)}), len(warnings)) == (7, 3)
 
 
-def test_a_cluster_on_other_ports_leaves_the_standard_amqp_ports_free(options: DevOptions, standard: int) -> None:
+def test_dev_cluster_with_a_custom_grpc_port_does_not_use_the_standard_amqp_ports(
+    options: DevOptions, standard: int
+) -> None:
     ports, warnings = amqp_ports(replace(options, grpc_port=options.grpc_port + 1))
     assert (len({*ports, *range(standard, standard + 3)}), warnings) == (6, [])
 

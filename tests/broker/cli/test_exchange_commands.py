@@ -108,7 +108,7 @@ async def test_bindings_of_omitted_queues_are_kept_without_the_delete_flag(api: 
         ("fanout", "direct", "exchange rest: kind cannot change from fanout"),
     ],
 )
-async def test_a_file_that_cannot_be_applied_changes_nothing(
+async def test_definitions_file_that_cannot_be_applied_changes_nothing(
     api: Api, typed: Typed, file: Path, *, old: str, new: str, error: str
 ) -> None:
     api.log.apply(DeclareExchange(api.admin, "rest", "fanout"))
@@ -139,7 +139,7 @@ def test_an_invalid_exchange_in_a_file_is_reported(exchange: str, error: str) ->
         check_rules("file", parse_text("file", f"exchanges:\n  {exchange}\n".encode(), str.encode))
 
 
-async def test_a_trace_prints_the_route_as_the_manual_shows_it(api: Api, typed: Typed) -> None:
+async def test_route_trace_output_matches_the_manual(api: Api, typed: Typed) -> None:
     declare_queue(api, "lost")
     api.log.apply(DeclareExchange(api.admin, "unrouted", "fanout"))
     api.log.apply(AddBinding(api.admin, "unrouted", "", "lost"))

@@ -38,7 +38,7 @@ async def test_import_repair_does_not_recreate_deleted_objects(typed: Typed, rep
         ('{"delivery-limit":5,"dead-letter-exchange":"dead"}', "dead_letter_exchange: dead -> none"),
     ],
 )
-async def test_import_repair_skips_a_queue_if_a_newer_policy_would_make_it_lose_messages(
+async def test_import_repair_skips_a_queue_that_would_lose_messages_under_a_policy_added_since_the_import(
     typed: Typed, repair: str, policy: str, loss: str
 ) -> None:
     assert (await typed(f"policies set later audit {policy}"))[0] == 0

@@ -127,7 +127,7 @@ async def test_local_view_works_without_a_leader(
     )
 
 
-async def test_status_and_may_stop_work_without_a_leader(
+async def test_status_and_may_stop_commands_work_without_a_leader(
     api: Api, run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
     lose_leader(api)
@@ -294,7 +294,9 @@ async def test_expected_version_option_is_sent_unchanged(api: Api, run: Run) -> 
 
 
 @pytest.mark.parametrize("lost", [OutcomeUnknown("x"), DeadlinePassed("x")])
-async def test_a_change_whose_reply_was_lost_counts_as_applied_once(api: Api, run: Run, lost: OutcomeUnknown) -> None:
+async def test_membership_change_retried_after_a_lost_reply_succeeds_and_is_applied_once(
+    api: Api, run: Run, lost: OutcomeUnknown
+) -> None:
     api.log.lost_change = lost
     assert await run("remove", "3") == 0
     assert api.log.configuration.version == 5

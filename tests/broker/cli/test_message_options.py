@@ -60,7 +60,7 @@ async def test_each_publish_flag_sets_its_message_option(api: Api, run: Run) -> 
         assert (message.body, message.routing_key, message.priority, message.group) == (b"", "a.b", 7, "g")
 
 
-async def test_consume_stands_by_for_a_single_active_consumer_and_then_drains_the_queue(
+async def test_consume_command_gets_messages_only_after_the_single_active_consumer_closes(
     api: Api, run: Run, capfd: pytest.CaptureFixture[str]
 ) -> None:
     async with connect(api) as broker:

@@ -65,7 +65,7 @@ async def test_invalid_apply_user_request_is_rejected_with_its_cause(
 
 
 @pytest.mark.slow
-async def test_commands_show_the_owner_and_definitions_leave_owned_objects_alone(
+async def test_cli_shows_the_owner_of_operator_managed_objects_and_definitions_apply_skips_them(
     client: Client, typed: Typed, tmp_path: Path
 ) -> None:
     await apply_user(client, "secret", rights=[{"action": "GetMessages", "allow": ["orders"]}])

@@ -13,7 +13,7 @@ from tests.support.api_server import Api
 pytestmark = pytest.mark.slow
 
 
-async def test_pause_warns_of_message_loss_and_listings_show_why_delivery_is_held(typed: Typed) -> None:
+async def test_pausing_warns_of_ttl_and_overflow_losses_and_listings_show_the_queue_as_paused(typed: Typed) -> None:
     await typed("queues create q --message-ttl 1h --overflow drop_oldest --rate-limit 100/m")
     await typed("publish q job")
     status, text = await typed("queues pause q")

@@ -48,7 +48,9 @@ async def apply(typed: Typed, folder: Path, queues: dict[str, Any], flags: str =
 
 
 # --- declaring and changing ---
-async def test_declaration_matches_the_current_or_the_original_options(api: Api, broker: sybline.Broker) -> None:
+async def test_redeclaring_an_updated_queue_accepts_its_current_or_its_original_options(
+    api: Api, broker: sybline.Broker
+) -> None:
     await broker.create_queue("q", message_ttl_ms=1_000, max_priority=2)
     await broker.update_queue("q", message_ttl_ms=2_000)
     matching: list[dict[str, Any]] = [{}, {"max_priority": 2}, {"message_ttl_ms": 1_000}, {"message_ttl_ms": 2_000}]
@@ -260,7 +262,9 @@ async def test_definitions_apply_resets_queue_options_that_the_file_omits(
     assert "options of queue q (overflow: reject -> skip; message_ttl_ms: 1m -> 0)" in text
 
 
-async def test_an_invalid_file_changes_nothing(api: Api, broker: sybline.Broker, typed: Typed, tmp_path: Path) -> None:
+async def test_invalid_definitions_file_changes_nothing(
+    api: Api, broker: sybline.Broker, typed: Typed, tmp_path: Path
+) -> None:
     await broker.create_queue("q", max_priority=2)
     cases: list[tuple[dict[str, Any], str]] = [
         ({"q": {}}, "queue q: max_priority is 2 and cannot change"),

@@ -82,7 +82,9 @@ def test_recovery_requires_the_confirmation_token(tmp_path: Path, capsys: pytest
     assert read_survivor(RealFiles(), tmp_path / "one") == before
 
 
-def test_sole_voter_must_be_one_of_the_given_directories(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_make_sole_voter_option_must_name_one_of_the_given_data_directories(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     one = store(tmp_path / "one", 1, entries=12)
     assert main(["recover", one, "--make-sole-voter", str(tmp_path / "two")]) == 2
     assert "is not among the directories" in capsys.readouterr().err

@@ -75,7 +75,7 @@ def scrape(api: Api) -> dict[str, float]:
 
 @pytest.mark.parametrize("ending", ["time", "administrator", "disk"])
 @pytest.mark.usefixtures("broker")
-async def test_shortened_retention_deletes_only_after_the_grace_period_a_trim_or_a_disk_alarm(
+async def test_shortened_retention_deletes_messages_only_after_a_grace_period_or_a_manual_trim_or_on_low_disk(
     api: Api, typed: Typed, ending: str
 ) -> None:
     await typed("queues update s --retention 1d")
@@ -106,13 +106,17 @@ async def test_lagging_reader_is_reported_before_and_after_retention_deletes_unr
     assert scrape(api)['sybline_stream_reader_missed_messages{queue="s",reader="r"}'] == 1
 
 
-async def test_closing_an_unnamed_reader_counts_no_skipped_messages(api: Api, broker: sybline.Broker) -> None:
+async def test_closing_an_unnamed_stream_reader_does_not_increase_the_skipped_messages_metric(
+    api: Api, broker: sybline.Broker
+) -> None:
     async with broker.consume("s", start="first") as reader:
         await (await anext(reader)).ack()
     assert scrape(api)['sybline_stream_skipped_messages_total{queue="s"}'] == 0
 
 
-async def test_reader_overtaken_by_retention_is_notified_and_counted(api: Api, broker: sybline.Broker) -> None:
+async def test_unread_messages_deleted_by_retention_are_reported_as_missed_to_the_reader_and_in_metrics(
+    api: Api, broker: sybline.Broker
+) -> None:
     async with broker.consume("s", start="first", reader="r", prefetch=1) as reader:
         first = await anext(reader)
         api.log.advance(45)
@@ -168,7 +172,7 @@ async def test_a_redrive_from_a_stream_is_rejected(broker: sybline.Broker, typed
     assert (status, "replay" in printed) == (1, True), printed
 
 
-async def test_policy_adds_no_implicit_limit_to_a_stream(api: Api, typed: Typed) -> None:
+async def test_max_age_policy_adds_no_default_length_limit_to_a_stream_queue(api: Api, typed: Typed) -> None:
     assert (await typed("queues create s --type stream"))[0] == 0
     assert (await typed('policies set p s {"max-age":"1h"}'))[0] == 0
     shown = (await typed("queues show s"))[1]

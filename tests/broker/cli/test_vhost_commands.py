@@ -38,7 +38,7 @@ async def test_vhost_update_keeps_unspecified_options(typed: Typed) -> None:
     ]
 
 
-async def test_vhost_max_share_is_shown_and_exported_until_unset(typed: Typed) -> None:
+async def test_vhost_max_share_option_is_shown_and_exported_until_unset(typed: Typed) -> None:
     await succeeds(typed, "vhosts create shop --max-share 10")
     assert (await succeeds(typed, "vhosts update shop --tag eu"))[1] == "shop 0 0 B 0 0% of 10% eu"
     assert "max_share: 10" in " ".join(await succeeds(typed, "definitions export"))
@@ -137,7 +137,9 @@ async def test_recreated_virtual_host_does_not_inherit_old_permissions(typed: Ty
     assert [(await typed(f"users may ann SubmitMessage {key} --vhost shop"))[0] for key in "ab"] == [1, 0]
 
 
-async def test_a_removed_user_leaves_no_role_of_a_deleted_virtual_host(typed: Typed, tmp_path: Path) -> None:
+async def test_removing_a_user_deletes_its_generated_role_even_if_the_virtual_host_was_deleted(
+    typed: Typed, tmp_path: Path
+) -> None:
     (tmp_path / "password").write_text("battery staple")
     await succeeds(typed, "roles put user.anna --allow Ack")
     await succeeds(typed, "vhosts create shop")

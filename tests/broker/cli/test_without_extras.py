@@ -107,6 +107,6 @@ async def test_command_that_needs_a_missing_package_extra_names_it(command: str,
     assert f"install sybline[{extra}], not only sybline" in err
 
 
-async def test_the_current_crds_are_printed_without_an_extra(tmp_path: Path) -> None:
+async def test_crd_command_prints_the_current_crds_without_optional_dependencies(tmp_path: Path) -> None:
     printed = await run(tmp_path, "sybline_operator.__main__", "crd")
     assert printed == (0, "---\n".join(read_crds()), ""), "run `make manifest`"

@@ -42,7 +42,7 @@ async def test_ack_after_lease_expiry_raises_and_is_logged(
     assert caplog.messages == ["queue 'q': the lease of 1 messages expired before their ack or nack"]
 
 
-async def test_an_ack_on_a_broken_stream_reports_whether_it_may_be_stored(
+async def test_ack_on_a_failed_consume_rpc_has_an_unknown_outcome_only_if_it_was_sent(
     relay: Relay, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(subscription, "SUSPENDED_S", 0.0)
@@ -130,7 +130,7 @@ async def test_keepalives_continue_during_processing_and_detect_an_unresponsive_
         relay.flows.set()
 
 
-async def test_a_member_that_never_responds_to_keepalives_keeps_its_stream(
+async def test_consume_rpc_stays_open_with_an_old_member_that_does_not_support_keepalives(
     broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Members of 0.2.0 do not know the field."""
@@ -153,7 +153,7 @@ async def test_a_member_that_never_responds_to_keepalives_keeps_its_stream(
     await message.ack()
 
 
-async def test_message_redelivered_on_the_same_stream_may_be_acked_twice(api: Api, broker: sybline.Broker) -> None:
+async def test_message_redelivered_on_the_same_consume_rpc_may_be_acked_twice(api: Api, broker: sybline.Broker) -> None:
     await broker.publish("q", b"1")
     async with broker.consume("q", prefetch=2) as messages:
         first = await anext(messages)

@@ -110,7 +110,7 @@ async def test_a_message_reports_when_it_was_published_and_how_it_became_a_dead_
     assert rejected.dead_letter == ("work", "discarded", 0, None, times[2])
 
 
-async def test_a_message_nacked_with_a_delay_returns_after_it_and_blocks_no_other(
+async def test_message_nacked_with_a_delay_is_redelivered_after_the_delay_without_blocking_others(
     api: Api, broker: sybline.Broker
 ) -> None:
     for body in (b"1", b"2", b"3"):
@@ -292,7 +292,7 @@ async def test_buffered_messages_are_requeued_when_a_consumer_closes(api: Api, b
     assert (stats.ready, stats.leased) == (2, 0)
 
 
-async def test_committed_ack_survives_a_broken_stream(
+async def test_committed_ack_survives_a_consume_rpc_failure(
     api: Api, broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(subscription, "SUSPENDED_S", 0.0)
@@ -307,7 +307,9 @@ async def test_committed_ack_survives_a_broken_stream(
         assert not done.is_lost
 
 
-async def test_an_ack_after_the_lease_has_expired_does_not_count_as_stored(api: Api, broker: sybline.Broker) -> None:
+async def test_message_acked_after_redelivery_to_another_consumer_is_flagged_as_lost(
+    api: Api, broker: sybline.Broker
+) -> None:
     for _ in range(2):
         await broker.publish("q", b"x")
     async with broker.consume("q", prefetch=1) as consumer:
@@ -322,7 +324,7 @@ async def test_an_ack_after_the_lease_has_expired_does_not_count_as_stored(api: 
             assert (late.is_lost, in_time.is_lost) == (True, False)
 
 
-async def test_consumer_that_cannot_resume_reconnects_when_its_member_stops(
+async def test_consumer_reconnects_on_member_shutdown_even_without_server_support_for_resuming(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(subscription, "RESUMABLE_KEY", "unknown")
@@ -346,7 +348,7 @@ async def test_consumer_that_cannot_resume_reconnects_when_its_member_stops(
         assert total(api) == 0
 
 
-async def test_reconnect_backoff_resets_after_a_working_stream(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_reconnect_backoff_resets_after_a_working_consume_rpc(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(subscription, "PAUSE_S", (0.001, 3_600.0))  # twice as long after each of 30 streams: for ever
     member = MemoryMember()
     broker = Broker(Access(("memory:0",), USER, "", token=USER), open_channel=lambda *_: member)

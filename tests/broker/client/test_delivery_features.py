@@ -83,7 +83,7 @@ async def test_two_dead_letters_of_one_message_have_their_own_ids_and_histories(
     assert (await broker.queue_info("dead")).ready == 0
 
 
-async def test_only_acks_of_grouped_messages_request_an_immediate_confirm(
+async def test_client_requests_immediate_ack_confirmation_only_for_messages_in_a_message_group(
     broker: sybline.Broker, member: RecordingMember
 ) -> None:
     for queue, group in (("plain", ""), ("grouped", "g")):
@@ -94,7 +94,7 @@ async def test_only_acks_of_grouped_messages_request_an_immediate_confirm(
     assert [request.awaits_answer for request in member.requests if request.done.ids] == [False, True]
 
 
-async def test_a_consumer_keeps_its_exclusive_queue_when_its_stream_breaks(
+async def test_consumer_keeps_its_exclusive_queue_when_its_consume_rpc_fails(
     broker: sybline.Broker, member: RecordingMember
 ) -> None:
     await broker.create_queue("mine", exclusive=True)

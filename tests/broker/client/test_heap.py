@@ -26,6 +26,6 @@ print(asyncio.run(new_pages()) * resource.getpagesize() / FRAME_BYTES)
 
 
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="other C libraries have other heaps")
-def test_frames_reuse_heap_memory() -> None:
+def test_frame_buffers_reuse_heap_memory_without_page_faults() -> None:
     done = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True, timeout=60, check=True)
     assert float(done.stdout) < 10, "frames for which the system gave new pages"

@@ -109,7 +109,7 @@ with connect() as broker:
 
 
 @pytest.mark.slow
-async def test_forked_child_connects_and_holds_no_leases_of_its_dead_parent(api: Api) -> None:
+async def test_forked_child_can_publish_and_does_not_block_redelivery_of_its_killed_parents_messages(api: Api) -> None:
     environment = {"PATH": os.environ["PATH"], "SYB_PASSWORD": ADMIN_PASSWORD, "ADDRESS": api.address, "ADMIN": ADMIN}
     async with asyncio.timeout(2 * WAIT_S), connect(api.address) as broker:
         await broker.create_queue("q")
@@ -154,7 +154,7 @@ async def test_calls_above_max_concurrent_streams_wait(api: Api) -> None:
         await asyncio.gather(*(broker._connection.ask("Accounts.WhoAmI", WhoAmIRequest()) for _ in range(10)))
 
 
-async def test_any_data_counts_as_the_response_to_a_ping(api: Api) -> None:
+async def test_any_received_data_prevents_a_keepalive_ping_timeout(api: Api) -> None:
     async with asyncio.timeout(WAIT_S), connect(api.address) as broker:
         (connection,) = broker._connection.members.get().channel._connections
         connection._heard = False

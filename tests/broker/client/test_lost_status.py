@@ -12,7 +12,9 @@ from tests.support.api_server import Api
 from tests.support.python_client import connect
 
 
-async def test_grpc_internal_error_from_rpc_max_age_or_logout_is_not_treated_as_an_outage(api: Api) -> None:
+async def test_grpc_internal_error_at_the_normal_end_of_an_rpc_or_after_logout_is_not_treated_as_an_outage(
+    api: Api,
+) -> None:
     async def read() -> None:
         nothing = grpc.aio.Metadata()
         raise grpc.aio.AioRpcError(grpc.StatusCode.INTERNAL, nothing, nothing, details="Internal error from Core")

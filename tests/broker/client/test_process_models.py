@@ -146,7 +146,7 @@ async def test_a_script_that_ends_without_closing_loses_no_message(
     assert total(api) == 101
 
 
-async def test_unreferenced_broker_closes_with_a_warning_once_its_messages_are_released() -> None:
+async def test_unclosed_client_closes_with_a_resource_warning_once_its_last_message_is_acked() -> None:
     before = set(threading.enumerate())
     broker = sybline.testing.broker().blocking()
     (thread,) = set(threading.enumerate()) - before

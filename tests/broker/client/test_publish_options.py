@@ -109,7 +109,9 @@ async def test_a_message_with_an_idempotency_key_keeps_its_headers_and_options(b
     assert (got.body, got.headers, got.exchange, got.priority, got.group) == (b"", {"a": b"b"}, "events", 3, "g")
 
 
-async def test_idempotent_publish_supports_overflow_skip_and_mandatory_false(broker: sybline.Broker) -> None:
+async def test_publish_with_an_idempotency_key_reports_skipped_full_queues_and_honours_mandatory_false(
+    broker: sybline.Broker,
+) -> None:
     await broker.create_queue("one", max_messages=1, overflow="skip")
     assert [await broker.publish("one", b"x", idempotency_key=key, ttl=60) for key in "ab"] == [None, ("one",)]
     for body in (b"x", b""):
@@ -180,7 +182,7 @@ def test_removing_a_message_from_a_frame_keeps_the_options_of_the_others_aligned
     [invalid("key_numbers", "there is no routing key of number {}", 0), MembersTooOld("member 2 is too old")],
     ids=["an old member", "a new member beside an old one"],
 )
-async def test_old_members_fail_only_messages_that_use_new_features(
+async def test_cluster_of_an_older_release_rejects_only_messages_that_use_newer_publish_features(
     broker: sybline.Broker, frames: Frames, error: Exception
 ) -> None:
     with pytest.raises(sybline.PublishError):  # A rejection says nothing about the version of the cluster.

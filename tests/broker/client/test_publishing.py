@@ -101,7 +101,7 @@ async def test_messages_with_varying_keys_sizes_and_headers_arrive_intact_and_in
         (dict.fromkeys(map(str, range(101)), ""), sybline.NotStored),
     ],
 )
-async def test_headers_that_cannot_be_sent_fail_no_other_message(
+async def test_unsendable_headers_fail_only_their_own_message(
     broker: sybline.Broker, headers: Any, error: type[Exception]
 ) -> None:
     outcomes = await asyncio.gather(
@@ -130,7 +130,7 @@ async def test_publisher_continues_after_its_deduplication_state_is_evicted(
     assert total(api) == 6
 
 
-async def test_reordered_first_frames_cause_no_duplicate(
+async def test_reordering_a_publishers_first_two_frames_stores_no_duplicate(
     api: Api, broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A new leader rejects the first frame before it is ready, and accepts the second. The first is then retried."""

@@ -44,7 +44,7 @@ async def other_member(api: Api) -> AsyncIterator[tuple[ApiServer, sybline.Broke
 
 
 @pytest.mark.parametrize("grace_s", [0.0, WAIT_S])
-async def test_unacked_message_and_active_consumer_survive_a_member_failure(
+async def test_single_active_consumer_stays_active_and_keeps_unacked_messages_when_its_member_stops(
     api: Api, broker: sybline.Broker, grace_s: float
 ) -> None:
     await broker.create_queue("jobs", single_active_consumer=True)
@@ -150,7 +150,7 @@ async def resume_by_hand(broker: sybline.Broker, consumer: sybline.Consumer, id_
     return call
 
 
-async def test_resume_by_another_user_or_with_a_stale_attempt_number_gets_no_leases(
+async def test_resuming_a_consumer_as_another_user_or_with_a_stale_reconnect_counter_takes_over_no_messages(
     api: Api, broker: sybline.Broker
 ) -> None:
     await api.add_user("ann", "ROOT")

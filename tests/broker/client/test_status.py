@@ -78,7 +78,7 @@ async def test_closing_a_broker_flushes_its_publishers_and_raises_their_errors(
     assert "was not confirmed: routing key does not exist" in caplog.text
 
 
-async def test_unreferenced_broker_closes_with_a_warning_once_its_consumers_are_released(
+async def test_unclosed_client_closes_with_a_resource_warning_once_its_last_consumer_is_garbage_collected(
     api: Api, broker: sybline.Broker
 ) -> None:
     await broker.publish("q", b"x")

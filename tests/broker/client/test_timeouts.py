@@ -69,7 +69,7 @@ async def test_call_keeps_its_own_timeout_while_waiting_for_another_calls_login(
     await broker.close()
 
 
-async def test_message_that_times_out_unsent_is_not_stored_and_fails_no_other(relay: Relay) -> None:
+async def test_publish_that_times_out_before_being_sent_is_not_stored_and_other_publishes_succeed(relay: Relay) -> None:
     async with relay.connect() as broker:
         await broker.publish("q", b"1")
         relay.flows.clear()

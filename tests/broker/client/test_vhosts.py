@@ -34,7 +34,9 @@ def connect(api: Api, vhost: str = VHOST, channel: Any = None) -> sybline.Broker
 
 
 @pytest.mark.parametrize("channel", [None, Http2Channel], ids=["grpc", "http2"])
-async def test_calls_and_streams_stay_in_their_virtual_host(api: Api, broker: sybline.Broker, channel: Any) -> None:
+async def test_unary_and_streaming_rpcs_use_the_clients_virtual_host(
+    api: Api, broker: sybline.Broker, channel: Any
+) -> None:
     await broker.publish("q", b"default")
     async with connect(api, channel=channel) as tenant:
         await tenant.create_queue("q")

@@ -30,7 +30,7 @@ class Member:
         self._own = validate_settings_tree({"development": True, "queues": queues}, under="file")
 
 
-def test_leaders_configuration_applies_until_an_administrator_sets_a_value() -> None:
+def test_leaders_config_values_apply_cluster_wide_unless_an_administrator_overrides_them() -> None:
     replicas = Replicas()
     leader, follower = Member(replicas, lease_s=60), Member(replicas, lease_s=7)
     assert (leader.settings.lease_ms(), follower.settings.lease_ms()) == (60_000, 7_000), "nothing is adopted yet"
@@ -55,7 +55,7 @@ def test_leaders_configuration_applies_until_an_administrator_sets_a_value() -> 
     assert leases() == {7_000}, "that of the new leader"
 
 
-def test_member_reports_overridden_values_and_the_command_to_apply_them() -> None:
+def test_member_reports_local_settings_overridden_by_the_cluster_and_suggests_a_command() -> None:
     replicas = Replicas()
     leader, follower = Member(replicas, lease_s=60), Member(replicas, lease_s=7)
     assert follower.settings.differences(leads=False) == ()
@@ -70,7 +70,7 @@ def test_member_reports_overridden_values_and_the_command_to_apply_them() -> Non
     assert "`sybline settings reset queues.lease_s`" in text
 
 
-async def test_overridden_values_are_logged_at_startup_and_when_a_change_persists_for_two_checks(
+async def test_overridden_settings_are_logged_at_startup_and_after_changes_that_last_two_polls(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     looks = [("a",), ("a",), (), ("b",), ("b",), (), ()]

@@ -145,7 +145,7 @@ async def test_reload_error_text_is_truncated_at_the_limit(running: Running) -> 
     assert len(running.live.refusal) == limits.SETTINGS_REFUSAL_CHARACTERS_MAX
 
 
-def test_reloadable_key_waits_for_a_restart_if_it_depends_on_a_pending_key() -> None:
+def test_reloadable_setting_is_deferred_if_it_depends_on_a_changed_setting_that_needs_a_restart() -> None:
     running = validate_settings_tree(
         {"development": True, "limits": {"body_bytes_max": "32MiB", "memory_high_mark_bytes": "1GiB"}}, under="x"
     )
@@ -157,7 +157,7 @@ def test_reloadable_key_waits_for_a_restart_if_it_depends_on_a_pending_key() -> 
     assert split.pending == ("limits.body_bytes_max", "limits.memory_high_mark_bytes")
 
 
-def test_embedded_settings_are_validated_with_their_path_in_errors() -> None:
+def test_errors_in_settings_from_a_custom_resource_name_the_full_field_path() -> None:
     with pytest.raises(ConfigError) as refused:
         validate_settings_tree(
             {"queues": {"lease_s": 0}, "raft": {"heartbeat_s": 9}, "logs": {}, "development": True}, under="spec.config"
@@ -190,7 +190,7 @@ def test_exactly_the_expected_settings_are_reloadable() -> None:
     }
 
 
-def test_optional_file_fills_in_missing_keys_and_tolerates_unknown_ones(tmp_path: Path) -> None:
+def test_optional_settings_file_supplies_unset_keys_and_only_warns_of_unknown_keys(tmp_path: Path) -> None:
     file, optional = tmp_path / "sybline.yaml", tmp_path / "sybline.yaml.optional"
     file.write_text(yaml.safe_dump(START))
     optional.write_text("queues: {lease_s: 7}\nlisten: {rest_port: 7879, later_port: 1}\n")

@@ -183,7 +183,7 @@ def test_legacy_boolean_variable_set_to_false_changes_no_setting(name: str) -> N
     assert load({**ENOUGH, name: "false"}).settings == load(ENOUGH).settings
 
 
-def test_first_of_two_aliases_wins_with_a_warning() -> None:
+def test_setting_two_variables_for_one_key_uses_the_higher_precedence_one_and_warns() -> None:
     environment = {**ENOUGH, "DATA_DIR": "/a", "RAFT_VOL_DIR": "/b"}
     assert load(environment).settings.member.data_dir == Path("/a")
     assert warnings(environment) == ["RAFT_VOL_DIR: has no effect: DATA_DIR is set, too"]
@@ -240,7 +240,7 @@ def test_k8s_auto_overrides_id_and_peer_variables() -> None:
     ]
 
 
-def test_pod_variables_except_hostname_warn_without_k8s_auto() -> None:
+def test_statefulset_variables_log_a_warning_unless_k8s_auto_is_set() -> None:
     environment = {**ENOUGH, "HOSTNAME": "laptop", "REPLICA_COUNT": "3", "STATEFULSET_NAME": "a"}
     assert [re.split(":", line)[0] for line in warnings(environment)] == ["STATEFULSET_NAME", "REPLICA_COUNT"]
 
@@ -262,7 +262,7 @@ def test_kubernetes_service_link_variables_are_ignored() -> None:
     assert load({**ENOUGH, **links}).settings == load(ENOUGH).settings
 
 
-def test_service_links_named_server_prom_and_raft_set_no_port() -> None:
+def test_kubernetes_service_link_urls_in_port_variables_are_ignored() -> None:
     links = dict.fromkeys(("SERVER_PORT", "PROM_PORT", "RAFT_PORT"), "tcp://10.96.14.3:80")
     loaded = load({**ENOUGH, **links, "SYBLINE_LISTEN__GRPC_PORT": "udp://10.96.14.3:80"})
     assert loaded.settings == load(ENOUGH).settings

@@ -55,7 +55,9 @@ def test_crlf_line_endings_in_the_environment_are_ignored(tmp_path: Path) -> Non
     assert loaded.warnings == load_settings(settings, unix).warnings
 
 
-def test_data_dir_keeps_trailing_whitespace_only_if_the_unstripped_path_alone_has_data(tmp_path: Path) -> None:
+def test_trailing_whitespace_in_data_dir_is_stripped_unless_the_unstripped_path_holds_member_data(
+    tmp_path: Path,
+) -> None:
     with_space, without = tmp_path / "data\r", tmp_path / "data"
     environment = {"DATA_DIR": str(with_space)}
     assert load(environment).settings.member.data_dir == without, "nothing is there yet"

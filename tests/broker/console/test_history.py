@@ -4,7 +4,7 @@ from sybline.console.history import Histories, History
 from sybline.v1 import queues_pb2 as pb
 
 
-def test_new_queue_does_not_change_the_aggregate_history() -> None:
+def test_new_queue_does_not_change_earlier_samples_of_the_totals_chart() -> None:
     history = History()
     orders = pb.Queue(name="orders", counts=pb.QueueCounts(ready=5))
     history.record_samples([orders], 0.0)

@@ -59,7 +59,7 @@ def test_unacked_messages_do_not_fill_a_queue_whose_limits_exclude_them() -> Non
     assert not list(find_troubles(given))
 
 
-def test_skipped_messages_are_not_rejected_publishes() -> None:
+def test_messages_skipped_by_a_full_queue_are_not_counted_as_rejected_publishes() -> None:
     assert troubles.count_rejected(pb.Queue(totals={"refused": {"skipped": 5, "queue_full": 2}})) == 2
 
 
@@ -81,7 +81,7 @@ def test_console_and_alerts_use_the_same_thresholds() -> None:
     assert f"[{troubles.REJECTED_WITHIN_S // 60}m]" in expressions["SyblineQueueRejectsPublishes"]
 
 
-def test_no_alert_fires_for_a_full_queue_that_skips_or_drops() -> None:
+def test_alerts_exclude_full_queues_whose_overflow_policy_skips_or_drops_messages() -> None:
     text = ALERTS.read_text()
     assert set(re.findall(r"sybline_queue_fill_ratio(\{.*?\}|)", text)) == {'{overflow=""}'}
     assert set(re.findall(r"sybline_publish_refused_total(\{.*?\}|)", text)) == {'{reason!="skipped"}'}

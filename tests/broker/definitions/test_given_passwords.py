@@ -14,7 +14,7 @@ from tests.support.api_server import serving_api
 from tests.support.waiting import HANG_S, wait_for
 
 
-async def test_leader_reports_users_whose_password_file_is_not_applied(
+async def test_leader_reports_users_whose_stored_password_differs_from_the_definitions_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(given_passwords, "LOOK_S", 0.01)

@@ -186,7 +186,7 @@ def test_export_and_apply_reproduce_queues_limits_and_access_in_another_cluster(
         asyncio.run(move([each for group in steps for each in group], output))
 
 
-async def test_file_can_reattach_an_orphaned_dead_letter_queue() -> None:
+async def test_recreating_a_queue_from_definitions_reuses_its_orphaned_dead_letter_queue() -> None:
     async with cluster() as api:
         mover = log_in(api, "mover")
         for method, request in (*FIRST_STEPS, *outlive("no")):

@@ -43,7 +43,7 @@ def build(api: Api, file: DefinitionsFile, machine: StateMachine | None = None) 
     )
 
 
-async def test_follower_applies_its_file_once_after_becoming_leader(
+async def test_member_applies_its_definitions_file_exactly_once_after_becoming_leader(
     api: Api, file: DefinitionsFile, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     api.log.apply(AdoptSettings((("definitions_file", "that of another member"),)))
@@ -74,7 +74,7 @@ async def test_follower_applies_its_file_once_after_becoming_leader(
     following.cancel()
 
 
-async def test_a_cluster_with_members_of_release_0_1_reports_why_no_file_is_applied(
+async def test_definitions_file_is_reported_as_not_applied_while_members_run_release_0_1(
     api: Api, file: DefinitionsFile
 ) -> None:
     assert "`sybline members list` names them" in build(api, file, StateMachine()).problem

@@ -99,7 +99,9 @@ async def test_limit_exceeded_by_the_combined_changes_is_reported(monkeypatch: p
         assert api.log.machine.vhost(0).policies() == []
 
 
-async def test_splitting_a_large_batch_keeps_policies_and_options_together(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_policy_and_queue_option_changes_stay_in_one_atomic_batch_when_a_large_apply_is_split(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(limits, "CHANGES_PER_BATCH_MAX", 2)
     file = """
         queues: {q: {dead_letters: true, routing_keys: [a]}, q-dlq: {max_messages: 5, overflow: drop_oldest}}

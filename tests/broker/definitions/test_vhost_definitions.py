@@ -139,7 +139,7 @@ async def test_orphaned_dead_letter_queue_in_a_virtual_host_does_not_block_apply
         assert await apply(mover, "queues: {new: {}}") == ["create queue new"]
 
 
-async def test_omitted_binding_arguments_match_any_except_on_a_headers_exchange() -> None:
+async def test_binding_without_arguments_keeps_existing_arguments_except_on_a_headers_exchange() -> None:
     file = "queues: {{q: }}\nexchanges: {{t: {{kind: topic, bindings: [{0}]}}, h: {{kind: headers, bindings: [{0}]}}}}"
     async with cluster() as api:
         await apply(log_in(api, "mover"), file.format("{queue: q, arguments: {a: 1}}"))

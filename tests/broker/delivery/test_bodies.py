@@ -172,7 +172,7 @@ def test_entries_on_disk_are_read_ahead_in_batches_and_come_in_order() -> None:
     assert len(entries.asked) == 3, "what is in the cache is not read again"
 
 
-def test_entry_with_scattered_acks_stays_small_in_the_cache() -> None:
+def test_compacted_log_entry_with_many_gaps_from_acked_messages_uses_little_cache_memory() -> None:
     runs, marks = (EnqueueRun(0, 1, 8),) * 1_000, tuple(DeliveryOptions(delay_ms=1 + n) for n in range(1_000))
     payload = encode_request(
         1, 1, 0, EnqueueFrame(Caller("u", bytes(16)), ("k",), runs, bytes(8_000), delivery_options=marks)
@@ -215,7 +215,7 @@ def drain_delayed(stride: int) -> int:
 
 
 @pytest.mark.slow
-def test_scattered_delays_do_not_cause_one_disk_read_per_message() -> None:
+def test_delayed_messages_due_out_of_log_order_do_not_cause_one_disk_read_each() -> None:
     assert drain_delayed(stride=77) <= 30
 
 

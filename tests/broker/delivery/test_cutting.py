@@ -73,7 +73,7 @@ async def test_mass_ack_or_nack_is_split_over_several_log_entries(kind, monkeypa
     assert (sum(calls.values()), max(calls.values()), own.too_late) == (95, MOST, 0)
 
 
-def test_split_nack_keeps_its_delays() -> None:
+def test_nack_split_into_several_commands_keeps_the_requeue_delay_of_each_message() -> None:
     nack = Nack(Caller("", b""), "q", (PositionRange(0, 4), PositionRange(20, 8)), delays_ms=(1, 2))
     assert [(each.ranges, each.delays_ms) for each in cutting.split_by_messages(nack)] == [
         ((PositionRange(0, 4), PositionRange(20, 6)), (1, 2)),

@@ -79,7 +79,7 @@ async def test_batch_groups_publishes_by_destination_and_preserves_per_caller_or
     assert outcomes == [(name, name) for name in (b"1q", b"3q", b"5q", b"2r", b"2q", b"4r")]
 
 
-async def test_messages_are_delivered_in_order_when_a_lease_overtakes_an_earlier_one() -> None:
+async def test_messages_are_delivered_in_order_when_lease_commands_commit_out_of_order() -> None:
     scene, held = Scene(), []
     await asyncio.gather(scene.publish(), scene.publish())
 
@@ -101,7 +101,7 @@ async def test_messages_are_delivered_in_order_when_a_lease_overtakes_an_earlier
 
 
 @pytest.mark.parametrize(("prefetch", "backlog", "urgent"), [(1, 2, 1), (1, 0, 0), (2, 4, 0)])
-async def test_with_prefetch_1_acks_and_next_leases_are_flushed_immediately_in_one_log_entry(
+async def test_with_prefetch_1_acks_and_the_next_deliveries_share_one_log_entry_without_a_linger_delay(
     monkeypatch: pytest.MonkeyPatch, prefetch: int, backlog: int, urgent: int
 ) -> None:
     scene = Scene()
@@ -156,14 +156,14 @@ async def test_a_command_that_cannot_be_encoded_fails_its_caller_and_not_the_mem
     assert (await outcome).reason is Reason.INTERNAL
 
 
-async def test_publish_batch_is_split_at_the_weight_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_publish_batch_is_split_at_the_work_limit_per_log_entry(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(batcher, "BATCH_WEIGHT_MAX", 3)
     scene = Scene()
     await asyncio.gather(*(scene.publish() for _ in range(7)))
     assert scene.kinds() == ["EnqueueBatch", "EnqueueBatch", "Enqueue"]
 
 
-async def test_topic_routing_cost_counts_toward_the_batch_weight_and_routing_step_limits(
+async def test_expensive_topic_routing_splits_a_publish_batch_and_stops_at_the_routing_work_limit(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(batcher, "BATCH_WEIGHT_MAX", 6)
@@ -184,7 +184,7 @@ async def test_topic_routing_cost_counts_toward_the_batch_weight_and_routing_ste
 
 
 @pytest.mark.parametrize(("exchange", "headers"), [("amq.headers", {"to": "all"}), ("amq.direct", {"CC": ["all"]})])
-async def test_header_routed_queues_count_toward_the_batch_weight_limit(
+async def test_fanout_by_headers_or_cc_counts_toward_the_work_limit_of_a_publish_batch(
     monkeypatch: pytest.MonkeyPatch, exchange: str, headers: dict[str, object]
 ) -> None:
     monkeypatch.setattr(batcher, "BATCH_WEIGHT_MAX", 10)
@@ -202,7 +202,7 @@ async def test_header_routed_queues_count_toward_the_batch_weight_limit(
     assert (scene.kinds(), scene.log.machine.queue("19").ready) == (["EnqueueFrame"] * 2, 2)
 
 
-async def test_route_lookup_for_a_forwarded_frame_stops_at_the_routing_step_limit(
+async def test_routing_a_publish_forwarded_by_a_follower_stops_at_the_routing_work_limit(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(limits, "FRAME_ROUTE_STEPS_MAX", 50)
@@ -244,7 +244,7 @@ async def test_command_batching_starts_at_state_version_3_and_consumers_survive_
 
 
 # --- leases ---
-async def test_a_lease_that_finds_nothing_is_not_retried() -> None:
+async def test_lease_command_that_returns_no_messages_is_not_retried() -> None:
     scene = Scene()
     worker = await scene.consume(1)
     logged_out = Caller("root", b"no session")
@@ -256,7 +256,7 @@ async def test_a_lease_that_finds_nothing_is_not_retried() -> None:
     assert (scene.kinds(), worker.received) == (["Enqueue", "LeaseMessages", "Enqueue", "Enqueue"], [])
 
 
-async def test_leader_leases_only_forwarded_messages_that_the_follower_has_not_leased() -> None:
+async def test_leaders_consumers_get_only_forwarded_messages_not_leased_to_the_followers_consumers() -> None:
     scene = Scene()
     await scene.consume(10)
     multiplexer, proposed = scene.multiplexers[0], []
@@ -346,7 +346,9 @@ async def test_messages_are_requeued_although_the_close_of_their_consumer_failed
 
 
 # --- fair shares ---
-async def test_consumers_on_members_without_publishers_get_their_share(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_messages_published_at_one_member_are_spread_evenly_over_the_consumers_of_all_members(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(scheduler, "YIELD_S", HANG_S)  # A pause of this process must not look like a slow member.
     scene = Scene(members=3)
     workers = [await scene.consume(10, member=member, acks=True) for member in (0, 1, 1, 2)]
@@ -356,7 +358,7 @@ async def test_consumers_on_members_without_publishers_get_their_share(monkeypat
     assert all(80 <= len(each.received) <= 120 for each in workers), [len(each.received) for each in workers]
 
 
-async def test_messages_reserved_for_a_closed_remote_consumer_go_to_local_consumers(
+async def test_local_consumer_gets_all_messages_after_the_consumer_at_another_member_closes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(scheduler, "YIELD_S", 0.01)

@@ -20,7 +20,7 @@ def polls(clock: ManualClock) -> RecentPolls:
     return RecentPolls(clock)
 
 
-def test_sole_poller_sees_no_other_pollers(polls: RecentPolls) -> None:
+def test_only_polling_consumer_of_a_queue_is_not_counted_as_its_own_competitor(polls: RecentPolls) -> None:
     for _ in range(3):
         polls.record_poll("q", ONE)
     assert not polls.has_other_recent_poller("q", ONE)

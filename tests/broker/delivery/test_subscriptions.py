@@ -50,7 +50,7 @@ async def test_standby_consumers_write_no_entries_and_take_over_in_order():
     assert second.received[0] == first.received[0]
 
 
-async def test_single_active_consumer_keeps_its_role_on_reconnect_once_its_old_stream_drains():
+async def test_reconnected_single_active_consumer_stays_active_and_gets_messages_after_its_old_rpc_closes():
     scene = scene_with(single_active_consumer=True)
     old = await scene.consume(1, "t", name="a")
     other = await scene.consume(10, "t", name="b")

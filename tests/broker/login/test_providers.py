@@ -101,7 +101,9 @@ async def test_with_scope_permissions_disabled_only_groups_grant_access(tmp_path
         assert "oidc.scope_permissions is false" in site.causes()
 
 
-def test_console_detects_permission_scopes_and_rejects_invalid_parameters(tmp_path: Path) -> None:
+def test_console_recognizes_oauth_scopes_that_grant_permissions_and_rejects_invalid_oidc_parameters(
+    tmp_path: Path,
+) -> None:
     scopes = ("mq.tag:administrator", "read:*/*", "read:messages", "api://sybline/use", "profile")
     assert SignOnOptions("", "", scopes=scopes).permission_scopes == [*scopes[:2]]
     with Issuer(tmp_path) as provider:
@@ -157,7 +159,7 @@ async def test_member_logs_the_received_and_the_expected_claims(site: Site) -> N
         assert secret[-20:] not in str(site.amqp.logs)
 
 
-async def test_scope_complexity_limit_counts_routing_key_patterns_per_exchange(site: Site) -> None:
+async def test_token_with_too_many_routing_key_scopes_for_the_same_exchange_is_rejected(site: Site) -> None:
     def token(exchange: str) -> str:
         scopes = (f"sybline.write:*/{exchange.format(at)}/orders.europe.created.number-{at}.*" for at in range(100))
         return site.provider.token(scope=" ".join(scopes), groups=["senders"])

@@ -71,7 +71,9 @@ async def test_token_of_16_kib_and_rs256_ps512_and_eddsa_signatures_are_accepted
 
 
 @pytest.mark.slow
-async def test_token_gets_a_users_permissions_only_if_its_subject_is_bound(site: Site) -> None:
+async def test_token_gets_a_users_permissions_only_if_its_issuer_and_subject_are_mapped_to_that_user(
+    site: Site,
+) -> None:
     await site.bind("worker", "PRODUCER")
     await site.expect(OK, site.kubernetes.token(sub=WORKER, scope=None))
     for subject in (ADMIN, "worker", WORKER):

@@ -64,7 +64,7 @@ async def test_update_secret_needs_a_valid_token_of_the_same_subject(site: Site)
         assert (await client.control.ask("connection.updatesecret", new_secret=secret, reason=""))["reply_code"] == 530
 
 
-async def test_service_account_session_may_outlive_its_token_but_not_its_user(tmp_path: Path) -> None:
+async def test_service_account_session_can_outlive_its_token_but_ends_when_the_user_is_disabled(tmp_path: Path) -> None:
     async with serving_logins(tmp_path, service_accounts={"outlive_token": True}) as site:
         await site.bind("worker", "CONSUMER")
         channel = await hold_message(site, site.kubernetes.token(2, sub=WORKER))

@@ -125,7 +125,7 @@ async def test_status_message_preserves_non_ascii_characters_and_percent_signs(c
     assert "größe%20" in (error.value.details() or "")
 
 
-async def test_a_stream_ends_at_its_deadline_even_if_the_client_does_not_cancel_it(api: Api) -> None:
+async def test_streaming_rpc_ends_at_its_deadline_even_if_the_client_does_not_cancel_it(api: Api) -> None:
     async with raw_client(api.server.port) as raw:
         raw.send(h2.call(1, WATCH, more=[("grpc-timeout", "200m")]), h2.call(3, WATCH, more=[("grpc-timeout", "1H")]))
         assert await raw.status(1) != OK

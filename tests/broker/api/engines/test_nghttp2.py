@@ -43,7 +43,7 @@ async def echo(context: Any) -> None:
 
 # --- selection ---
 @pytest.mark.parametrize(("file", "reason"), [("libnothing.so.0", "cannot be loaded"), (None, "lacks the fix for CVE")])
-def test_without_a_safe_library_engine_auto_falls_back_and_engine_nghttp2_fails(
+def test_without_a_usable_libnghttp2_auto_selects_grpcio_and_selecting_nghttp2_fails(
     monkeypatch: pytest.MonkeyPatch, file: str | None, reason: str
 ) -> None:
     monkeypatch.setattr(library, "FILE_NAME", file)  # None is the interpreter, which lacks every function.
@@ -155,7 +155,7 @@ async def test_a_header_with_a_zero_byte_is_rejected_and_not_cut_short(api: Api)
 
 
 # --- the end of a connection ---
-async def test_a_stream_outlives_the_cancellation_of_many_other_calls(
+async def test_streaming_rpc_survives_the_cancellation_of_many_other_calls(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with serving(api, echo) as port:

@@ -36,7 +36,7 @@ def test_import_preserves_queue_type_flags_and_arguments_of_a_real_export() -> N
     assert wanted.users["shop"]["permissions"]["read"] == "^orders"
 
 
-def test_conversion_for_release_0_4_members_matches_that_release() -> None:
+def test_import_into_a_release_0_4_cluster_produces_the_same_definitions_as_release_0_4() -> None:
     wanted, reasons = imported(WHOLE_BROKER.read_bytes(), replace(EMPTY, state_version=4))
     assert "upgrade all members, and import again" in reasons["queue orders"]
     counts_ready = {"limits_exclude_unacked": True}

@@ -171,7 +171,7 @@ def test_an_existing_user_keeps_its_roles_and_an_administrator_is_not_modified()
     assert "printable ASCII" in reasons["user a b"]
 
 
-def test_reimport_replaces_a_legacy_role_unless_topic_permissions_would_be_lost() -> None:
+def test_reimport_replaces_a_generated_role_with_regex_permissions_unless_topic_permissions_would_be_lost() -> None:
     export = {
         "users": [{"name": "u", "password": "given", "tags": ["policymaker"]}],
         "exchanges": [{"name": "events", "type": "topic"}],
@@ -206,7 +206,7 @@ async def test_stored_policy_with_a_now_invalid_regex_does_not_block_user_creati
     await dry_run_changes(current, list(plan_user("u", None, {"password": "given"})), caller=None)
 
 
-def test_applying_an_export_does_not_activate_inactive_tags() -> None:
+def test_applying_an_export_does_not_grant_user_tags_stored_before_tag_enforcement() -> None:
     has = {"roles": [], "tags": ["administrator", "monitoring"]}
     current = replace(EMPTY, users={"u": has}, inactive_tags={"u": frozenset({"administrator"})})
     exported = parse_text("export", json.dumps(current.as_content()).encode(), str.encode).users["u"]

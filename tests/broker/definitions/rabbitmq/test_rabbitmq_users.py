@@ -52,7 +52,7 @@ def test_password_hash_is_not_imported_at_state_version_3() -> None:
     assert "earlier release" in reason
 
 
-def test_certificate_user_is_imported_with_its_own_identity_binding() -> None:
+def test_imported_certificate_user_is_mapped_to_its_x509_subject_unless_its_username_is_taken() -> None:
     names = ("CN=shop,O=Acme", "CN=shop/O=Acme")
     permissions = [{"user": each, "configure": "", "write": ".*", "read": ""} for each in names]
     export = {"users": [{"name": each, "password_hash": ""} for each in names], "permissions": permissions}
