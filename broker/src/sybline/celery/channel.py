@@ -200,8 +200,8 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
     def basic_get(self, queue: str, no_ack: bool = False, **_: Any) -> Any:
         """Return the next message of a queue, or None if it is empty.
 
-        Messages that a consumer of this process has prefetched come first. With `rpc://`, `get()` leaves such a
-        consumer behind, which nothing reads while `ready()` polls.
+        Messages that a consumer in this process has prefetched are returned first. With the `rpc://` backend,
+        `AsyncResult.get()` leaves an idle consumer open, which would otherwise hide results from `AsyncResult.ready()`.
         """
         name = self._cluster_queue_name(queue)
         lease = self._take_prefetched(name) or self._fetch(name) or self._take_prefetched(name)
@@ -216,7 +216,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         return next(filter(None, (inbox.take(name) for inbox in self._shared.inboxes())), None)
 
     def _fetch(self, name: str) -> Lease | FetchedMessage | None:
-        """Lease one ready message, or return None. Gets on a queue share one consume RPC until all are acked."""
+        """Lease one ready message, or return None. Calls for a queue reuse one RPC while it has unacked messages."""
         with self._shared.use_client() as broker:
             info = broker.queue_info(name)
             _reject_stream(name, info, (60, 70), "Channel.basic_get")
@@ -301,9 +301,9 @@ def _has_messages(info: QueueInfo) -> bool:
 
 
 def _reject_stream(queue: str, info: QueueInfo, method: tuple[int, int], method_name: str) -> None:
-    """Reject the use of a stream as a task queue.
+    """Raise ChannelError if the queue is a stream, which cannot serve as a task queue.
 
-    Every worker would run every task, except those that were sent before it connected or were requeued.
+    All workers would run the same tasks, and would miss requeued tasks and tasks sent before they connected.
     """
     if info.offsets is not None:
         text = f"queue {queue!r} is a stream, which this transport cannot read; use the Python client or amqp://"

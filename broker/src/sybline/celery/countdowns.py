@@ -34,7 +34,11 @@ def can_requeue(queue: QueueInfo) -> bool:
 
 
 def can_hold_until_eta(queue: QueueInfo) -> bool:
-    """Return whether a task may wait for its eta in a worker, where it counts as unacked and bypasses rate limits."""
+    """Return whether a task may wait for its eta in a worker instead of in its queue.
+
+    This needs `can_requeue`, and a queue without flow control: a waiting task would count toward `max_unacked`, and
+    would start regardless of the queue's rate limit.
+    """
     return can_requeue(queue) and not any(getattr(queue.effective_options, name) for name in FLOW_OPTIONS)
 
 

@@ -91,7 +91,11 @@ class Declarations:
             results.delete_at_exit(declared.name, broker)
 
     def _length_limit_kwargs(self, broker: BlockingBroker, declared: KombuDeclaration) -> dict[str, Any]:
-        """Return the `create_queue` arguments for the length limit: explicit with `queue_size`, else a default."""
+        """Return the `create_queue` arguments for the queue's length limit.
+
+        The transport option `queue_size` sets an explicit limit. Otherwise the limit is a default that policies may
+        raise.
+        """
         if declared.is_auto_delete and not declared.holds_results:
             return {"defaults": {"max_messages": TEMPORARY_QUEUE_SIZE}}
         if self._queue_size is None and broker.queue_defaults().max_messages == limits.QUEUE_MESSAGES_DEFAULT:
@@ -99,7 +103,7 @@ class Declarations:
         return {"max_messages": self._queue_size}
 
     def can_hold_until_eta(self, broker: BlockingBroker, exchange: str, routing_key: str) -> bool:
-        """Return whether workers may hold a task until its eta, in all declared queues that it may reach."""
+        """Return whether `countdowns.can_hold_until_eta` is true for every declared queue the task may be routed to."""
         queues = list(self._bound.get(exchange, ())) if exchange else [routing_key]
         return all(_can_hold_until_eta(broker, self[queue]) for queue in queues if queue in self)
 

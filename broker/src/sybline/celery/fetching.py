@@ -1,6 +1,6 @@
 """Fetches a message without a consumer, because closing a consumer would delete an auto-delete queue.
 
-The Python client has no fetch method, so this calls GetMessages of the original unary API directly.
+The Python client has no fetch method, so this calls GetMessages of the legacy unary API directly.
 """
 
 import logging
@@ -24,7 +24,7 @@ class FetchedMessage:
         self._id = message.id
 
     def settle(self, how: Callable[..., None]) -> None:
-        """Ack or nack, as `Lease.settle` does. The original API has no reject, so a reject is sent as an ack."""
+        """Ack or nack the message. The legacy unary API has no reject, so a reject is sent as an ack."""
         try:
             if how is BlockingMessage.nack:
                 _call(self._broker, "BatchNack", mq_pb2.BatchNackUpdate(queueName=self._queue, ids=[self._id]))

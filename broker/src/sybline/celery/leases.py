@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 
 
 class Lease:
-    """An unacked message. If it is redelivered meanwhile, the lease switches to the new delivery."""
+    """An unacked message. If it is redelivered before the ack, `message` is replaced by the latest delivery."""
 
     def __init__(self, subscription: "Subscription", message: BlockingMessage) -> None:
         self.subscription = subscription
@@ -131,7 +131,10 @@ class Subscription:
             lease.settle(BlockingMessage.nack)
 
     def resume(self) -> bool:
-        """Undo `cancel` and request one more message. Return False if closed, or holding no or too many leases."""
+        """Undo `cancel` and request one more message.
+
+        Return False instead if the subscription is closed, has no unacked messages, or has PREFETCH_MAX of them.
+        """
         with self._lock:
             if self.is_closed or not 0 < len(self._leases) < PREFETCH_MAX:
                 return False
@@ -148,7 +151,7 @@ class Subscription:
             self.close()
 
     def close(self) -> None:
-        """End the stream. Members requeue its unsettled messages without counting a failed attempt."""
+        """Close the consumer. Its unacked messages are requeued without counting a failed attempt."""
         with self._lock:
             was_closed, self.is_cancelled, self.is_closed = self.is_closed, True, True
             self._leases.clear()

@@ -86,8 +86,9 @@ class Publisher:
     ) -> bool:
         """Publish to one destination, and return whether a queue is bound to it.
 
-        In release 0.2.0, a full temporary queue blocks every queue with the same routing key. A broadcast therefore
-        deletes such a queue if it has no unacked messages, which means that its process was killed.
+        In release 0.2.0, one full auto-delete queue makes the publish fail for all queues with the same routing key.
+        With `is_broadcast`, such a queue is deleted if it has no unacked messages: a live consumer would have
+        prefetched some.
         """
         for attempt in itertools.count():
             try:
@@ -114,7 +115,7 @@ class Publisher:
         """Publish with the options, or without them if the cluster is too old.
 
         Raises:
-            PublishError: with the reason MEMBERS_TOO_OLD only for an exchange, which such a cluster cannot have.
+            PublishError: with the reason MEMBERS_TOO_OLD if `to` names an exchange and the cluster predates exchanges.
         """
         if (options or to.exchange) and monotonic() >= self._too_old_until_s:
             try:
@@ -131,7 +132,10 @@ class Publisher:
 
 
 def _raise_if_temporary_queue_skipped(skipped: Skipped | None) -> None:
-    """Raise PublishError if a full auto-delete queue skipped the message. Other queues skip only if configured to."""
+    """Raise PublishError if an auto-delete queue dropped the message because it was full.
+
+    For other queues that is not an error, because their user has chosen `overflow=skip` explicitly.
+    """
     if full := [name for name in skipped or () if name.startswith(TEMPORARY)]:
         raise PublishError(f"queue is full: {', '.join(map(repr, full))} did not receive the message", "QUEUE_FULL")
 

@@ -1,7 +1,7 @@
 """The queues of the result backend `rpc://`, one for each thread that sends tasks.
 
-Celery declares them as auto-delete, but then a short network failure would lose the results that a process waits for.
-So they expire instead, and their process deletes them when it exits.
+Celery declares them as auto-delete, so a brief disconnect would delete them along with any pending results. This
+transport gives them an idle expiry instead, and the declaring process deletes them when it exits.
 """
 
 import atexit
@@ -37,7 +37,7 @@ def delete_at_exit(name: str, broker: BlockingBroker) -> None:
 
 
 def close_at_exit(name: str, consumer: BlockingConsumer) -> None:
-    """Register a consumer to be closed at exit, before its queue is deleted. This avoids a broken-stream warning."""
+    """Register a consumer to be closed at exit, so that it logs no warning when its queue is then deleted."""
     _consumers[name] = consumer
 
 

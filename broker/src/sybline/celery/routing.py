@@ -1,8 +1,8 @@
-"""Maps kombu's exchanges to the routing of Sybline. No I/O.
+"""Maps kombu's exchanges and routing keys to those of Sybline. No I/O.
 
-A binding without wildcards is the routing key `EXCHANGE/KEY` of the default exchange, where processes of release 0.2.0
-bind and publish too. A pattern is bound to a topic exchange of the cluster. A message is therefore published once for
-each of these destinations that can match it.
+A binding without wildcards becomes the routing key `EXCHANGE/KEY` on the default exchange, for compatibility with
+clients of release 0.2.0. A wildcard pattern is bound to a real topic exchange. A message may match either kind of
+binding, so it is published once for each.
 """
 
 from typing import Final, NamedTuple

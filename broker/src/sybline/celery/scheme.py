@@ -1,8 +1,8 @@
 """Registers `sybline://` with kombu where Python reads no `.pth` files, as after `pip install --target`.
 
-kombu has no entry points for transports. But whenever its serializers load, it also loads those of other packages. So
-this module poses as one of them, and registers a transport instead. It must stay quick to import: every program with
-kombu imports it, whichever broker it uses. `_sybline_kombu.py` covers programs that load no serializers.
+kombu has no entry point group for transports, but it imports third-party serializers through one. This module is
+declared as a dummy serializer, and registers the transport when imported. It must stay quick to import: every program
+with kombu imports it, whichever broker it uses. `_sybline_kombu.py` covers programs that load no serializers.
 """
 
 from typing import Final

@@ -1,7 +1,7 @@
-"""One client for all of a process's connections to a cluster.
+"""Shares one Sybline client among all kombu connections from a process to a cluster.
 
-kombu opens connections for each thread that sends a task. Sharing saves a slow login for each, and one client batches
-what its threads publish. In a forked process, the client reconnects by itself.
+kombu opens connections for each thread that sends a task. Sharing avoids a slow login per connection, and lets the
+client batch the publishes of all threads. In a forked process, the client reconnects automatically.
 """
 
 import socket
@@ -93,7 +93,7 @@ class SharedBroker:
         """Yield the shared client. After a recent timeout, ping first in order to fail fast.
 
         Raises:
-            UnavailableError: a call timed out, or the renewal of a credential is late.
+            UnavailableError: a call timed out, or the token or certificate file is no longer accepted.
         """
         with self._treat_late_credential_renewal_as_outage():
             if self._timed_out_recently():
@@ -107,9 +107,10 @@ class SharedBroker:
 
     @contextmanager
     def _treat_late_credential_renewal_as_outage(self) -> Iterator[None]:
-        """Convert a rejected login to UnavailableError if its credential file worked before, and may be renewed.
+        """Convert AuthenticationError to UnavailableError if the same token or certificate file was accepted before.
 
-        A Celery worker exits after a rejected login, but retries after an outage.
+        The credential has probably expired and is about to be rotated. A Celery worker exits after a rejected login,
+        but retries after an outage.
         """
         try:
             yield
@@ -123,7 +124,7 @@ class SharedBroker:
         return monotonic() - _timeouts.get(self._key, -FAIL_FAST_S) < FAIL_FAST_S
 
     def inboxes(self) -> list[Inbox]:
-        """Return the inboxes of this process's connections to the cluster."""
+        """Return the received-message buffers of all kombu connections that share this client."""
         forks.detect_fork()
         with _lock:
             return [inbox for inbox in self._shared.inboxes if not inbox.is_inherited]

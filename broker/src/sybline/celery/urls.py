@@ -1,8 +1,8 @@
 """Converts between `sybline://` URLs and the fields of a kombu connection.
 
-The password must end up in the field `password`, the only one that Celery hides. With several members, the field
-`hostname` holds the list of their addresses. The field `virtual_host` stays percent-encoded, because kombu
-puts "/" there if the URL names none.
+The password must go in the field `password`, the only field that Celery masks in logs. With several members, `hostname`
+holds the list of their addresses. `virtual_host` stays percent-encoded, to distinguish an explicit `%2F` from the "/"
+that kombu fills in when the URL has no virtual host.
 """
 
 import os

@@ -5,7 +5,7 @@ Workers with another broker are not affected. The patches address these problems
 - Celery starts Mingle and Gossip only for the transports that it knows. Without Mingle, a new worker does not learn
   which tasks are revoked.
 - A malformed message raises in Celery's handlers and ends the worker. Its redelivery ends the next worker too.
-- Celery sends an early ack after the task has begun, and starts tasks whose message is no longer leased to it.
+- Without `acks_late`, Celery acks only after the task has begun. It also starts tasks whose lease has expired.
 """
 
 import logging
@@ -134,7 +134,10 @@ def _check_task(headers: Mapping[str, Any], payload: Any) -> None:
 
 # --- the start of a task ---
 def _may_start(request: Any, *, may_ack: bool = True) -> bool:
-    """Send a task's early ack or check its lease, and return whether it may start. If not, it is redelivered."""
+    """Return whether a task may start. If not, its message is redelivered.
+
+    The message is acked first. With `acks_late`, or without `may_ack`, only its lease is checked.
+    """
     from celery.worker import state
 
     channel, tag = request.message.channel, request.message.delivery_tag
@@ -193,9 +196,9 @@ def _start_prefork(pool: Any, start: Callable[[], None]) -> None:
 
 
 class _OutboundJobs(deque[Any]):
-    """A prefork pool's buffer of waiting jobs. It acks or checks the lease just as a job is popped for a child.
+    """A prefork pool's job buffer, which calls `_may_start` just before a job is sent to a child process.
 
-    An ack at any earlier point would lose tasks, because a worker that shuts down discards this buffer.
+    Acking any earlier would lose tasks, because a worker that shuts down discards this buffer.
     """
 
     def __init__(self, pool: Any) -> None:

@@ -103,7 +103,7 @@ examples:
 
 
 class _Parser(argparse.ArgumentParser):
-    """A parser whose untyped arguments must be UTF-8 text, and whose errors show the usage of the subcommand."""
+    """A parser that requires UTF-8 for arguments without `type=`, and shows the subcommand's usage in errors."""
 
     def __init__(self, *arguments: Any, **more: Any) -> None:
         super().__init__(*arguments, **more)

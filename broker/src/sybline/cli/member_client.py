@@ -104,8 +104,8 @@ class MemberClient:
     async def call(self, method: str, request: Any, *, key: str = "", vhost: str | None = None) -> Any:
         """Make one call, with an optional idempotency key, in `vhost` (default: the connection's virtual host).
 
-        A fetch first returns the messages that the session has leased already, because the previous response may have
-        been lost.
+        Fetch RPCs are marked as retries, so that the member resends the session's unacked messages first: the previous
+        response may have been lost.
 
         Raises:
             CallFailed: the call was rejected, or no response arrived in time.

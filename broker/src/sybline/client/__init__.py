@@ -4,6 +4,6 @@ It needs grpcio, protobuf with the `google.rpc` messages, cryptography for TLS, 
 work.
 
 `broker.py` and `base_broker.py` are the public API, and `blocking.py` offers it without asyncio. `connection.py`
-handles logins and failover, and `publisher.py` and `subscription.py` implement the streams. `requester.py` builds
+handles logins and failover, and `publisher.py` and `subscription.py` run the streaming RPCs. `requester.py` builds
 request and reply on them. `compat.py` has the names of earlier versions.
 """

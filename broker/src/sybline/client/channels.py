@@ -37,8 +37,8 @@ _uses_grpc = _parent_used_grpc = False
 def _disable_grpc_after_fork() -> None:
     """Stop using the gRPC library in a forked child if the parent process used it.
 
-    gRPC calls hang in the child, and cleaning up the parent's channels may abort the process. So they are leaked on
-    purpose: a frozen list that refers to itself is never freed.
+    gRPC calls hang in the child, and finalizing the parent's channels may abort the process. The channels are therefore
+    leaked on purpose, in a reference cycle that `gc.freeze` hides from the garbage collector.
     """
     global _parent_used_grpc
     _parent_used_grpc = _uses_grpc
@@ -67,8 +67,9 @@ def open_channel(address: str, access: Access) -> Any:
 def _raise_malloc_trim_threshold() -> None:
     """Allocate and free one large buffer, so that glibc keeps freed memory. Large messages get 10 % faster.
 
-    glibc returns free memory to the system once it exceeds twice the largest buffer freed so far, and a frame is in
-    memory twice. Without this buffer, whose pages are never touched, each frame would need new pages.
+    glibc's dynamic trim threshold is twice the largest buffer freed so far. A message batch is held in two copies, so
+    freeing it would cross the threshold, and each batch would fault in new pages. This buffer raises the threshold, and
+    uses no physical memory because it is never written.
     """
     bytes(_HEAP_BYTES)
 

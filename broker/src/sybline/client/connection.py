@@ -43,7 +43,7 @@ _GRACE_S: Final = 0.1  # Added to a deadline, so that the attempt in flight fail
 
 
 class SessionChannel(NamedTuple):
-    """A channel to a member, and the metadata of the calls on it."""
+    """A gRPC channel to a member, with the credentials and virtual host to send as call metadata."""
 
     channel: grpc.aio.Channel
     credentials: Metadata
@@ -97,7 +97,7 @@ class Connection(LoopBound):
         channels.channel_owners.add(self)
 
     async def close(self, timeout_s: float = LOG_OUT_S) -> None:
-        """Log out and close. Streams and calls that still use the connection fail with `ClosedError`."""
+        """Log out and close. RPCs that still use the connection fail with `ClosedError`."""
         metadata, self.login.metadata = self.login.metadata, None
         # During an outage, a logout would only add a wait.
         may_log_out = metadata and self.login.has_own_session and not self.status.is_failing
@@ -310,7 +310,9 @@ class Connection(LoopBound):
             raise self._timeout_error(error) from error
 
     async def retry_with_failover(self, ask: Callable[[], Awaitable[T]], is_retried: IsRetried, *, ends_s: float) -> T:
-        """Call `ask`, failing over and retrying while `is_retried` accepts the error. Used on behalf of other users.
+        """Call `ask`, and retry on the next member while `is_retried(error)` is true.
+
+        Unlike `call`, this does not log in: the web console uses it with the sessions of its own users.
 
         Raises:
             AioRpcError: The error of the last attempt.

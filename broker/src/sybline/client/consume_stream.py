@@ -1,7 +1,9 @@
-"""The client's side of one consume stream: it sends acks, credit and keepalives, and tracks which acks are stored.
+"""The client's side of one consume RPC: it sends acks, credit and keepalives, and tracks which acks are committed.
 
-Here "ack" also covers nacks and rejects, which travel the same way. A stream whose RPC breaks is suspended
-until another one resumes it. `locate` then maps its messages to the new stream.
+In this module, "stream" means that streaming RPC, not a stream queue, and "ack" also covers nacks and rejects.
+
+When an RPC breaks, its state is kept until the consumer resumes on a new RPC, which takes over the unacked messages.
+`locate` finds the RPC that a message now belongs to.
 """
 
 import asyncio
@@ -25,7 +27,7 @@ _FIRST_ACKS: Final = 2  # The request that repeats the acks of the stream before
 
 
 class ConsumeStream:
-    """The flow control and the pending acks of one consume stream."""
+    """The flow control and the pending acks of one consume RPC."""
 
     def __init__(
         self,
@@ -101,9 +103,10 @@ class ConsumeStream:
         return self.unacked - self.unsent
 
     async def send_acks(self, call: Any, first: pb.ConsumeRequest, pass_credit_on: Callable[[], None]) -> None:
-        """Run the stream's writer: send acks with replacement credit, and half-close the stream once it is drained.
+        """Run the RPC's writer: send acks and replenish credit, and half-close the RPC after the final ack.
 
-        While this stream drains, it grants no credit; `pass_credit_on` gives the freed prefetch to the next stream.
+        Once the member has stopped delivering on this RPC, acks grant no credit here. `pass_credit_on` is called
+        instead, to give the freed prefetch to the replacement RPC.
         """
         self._schedule_keepalive(call)
         await call.write(first)
@@ -154,7 +157,7 @@ class ConsumeStream:
 
     # --- resuming ---
     def begin_resume(self, next_offset: int) -> pb.Resume:
-        """Return the request that resumes this stream on a new RPC. No acks are sent until `unpause`."""
+        """Return the request that lets a new RPC take over the unacked messages. No acks are sent until `unpause`."""
         self.is_paused = True
         self._attempts = self._attempts % _ATTEMPTS_MAX + 1
         resume = pb.Resume(session=self.session, attempt=self._attempts)
@@ -167,12 +170,12 @@ class ConsumeStream:
         return resume
 
     def unpause(self) -> None:
-        """Resume sending acks, once the attempt to resume the stream has finished."""
+        """Start sending acks again after `begin_resume`, once the reconnect attempt has finished."""
         self.is_paused = False
         self.has_pending.set()
 
     def transfer_to(self, successor: "ConsumeStream", kept: set[int]) -> None:
-        """Transfer the messages that survived a resume to the new stream, along with their unconfirmed acks."""
+        """Transfer the messages that are still leased (`kept`), and their unconfirmed acks, to the replacement RPC."""
         if self.failures is not None:  # The resume itself has stored the acks that were sent.
             self.failures.keep(kept)
             successor.failures, self.stored_requests = self.failures, self.requests
@@ -198,9 +201,9 @@ class ConsumeStream:
         self._has_stored.set()
 
     def locate(self, id_: int, request: int) -> "tuple[ConsumeStream, int]":
-        """Follow resumes to the stream that now owns a message. Any thread may call this.
+        """Find the RPC that owns a message after any reconnects. Any thread may call this.
 
-        Return that stream and the number of the request that carries the message's ack there (0 if not acked yet).
+        Return its ConsumeStream, and the sequence number of its request that carries the ack (0 if not acked yet).
         """
         stream = self
         while stream.successor is not None and stream._moved.get(id_) == request:
@@ -208,7 +211,7 @@ class ConsumeStream:
         return stream, request
 
     def claim(self, id_: int, body_bytes: int) -> "ConsumeStream":
-        """Return the stream on which a message must be acked after a resume, and adjust that stream's credit."""
+        """Return the RPC on which a message must be acked after a reconnect, and adjust that RPC's credit."""
         stream, _ = self.locate(id_, 0)
         if stream is not self:
             stream.acked_bytes -= body_bytes  # The message has used none of its credit.
@@ -218,7 +221,7 @@ class ConsumeStream:
         return stream
 
     def close(self) -> None:
-        """Half-close the RPC of a stream that was replaced. Its remaining messages lose their leases."""
+        """Half-close this RPC after it was replaced. Messages that were not transferred lose their leases."""
         self._is_replaced = True
         self.unpause()
 
@@ -248,7 +251,10 @@ class ConsumeStream:
             self.on_silence()
 
     def note_response(self, response: pb.ConsumeResponse) -> None:
-        """Record which acks the member has stored. Acks that came after lease expiry are reported only as a count."""
+        """Record which acks the member has committed.
+
+        The response says how many acks arrived after their lease expired, but not which ones.
+        """
         self._silent_keepalives = 0
         self._responses += 1
         if not response.answered:
@@ -277,7 +283,7 @@ class ConsumeStream:
             log.warning(text, self.queue, in_progress, self.unconfirmed)
 
     async def wait_until_stored(self, id_: int, request: int, timeout_s: float) -> None:
-        """Wait until the ack of a message is stored, on this stream or on one that resumes it.
+        """Wait until the ack of a message is stored, on this RPC or on its replacement.
 
         Raises:
             AckError: the lease had expired, or the stream ended first.
@@ -304,7 +310,7 @@ class ConsumeStream:
             )
 
     async def wait_for_confirm(self, request: int) -> None:
-        """Request confirmation of sent acks, and wait until any confirm arrives or the stream resumes or ends."""
+        """Request confirmation of sent acks, and wait until any confirm arrives or the RPC is replaced or ends."""
         if request > self._awaited:
             self._awaited, self._is_answer_awaited = request, True
             self.has_pending.set()

@@ -78,7 +78,8 @@ def plan_declaration(
 ) -> tuple[str, queues_pb2.DeclareQueueRequest | queues_pb2.CreateQueueRequest]:
     """Return the method and the request that declare a queue. For `defaults`, see `QueueOptions.to_request`.
 
-    CreateQueue, which older members have too, is used unless an option other than a limit needs DeclareQueue.
+    CreateQueue is preferred, because old members support it too. It can set only limits, so any other option needs
+    DeclareQueue.
     """
     fields: dict[str, Any] = {"name": name, "routing_keys": keys, "dead_letters": dead_letters}
     if options.features():
@@ -129,10 +130,10 @@ def build_zero_max_messages_request(name: str, options: QueueOptions) -> queues_
 async def _create_with_legacy_fallback(
     call: _Call, name: str, key: str, options: QueueOptions, defaults: QueueOptions, *, dead_letters: bool
 ) -> None:
-    """Create a queue with the Queues service, falling back to the original API (MQEndpoints) for old members.
+    """Create a queue with the Queues service, falling back to the legacy MQEndpoints service for old members.
 
-    Members of release 0.1.0 have only the original API. Those of 0.2.0 report QUEUE_EXISTS if the queue was created
-    through it with the same options, because they compare encodings.
+    Release 0.1.0 has only MQEndpoints. In release 0.2.0, the two services encode the same options differently, so
+    Queues wrongly reports QUEUE_EXISTS for an identical queue that was created through MQEndpoints.
 
     Raises:
         BrokerError: the queue exists with other options, or the call failed.

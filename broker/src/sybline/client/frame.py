@@ -1,4 +1,4 @@
-"""A frame: the batch of messages in one request of a publish stream, and the callers that await their confirms."""
+"""A frame: the batch of messages in one request of the publish RPC, and the callers that await their confirms."""
 
 import asyncio
 import math
@@ -32,8 +32,9 @@ Confirm: TypeAlias = "asyncio.Future[Skipped | None]"
 class Frame:
     """A batch of messages that is sent as one request.
 
-    A frame is "extended" if a message has options or an empty body, which needs release 0.3.0 or later. Such a
-    frame names its routing keys in `destinations`, which makes older members reject it.
+    A frame is "extended" if a message has publish options or an empty body, which needs release 0.3.0 or later. Its
+    routing keys are sent in the newer field `destinations`, so that older members reject the request instead of
+    ignoring the options.
     """
 
     __slots__ = (
@@ -100,8 +101,8 @@ class Frame:
     def request(self, producer: bytes) -> bytes:
         """Encode the frame as a PublishRequest.
 
-        Consecutive messages with the same key, headers and options share one row if all their bodies have the same
-        size. Otherwise each of them gets its own row.
+        The metadata is run-length encoded: consecutive messages with the same key, headers and options share one entry
+        if all their bodies have the same size. Otherwise each message gets its own entry.
         """
         sizes = list(map(len, self.bodies))
         counts: list[int] = []

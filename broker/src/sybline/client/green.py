@@ -1,8 +1,8 @@
 """Support for processes that gevent or eventlet has monkey-patched.
 
-There, `threading` starts greenlets. An event loop in a greenlet would count as running in the program's own thread, so
-Django would reject every query. The client's loop therefore gets a native thread, with an unpatched selector and
-unpatched sockets, and callers wait for it in a way that lets other greenlets run.
+In such a process, `threading` starts greenlets, which share one OS thread. Django would see an event loop in a greenlet
+as running in its own thread, and reject every query with SynchronousOnlyOperation. The client's loop therefore gets a
+native thread, with an unpatched selector and unpatched sockets. Waiting callers yield to other greenlets.
 """
 
 import _socket

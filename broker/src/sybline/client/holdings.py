@@ -20,9 +20,9 @@ class Acks:
 
 
 class NackedOffsets:
-    """The stream offsets that a named reader has nacked and not acked since.
+    """The offsets in a stream queue that a consumer with a `reader` name has nacked, and not acked since.
 
-    The client tracks them, because the cluster stores only one offset for each reader.
+    The client tracks them, because the cluster stores only one committed offset per reader name.
     """
 
     def __init__(self) -> None:
@@ -38,11 +38,11 @@ class NackedOffsets:
             failed[offset] = failures + 1, monotonic() + acks.delays_ms.get(offset, 0) / 1000
 
     def keep(self, offsets: set[int]) -> None:
-        """Forget the failures of all messages except those at `offsets`. Retention has deleted the others."""
+        """Keep the nack counts only for `offsets`. Stream retention has deleted the other messages."""
         self._failed = {offset: each for offset, each in self._failed.items() if offset in offsets}
 
     def write(self) -> list[pb.FailedEvent]:
-        """Encode the failures for a resume request."""
+        """Encode each offset's nack count and remaining delay, for the request that resumes the consumer."""
         now_s = monotonic()
         return [
             pb.FailedEvent(offset=offset, failures=failures, delay_ms=max(0, round((due_s - now_s) * 1000)))

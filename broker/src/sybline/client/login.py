@@ -136,7 +136,9 @@ class Login:
     async def open_session(
         self, member: Member, credentials: mq_pb2.Credentials, last: Metadata, timeout_s: float
     ) -> Metadata:
-        """Log in and return the session's user and token headers. Pass earlier ones in `last` to resume (S-6).
+        """Log in, and return the new session's user and token as gRPC metadata.
+
+        To resume a previous session, pass its metadata as `last` (S-6).
 
         Raises:
             AioRpcError: The member rejected the login, or did not respond.
@@ -180,7 +182,7 @@ class Login:
     def use_basic_auth(self) -> None:
         """Send the password with each call until the next login. Unlike a login, that needs no leader.
 
-        In this mode, a member accepts only the first administrator from its own settings.
+        In this mode, a member accepts only the initial administrator's credentials, as set in its local configuration.
         """
         pair = base64.b64encode(f"{self.access.user}:{self.access.password}".encode()).decode()
         self.metadata = (("authorization", f"Basic {pair}"),)

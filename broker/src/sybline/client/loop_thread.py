@@ -94,8 +94,9 @@ class LoopThread:
     def run(self, function: Callable[P, Coroutine[Any, Any, T]], *values: P.args, **options: P.kwargs) -> T:
         """Run a coroutine, and return its result. An interrupt, such as Ctrl-C, cancels it.
 
-        The loop's thread creates the coroutine, and returns the result by a queue. So an interrupt leaves no coroutine
-        behind that never began, and holds no lock that the loop needs, wherever it hits this thread.
+        The coroutine is created in the loop's thread, and its result comes back through a queue. A KeyboardInterrupt at
+        any point in the calling thread thus cannot leave a coroutine unawaited, or leave a lock held that the loop
+        needs.
         """
         self.raise_if_closed()
         if asyncio._get_running_loop() is self._loop:  # from a log handler or a finalizer; it would wait for itself

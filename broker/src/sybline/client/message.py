@@ -70,7 +70,7 @@ class Message(Delivered):
 
     @property
     def _is_awaiting_resume(self) -> bool:
-        """Whether the message's RPC has broken, and the pending resume will decide if it is lost."""
+        """Whether the consume RPC has broken, and only the reconnect will show if the message is still leased."""
         return self._locate()[0].is_suspended
 
     @property

@@ -40,8 +40,8 @@ class Prefetch:
     def on_starved(self, in_progress: int, now_s: float) -> None:
         """Adapt the prefetch, because the program wants a message and none is buffered.
 
-        `in_progress` is the number of its unacked messages. The prefetch doubles if all of it is in progress, or if it
-        is consumed in less than TARGET_BUFFER_S.
+        `in_progress` is the number of unacked messages. The prefetch doubles if that number has reached it, or if the
+        program processes a full prefetch window in less than TARGET_BUFFER_S.
         """
         wanted = self.messages
         if in_progress:

@@ -50,7 +50,7 @@ class PublishOptions(NamedTuple):
 
     @property
     def is_extended(self) -> bool:
-        """Whether the options need members newer than release 0.2.0. `mandatory` concerns only the client."""
+        """Whether any option needs a release after 0.2.0. All do except `mandatory`, which the client implements."""
         return any(self[:-1])
 
 

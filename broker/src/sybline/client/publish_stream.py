@@ -1,9 +1,9 @@
-"""The publish stream: sends frames (message batches) in order, and resolves their futures with the outcome.
+"""The streaming publish RPC: sends frames (message batches) in order, and resolves their futures.
 
-After a stream breaks, unconfirmed frames are resent on the next one. Members deduplicate them by producer id and
-sequence number.
+After an RPC breaks, unconfirmed frames are resent on the next RPC. Members deduplicate them by producer id and sequence
+number.
 
-Each message has a deadline. One timer serves all of them, because a timer per message would slow publishing down.
+Each message has a deadline. All deadlines share one timer, because a timer per message would slow publishing down.
 """
 
 import asyncio
@@ -87,7 +87,7 @@ class PublishStream:
         self._may_send.set()
 
     def _swap_open_frame(self) -> Frame:
-        """Replace the open frame with an empty one, and return it."""
+        """Replace the frame that is being filled with an empty one, and return the old frame."""
         frame, self._open = self._open, Frame()
         self._bytes += frame.size
         return frame
@@ -107,7 +107,7 @@ class PublishStream:
         return frame
 
     def _must_send_alone(self, frame: Frame) -> bool:
-        """Return whether a frame must be sent alone, because a member may reject it by closing the stream."""
+        """Return whether no other frame may be in flight with this one, since a member may fail the RPC over it."""
         return _is_oversized(frame) or (frame.is_extended and not self._takes_extended)
 
     def _assign_sequence(self, frame: Frame) -> None:
@@ -132,7 +132,7 @@ class PublishStream:
         self._may_send.set()
 
     def _target_messages_per_frame(self) -> int:
-        """Return half the number of messages in flight, so that one frame fills while the other is stored."""
+        """Return the target batch size: half the messages in flight, so that batching overlaps with replication."""
         in_flight = sum(len(frame.bodies) for frame in self._sent)
         return FRAME_MESSAGES_MAX if in_flight < HALVES_FROM else min(in_flight // 2, FRAME_MESSAGES_MAX)
 
@@ -234,7 +234,7 @@ class PublishStream:
 
     # --- streams ---
     async def _run(self) -> None:
-        """Keep a stream open while there is something to send. Only deadlines and permanent errors end the attempts."""
+        """Keep an RPC open while there are frames to send. Reconnect until they time out or an error is permanent."""
         pause_s = PAUSE_S[0]
         while True:
             while not self._frames():
@@ -324,7 +324,7 @@ def _is_oversized(frame: Frame) -> bool:
 
 
 def _is_cluster_too_old(error: grpc.aio.AioRpcError) -> bool:
-    """Return whether the stream ended because a member does not support publish options or empty bodies."""
+    """Return whether the RPC ended because a member does not support publish options or empty bodies."""
     reason = read_reason(error)
     return reason == _TOO_OLD or (reason == "INVALID_ARGUMENT" and _NO_ROUTING_KEYS in (error.details() or ""))
 

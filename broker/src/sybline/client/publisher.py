@@ -199,7 +199,7 @@ class Publisher(PublishStream):
     def _put_for_confirm(
         self, future: Confirm, key: str, body: Body, headers: Headers, options: PublishOptions | None, deadline_s: float
     ) -> Confirm:
-        """Add a message to the open frame, and return the future that receives its outcome."""
+        """Add a message to the current batch, and return the future that receives its confirm or error."""
         try:
             frame = self.put(key, body, headers, options)
         except BrokerError as error:
@@ -226,7 +226,7 @@ class Publisher(PublishStream):
         return frame
 
     def _validate_and_put(self, key: str, body: Body, headers: Headers, options: PublishOptions) -> Frame:
-        """The slow path of `put`: validate a message, add it, and seal the frame if it is full."""
+        """The slow path of `put`: validate and add a message, and queue the batch for sending if it is full."""
         if self.is_closed or self._connection.is_closed:
             raise ClosedError("the publisher is closed")
         if type(key) is not str or key not in self._open.keys:
@@ -253,7 +253,10 @@ class Publisher(PublishStream):
         return frame
 
     def _may_share_frame(self, *, is_extended: bool) -> bool:
-        """Return whether a message may join the current frame, if either has publish options or an empty body."""
+        """Return whether a message may join the current batch, when publish options or empty bodies are involved.
+
+        Old members reject such messages, so they are batched separately until the cluster has accepted one.
+        """
         frame = self._open
         return len(frame.bodies) < limits.MARKED_ROWS_MAX and (self._takes_extended or is_extended == frame.is_extended)
 

@@ -13,7 +13,10 @@ from sybline.client.timeouts import wait_limit_s
 
 
 class Resources:
-    """The connection and its streams. It holds no reference to its broker, so an abandoned broker can be collected."""
+    """A client's connection, publishers and consumers.
+
+    It holds no reference to its `Broker`, so that an unreferenced `Broker` can be garbage-collected.
+    """
 
     def __init__(self, connection: Connection, timeout: float) -> None:
         self.connection = connection
@@ -31,7 +34,7 @@ class Resources:
         return [*self.subscriptions, *self.publishers]
 
     async def close(self) -> None:
-        """Send what is buffered, end all streams, and log out.
+        """Flush and close all publishers and consumers, and log out.
 
         Raises:
             BrokerError: a message passed to `send` was not confirmed, and no `flush` has reported that yet.

@@ -44,7 +44,7 @@ class Status:
             self._failing_since_s, self.last_failure = None, "no response"
 
     def note_response(self) -> None:
-        """Record a response on a stream. It postpones the next probe, but does not prove that there is a leader."""
+        """Record a streaming RPC response. It postpones the next probe, but does not prove that there is a leader."""
         self._has_response = True
 
     def note_failure(self, address: str, error: grpc.aio.AioRpcError) -> None:

@@ -1,4 +1,4 @@
-"""Runs the reader and the writer of a bidirectional stream, for publishers and consumers."""
+"""Runs the reader and the writer of a bidirectional streaming RPC, for publishers and consumers."""
 
 import asyncio
 from collections.abc import Coroutine
@@ -15,7 +15,7 @@ _SESSION_CHECK_S: Final = 3.0
 async def run_duplex(
     session: SessionChannel, call: Any, reading: Coroutine[Any, Any, None], writing: Coroutine[Any, Any, None]
 ) -> None:
-    """Read and write a stream until it has ended.
+    """Read and write a streaming RPC until it has ended.
 
     Raises:
         AioRpcError: the member ended it with an error, or the connection broke.
@@ -46,7 +46,7 @@ async def run_duplex(
 async def _is_session_alive(session: SessionChannel) -> bool:
     """Return whether WhoAmI still succeeds for the session.
 
-    If so, the stream ended without an outage, for example at its maximum age.
+    If so, the streaming RPC did not end because of an outage, but for example because it reached its maximum age.
 
     Raises:
         AioRpcError: The session has expired. That needs a new login, and a failover would not help.

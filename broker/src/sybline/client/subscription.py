@@ -1,8 +1,8 @@
-"""The consume streams of one consumer: members push messages, and acks go back in batches.
+"""The streaming RPCs of one consumer: members push messages, and the client sends acks in batches.
 
-When a member drains a stream, falls silent or fails, the consumer opens another one, which resumes it and takes over
-its messages (T-12). Members before state version 6 cannot do that. There, messages are acked on their drained stream,
-and those of a broken one are redelivered; see `Message.is_lost`.
+When a member shuts down, stops responding or fails, the consumer resumes on a new RPC and keeps its unacked messages
+(T-12). Before state version 6, they are acked on the old RPC during a shutdown, and redelivered after a failure; see
+`Message.is_lost`.
 """
 
 import asyncio
@@ -41,7 +41,7 @@ _TURNS_MAX: Final = 8  # Event loop iterations. gRPC needs about four to finish 
 
 
 class Subscription:
-    """Owns the consume stream and reconnects it.
+    """Owns the consume RPC and reconnects it.
 
     It holds no reference to its Consumer, so an abandoned Consumer can be collected.
     """
@@ -82,7 +82,7 @@ class Subscription:
         self._task: asyncio.Task[None] | None = None
 
     def begin(self) -> None:
-        """Start the background task that keeps a consume stream open, unless it was started or the consumer stopped."""
+        """Start the background task that keeps a consume RPC open, unless it was started or the consumer stopped."""
         loop = self._connection.loop()
         if self._task is None and not (self.is_stopped or self._closing.is_set()):
             self._loop = loop
@@ -104,7 +104,7 @@ class Subscription:
         await self._wakeup.wait()
 
     async def wait_for_start_offset(self) -> None:
-        """Wait until a stream reader's start offset is resolved, so that `start="next"` sees every later publish.
+        """Wait until a stream consumer's start offset is resolved, so that `start="next"` sees every later publish.
 
         Raises:
             BrokerError: The reader was rejected, or no member has responded in time.
@@ -145,12 +145,12 @@ class Subscription:
                 stream.has_pending.set()
 
     def _available_prefetch(self) -> int:
-        """Return the prefetch for the newest stream: the total minus the unacked messages of draining streams."""
+        """Return the prefetch for the newest RPC: the total minus the unacked messages of RPCs that are closing."""
         held = sum(stream.unacked for stream in self._streams if stream.is_ending.is_set())
         return max(0, self._prefetch.messages - held)
 
     def stop(self) -> None:
-        """Stop handing out messages, but keep the streams open for the acks of those in progress."""
+        """Stop delivering messages to the application, but keep the RPCs open for outstanding acks."""
         self.is_stopped = True
         self.messages.clear()
         self.set_prefetch(0)
@@ -200,7 +200,7 @@ class Subscription:
         closing.add_done_callback(_abandoned.discard)
 
     async def close(self) -> None:
-        """Send pending acks and close all streams."""
+        """Send pending acks and close all consume RPCs."""
         self._closing.set()
         self.messages.clear()  # Their streams end now, so they could not be acked.
         self._wakeup.set()
@@ -222,7 +222,7 @@ class Subscription:
 
     # --- streams ---
     async def _run(self) -> None:
-        """Keep a consume stream open, reconnecting with backoff.
+        """Keep a consume RPC open, reconnecting with backoff.
 
         Raises:
             BrokerError: A non-retryable error occurred.
@@ -264,7 +264,7 @@ class Subscription:
             serving.exception()  # `_run` does not wait for a stream that is ending; the next one meets the same error
 
     def _on_task_done(self, task: "asyncio.Task[None]") -> None:
-        """Store the error that ended the streams, for the caller that waits for a message."""
+        """Save the background task's error, so that `wait` can raise it."""
         if task.cancelled():
             self._closing.set()  # by `close`, or by the end of the event loop
         else:
@@ -273,7 +273,7 @@ class Subscription:
         self._wakeup.set()
 
     async def _run_rpc(self, stream: ConsumeStream) -> None:
-        """Open a stream and receive its messages until it ends.
+        """Open a consume RPC and receive its messages until it ends.
 
         Raises:
             BrokerError: A non-retryable error occurred.
@@ -350,7 +350,7 @@ class Subscription:
             asyncio.get_running_loop().call_later(SUSPENDED_S, self._abandon_resume, stream)
 
     def _abandon_resume(self, stream: ConsumeStream | None) -> None:
-        """Stop trying to resume a stream. Its messages lose their leases once its RPC has ended."""
+        """Stop trying to resume a consume RPC. Its unacked messages lose their leases once it has ended."""
         if stream is not None and stream is self._resumable:
             if stream.is_suspended:
                 stream.end()
@@ -358,7 +358,7 @@ class Subscription:
             self._wakeup.set()
 
     def _fail_over_from_silent_member(self, stream: ConsumeStream, session: SessionChannel) -> None:
-        """Resume the stream on another member.
+        """Continue consuming on another member, because the current one has stopped responding.
 
         The old RPC stays open, because closing it would make a member that is merely slow requeue its messages.
         """
@@ -367,7 +367,7 @@ class Subscription:
         stream.is_ending.set()
 
     def _begin_session(self, stream: ConsumeStream, given: pb.ConsumerSession, former: ConsumeStream | None) -> None:
-        """Handle a stream's first response: record its session, and take over the messages of the `former` stream."""
+        """Handle an RPC's first response: save its session id, and adopt the unacked messages of the `former` RPC."""
         stream.session, self._is_standby = given.id, False
         if self.cursor.is_named:
             stream.failures = NackedOffsets()

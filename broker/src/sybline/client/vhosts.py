@@ -1,7 +1,7 @@
 """Selects a call's virtual host through gRPC metadata, and checks that the members support that.
 
-A member of an earlier release would act in the default virtual host. One confirmation covers all members: another
-virtual host can exist only once all of them are upgraded.
+Old members ignore the metadata, and would silently use the default virtual host. Checking one member is enough, because
+a non-default virtual host can be created only after all members are upgraded.
 """
 
 from typing import Final

@@ -40,7 +40,7 @@ class FirstAdministrator:
         cluster: ReplicatedLog,
         machine: Callable[[], StateMachine],
     ) -> None:
-        """`earlier_passwords` has the variants of the configured password that release 0.1.0 may have stored."""
+        """`earlier_passwords` has the configured password as release 0.1.0 may have parsed and stored it."""
         self._settings = settings
         self.earlier_passwords = earlier_passwords
         self._hasher = hasher

@@ -47,7 +47,7 @@ def is_batchable(method: str, request: Message) -> bool:
 def needs_batch(changes: Sequence[Change], queues: int) -> bool:
     """Return whether separate calls would expose a half-applied state.
 
-    That includes a single policy change, because it reaches the queues incrementally.
+    Even a single policy change would, if there are several `queues`: outside a batch, they are not updated atomically.
     """
     return len(changes) > 1 or (queues > 1 and any(each.method.startswith("Vhosts.") for each in changes))
 
@@ -107,7 +107,10 @@ def _belongs_in_batch(change: Change, queues: Collection[str]) -> bool:
 
 
 def build_batches(changes: Sequence[Change], *, is_dry_run: bool = False) -> Iterator[Change]:
-    """Yield ApplyChanges batches for one virtual host. If one is not enough, new bindings go into earlier ones."""
+    """Yield ApplyChanges batches for one virtual host.
+
+    If the changes exceed one batch, new bindings and access lists are sent first, so that the rest can stay atomic.
+    """
     ordered = sorted(_merge_limit_and_option_changes(changes), key=lambda each: [*_FIELDS].index(each.method))
     most = len(next(_split_into_requests(ordered[::-1]), ()))
     additions = sum(each.method in ("Queues.SetQueueAccess", "Queues.BindQueue", "Exchanges.Bind") for each in ordered)

@@ -79,7 +79,10 @@ def _find_root_user(current: Definitions) -> str:
 
 
 def _without_obsolete_patterns(current: Definitions) -> Definitions:
-    """Replace obsolete policy patterns, which the scratch copy would reject, with one that matches nothing."""
+    """Replace policy patterns that were valid in state version 4, but no longer are, with one that matches nothing.
+
+    The dry run could not recreate those policies otherwise.
+    """
     sections: dict[str, Any] = {
         section: {
             name: policy | {"pattern": "^$"} if is_obsolete(policy["pattern"]) else policy
@@ -146,7 +149,10 @@ class _ScratchCluster:
         self._log.apply(DeleteUser(caller, _SETUP_USER))  # otherwise no user with ROOT would be the last one
 
     def _create_vhost(self, caller: Caller, name: str, current: Definitions) -> Definitions:
-        """Create a virtual host with only the dead-letter queues whose source queue is gone. Return its definitions."""
+        """Create a virtual host and its orphaned dead-letter queues, and return the definitions created so far.
+
+        Their source queues were deleted, so ordinary declarations cannot recreate them.
+        """
         if name != self._current.default_vhost:
             self._log.apply(PutVhost(caller, name, VhostSettings()))
             number = self._log.machine.vhost_number(name)

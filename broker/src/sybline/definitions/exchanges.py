@@ -113,8 +113,9 @@ def check_declaration_fields_supported(current: Definitions, wanted: Definitions
 def plan_bindings(current: Definitions, wanted: Definitions, *, delete: bool) -> Iterator[Change]:
     """Yield the binding changes of the wanted exchanges. Binds precede unbinds, so that no message is missed.
 
-    Programs bind their own queues to shared exchanges, so without `delete` a binding is removed only if the file also
-    names its destination. Where arguments do not affect the routing, an entry without them matches any arguments.
+    Applications bind their own queues to shared exchanges. So without `delete`, a binding that the file omits is
+    removed only if the file defines its destination. Except on headers exchanges, a binding without arguments in the
+    file matches an existing binding with any arguments.
     """
     obsolete: list[_Binding] = []
     for name, exchange in wanted.exchanges.items():

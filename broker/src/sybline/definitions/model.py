@@ -157,9 +157,10 @@ class Definitions:
         return replace(self, **kept)
 
     def with_auto_delete_unmanaged(self, wanted: "Definitions") -> "Definitions":
-        """Return a copy in which the file may change the auto-delete objects that it declares itself.
+        """Return a copy whose `managers` omit the auto-delete queues and exchanges that `wanted` defines.
 
-        Auto-delete queues and exchanges normally count as managed by their clients, so a file leaves them alone.
+        Applying a file skips the objects in `managers`. Auto-delete objects are normally listed there, because they
+        belong to the clients that declared them.
         """
         known = {
             ((section, name), manager)
@@ -170,9 +171,10 @@ class Definitions:
         return replace(self, managers=dict(each for each in self.managers.items() if each not in known))
 
     def find_temporary_exchanges(self) -> set[str]:
-        """Return the auto-delete exchanges without a permanent binding.
+        """Return the auto-delete exchanges that have no binding in these definitions.
 
-        If they were imported into another cluster, nothing would ever delete them.
+        Exports omit them: auto-deletion is triggered by removing the last binding, so an imported copy would stay
+        forever.
         """
         bound = {
             end

@@ -80,7 +80,7 @@ class PasswordDriftCheck:
     def _is_current_hash(self, user: str, text: str | None) -> bool:
         """Return False only if the user's password certainly differs from this hash.
 
-        A login upgrades hashes of earlier releases, so a different hash does not always mean a different password.
+        A login rehashes a password that has an outdated hash format, so the same password may have a different hash.
         """
         credential = self._machine().credential(user)
         if credential is None or not text:

@@ -71,7 +71,7 @@ async def fetch_definitions(call: VhostApiCall, *, password_hashes: bool = False
 
 @contextmanager
 def _suppress_permission_denied() -> Iterator[None]:
-    """Exit the block quietly if a call is denied. Trying the call tests a permission on members of any release."""
+    """Suppress permission-denied errors. Unlike querying permissions first, this works with members of any release."""
     try:
         yield
     except Exception as error:  # Each way of calling has its own error type.

@@ -63,8 +63,8 @@ def plan_queues(current: Definitions, wanted: Definitions) -> Iterator[Change]:
 def _desired_definition(name: str, given: Definition, has: Definition, defaults: QueueOptions) -> QueueDefinition:
     """Return the desired definition of a queue.
 
-    An entry without `type` (the legacy format) specifies all options. The existing type and arguments are kept, because
-    policies and client redeclarations depend on them.
+    An entry without `type` (the legacy format) replaces all of the queue's options. The queue still keeps its type and
+    arguments, because policies and client redeclarations depend on them.
     """
     try:
         wanted = read_queue_request(given).to_definition(defaults)
@@ -87,7 +87,10 @@ def _desired_definition(name: str, given: Definition, has: Definition, defaults:
 
 
 def warn_of_arguments(queue: Definition) -> Iterator[str]:
-    """Yield warnings for queue arguments that are overridden, misspelled, or set an option omitted from an export."""
+    """Yield warnings for queue arguments that are misspelled, or are overridden by an explicit option.
+
+    Also warn if an option was deleted from an exported file, but an argument still sets it.
+    """
     request = read_queue_request(queue)
     is_exported = "routing_keys" in queue and request.options.max_messages is not None  # Then it had every option.
     for name, value in request.read_arguments().specified().items():
@@ -102,7 +105,7 @@ def warn_of_arguments(queue: Definition) -> Iterator[str]:
 def _build_definition(definition: QueueDefinition) -> queues_pb2.QueueDefinition:
     """Convert a queue definition to its protobuf message.
 
-    A disabled limit is sent as an option, because the member would otherwise fill in the cluster's default.
+    Limits at their built-in value are sent explicitly, so that the member does not apply the cluster's default.
     """
     fields, own = definition_to_proto_fields(definition), derive_options(definition, {})
     fields["options"] |= {each.name: own[each.name] for each in LIMITS if own[each.name] == BUILT_IN[each.name]}

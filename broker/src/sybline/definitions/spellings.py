@@ -1,8 +1,8 @@
 """Handles the old and new name of each queue limit, such as `deliveries` (before release 0.4.0) and `max_attempts`.
 
-A JSON export has both names, and a script may edit only one. So the export also records the original values, and the
-name whose value differs from the original wins. Comparing with the cluster instead would undo the edit when the file is
-applied a second time.
+A JSON export has each limit under both names, and a script may edit only one. To detect which, the export records the
+original values in `exported_limits`; the value that differs from the original wins. The cluster's value cannot serve as
+the original: once the edit is applied, the unedited value would differ, and a second apply would revert the edit.
 """
 
 import re

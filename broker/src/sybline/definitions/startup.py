@@ -1,7 +1,8 @@
 """Applies the leader's configuration to the whole cluster: cluster-wide settings, and a definitions file.
 
-Settings follow the configuration of the current leader. A file is applied once: the replicated state has the digest of
-the last one, so later changes by administrators remain until a leader has a different file (ADR-0012).
+Cluster-wide settings always follow the current leader's configuration. A definitions file is applied only if its digest
+differs from that of the last applied file, which is replicated. Manual changes therefore remain until a leader has a
+different file (ADR-0012).
 """
 
 import asyncio

@@ -24,9 +24,10 @@ def warn_of_disabled_users(current: Definitions, wanted: Definitions) -> Iterato
 
 
 def _stays_disabled(has: Definition | None, user: Definition) -> bool:
-    """Return whether a disabled user's entry has neither `disabled` nor the role DENY, so it stays disabled.
+    """Return whether a user is disabled in the cluster, and its entry in the file says nothing about that.
 
-    An old file must not enable a user that was disabled after an incident.
+    A user is disabled by the role DENY. Enabling it takes an explicit `disabled: false`, so that an old file cannot
+    enable a user that was disabled after an incident.
     """
     return has is not None and DENY in has["roles"] and DENY not in user.get("roles", ()) and "disabled" not in user
 
@@ -77,10 +78,10 @@ def _plan_tags(name: str, has: Definition, user: Definition) -> Iterator[Change]
 
 
 def _plan_identities(name: str, has: Definition, user: Definition) -> Iterator[Change]:
-    """Plan a change of login identities.
+    """Plan a change of a user's external identities, such as JWT subjects.
 
-    They are kept if the file omits `identities`: a token subject mapped to no user would get the permissions in its
-    claims.
+    They are kept if the file omits `identities`. Removing one could widen access, because a JWT whose subject maps to
+    no user gets the permissions in its own claims.
     """
     old, new = list_identities(has), list_identities(user)
     if "identities" in user and old != new:
@@ -103,7 +104,7 @@ def restricts_user(change: Change) -> bool:
 
 
 def self_revocation_sort_key(change: Change) -> int:
-    """Order the changes that restrict the caller's own user, so that losing ROOT and getting DENY come last."""
+    """Sort key for changes to the caller's own user: revoking the role ROOT and assigning the role DENY come last."""
     return {ROOT: 1, DENY: 2}.get(role_of(change), 0)
 
 

@@ -52,8 +52,9 @@ class QueuePublisher:
     def publish(self, queue: str, messages: Sequence[Message]) -> Iterator[MoveOutcome]:
         """Publish messages in order and yield the outcomes. Stop when the broker nacks or returns one.
 
-        A rejection closes the channel and loses the pending confirms, so retrying duplicates messages. A message is
-        therefore published alone if it is larger than, or has another `user-id` than, those accepted so far.
+        A broker rejects a message by closing the channel. That loses the pending confirms of other messages, which a
+        retry would then duplicate. So a message that risks rejection is published alone: one that is larger than any
+        accepted so far, or has a new `user-id`.
 
         Raises:
             ChannelClosed: the cause is not one message, but for example a permission.
@@ -76,7 +77,7 @@ class QueuePublisher:
                 return
 
     def list_replaced_exchanges(self, queue: str, messages: Sequence[Message]) -> set[tuple[str, str]]:
-        """Return the (old, new) exchange names for the Celery tasks among these messages, for checking permissions."""
+        """Return (original exchange, exchange used by the move) for the Celery tasks among these messages."""
         found = set()
         with self._connection.use_client() as client:
             for each in () if client.server_capabilities.get(ORIGIN_HEADER) else messages:

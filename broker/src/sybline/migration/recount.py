@@ -1,4 +1,4 @@
-"""Recounts the whole source after a move, because each worker knows only its own queues, as of when it finished."""
+"""Recounts all source queues after a move, because each worker's counts are partial and may be stale."""
 
 import contextlib
 import threading

@@ -1,4 +1,7 @@
-"""Finds Celery users who could not retry moved tasks, because they may not write to the tasks' new exchange."""
+"""Finds Celery users who lack the permission to retry tasks after a migration.
+
+Celery retries a task by republishing it to the exchange that it came from, and moving a task can change that exchange.
+"""
 
 import contextlib
 import re
@@ -21,7 +24,10 @@ class RetryPermissions:
         self._due_s = 0.0
 
     def explain_denied_retries(self, queue: str, replaced: Iterable[tuple[str, str]]) -> str:
-        """Return why tasks must not move yet, given their old and new exchanges, or "" if they may."""
+        """Return an error text if a user could not retry this queue's tasks after the move, otherwise "".
+
+        `replaced` has the tasks' (exchange before the move, exchange after the move) pairs.
+        """
         for old, new in replaced:
             if denied := [each.user for each in self._list_users() if _would_deny_retries(each, queue, old, new)]:
                 return (

@@ -62,7 +62,10 @@ class SourceQueue:
         return self.listed.delivery_limit() if self._is_quorum else None
 
     def _refresh_depth(self) -> None:
-        """Update `depth`. A quorum queue counts a cancelled consumer until all its acks are committed."""
+        """Update the ready and consumer counts in `depth`, excluding this move's own consumers.
+
+        A quorum queue still counts a cancelled consumer until all its messages are acked and the acks are committed.
+        """
         ready, consumers = self._connection.queue_depth(self.listed.name)
         self._is_quorum = _is_quorum(self._connection, self.listed)
         self._forget_messages_if_channel_closed()
@@ -75,9 +78,11 @@ class SourceQueue:
             self.release()
 
     def keep_alive(self) -> bool:
-        """Update `depth`, keep the queue from expiring, and republish messages that an ack timeout would drop.
+        """Update `depth`, and keep the queue from expiring and its unacked messages from being dropped.
 
-        Return whether a consumer had to be started. The caller must then move or release any message that it received.
+        Messages at their delivery limit are republished, because a requeue after the consumer timeout would drop them.
+
+        Return whether a consumer had to be started. The caller must then move or requeue any message that it received.
         """
         self._refresh_depth()
         if time.monotonic() > self._checked_s + _OVERDUE_S:

@@ -80,7 +80,7 @@ class VhostMove:
         self._listed_s = 0.0
 
     def run(self, stop: threading.Event) -> None:
-        """Move until nothing more can move, or until `stop` is set."""
+        """Move messages until no movable ones remain, the move times out, or `stop` is set."""
         with contextlib.closing(self._source), contextlib.closing(self._target):
             try:
                 if self._start(stop):
@@ -128,7 +128,7 @@ class VhostMove:
             stop.wait(_RETRY_S if self.problem else _POLL_S)
 
     def _prevent_source_queue_expiry(self) -> None:
-        """Keep the source's queues from expiring while the target is down. The next round reports errors."""
+        """Keep the source's queues from expiring while the target is down. Errors are left to `_run_round`."""
         with contextlib.suppress(ConnectionLost):
             for source in (each.source for each in self._queues.values() if each.source.listed.is_movable):
                 with contextlib.suppress(ChannelClosed):
@@ -138,7 +138,7 @@ class VhostMove:
         return not (self._options.follows or any(each.may_progress for each in self._queues.values()))
 
     def _run_round(self, stop: threading.Event, *, is_last: bool = False) -> bool:
-        """Step each queue that is due, or all queues in the final round. Return whether any made progress."""
+        """Move a batch from each queue that is due, or from all if `is_last`. Return whether any made progress."""
         if is_last or time.monotonic() > self._listed_s + _LISTING_S:
             self._list_queues()
         has_progressed = False

@@ -95,7 +95,10 @@ def _take_backup(repository: Repository, arguments: Namespace) -> CommandResult:
 
 
 def _summarize_remaining_backups(listed: Sequence[ListedBackup]) -> dict[str, Any]:
-    """Return the log indexes of the oldest backups left after pruning. The list is complete up to index `until`."""
+    """Return the Raft log indexes of the backups left after pruning, oldest first.
+
+    The list may be truncated. `until` is its last index; newer backups may exist.
+    """
     indexes = sorted(each.index for each in listed)[:_REMAINING_MAX]
     return {"indexes": indexes, "until": max(indexes, default=0)}
 

@@ -1,10 +1,10 @@
 """The implementation of `sybline consume`.
 
-Each message is acked after the reader of standard output has read it. The logout requeues the other leased messages
-without counting a failed attempt (S-5). The slower the reader, the fewer messages are leased at a time.
+Each message is acked after the process reading stdout has read it. The slower that process, the fewer messages are
+fetched at a time. Logging out requeues the unread messages without counting a failed attempt (S-5).
 
-The command polls instead of using the client's consumer. A consume RPC does not report an empty queue, and its
-leases end with its connection, so a member's crash would print messages twice or count a failed attempt.
+The command polls instead of using a streaming consume RPC, for two reasons. That RPC does not report an empty queue.
+Its leases also end with its connection, so a member's crash would cause duplicate output or count a failed attempt.
 """
 
 import argparse

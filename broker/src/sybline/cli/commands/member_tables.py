@@ -33,7 +33,10 @@ def format_membership(view: admin.Membership) -> str:
 
 
 def _describe_integrity(view: admin.Membership) -> Iterator[str]:
-    """Yield lines about scrubbing, damage and repairs. As columns, they would break scripts that parse the table."""
+    """Yield lines about each member's disk scrubbing, corruption and repairs.
+
+    They are not table columns, because new columns would break scripts that parse the table.
+    """
     reporting = [each for each in view.members if each.HasField("integrity")]
     if reporting:
         ages = (f"{format_duration(each.integrity.scrub_age_ms)} (member {each.member.id})" for each in reporting)

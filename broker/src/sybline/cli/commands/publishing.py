@@ -1,7 +1,7 @@
 """The implementation of `sybline publish` and `sybline request`, on the Python client.
 
-Plain messages use the unary RPC with an idempotency key, which needs only the permission SubmitMessage. Options and
-empty bodies need the streaming RPC and SubmitBatchedMessages.
+Messages without publish options use the unary RPC with an idempotency key, which needs only the permission
+SubmitMessage. Messages with options or an empty body need the streaming RPC and the permission SubmitBatchedMessages.
 """
 
 import argparse

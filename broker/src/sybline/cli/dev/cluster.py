@@ -78,8 +78,8 @@ class DevOptions:
     def preferred_port(self, key: str, member: int) -> int | None:
         """Return the AMQP or management port that a member gets if it is free, or None if any port will do.
 
-        Only the cluster on the default gRPC port tries the standard ports. Otherwise clusters that start side by side
-        would all find them free.
+        Only the cluster on the default gRPC port tries RabbitMQ's standard ports. Otherwise clusters that start
+        concurrently would race to bind them.
         """
         standard = _STANDARD_PORTS[key][1](has_tls=self.with_tls) + member - 1
         return self.ports(member).get(key, standard if self.grpc_port == CLIENT_PORT else None)

@@ -134,7 +134,10 @@ class ClusterPoller:
 
 
 def _queue_rows(history: History, vhost: str, queues: Sequence[queues_pb2.Queue]) -> list[_QueueRow]:
-    """Return a row per queue. A dead-letter queue is merged into its source's row, unless it has other problems."""
+    """Return a row per queue. A dead-letter queue is shown in the row of its source queue.
+
+    It gets its own row only if it has a health problem other than containing dead letters.
+    """
     totals = {queue.name: count_messages(queue.counts) for queue in queues}
     troubles = {queue.name: [each.kind for each in history.troubles(queue)] for queue in queues}
     for queue in queues:

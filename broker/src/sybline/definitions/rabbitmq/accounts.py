@@ -190,7 +190,10 @@ class RabbitAccounts:
         return found
 
     def _add_tags(self, name: str, old: list[str], tags: list[str]) -> list[str]:
-        """Add the exported tags to a user's active tags. Return a note if the cluster is too old to honour some."""
+        """Add the exported tags to a user, and return a note if the cluster is too old to enforce some of them.
+
+        Existing tags are kept, except those that an older release stored without enforcing them.
+        """
         inactive = self._current.inactive_tags.get(name, frozenset()) if self._evaluates else frozenset()
         if tags and self._has_tags:
             self.users[name]["tags"] = [*dict.fromkeys((*(each for each in old if each not in inactive), *tags))]
@@ -344,7 +347,10 @@ def _is_imported_role(role: str, user: str, vhost: str) -> bool:
 
 
 def _find_shared_role(expressions: Expressions, rights: Definition) -> str | None:
-    """Return the name of the shared role that the management API uses for these regexes, if it equals `rights`."""
+    """Return the name of a reusable role for these permission regexes, or None.
+
+    The management API gives all users with the same regexes one role. It is reused only if it grants `rights` exactly.
+    """
     try:
         shared = build_shared_role(expressions)
     except ValueError:

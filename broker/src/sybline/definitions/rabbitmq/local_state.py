@@ -22,9 +22,10 @@ from sybline.state_machine.reads.vhost import VhostReads
 
 
 def read_referenced_objects(machine: StateMachine, vhost: int, part: RabbitVhost) -> Definitions:
-    """Return the existing queues, exchanges and bindings that a part of an export names.
+    """Return the existing queues, exchanges and bindings that `part` of an export refers to.
 
-    Policies are included only when a queue may need repair, because listing a policy would prevent its replacement.
+    Existing policies are normally left out, because the import would then keep them instead of replacing them. See
+    `_add_policies` for the exception.
     """
     names, managers = machine.vhost(vhost), dict[tuple[str, str], str]()
     found = Definitions({}, {}, {}, {}, state_version=machine.version, managers=managers)
@@ -50,7 +51,10 @@ def read_referenced_objects(machine: StateMachine, vhost: int, part: RabbitVhost
 
 
 def _add_policies(found: Definitions, names: VhostReads, queue: str) -> None:
-    """Add the policies that could match a queue to `found`, for repairing an earlier import of that queue."""
+    """Add the policies that could match a queue to `found`.
+
+    They are needed to restore the type and arguments of a queue that an earlier release imported without them.
+    """
     for kind in DEFAULT_TYPES:
         for section, policy in zip(POLICY_SECTIONS, names.queue_policies(queue, kind), strict=True):
             if policy is not None:

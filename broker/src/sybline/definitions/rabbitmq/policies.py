@@ -126,7 +126,8 @@ class RabbitPolicies:
     ) -> CompiledPolicy | None:
         """Return the policy with a pattern that excludes the `foreign` queues, or None if no such pattern is valid.
 
-        If that pattern would be too long, build one from the matching names in the export instead.
+        `foreign` has the matching queues that exist in the cluster but not in the export. If the pattern would be too
+        long, it lists the matching names of the export instead.
         """
         excluding = f"^(?!(?:{_names_to_pattern(foreign)})$).*(?:{policy['pattern']})"
         for pattern in (excluding, f"^(?:{_names_to_pattern(filter(exported.pattern.matches, self._names))})$"):

@@ -87,7 +87,7 @@ class ConvertedQueue:
             raise ValueError(str(error)) from error
 
     def to_legacy_entry(self) -> Definition:
-        """Return an entry with plain options that mimic RabbitMQ, for members too old to store types and arguments."""
+        """Return an entry that emulates the queue's type and arguments with Sybline options, for old members."""
         if "type" not in self.entry:
             return self.entry
         self.notes.append(_UPGRADE)
@@ -99,7 +99,9 @@ class ConvertedQueue:
         return QueueOptions(**own).to_keys()
 
     def repair(self, has: Definition) -> Definition | None:
-        """Return the corrected entry for a queue that an earlier release imported, or None if no repair applies.
+        """Restore the type or arguments that an earlier release dropped when it imported this queue.
+
+        `has` is the queue's current entry. Return the corrected entry, or None if no repair applies.
 
         Raises:
             ValueError: after the repair, the cluster's policies could make the queue drop messages that it keeps now.
@@ -128,9 +130,10 @@ class ConvertedQueue:
         return has | {"arguments": self.entry["arguments"]} if is_incomplete else None
 
     def _restore_type(self, has: Definition) -> Definition | None:
-        """Restore the type of a queue that an earlier import flattened into plain options.
+        """Restore the type and arguments of a queue that an earlier release imported as Sybline options only.
 
-        Options that do not follow from its arguments, defaults or policies are kept as explicit options.
+        Current option values that the arguments, defaults and policies would not reproduce are kept as explicit
+        options.
         """
         entry, options, name = self.entry | {"defaults": {}}, _effective_options(has), self._queue.name
         if self.kind == "quorum" and options.items() >= _QUORUM_DEFAULTS.items():
@@ -175,7 +178,10 @@ def _list_arguments(queue: Definition) -> dict[str, Any]:
 
 
 def _comparable_fields(queue: Definition) -> dict[str, Any]:
-    """Return a queue's type, options and arguments for comparison, ignoring the import's default delivery limit."""
+    """Return a queue's type, options and arguments for comparison.
+
+    RabbitMQ's default delivery limit, which the import adds to quorum queues, is ignored.
+    """
     options = _effective_options(queue) | ({"max_attempts": 0} if queue.get("defaults") == _QUORUM_DEFAULTS else {})
     return {"type": queue.get("type"), **options, **_list_arguments(queue)}
 

@@ -1,10 +1,10 @@
 """`POST /api/definitions` of the management API.
 
-It reads and converts a file as `sybline definitions import` does, and makes the same calls, as the user of the request.
-It converts one entry at a time, against only the objects that the entry names, so that it never stalls the loop.
+It converts a file and makes the same API calls as `sybline definitions import`, with the requesting user's permissions.
+To avoid blocking the event loop, it converts one entry at a time, and looks up only the objects that the entry names.
 
-Clients expect RabbitMQ's rules here. Virtual hosts, users, permissions and policies replace those of the same name, as
-their PUT requests do. There is no report, so the import stops at the first entry that it cannot honour.
+Unlike that command, it follows RabbitMQ's semantics: virtual hosts, users, permissions and policies overwrite existing
+ones of the same name. The response cannot list skipped entries, so the import fails at the first unsupported entry.
 """
 
 import asyncio
@@ -202,7 +202,7 @@ class _Import:
 
 
 def _pair_dead_letter_queues(queues: list[RabbitQueue]) -> Iterator[list[RabbitQueue]]:
-    """Yield each queue as a list, which includes its dead-letter queue if the queue has `dead_letters`."""
+    """Yield [queue], or [queue, its dead-letter queue] if it has `dead_letters`, so both are imported together."""
     owners = {each.name for each in queues if each.sybline and each.sybline.get("dead_letters")}
     owned = {name + limits.DEAD_LETTER_SUFFIX for name in owners}
     letters = {each.name.removesuffix(limits.DEAD_LETTER_SUFFIX): [each] for each in queues if each.name in owned}

@@ -42,7 +42,7 @@ class _MissingEndpointError(ValueError):
 
 
 class _VersionGatedNames(Stored, frozen=True):
-    """A wrapper for names and keys, so that `required_state_version` can find the state version that they require."""
+    """Wraps names and routing keys for `required_state_version`, because old members reject some characters in them."""
 
     names: tuple[str, ...]
 
