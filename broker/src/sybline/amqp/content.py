@@ -160,7 +160,8 @@ class ContentReader:
     def _read_migrated_properties(self, values: dict[str, bytes], headers: FieldTable) -> None:
         """Parse the properties of a message that is being migrated from another broker.
 
-        Its delay has already passed, and its CC header is used only if it is dead-lettered.
+        The delay header is ignored, because the delay has already passed. The CC header affects routing only if the
+        message is later dead-lettered.
         """
         machine = self._client.machine()
         if machine.decide(self._client.login, MOVE_MESSAGES):

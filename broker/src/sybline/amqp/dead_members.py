@@ -1,7 +1,7 @@
 """Cleans up after a member process that has died, so that its clients can recover at other members (S-13).
 
-Its locks (exclusive queues and consumers) cannot have a short timeout, because a partitioned member still serves its
-connections for AMQP_LEADERLESS_S_MAX. They are released early only if the process is known to have exited.
+Locks (exclusive queues and consumers) expire slowly: a silent member may only be partitioned, and its clients then keep
+using their locks for AMQP_LEADERLESS_S_MAX. Locks are released early only if the process is known to have exited.
 """
 
 import asyncio
@@ -98,7 +98,8 @@ def _other_processes(context: AmqpContext) -> dict[bytes, int]:
 async def declare_exchange(client: Client, method: methods.ExchangeDeclare) -> methods.ExchangeDeclareOk:
     """Declare an exchange, and keep it from being auto-deleted with the queues of a dead member (R-9).
 
-    If those queues had been deleted when their member died, this declaration would have recreated the exchange.
+    A dead member's temporary queues are deleted only after a timeout. That late deletion could otherwise remove the
+    last binding of an auto-delete exchange that a reconnected client has just redeclared.
     """
     while True:  # It repeats only if the exchange or the session has just ended.
         reply = await exchanges.declare_exchange(client, method)

@@ -1,8 +1,8 @@
 """Delays a method that conflicts with an exclusive queue or consumer on a member that may be dead (S-13).
 
-A client whose member has died reconnects at once, and meets the locks of its own former connection. Most clients give
-up at the first error, so the method waits until the lock has expired, or until its member proves to be alive or to have
-exited. The caller then checks the lock as usual.
+A client whose member has died reconnects at once, while its previous connection still holds its exclusive queues and
+consumers (locks). Most clients give up at the first error, so the method waits until the lock has expired, or until its
+member proves to be alive or to have exited. The caller then checks the lock as usual.
 """
 
 import asyncio
@@ -85,7 +85,8 @@ async def _wait_for_release(
 async def _leader_reaches_any_holder(client: Client, holders: Collection[_LockHolder]) -> bool:
     """Return whether the leader gets a fresh heartbeat from the member of any lock holder.
 
-    This member and holders with overdue renewals are ignored, because their process may have restarted.
+    A heartbeat does not show whether the member has restarted since the lock was taken. So holders are ignored if a
+    restart is likely: they were on this member, or their session renewal is overdue.
     """
     log, now_s = client.context.api_context.log, client.context.api_context.clock.monotonic_s
     members = {

@@ -105,7 +105,10 @@ class _Batch:
         self._build_command(client, keys, exchanges, starts, has_options=has_options)
 
     def _batch_migrated(self, client: Client, waiting: deque[PendingPublish]) -> None:
-        """Batch migrated messages for one queue. To keep their order, only adjacent ones share a routing key entry."""
+        """Batch messages that are being migrated from another broker into one queue.
+
+        To preserve message order, only consecutive messages share an entry in the command's routing key table.
+        """
         self.messages, self.key_numbers, self.bytes = [], [], 0
         destination = waiting[0].target.destination
         origins: list[tuple[str, str, bytes]] = []

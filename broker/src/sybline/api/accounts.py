@@ -145,7 +145,8 @@ class AccountMethods:
     ) -> ChangePassword:
         """Verify the old password and build the ChangePassword command.
 
-        If only the new password matches, the state machine decides whether this retries an earlier change (G-4).
+        If only the new password matches, the call may be a retry of a change that has already succeeded. The state
+        machine decides whether to accept it as such (G-4).
         """
         username, passwords = request.username, self._credentials
         if await passwords.match_password(call, username, request.oldPassword, credential) is not None:

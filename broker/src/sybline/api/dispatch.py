@@ -119,7 +119,10 @@ class Dispatcher:
         return b""
 
     async def hold_responses(self) -> None:
-        """Hold back all responses, and wait up to HOLD_ANSWERS_S_MAX until no new calls arrive."""
+        """At shutdown, delay all responses until `release_responses`, and wait for new calls to stop arriving.
+
+        The wait lasts at most HOLD_ANSWERS_S_MAX.
+        """
         self._may_respond.clear()
         ends_s = self._clock.monotonic_s() + limits.HOLD_ANSWERS_S_MAX
         quiet = 0

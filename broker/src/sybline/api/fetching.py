@@ -139,7 +139,10 @@ class Fetcher:
         return self._deliver(call, queue, fetch, is_repeated=is_repeated)
 
     def _can_requeue(self) -> bool:
-        """Return whether undelivered messages can be requeued. If not, the session's next fetch returns them."""
+        """Return whether the cluster's state version supports requeuing messages that never reached the client.
+
+        If it does not, they stay leased, and the session's next fetch returns them.
+        """
         return self._machine().version >= Nack.fields_since["undelivered"]
 
     async def _deliver(self, call: Call, queue: str, fetch: Fetch, *, is_repeated: bool) -> bytes:

@@ -186,7 +186,7 @@ class UnauthenticatedServices(grpc.GenericRpcHandler):
         self._services += services
 
     def add_registered_method_handlers(self, *_: object) -> None:
-        """Ignore registered methods, which the server would otherwise scan on every call."""
+        """Do nothing: the generic handlers suffice, and the server would scan registered methods on every call."""
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
         """Return the handler of a call, or None if it is for another service."""

@@ -59,7 +59,7 @@ class _Cursor(NamedTuple):
 
 
 class _StreamLongPoll:
-    """A long poll for new messages. It has a stream reader's interface, so that their scheduler can wake it."""
+    """A long poll for new stream messages. It implements `ScheduledReader`, so that `ReaderScheduler` can wake it."""
 
     is_catching_up = False
 

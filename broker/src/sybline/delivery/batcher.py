@@ -38,7 +38,10 @@ class _Batch:
         self.weight = self.bytes = 0
 
     def sort_by_destination(self) -> None:
-        """Group publishes by destination, so they are stored as one range. Each caller's publishes keep their order."""
+        """Sort publishes by destination, so that a queue can store its messages as one contiguous range.
+
+        Each caller's publishes keep their order.
+        """
         destinations: dict[object, int] = {}
         ranks = [
             destinations.setdefault(

@@ -1,8 +1,8 @@
 """Reads leased messages from the log, for every adapter, once there is memory to send them (Z-7).
 
 Decoded entries are kept in an LRU cache with a byte limit, so a batch is decoded once even if many fetches read it.
-Messages with varying delays are read a few at a time from many entries. If those entries do not fit, the cache keeps
-excerpts: partial entries with only the messages that are due next.
+Messages with different delays are delivered out of log order, a few from each of many entries. If those entries do not
+all fit, the cache keeps excerpts: partial entries with only the messages that are due next.
 """
 
 import asyncio
@@ -104,7 +104,7 @@ class EntryBodies:
         self.cost_bytes += len(self._sizes) * _RUN_OVERHEAD_BYTES + len(numbers or ()) * self._sizes.itemsize
 
     def rows(self, part: _Part) -> Iterator[Row]:
-        """Yield the messages of `part` as rows, skipping those whose bodies were removed by compaction."""
+        """Yield a range of delivered messages as `Row`s, skipping those whose bodies were removed by compaction."""
         delivery, first_id, messages, position = part
         number, bodies = position % _PER_ENTRY, memoryview(self.bodies)
         for first, count, offset, size in self.find(number, messages, delivery.size_bytes):
@@ -116,9 +116,10 @@ class EntryBodies:
                 id_, offset = id_ + here, end
 
     def find(self, number: int, count: int, size_bytes: int) -> Iterator[tuple[int, int, int, int]]:
-        """Yield (first index, count, byte offset, body size) for each run among `count` messages from index `number`.
+        """Locate the bodies of `count` messages, starting at index `number` within this log entry.
 
-        Messages that compaction has removed are skipped.
+        Yield (first index, count, byte offset, body size) for each group of consecutive, equally sized bodies. Messages
+        that compaction has removed are skipped.
         """
         any_size = has_mixed_sizes(size_bytes)
         end = min(number + count, self._count)
@@ -204,7 +205,7 @@ class BodyReader:
         yield rows
 
     def _find_rows(self, part: _Part, entry: EntryBodies | None) -> list[Row] | None:
-        """Return the rows of a delivery part, or None if a body that is still needed is missing from the entry."""
+        """Return a range of delivered messages as `Row`s, or None if the entry lacks a body that is still needed."""
         _, first_id, count, position = part
         found = [] if entry is None else list(entry.rows(part))
         if sum([row.count for row in found]) < count:
@@ -263,7 +264,7 @@ class BodyReader:
     async def _pair_with_log_entries(
         self, parts: Sequence[_Part], within_s: float, queue: QueueKey = _NO_QUEUE
     ) -> AsyncIterator[tuple[_Part, EntryBodies | None]]:
-        """Yield each part with its log entry, or with None if that cannot be read.
+        """Yield each message range in `parts` with its log entry, or with None if the entry cannot be read.
 
         Other calls run during a disk read and may evict cache entries, so each entry is looked up just before use.
         With `queue`, an entry may be an excerpt that has only the next messages of that queue.
@@ -291,7 +292,7 @@ class BodyReader:
             yield part, entry
 
     async def _read_ahead_uncached(self, parts: Sequence[_Part], within_s: float, queue: QueueKey) -> set[int]:
-        """Read ahead the uncached entries of these parts, at least the first, and return their indexes."""
+        """Prefetch one or more uncached log entries of these message ranges, and return the indexes that were read."""
         missing = list(
             dict.fromkeys(part[3] // _PER_ENTRY for part in parts if self._find_cache_key(queue, part) is None)
         )
@@ -302,7 +303,7 @@ class BodyReader:
             raise DeadlinePassed("the message bodies were not read from disk in time") from error
 
     def _find_cache_key(self, queue: QueueKey, part: _Part) -> _CacheKey | None:
-        """Return the cache key that holds the messages of a delivery part, or None on a miss."""
+        """Return the key of the cached log entry, whole or partial, that covers this message range, or None."""
         index, number = divmod(part[3], _PER_ENTRY)
         if index in self._cache:
             return index
@@ -321,7 +322,7 @@ class BodyReader:
         return self._cache[key]
 
     def _load_entry(self, queue: QueueKey, part: _Part) -> EntryBodies | None:
-        """Read and cache the entry of a part, or an excerpt of it. Return None if it is deleted or damaged."""
+        """Read a message range's log entry, and cache all or part of it. Return None if it is deleted or damaged."""
         index, number = divmod(part[3], _PER_ENTRY)
         try:
             payload = self._payload(index)

@@ -67,8 +67,9 @@ class _Settlement:
 class _RateEstimate:
     """Estimates how many messages a consumer processes during the round trip of one lease command.
 
-    An idle consumer may lease that many at once, even if others are idle too. This saves commands and responses, and
-    the extra messages wait less than a separate lease would take. A slow consumer gets only its equal share.
+    An idle consumer may lease that many at once, even if this exceeds an equal split among the idle consumers. It
+    processes the extra messages sooner than another lease command could deliver them, and commands and responses are
+    saved. A slow consumer gets only its part of the equal split.
     """
 
     __slots__ = ("_asked_s", "_clock", "_lease_s", "_leased_s", "_messages", "messages_per_lease")
@@ -196,7 +197,8 @@ class Consumer:
     def take_lease(self) -> Sequence[Delivery]:
         """Return the next messages to deliver, or () if there are none. Call `sent` after delivering them.
 
-        No new lease is granted until this one is taken, so a client that stops reading stalls only itself.
+        The consumer leases nothing more while messages wait to be taken here, so a client that stops reading does not
+        withhold further messages from other consumers.
         """
         if not self._leases:
             return ()
@@ -288,7 +290,8 @@ class Consumer:
     def settle(self, tag: int, acked: Sequence[PositionRange], others: Sequence[Nack | Discard] = ()) -> None:
         """Ack, nack or reject messages.
 
-        `tag` is a sequence number that must increase with each call. `settled_tag` reaches it on commit.
+        `tag` is a sequence number that must increase with each call. Once this call's changes are committed,
+        `settled_tag` is at least `tag`.
         """
         ranges = [*acked, *(each for command in others for each in command.ranges)] if others else acked
         messages = sum([each.count for each in ranges])
@@ -364,7 +367,7 @@ class Consumer:
     def _may_retry(self, settlement: _Settlement) -> bool:
         """Return whether to retry a failed ack or nack.
 
-        Retries continue for LEASE_MS, so that a brief cluster stall does not close every stream.
+        Retries continue for LEASE_MS, so that a brief cluster stall does not close every consumer.
         """
         now_s = self._clock.monotonic_s()
         settlement.retry_until_s = settlement.retry_until_s or now_s + LEASE_MS / 1000
@@ -384,7 +387,7 @@ class Consumer:
 
     @property
     def is_drained(self) -> bool:
-        """Return whether it is draining, and no further message will be delivered."""
+        """Return whether this consumer is draining, and has no requested or leased messages left to deliver."""
         return self.is_draining and not self._reserved and not self._leases
 
     def _fail(self, outcome: Outcome) -> None:

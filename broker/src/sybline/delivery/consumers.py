@@ -1,4 +1,4 @@
-"""The open consumers and connections of this member. It opens, closes and renews them (T-5, T-9, S-13).
+"""Opens and closes this member's consumers and connection sessions, and renews their leases (T-5, T-9, S-13).
 
 Leases are short, so a dead member does not hold messages for long. The ids of this process's consumers share a suffix,
 so one small command renews them all.
@@ -121,7 +121,10 @@ class Consumers:
         return None
 
     def suspend(self, consumer: Consumer, on_closed: OnOutcome) -> None:
-        """Close a consumer without requeuing, so that its client can resume. Otherwise its leases expire."""
+        """Close a consumer but keep its messages leased, so that its client can resume on a new RPC.
+
+        If the client does not resume in time, the leases expire.
+        """
         self._suspended[consumer.holder.consumer] = self._clock.monotonic_s()
         consumer.may_resume = True
         consumer.keep_leases_on_close()
@@ -175,7 +178,10 @@ class Consumers:
         return reply if isinstance(reply, Rejected) else None
 
     async def _open_session(self, holder: Caller, queue: str) -> Rejected | None:
-        """Open a consumer's session in advance, as state version 2 requires. No client receives its token."""
+        """Open a consumer's session before its first lease, as state version 2 requires.
+
+        The session's token is random, and is never given to a client.
+        """
         deadline_s = limits.CALL_DEADLINE_S_DEFAULT
         if self._machine().version < Renew.since:  # This waits for the version, or names the members that are too old.
             await self._log.propose(Renew(holder, queue, LEASE_MS), deadline_s=deadline_s)
@@ -215,7 +221,8 @@ class Consumers:
     def _linger_ms(self, consumer: Consumer, *, is_broken: bool) -> int:
         """Return how long a closed consumer's subscription is kept for its client to reconnect.
 
-        After a broken connection, it is normally kept only on temporary queues, so that a standby takes over at once.
+        After a broken connection, the subscription is normally kept only on exclusive and auto-delete queues. On other
+        queues it ends at once, so that a standby can become the single active consumer.
         """
         features = self._machine().queue_options(consumer.key)
         may_return = consumer.may_resume or consumer.is_draining or consumer.failure is not None
@@ -335,4 +342,4 @@ class Consumers:
 
 
 def _ignore_outcome(_outcome: Outcome) -> None:
-    """Ignore an outcome: the next renewal retries a failed command, and without a renewal the leases expire."""
+    """Ignore a command's result. The next renewal round retries a failure; if no round follows, the leases expire."""

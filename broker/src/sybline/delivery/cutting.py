@@ -1,4 +1,4 @@
-"""Divides renewals, acks and nacks into commands of bounded work, because applying one cannot be interrupted."""
+"""Splits lease renewals, acks and nacks into small commands, because applying a command blocks the event loop."""
 
 from collections.abc import Collection, Iterator, Sequence
 from itertools import pairwise
@@ -10,9 +10,10 @@ from sybline.state_machine.commands import Ack, Discard, Nack, PositionRange
 
 
 def split_by_consumers(held: Sequence[tuple[bytes, int]]) -> Iterator[tuple[bytes, bytes]]:
-    """Split sorted (consumer, leased range count) pairs into batches, and yield each one's first and last id.
+    """Group consumers into lease renewal batches, and yield the first and last consumer id of each batch.
 
-    No batch includes a consumer with 0 ranges, which is renewed separately.
+    `held` has sorted (consumer id, number of leased message ranges) pairs. A count of 0 marks a consumer that no batch
+    may span, because it is suspended or is renewed separately.
     """
     part: list[bytes] = []
     total = 0
@@ -28,10 +29,10 @@ def split_by_consumers(held: Sequence[tuple[bytes, int]]) -> Iterator[tuple[byte
 
 
 def split_by_keys(keys: Collection[int]) -> Iterator[tuple[int, int]]:
-    """Split one consumer's leased ranges into batches, and yield each batch's first key and end key.
+    """Split one consumer's leases into renewal batches, and yield each batch's [first, end) interval of sort keys.
 
-    Batches have equal sizes, to avoid a final batch of one message. If a lease expires for a single message, that
-    message is blamed, and gets a failed attempt (N-5).
+    Batches have equal sizes, to avoid a final batch of one message. Its lease could expire alone, and a message that
+    expires alone is suspected of crashing its consumer and is charged a failed delivery attempt (N-5).
     """
     ordered, parts = sorted(keys), -(-len(keys) // BATCH_WEIGHT_MAX)
     # An ack of the beginning of the last range moves its key, so the last interval is open.

@@ -1,7 +1,7 @@
 """Recovers the routing keys of dead letters that were enqueued before their queue had a dead-letter exchange (D-8).
 
-The state stores routing keys only when needed, and never headers, on which some routes depend (R-11). The leader reads
-both from each message's log entry.
+Routing a dead letter needs its original routing key and, for some exchanges, its headers (R-11). The replicated state
+has no routing key for these messages, and never has headers, so the leader reads both from each message's log entry.
 """
 
 import asyncio

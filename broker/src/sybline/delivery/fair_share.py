@@ -1,10 +1,11 @@
 """Shares the messages of a queue fairly between the consumers of different members (T-8).
 
-The member that receives a publish can lease it first, and the leader next, so consumers on other members would starve.
-A member whose consumers wait while others get messages therefore announces its consumer count in the log. Each member
-computes its share from these announcements, and leaves the remaining messages to the other members. If those do not
-lease them within YIELD_S, their announcements are ignored until renewed. A member leases nothing while another one has
-consumers of a higher priority (T-11).
+The member that receives a publish learns of it first, and the leader second. They would always win the race to lease
+the message, and consumers on other members would starve. A member whose consumers wait while others get messages
+therefore announces its consumer count in the log. Each member computes its share from these announcements, and leaves
+the remaining messages to the other members. If those members do not lease the messages within YIELD_S, their
+announcements are ignored until renewed. A member leases nothing while another one has consumers of a higher priority
+(T-11).
 """
 
 import math
@@ -45,9 +46,10 @@ class FairShare:
         self._ignored_until_ms = -1
 
     def should_announce(self, delivered: int, now_ms: int, priority: int = 0) -> bool:
-        """Return whether to announce waiting consumers, and record it if so.
+        """Return whether to announce this member's waiting consumers in the log now. If so, record the announcement.
 
-        One is due if other members have leased messages since the last one, or if `priority` needs to be reported.
+        An announcement is due if other members have leased messages since the previous announcement, if the consumer
+        `priority` has changed, or if an announced nonzero priority needs refreshing.
         """
         age_ms = now_ms - self._announced_ms
         is_news = priority != self._priority or (priority != 0 and age_ms > limits.ANNOUNCEMENT_MS // 2)

@@ -1,6 +1,6 @@
-"""One lease for a client that polls: GetMessages, FetchMessages and basic.get.
+"""Leases messages once for a polling client: GetMessages, FetchMessages and basic.get.
 
-A `Consumer` requests leases whenever it has credit. A `Fetch` is a `LeaseRequester` that requests only one.
+A `Consumer` requests leases whenever it has credit. A `Fetch` is a `LeaseRequester` that makes a single request.
 """
 
 import asyncio

@@ -2,8 +2,8 @@
 
 A message passes up to three stages (receiving, replicating, sending), each with its own `ByteSemaphore`. Clients
 control how long receiving and sending take, so one session gets at most half of each, and a stalled client cannot block
-the others. Those two stages also have reserve capacity for virtual hosts that use little (`shares`), and a virtual host
-without any reservation may exceed even that (V-8).
+the others. Those two stages also have headroom above their limit for virtual hosts with low usage (`shares.py`). A
+virtual host that holds no bytes may reserve some even when the headroom is used up (V-8).
 """
 
 import asyncio
@@ -157,7 +157,8 @@ class ByteSemaphore:
     def _next_waiter(self) -> "tuple[MemoryHolder, asyncio.Future[Reservation], int] | None":
         """Return the next waiter to serve.
 
-        Only a waiter that fits the reserve for small virtual hosts may skip ahead, so large requests do not starve.
+        Waiters are served in order, so that large requests do not starve. A waiter may skip ahead only if it fits the
+        headroom that is kept for virtual hosts with low usage.
         """
         is_first = True
         for vhost, sessions in self._waiters.items():

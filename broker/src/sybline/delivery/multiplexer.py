@@ -1,7 +1,7 @@
 """Batches the commands of all connections between two flushes into a few log entries.
 
 A flush proposes the publishes first, then the acks, then the leases. So a lease can take a message that is published in
-the same commit, and the credit of an ack is used at once.
+the same commit, and can use the prefetch credit that an ack in that commit frees.
 """
 
 import asyncio
@@ -136,7 +136,11 @@ class Multiplexer:
     def submit(
         self, command: ConsumerCommand, on_outcome: OnOutcome, deadline_s: float = _DEADLINE_S, *, weight: int = 0
     ) -> None:
-        """Replicate a consumer's command. `weight` adds the cost of affected ranges that the command does not list."""
+        """Replicate a consumer's command, such as a lease or an ack, in the next batch.
+
+        `weight` is extra apply cost that the command's fields do not show, such as the message ranges that CloseSession
+        requeues.
+        """
         if self._submit_if_version_unsupported(self._machine().version, command, on_outcome, deadline_s):
             return
         if type(command) is LeaseMessages:
@@ -195,7 +199,7 @@ class Multiplexer:
             self.request_flush()
 
     def flush_if_stalled(self, queue: QueueKey) -> None:
-        """Flush without lingering if a queue's consumers cannot ack anything more until they get new leases.
+        """Flush without a linger delay if all local consumers of a queue are waiting for the next flush's leases.
 
         This happens only while no consumer command is in flight, so it adds at most one commit per round trip.
         """
@@ -222,7 +226,7 @@ class Multiplexer:
         self._replies.append(reply)
 
     def on_proposed(self, command: AnyCommand) -> None:
-        """Observe a command that enters the log ahead of this member's next flush."""
+        """Notify the lease scheduler of a proposed command that will precede this member's next batch in the log."""
         self._is_due = True
         self.scheduler.observe(command)
 

@@ -23,7 +23,7 @@ _NEVER_S: Final = float("-inf")
 
 
 def _pad_consumer(consumer: bytes) -> bytes:
-    """Pad a consumer id to the fixed length used in notes. Ids of sessions outside the log are shorter."""
+    """Pad a consumer id to its fixed length in poll reports. Non-replicated sessions, as in Redis, have shorter ids."""
     return consumer.ljust(CONSUMER_BYTES, b"\0")
 
 

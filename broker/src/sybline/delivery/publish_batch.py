@@ -20,7 +20,7 @@ _size_bytes = attrgetter("size_bytes")
 
 
 class EntryBudget:
-    """Estimates the cost of applying one log entry, as runs of messages are added to it."""
+    """Tracks the estimated cost of applying a publish log entry while it is built, against the per-entry limit."""
 
     __slots__ = ("_caller", "_costs", "_is_marked", "_steps", "_vhost", "cost")
 
@@ -31,9 +31,10 @@ class EntryBudget:
         self.cost = 0.0
 
     def spend(self, destination: tuple[str, str, bytes], runs: float) -> bool:
-        """Add the cost of `runs` message runs to a destination, and return whether the entry is still within budget.
+        """Add the cost of publishing to a destination, and return whether the entry is still within its cost limit.
 
-        `destination` is (exchange, routing key, headers).
+        `destination` is (exchange, routing key, headers). `runs` is the number of groups of consecutive messages
+        (`EnqueueRun`) that are sent there.
         """
         cost = self._costs.get(destination)
         if cost is None:
@@ -101,7 +102,8 @@ def _join_rows_with_options(
 ) -> tuple[list[EnqueueRun], bytes, tuple[DeliveryOptions, ...]]:
     """Like `join_rows`, but also return each run's delivery options, or () if there are no options or empty bodies.
 
-    Empty bodies get separate runs, because in a mixed-size run the size 0 marks a removed message.
+    Empty bodies get separate runs, because in a mixed-size run the size 0 means that compaction has removed the
+    message.
     """
     runs: list[EnqueueRun] = []
     run_options: list[DeliveryOptions] = []
@@ -119,7 +121,10 @@ def _join_rows_with_options(
 
 
 def join_rows(rows: Sequence[EnqueueRun]) -> tuple[list[EnqueueRun], bytes]:
-    """Merge rows into as few runs as possible. Also return the per-message sizes of runs with mixed sizes."""
+    """Run-length encode rows: merge consecutive rows with the same routing key into as few runs as possible.
+
+    Return the runs, and the packed per-message body sizes of those runs whose bodies differ in size.
+    """
     if len(rows) == 1:
         return [rows[0]], b""
     runs: list[EnqueueRun] = []

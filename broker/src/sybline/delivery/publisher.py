@@ -47,10 +47,10 @@ class MemberPublisher:
     ) -> None:
         """Replicate a publish. `on_outcome` is never called inline.
 
-        A publish may overtake an earlier one in flight, unless both are frames of one producer (O-5).
+        Publishes in flight may be reordered, unless they carry the same producer id (O-5).
 
         Raises:
-            PublishBlocked: the cluster accepts no publishes. This is raised inline, so no later publish overtakes.
+            PublishBlocked: the cluster accepts no publishes. It is raised synchronously, to preserve publish order.
         """
         if (blocker := self.find_block_reason()) is not None:
             raise blocker

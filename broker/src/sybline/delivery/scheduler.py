@@ -1,9 +1,10 @@
 """Decides which of this member's waiting consumers lease how many messages.
 
-A consumer that learned of a message only when it is applied would need a second commit for its lease. So the messages
-that are about to enter the log count too, and their lease commands follow them in the same commit. Log order makes this
-safe: such a command leases whatever is ready when it is applied. If it finds nothing, because the publish was rejected
-or another member was faster, its consumer keeps waiting, and asks again only when the state shows ready messages.
+Leasing a message only after its publish is applied would cost a second Raft commit. So the scheduler also counts
+pending publishes as available, and appends speculative lease commands right after them, in the same commit. This is
+safe, because a lease command leases whatever is ready when it is applied. If it finds nothing, because the publish was
+rejected or another member was faster, its consumer keeps waiting, and asks again only when the state shows ready
+messages.
 """
 
 import asyncio
@@ -135,7 +136,10 @@ class LeaseScheduler:
         self._is_scan_scheduled = False
 
     def has_consumers(self) -> bool:
-        """Return whether this member has any consumers, even without credit, and so must learn of commits promptly."""
+        """Return whether this member has any consumers, including those without credit.
+
+        A member with consumers needs prompt commit notifications from the leader.
+        """
         return bool(self._demands)
 
     def count_waiting_consumers(self, queue: QueueKey) -> int:
@@ -195,7 +199,7 @@ class LeaseScheduler:
 
     # --- messages that are ready ---
     def scan(self) -> None:
-        """Request a flush if an awaited queue has ready messages. The log calls this after it has applied entries."""
+        """Request a flush if a queue with waiting consumers has ready messages. Runs after log entries are applied."""
         if len(self._demands) <= _QUICK_SCAN_QUEUES:
             self._scan_all()
         elif not self._is_scan_scheduled:
@@ -275,7 +279,7 @@ class LeaseScheduler:
                 self._due[queue] = self._due.get(queue, 0) + messages
 
     def observe(self, command: AnyCommand) -> None:
-        """Update the expected message counts for another caller's publish or lease that precedes the next flush."""
+        """Adjust each queue's predicted ready count for a publish or lease that precedes the next flush in the log."""
         if not self._demands:
             return
         published: dict[tuple[int, tuple[str, str]], int] = {}  # By virtual host and destination.
@@ -327,7 +331,7 @@ class LeaseScheduler:
             self._drop_if_idle(demand)
 
     def _reclaim_reserved_messages(self, demand: _QueueConsumers, taken: int) -> None:
-        """Lease the messages that were reserved for other members, unless they have leased them by now."""
+        """Offer local consumers the messages that were left as other members' fair share but are still not leased."""
         demand.is_yielding = False
         machine = self._machine()
         supply = machine.lease_scheduling_info(demand.queue)

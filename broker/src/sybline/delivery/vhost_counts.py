@@ -1,4 +1,4 @@
-"""Counts each virtual host's open resources on this member, and limits it to its share of the maximum (V-8)."""
+"""Counts each virtual host's open resources on this member, and enforces its percentage quota, `max_share` (V-8)."""
 
 from collections import Counter
 from collections.abc import Callable

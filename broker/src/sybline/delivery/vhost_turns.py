@@ -1,8 +1,8 @@
 """Admits publishes fairly across virtual hosts, so that a flood in one barely delays the others (V-9, ADR-0028).
 
 A publish waits for everything that entered the log before it. So while another virtual host is active, each has only a
-small window of publishes in flight on this member, and the rest waits in its own FIFO queue. The only active virtual
-host has no such limit.
+small window of publishes in flight on this member, and the rest waits in its own FIFO queue. No window applies while
+only one virtual host is active.
 """
 
 import asyncio
@@ -88,7 +88,7 @@ class _AdmissionQueue:
         self.advance(has_window=self._has_moved)
 
     def add_read(self, read: Callable[[], None]) -> None:
-        """Defer parsing a slice of input. The virtual host's connections share one slice per event loop iteration."""
+        """Queue a callback that parses buffered socket input. One runs per virtual host and event loop iteration."""
         self.reads.append(read)
         if len(self.reads) == 1:
             self._schedule_read()

@@ -64,7 +64,8 @@ def read_content_length(request: Request) -> int | None:
 async def send_in_chunks(send: Send, message: Message) -> None:
     """Send a large body in chunks, at the client's pace.
 
-    Sent at once, it would be buffered whole and wrongly count as delivered.
+    A single `send` would buffer the whole body and return at once, so the response would count as delivered before the
+    client had read it.
     """
     body = message.get("body", b"")
     last = max(0, len(body) - _CHUNK_BYTES)

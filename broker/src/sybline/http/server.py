@@ -4,10 +4,9 @@ uvicorn's own listener does not bound open sockets or TLS handshakes, never clos
 reload certificates. So this module accepts the connections and calls the steps of uvicorn's `serve`. Those are not
 public API, so `pyproject.toml` allows only tested versions.
 
-A listener has `capacity` client slots, and only a connection that has long been idle loses its slot to another one.
-Connections beyond that, the overflow, can still get a probe response or a 503.
-The overflow is bounded by closing its oldest connection, because a healthy member is killed if its probes get no
-response.
+A listener serves up to `capacity` connections, each holding a slot, and evicts only those that have long been idle.
+Further (overflow) connections are accepted too, but get only a health probe response or a 503. When there are too many
+of them, the oldest is closed to admit the newest, because Kubernetes restarts a member whose probes cannot connect.
 """
 
 import asyncio
@@ -54,7 +53,7 @@ def take_slot(request: Request) -> bool:
 
 
 def find_port_slot(request: Request) -> PortSlot | None:
-    """Return the slot that counts a request's connection against a virtual host's limit."""
+    """Return the record of which virtual host's connection quota this request's connection is charged to."""
     return getattr(request.state, _PORT_SLOT, None)
 
 

@@ -146,7 +146,11 @@ def _list_get_handlers(rates: MessageRates) -> Mapping[str, Handler]:
 
 
 def _list_write_handlers(import_definitions: Handler) -> Mapping[str, Mapping[str, Handler]]:
-    """Return the handlers of non-GET methods. Those with a `name` parameter look up the virtual host themselves."""
+    """Return the handlers of non-GET requests, by HTTP method and path.
+
+    A `{vhost}` in the path is resolved before the handler runs. A path uses `{name}` instead if its handler must deal
+    with a nonexistent virtual host itself.
+    """
     return {
         "PUT": {
             "/vhosts/{name}": vhosts.put_vhost,
@@ -212,7 +216,10 @@ def route_by_raw_path(app: ASGIApp) -> ASGIApp:
 
 
 class _Endpoint:
-    """Serves one HTTP method of one path. Without a handler, it reports why no route in `others` matches."""
+    """The ASGI endpoint for one HTTP method and path.
+
+    With no handler, it is the fallback for requests that match none of the routes in `others`, and returns an error.
+    """
 
     def __init__(
         self,

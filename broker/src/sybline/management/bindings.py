@@ -106,7 +106,10 @@ def _find_by_source(request: ManagementRequest, source: str) -> Iterable[Binding
 
 
 def _find_routing_key_bindings(request: ManagementRequest, queue: str) -> list[Binding]:
-    """Return a queue's routing key bindings, except its own name, which is listed under the default exchange."""
+    """Return a queue's bindings to the built-in exchange `sybline`.
+
+    The binding whose key is the queue's name is omitted, because it is listed under the AMQP default exchange.
+    """
     keys = request.names.routing_keys_of(queue)
     return [Binding(ROUTING_KEYS_ALIAS, key, queue, to_exchange=False) for key in keys if key != queue]
 
@@ -133,7 +136,7 @@ async def _find_bindings_to(request: ManagementRequest) -> list[BindingWithArgum
 async def _filter_visible_bindings(
     request: ManagementRequest, bindings: Iterable[Binding]
 ) -> list[BindingWithArguments]:
-    """Return the bindings whose source the user may manage, or whose destination it may see or manage."""
+    """Return the bindings visible to the user: it may manage an exchange at either end, or see the bound queue."""
     is_managed = cache(lambda name: name not in DEFAULTS and request.may(SeeInListing("bindings", name)))
     is_seen = cache(partial(is_listed, request))
 

@@ -110,7 +110,8 @@ class ManagementRequest:
         """Return a copy of this request for the named virtual host.
 
         Raises:
-            ManagementError: 404 if it does not exist. As in RabbitMQ, only users who see all of them learn that.
+            ManagementError: it is missing or inaccessible. As in RabbitMQ, only users who may list all virtual
+                hosts get a 404; other users get a permission error.
         """
         try:
             return self.scoped_to_vhost(
@@ -129,7 +130,8 @@ class ManagementRequest:
 
         This first catches up with the leader.
 
-        Set `are_monitored` for totals and clients, which a monitoring user sees even without permissions.
+        With `are_monitored`, also include visible virtual hosts whose contents the user may not see. Use it for
+        statistics and connection lists.
         """
         await self.catch_up()
         if "vhost" in self.path:

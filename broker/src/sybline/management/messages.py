@@ -214,7 +214,7 @@ def _check_access(request: ManagementRequest, queue: str) -> None:
 async def _read_leased_messages(
     request: ManagementRequest, queue: str, deliveries: Sequence[Delivery], asked: _GetBody
 ) -> dict[int, Json]:
-    """Return the first messages of a lease that fit into a response, by position."""
+    """Return as many of the leased messages as fit into one response, as JSON objects keyed by log position."""
     call, key = request.call, request.call.caller.queue_key(queue)
     left = (request.machine.ready_messages(key) or 0) + sum([each.count for each in deliveries])
     shown: dict[int, Json] = {}

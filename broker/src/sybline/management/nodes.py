@@ -106,7 +106,7 @@ def _node_to_json(request: ManagementRequest, name: str, member: MemberView) -> 
 
 # --- health checks ---
 async def check_aliveness(request: ManagementRequest) -> Response:
-    """Like `check_service`. As in RabbitMQ, the tag `administrator` does not replace permissions here."""
+    """Like `check_service`, but as in RabbitMQ, even an `administrator` needs permissions in the virtual host."""
     if not request.may(CHECK_ALIVENESS):
         raise no_permissions_error(request.account, request.vhost)
     return await check_service(request)

@@ -41,7 +41,10 @@ class _TopicBody(msgspec.Struct):
 def _iterate_users(
     request: ManagementRequest, scopes: Sequence[ManagementRequest], users: Sequence[str]
 ) -> Iterator[tuple[ListedUser, str]]:
-    """Yield each given user in each given virtual host, with the host's name. The state may change between items."""
+    """Yield (user, virtual host name) for each of `users` and each of its virtual hosts that is in `scopes`.
+
+    The replicated state may change between items.
+    """
     names = {each.call.caller.vhost: each.vhost for each in scopes}
     for user in filter(None, (request.names.user(each) for each in users)):
         for number in filter(names.__contains__, user.vhosts):
@@ -52,7 +55,10 @@ def _iterate_users(
 def iterate_permissions(
     request: ManagementRequest, scopes: Sequence[ManagementRequest], users: Sequence[str]
 ) -> Iterator[Json]:
-    """Yield the users' permission regexes in these virtual hosts, including those that a role emulates."""
+    """Yield the users' permission regexes in these virtual hosts.
+
+    If a user has none, but has a role that was generated from regexes, yield that role's source regexes.
+    """
     translated = {each.name: Expressions(*each.expressions) for each in request.machine.roles() if each.expressions}
     for user, vhost in _iterate_users(request, scopes, users):
         if expressions := user.permissions.expressions or next(filter(None, map(translated.get, user.roles)), None):

@@ -1,7 +1,7 @@
-"""Responses with the query parameters of RabbitMQ: `columns`, and for lists `sort`, `page` and the name filter.
+"""Builds JSON responses, applying RabbitMQ's query parameters: `columns`, and for lists `sort`, `page` and `name`.
 
 A list is made from keys, such as the names of queues. Its items are built and sent in batches, so that a long list
-neither pauses the loop nor stays in memory.
+neither blocks the event loop nor stays in memory.
 """
 
 import re

@@ -66,7 +66,10 @@ def user_to_json(request: ManagementRequest, name: str) -> Json | None:
 
 
 def export_user(request: ManagementRequest, name: str) -> Json | None:
-    """Like `user_to_json`, without inactive tags, because an import would activate them."""
+    """Like `user_to_json`, but omit tags that release 0.4.0 stored without enforcing them.
+
+    Importing such tags would grant privileges that the user does not have now.
+    """
     shown, user = user_to_json(request, name), request.names.user(name)
     if shown is None or user is None or request.machine.version < versions.EVALUATED_PERMISSIONS:
         return shown

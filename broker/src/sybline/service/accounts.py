@@ -39,7 +39,11 @@ class AccountOperations:
 
     # --- users ---
     async def create_user(self, call: Call, name: str, password: PasswordHash, *, same_as_epoch: int = 0) -> None:
-        """Create a user. A retry succeeds if `same_as_epoch` is the existing user's credential epoch."""
+        """Create a user.
+
+        To make a retry succeed, pass `same_as_epoch`: the existing user's password version, at which the caller
+        verified that the password is the same.
+        """
         check_user_name(name)
         await self._gate.authorize(call, Action.CREATE_USER)
         await self._gate.execute(call, commands.CreateUser(call.caller, name, password, same_as_epoch))

@@ -168,5 +168,8 @@ class ApiContext:
 
     @property
     def read_bytes_max(self) -> int:
-        """Return the transport's request size limit, which may exceed the largest request that is accepted."""
+        """Return the size limit up to which the transport reads a request.
+
+        It may exceed `request_bytes_max`, so that an oversized request can be rejected with a descriptive error.
+        """
         return max(self.request_bytes_max, self.refused_request_bytes_max)

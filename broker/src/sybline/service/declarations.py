@@ -1,8 +1,10 @@
 """Declares and changes queues, for all adapters (Q-1, Q-3, Q-9).
 
-A command carries the queue's options, which every release applies. Since state version 5 it also has the definition.
-Older members compare encoded values, and "no attempt limit" and "one attempt" each have two encodings. So a matching
-declaration is proposed in the encoding of the existing queue.
+A command carries the queue's resolved options, which every release understands. Since state version 5 it also carries
+the `QueueDefinition`: the type, arguments and options as the client declared them.
+
+An unlimited `max_attempts` and a `max_attempts` of 1 can each be stored in two ways, which older members treat as a
+conflict. So an equivalent redeclaration reuses the existing queue's stored values.
 """
 
 from collections.abc import Awaitable, Callable, Iterator
@@ -78,7 +80,7 @@ class QueueDeclarations:
             name: A valid name.
             key: A valid routing key.
             request: Omitted options match any value, so that a program keeps working after a default has changed.
-            retry_limit: The encoding of the attempt limit, if the protocol has one of its own.
+            retry_limit: The legacy API's `retryLimit`, which a new queue stores unchanged as its attempt limit.
 
         Raises:
             InvalidOption: the request is invalid.
@@ -147,7 +149,7 @@ class QueueDeclarations:
     async def reset_idle_expiry(self, queue: QueueStats) -> None:
         """Reset a queue's idle-expiry timer by redeclaring it (F-10), if the user has the permission.
 
-        If the queue is deleted meanwhile, this creates it again, without an administrator's changes.
+        If the queue is deleted meanwhile, it is recreated as first declared, without any later changes to its options.
         """
         if queue.options.expires_ms and queue.keys:
             key = queue.name if queue.name in queue.keys else queue.keys[0]
@@ -212,7 +214,7 @@ def _is_dead_letter_queue(queue: QueueStats) -> bool:
 
 
 def _apply_option_changes(own: StoredOptions, changes: Options) -> StoredOptions:
-    """Return `own` with `changes` applied. An unchanged attempt limit keeps its stored encoding."""
+    """Return the queue's options `own` with `changes` applied. An unchanged `max_attempts` is not re-encoded."""
     has = own.by_name()
     config, features = StoredOptions.of({**has, **changes}, dead_letters=own.config.dead_letter)
     if changes.get("max_attempts") in (None, has["max_attempts"]):

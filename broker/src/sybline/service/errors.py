@@ -1,7 +1,8 @@
 """Defines `CallError` and builds the text of every error that a client sees (wire contract §4.2).
 
-Legacy clients act on a few reserved texts. No other error may contain one, even as part of a queue name or of a peer's
-message, so client-supplied strings enter a text only through `quote`. This module does not depend on gRPC.
+Legacy clients search error texts for a few reserved phrases, to decide whether to log in again or look for the leader.
+No other error may contain such a phrase, even as part of a queue name or of a peer's message, so client-supplied
+strings enter a text only through `quote`. This module does not depend on gRPC.
 """
 
 import unicodedata

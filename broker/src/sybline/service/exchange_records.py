@@ -41,7 +41,7 @@ class ExchangeRecord(NamedTuple):
 
     @classmethod
     def from_stored(cls, exchange: DeclaredExchange) -> "ExchangeRecord":
-        """Return the record of an exchange, with its current alternate, which an administrator may have changed."""
+        """Build the record from a stored exchange. It has the current alternate exchange, not the declared one."""
         stored = read_declaration(exchange.traits.declaration)
         hashed, others = hash_source_argument(exchange.kind, stored), read_arguments(stored.get("arguments"))
         return cls(

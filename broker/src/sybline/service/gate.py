@@ -63,7 +63,8 @@ class Gate:
     async def find_caller(self, call: Call) -> Caller:
         """Authenticate a call by its token or, over REST, by its password, and return the caller in its virtual host.
 
-        An unknown token costs a read barrier. Concurrent calls share one, so a flood of them costs the leader little.
+        An unknown token costs a read barrier. Concurrent calls share a barrier, so a flood of invalid tokens costs the
+        leader little.
 
         Raises:
             CallError: UNAUTHENTICATED if the token is missing or invalid, or UNAVAILABLE if the session store does not

@@ -91,7 +91,10 @@ class IdentityLogins:
         )
 
     def compare_claims(self, token: "VerifiedToken") -> str:
-        """Describe a token's actual and expected claims, or return "" if they are not used. This never raises."""
+        """Describe a JWT's actual and expected permission claims, for diagnostics. This never raises.
+
+        Return "" if the token's permissions do not come from its claims, as when its identity is mapped to a user.
+        """
         if (claimed := token.claimed) is None or self._machine().is_bound(token.identity):
             return ""
         return "; ".join((claimed.comparison, *(self.list_unresolved_groups(claimed) if claimed.roles else ())))
@@ -136,7 +139,8 @@ class IdentityLogins:
     ) -> VerifiedIdentity:
         """Return `proof` if its identity may log in, and otherwise raise CallError.
 
-        An issuer also gives valid tokens to unrelated clients, which must not use up sessions.
+        A valid signature is not enough: the issuer also signs tokens for other applications, whose clients must not
+        exhaust the session limit.
         """
         if self._machine().check_login(proof.login, needs_permissions=needs_permissions) is not None:
             await self._log.barrier(deadline_s=call.remaining_s())

@@ -1,8 +1,8 @@
 """Authenticates REST requests that carry a password instead of a token, as `curl -u` sends it.
 
-No session is opened. All such requests of a user are one consumer, whose id every member derives from the replicated
-state, so a message can be fetched through one member and acked through another. The state machine treats it as a
-session that is stored outside the log.
+No session is opened. All such requests of a user share one implicit session id, which every member derives from the
+replicated state, so a message can be fetched through one member and acked through another. The state machine treats
+that id like the id of a session stored in Redis.
 
 A verified password is cached as a keyed digest until the user's credential changes, so only the first request pays for
 a password hash.
@@ -44,11 +44,11 @@ class PasswordCallers:
         self._verifying: WeakValueDictionary[tuple[str, bytes], asyncio.Lock] = WeakValueDictionary()
 
     async def find_caller(self, call: Call, username: str, password: str) -> Caller:
-        """Verify a password, and return the caller that all password requests of this user share.
+        """Verify a password, and return the user's implicit session, which all its password requests share.
 
         Raises:
             CallError: UNAUTHENTICATED for a wrong name or password, RESOURCE_EXHAUSTED from the login throttle, or
-                FAILED_PRECONDITION if the cluster cannot provide such a caller.
+                FAILED_PRECONDITION if some member is too old, or the implicit session was revoked too often.
         """
         credential = await self.authenticate(call, username, password)
         if self._machine().version < versions.EXTERNAL_SESSIONS:

@@ -1,4 +1,8 @@
-"""Sets and clears RabbitMQ-style permissions for all adapters, and removes the roles that emulated them (A-11)."""
+"""Sets and clears RabbitMQ-style permissions for all adapters (A-11).
+
+While some member is too old to evaluate permission regexes, they are emulated by generated roles. This module also
+removes those roles once they are replaced.
+"""
 
 import asyncio
 from collections.abc import Iterable, Iterator
@@ -35,7 +39,7 @@ _ASSIGN_ATTEMPTS: Final = 3
 
 @contextmanager
 def _ignore_concurrent_change(*reasons: Reason) -> Iterator[None]:
-    """Suppress the rejections that a concurrent request to another member causes."""
+    """Suppress a CallError with one of these `reasons`, which mean that a concurrent request changed the same role."""
     try:
         yield
     except CallError as error:

@@ -1,4 +1,4 @@
-"""Limits each virtual host to its share of this member's calls and of its gRPC and HTTP connections (V-8)."""
+"""Enforces each virtual host's quota (`max_share`) of this member's calls and gRPC and HTTP connections (V-8)."""
 
 from collections.abc import Callable
 
@@ -59,8 +59,8 @@ class PortShares:
         return next(own, DEFAULT_VHOST)
 
     def _is_exempt(self, call: Call) -> bool:
-        """Return whether the caller is exempt from its virtual host's share limit.
+        """Return whether the caller may manage the cluster, and so is exempt from its virtual host's `max_share`.
 
-        Users who may change the share need access to find a leak or raise the limit.
+        Administrators must still be able to connect, to find a connection leak or to raise the quota.
         """
         return self._machine().decide(call.caller, PerformAction(Action.MANAGE_CLUSTER)) is None

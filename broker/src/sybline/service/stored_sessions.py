@@ -64,7 +64,9 @@ class StoredSessions:
 
     # --- lookup ---
     async def caller_of(self, token_hash: bytes, user: str | None) -> Caller | None:
-        """Return the caller of a valid token, or None. If `user` is given, the token must belong to that user.
+        """Return the user and session id that a valid token authenticates, or None.
+
+        If `user` is given, the token must belong to that user.
 
         Raises:
             CallError: UNAVAILABLE if the store does not respond and the token is not cached.
@@ -115,8 +117,9 @@ class StoredSessions:
     async def open(self, user: str, began_ms: int, token_hash: bytes, token_ms: int, older_hash: bytes) -> bool:
         """Store a new token. It resumes the session of the user's older token, if there is one (S-6).
 
-        `began_ms` is `next_session_start_ms` from before the password was verified. Returns False if the user's
-        sessions have been revoked since then.
+        `began_ms` is the session's start time. Take it from `next_session_start_ms` before verifying the password, so
+        that a concurrent revocation covers the session. Returns False if the user's sessions have been revoked since
+        then.
 
         Raises:
             CallError: UNAVAILABLE if the store does not respond.

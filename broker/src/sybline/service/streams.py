@@ -149,7 +149,7 @@ class StreamOperations:
     async def limit_streams_on_low_disk(self) -> None:
         """On the leader, periodically end retention grace periods, and stop stream growth if disk space is low.
 
-        Never returns.
+        A grace period delays the deletion of messages after a retention limit is lowered. This never returns.
         """
         while True:
             await asyncio.sleep(limits.RESOURCES_INTERVAL_S)

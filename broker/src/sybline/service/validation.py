@@ -43,7 +43,7 @@ def too_large(field: str, template: str, *values: int) -> CallError:
 
 
 def check_known_fields(message: Message, field: str) -> None:
-    """Reject a message with a field of a later release, which protobuf would silently ignore."""
+    """Reject a protobuf message with an unknown field, such as from a newer client, instead of ignoring the field."""
     unknown = UnknownFieldSet(message)
     if len(unknown):
         text = "this member does not know field {} of {}: upgrade it, or leave the field out"

@@ -112,7 +112,7 @@ class StreamAdministration:
         return response.SerializeToString()
 
     async def trim_stream(self, call: Call, request: pb.TrimStreamRequest) -> bytes:
-        """Delete the messages outside a stream's reduced retention now, instead of after the grace period."""
+        """Apply a stream's lowered retention limits now, instead of deleting the excess after the grace period."""
         stream = await self._find_stream(call, request.name, Action.PURGE_QUEUE)
         reply = await self._gate.execute(call, TrimStream(call.caller, request.name, stream.number))
         assert isinstance(reply, Moved)
@@ -152,7 +152,7 @@ class StreamAdministration:
 
 
 def describe_retention_risks(stream: StreamView, now_ms: int, grace_ms: int) -> pb.StreamCounts:
-    """Return a stream's pending retention deletion, and the named reader that is furthest behind."""
+    """Return how many messages a lowered retention limit will delete and when, and the slowest named reader."""
     shown = pb.StreamCounts()
     if (pending := stream.pending_deletion(now_ms)) is not None:
         shown.pending_deletion.messages = pending.messages

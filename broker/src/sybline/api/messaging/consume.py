@@ -197,7 +197,8 @@ class ConsumeStream:
         """Distinguish a clean half-close from a broken connection.
 
         gRPC reports EOF in both cases, and cancels the call only shortly after a connection breaks. A write fails
-        immediately, though. This ensures that a poison message counts a failed attempt for each crash (N-5).
+        immediately, though. The distinction matters because a consumer's crash must count as a failed delivery attempt,
+        or a poison message would be redelivered forever (N-5).
 
         Raises:
             InternalError: the connection is broken.

@@ -1,11 +1,11 @@
-"""Streams.Publish: receives frames of messages and sends cumulative confirms (T-1, T-2).
+"""Streams.Publish: receives frames (batches of messages) and sends cumulative confirms (T-1, T-2).
 
 Each frame becomes one command (`publish_frame.py`), which the multiplexer proposes in order. A frame that is too much
 work for one command becomes several (`publish_parts.py`). For backpressure, the stream is not read while too many
 frames or bytes are unconfirmed, a large frame waits for memory (Z-7), or the parts of a frame are being stored.
 
-A retried command can be overtaken. The state machine rejects a frame that overtakes one of its producer, so only frames
-with a producer id are pipelined (O-5).
+Retries can reorder pipelined commands. The state machine detects and rejects an out-of-order frame by its producer id
+and sequence number, so frames without a producer id are not pipelined (O-5).
 """
 
 import asyncio
@@ -105,8 +105,8 @@ class PublishStream:
     def end(self) -> None:
         """Stop accepting frames.
 
-        The pending read is not cancelled, because gRPC would leak a frame that arrives afterwards. It ends with the
-        call.
+        The pending read is not cancelled, because gRPC would leak a frame that arrives afterwards. The read ends when
+        the RPC does.
         """
         self._is_read = True
         self._confirmer.wake()

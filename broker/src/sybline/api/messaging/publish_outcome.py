@@ -1,4 +1,7 @@
-"""Converts the state machine's per-routing-key reply to a frame into ranges of rejected or skipped messages."""
+"""Converts the per-routing-key results of a publish frame into ranges of rejected or skipped messages.
+
+A message is skipped if one of its destination queues did not receive it because that queue was full.
+"""
 
 from bisect import bisect_right
 from collections import defaultdict
@@ -70,7 +73,7 @@ def _add_rejected_and_skipped(
 
 
 def _slice_ranges(ranges: Iterable[tuple[int, int]], start: int, stop: int) -> Iterator[tuple[int, int]]:
-    """Slice (first, count) ranges: yield the parts from message number `start` up to `stop`."""
+    """Treat the (first, count) ranges as one concatenated sequence, and yield its slice [start:stop] as ranges."""
     at = 0
     for first, count in ranges:
         begin, end = max(start, at), min(stop, at + count)

@@ -26,7 +26,9 @@ _ROW_FIELDS: Final = tuple(
 
 
 def split_by_headers(machine: StateMachine, request: pb.PublishRequest, content: FrameContent) -> bool:
-    """Give each header set its own destination where routing uses headers (R-11). Return whether `request` changed.
+    """Duplicate each destination that routes by headers, once per distinct set of headers sent to it (R-11).
+
+    All messages of a destination then have the same route. Return whether `request` was modified.
 
     Raises:
         CallError: the split yields too many destinations.

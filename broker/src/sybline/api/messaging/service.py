@@ -1,4 +1,4 @@
-"""The service sybline.v1.Streams. A stream lasts until the client closes it, it ages out, or the member stops."""
+"""The service sybline.v1.Streams. Each RPC runs until the client ends it, its maximum age, or member shutdown."""
 
 import asyncio
 import random
@@ -21,7 +21,7 @@ _AGE_JITTER: Final = 0.1  # Jitter, so that streams that started together do not
 
 
 def max_stream_lifetime_s(age_s: float) -> float:
-    """Return the longest lifetime of a stream: its maximum age plus the time to ack its last messages."""
+    """Return the longest lifetime of a streaming RPC: its maximum age plus the time to ack its last messages."""
     return (1 + _AGE_JITTER) * min(age_s, limits.STREAM_AGE_S_MAX) + limits.LEASE_RENEWAL_MS_MAX / 1000
 
 
@@ -29,7 +29,7 @@ class StreamsService(grpc.GenericRpcHandler):
     """The gRPC service sybline.v1.Streams, which also ends each streaming call at its maximum age."""
 
     def __init__(self, services: MemberServices, dispatcher: Dispatcher, *, age_s: float) -> None:
-        """A stream ends after `age_s` seconds, with 10% jitter, and the client opens another one."""
+        """A streaming RPC is ended after `age_s` seconds, with 10% jitter, and the client then opens a new one."""
         self._services = services
         self._api_context = services.api_context
         self._gate = services.gate

@@ -123,7 +123,7 @@ class StreamReader(Consumer):
     def _find_stream(self) -> StreamView | None:
         """Return the stream, or stop the reader and return None if the stream is gone or access is denied.
 
-        Reads propose no command, so no later permission check follows.
+        Stream reads bypass the Raft log, so the state machine does not check the permission again.
         """
         found = self._machine().find_stream(self.login, self.queue, Action.GET_MESSAGES, self.number)
         if not isinstance(found, Rejected):

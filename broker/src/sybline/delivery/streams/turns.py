@@ -100,7 +100,10 @@ class ReaderScheduler:
                     self.offer(reader)
 
     def _list_changed_streams(self, machine: StateMachine) -> list[int]:
-        """Return the awaited streams that have grown, or all of them after a snapshot or a deletion."""
+        """Return the streams that have waiting readers and new messages.
+
+        After a snapshot install or a queue deletion, return all streams that have waiting readers.
+        """
         seen, deleted, appends = self._seen
         self._seen = ref(machine), machine.deleted_queues, machine.stream_appends
         grown = machine.grown_streams(appends) if seen() is machine and deleted == self._seen[1] else None

@@ -115,7 +115,7 @@ def _check_redeclaration(client: Actor, found: DeclaredExchange, method: methods
 
 
 def _reject_default_exchanges(*names: str) -> None:
-    """Reject the default exchange and the one for Sybline's routing keys, because only queues can be bound to them."""
+    """Reject the default exchange and the built-in exchange `sybline`, because only queues can be bound to them."""
     check_utf8(*names)
     reject_default_exchange(*names)
     if ROUTING_KEYS_ALIAS in names:

@@ -62,7 +62,10 @@ class Connection:
         self._set_timer("alive", limits.GRPC_HANDSHAKE_S, partial(self._on_handshake_timeout, 0.0))
 
     def _on_handshake_timeout(self, granted_s: float) -> None:
-        """Abort a timed-out handshake, after extending its timeout by this member's own queueing delay."""
+        """Abort a timed-out handshake, unless this member's own backlog may have delayed it.
+
+        In that case, extend the timeout by the member's queueing delay. `granted_s` is the extension so far.
+        """
         delay_s = self.shared.lane.delay_s
         if delay_s > granted_s:
             self._set_timer("alive", delay_s - granted_s, partial(self._on_handshake_timeout, delay_s))
@@ -204,7 +207,7 @@ class Connection:
     def _request_reconnect(self) -> None:
         """Send GOAWAY to a client that sends too many control frames, so that it reconnects for its next calls.
 
-        Open calls continue, because mass cancellation can be legitimate.
+        Open calls continue, because the frames may be RST_STREAMs from a legitimate client that cancels many calls.
         """
         self._log_close_reason(_TOO_MUCH_OVERHEAD.decode())
         self.go_away(_GOAWAY_S)

@@ -121,7 +121,7 @@ class Stream(RequestReader):
 
     @property
     def port_slot(self) -> PortSlot:
-        """Return the slot that counts this connection against a virtual host's limit."""
+        """Return the record of which virtual host's connection quota this call's connection is charged to."""
         return self._owner.port_slot
 
     def add_done_callback(self, callback: Callable[[Any], None]) -> None:
