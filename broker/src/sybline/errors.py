@@ -10,7 +10,7 @@
     │   │   ├── DiskFull            the leader's log has no room
     │   │   └── UnknownToLeader     the leader's version has to be upgraded first
     │   ├── PublishBlocked    the cluster is new, or has a disk or memory alarm
-    │   ├── NotProposed       the deadline passed, or the member drains, before proposing
+    │   ├── NotProposed       the deadline passed, or shutdown began, before proposing
     │   ├── MembersTooOld     some members do not know the command yet
     │   └── Unreachable       no member at this address proved its identity
     └── OutcomeUnknown        the command may or may not be applied

@@ -18,7 +18,7 @@ log = structlog.get_logger(__name__)
 
 
 def amqp_connection_limit(settings: Settings) -> int:
-    """Return the connection limit, leaving open files for storage, peers and the other listeners."""
+    """Return the AMQP connection limit, reserving file descriptors for storage, peers and the other listeners."""
     if not settings.amqp.enabled:
         return 0
     wanted = settings.amqp.max_connections

@@ -88,7 +88,7 @@ def count_rest_ports(settings: Settings) -> int:
 
 
 def rest_connection_limit(settings: Settings) -> int:
-    """Return the connection limit of each REST port, leaving open files for storage, peers and gRPC."""
+    """Return the connection limit of each REST port, reserving file descriptors for storage, peers and gRPC."""
     ports, wanted = count_rest_ports(settings), settings.rest.max_connections
     if not ports:
         return 0

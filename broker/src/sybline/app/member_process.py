@@ -314,7 +314,7 @@ class MemberProcess:
             self._metrics.watch_amqp(self._amqp.count)
 
     def _build_definitions_watchers(self) -> tuple[ConfigurationApplier, PasswordDriftCheck]:
-        """Read the definitions file, and return the components that apply it and that check for password drift."""
+        """Read the definitions file. Return the watchers that apply it and compare configured with stored passwords."""
         definitions = load_definitions(self._settings.definitions_file)
         applier = ConfigurationApplier(
             self._member,
@@ -427,7 +427,7 @@ class MemberProcess:
         return self._member.status().role == "leader"
 
     def _settings_changed(self, settings: Settings) -> None:
-        """Pass new settings to the components that keep a copy."""
+        """Pass reloaded settings to the components that cache them."""
         set_level(settings.log.level)
         self._member.set_watermarks(resource_watermarks(settings.limits))
 

@@ -119,7 +119,9 @@ class SnapshotCopy:
         self._total_bytes = sum(file.bytes for file in reader.description.files)
 
     async def run(self, checked: Iterable[BackedUpFile]) -> tuple[BackedUpFile, ...]:
-        """Copy the snapshot's files. `checked` lists files verified by this member's earlier backups with this key.
+        """Copy the snapshot's files to the store.
+
+        `checked` lists the files already verified by earlier backups of this member with the same encryption key.
 
         Raises:
             CorruptData: a file of the member is damaged.

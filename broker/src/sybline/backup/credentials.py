@@ -1,4 +1,4 @@
-"""Normalizes hand-edited variables and files of the AWS SDK, and redacts their secrets from error messages."""
+"""Cleans up whitespace and quotes in AWS environment variables and config files, and redacts secrets from errors."""
 
 import contextlib
 import os

@@ -55,7 +55,7 @@ PLAIN: Final[Cipher] = _Plain()
 
 
 class EncryptionKey(Cipher):
-    """An encryption key. Chunk names are HMACs, so that the store cannot confirm a guess of the content."""
+    """An encryption key. Chunks are named by HMAC, because a plain hash would let the store test for known content."""
 
     overhead_bytes = _NONCE_BYTES + _TAG_BYTES
 
@@ -89,7 +89,7 @@ class EncryptionKey(Cipher):
 
 
 def load_key(path: Path) -> EncryptionKey:
-    """Load a key file with random bytes or text. In a text, encoding and white space are ignored.
+    """Load a key file of random bytes or text. For text, the file's encoding and whitespace do not affect the key.
 
     Raises:
         BackupError: the file is unreadable, or is not a key.

@@ -1,7 +1,7 @@
 """Selects the backup to restore. `latest` follows the cluster's lineage, and fails if that is ambiguous.
 
-Each restore or forced recovery creates a new cluster UID. It counts as the successor of an older UID only if it started
-from all the data in that UID's last backup. Otherwise the two histories have diverged.
+Each restore or forced recovery creates a new cluster UID. The new UID counts as the successor of an older UID only if
+it started from all the data in that UID's last backup. Otherwise the two histories have diverged.
 """
 
 from collections.abc import Sequence
@@ -56,8 +56,9 @@ def choose_backup(
 ) -> Manifest:
     """Return the manifest of the backup `wanted`, which is a backup id or "latest".
 
-    The latest is that of `cluster_id` if given, otherwise of `preferred`, otherwise of the store's only cluster.
-    An unreadable manifest is never skipped if it may be the latest, because an older backup lacks messages.
+    "latest" is looked up in the cluster `cluster_id` if given, otherwise in the cluster `preferred`, otherwise in the
+    store's only cluster. An unreadable manifest is never skipped if it may be the latest, because an older backup lacks
+    messages.
 
     Raises:
         NoBackup: the store has none at all, or none of `cluster_id`.

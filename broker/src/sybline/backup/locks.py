@@ -1,4 +1,4 @@
-"""Locks that keep pruning from deleting a newly pinned backup, or the still unreferenced chunks of a running one.
+"""Locks that keep pruning from deleting a backup that was just pinned, or the chunks of a backup in progress.
 
 A backup and a pruning run each write their own lock, and then check for the other's, so at least one sees the conflict.
 On a conflict, a backup waits and pruning is postponed. A lock that is not renewed expires by the store's clock, so a
@@ -52,7 +52,8 @@ class StoreLock:
     def is_lock_kind_held(self, kind: Kind) -> bool:
         """Return whether a lock of this kind is held, and delete expired locks.
 
-        The current time is this lock's timestamp in the store, or the local clock if this lock could not be written.
+        Expiry is judged by the store's clock: the modification time of this process's own lock object counts as now. If
+        that object could not be written, the local clock is used.
         """
         locks = self._store.list_objects(self._folder)
         if self._keys and self._keys[-1] not in locks:

@@ -27,7 +27,7 @@ class BackedUpFile(Struct, frozen=True, omit_defaults=True):
 
 
 class BackupOrigin(Struct, frozen=True):
-    """The source of a restored or recovered cluster, and the last entry inherited from it."""
+    """The cluster from which this cluster was restored or recovered, and the last log entry taken from it."""
 
     cluster_uid: str
     index: int

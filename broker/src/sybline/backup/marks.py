@@ -1,7 +1,8 @@
 """Status marks that are added to backups and chunks after they were written, such as pinned or damaged.
 
 A mark is an empty object, `marks/<cluster uid>/<backup id or chunk>.<number>.<kind>`. Of two opposite marks, such as
-pinned and unpinned, the higher number wins. So marks also work in a bucket that forbids overwriting and deleting.
+pinned and unpinned, the higher number wins. Changing a status thus only adds an object, which works even in a bucket
+that forbids overwriting and deleting.
 """
 
 import contextlib
@@ -50,7 +51,7 @@ class BackupMarks:
         return "verified" if self.has(manifest.id, "verified") else "unverified"
 
     def add(self, subject: str, kind: Kind) -> None:
-        """Mark a backup or a chunk. This object remembers the mark even if the store raises BackupError."""
+        """Mark a backup or a chunk. The mark is cached in memory even if writing it raises BackupError."""
         if self.has(subject, kind):
             return
         overridden = self._highest_mark_number(subject, _OPPOSITE[kind])

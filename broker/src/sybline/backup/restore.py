@@ -131,7 +131,8 @@ class Restoration:
     def _build_initial_commands(self, manifest: Manifest, cipher: Cipher) -> Sequence[AnyCommand]:
         """Check that this member can use the backup, and return the commands that the new cluster begins with.
 
-        They go through the log, because members that join may replay it from its first entry.
+        These changes are log entries rather than edits of the checkpoint, because a joining member may build its state
+        by replaying the whole log.
         """
         check_version(manifest)
         settings = self.loaded.settings

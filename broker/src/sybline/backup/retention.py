@@ -1,7 +1,8 @@
 """Deletes expired backups and unused chunks. A backup is deleted only if a verified one remains.
 
-Pruning writes its lock and then reads the pins. Pinning writes its pin, waits for pruning locks to be released, and
-then checks that the backup still exists. So in a race, either pruning sees the pin, or pinning fails with an error.
+A pin is a marker that protects a backup from deletion. Pruning writes its lock and then reads the pins. Pinning writes
+its pin, waits for pruning locks to be released, and then checks that the backup still exists. So in a race, either
+pruning sees the pin, or pinning fails with an error.
 """
 
 import time

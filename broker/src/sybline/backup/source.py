@@ -109,7 +109,7 @@ class SnapshotReader:
 
 @contextlib.asynccontextmanager
 async def open_snapshot(address: str, access: Access, metadata: Metadata) -> AsyncIterator[SnapshotReader]:
-    """Open a snapshot of a member, which keeps its files for the duration of the block."""
+    """Open a snapshot on a member. The member does not delete the snapshot's files until the context exits."""
     async with open_channel(address, access) as channel:
         stub = backups_pb2_grpc.BackupsStub(channel)  # type: ignore[no-untyped-call]  # generated
         reader = SnapshotReader(address, stub.ReadSnapshot(metadata=metadata))

@@ -110,7 +110,7 @@ class BackupRun:
     async def _make_room(self, error: WriteFailed) -> None:
         """Prune the store after a failed write, and raise BackupError if that frees nothing.
 
-        The store may be full, but servers have no common error code for that.
+        Any failed write may mean a full store, because S3-compatible servers have no standard error code for that.
         """
 
         def prune() -> int:

@@ -1,4 +1,4 @@
-"""Verifies backups by running a restore's checks without writing to disk, and records the results as marks."""
+"""Verifies backups by running a restore's checks without writing to disk, and saves the results in the store."""
 
 import contextlib
 from collections.abc import Callable

@@ -1,8 +1,8 @@
 """Decides which members may connect. Each side checks the other after authenticating it. No I/O.
 
-Raft itself rejects no member, because one that lags behind does not know which members have joined (thesis 4.1). But
-three kinds of members would break its assumptions or disrupt it, so they are rejected: members of another cluster,
-members that lost their disk, and removed members.
+Raft accepts messages from unknown members, because the receiver's configuration may be outdated (thesis 4.1). But three
+kinds of members would break its assumptions or disrupt it, so they are rejected: members of another cluster, members
+that lost their disk, and removed members.
 """
 
 from collections.abc import Set as AbstractSet
@@ -31,7 +31,7 @@ class Rejection:
 
 @dataclass(frozen=True, slots=True)
 class Introduction:
-    """The data with which a member introduces itself at the beginning of a connection."""
+    """The identity and versions that a member announces in the peer handshake."""
 
     member: int
     name: str = ""

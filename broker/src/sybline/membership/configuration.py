@@ -97,7 +97,7 @@ MemberChange: TypeAlias = AddLearner | Promote | Remove | UpdateAddress | StopAw
 
 
 class ClusterOrigin(Struct, frozen=True):
-    """The source of a restored or recovered cluster, and the last entry inherited from it."""
+    """The cluster from which this cluster was restored or recovered, and the last log entry taken from it."""
 
     cluster_uid: int
     index: int
@@ -145,7 +145,8 @@ def first_configuration(
 ) -> Configuration:
     """Return the configuration of a new cluster. It is the same for any order of `members`.
 
-    Pass `cluster_uid` and `voters_awaited` only for a single initial member, which needs no agreement on them.
+    Pass `cluster_uid` and `voters_awaited` only when bootstrapping from a single member. Several initial members each
+    build this configuration independently, and could disagree on those values.
     """
     first = tuple(sorted(members, key=lambda member: member.id))
     return Configuration(0, cluster_uid, first, _voters_still_awaited(voters_awaited, first))
@@ -231,7 +232,7 @@ def with_address(configuration: Configuration, member: int, address: str) -> Con
 
 
 def with_cluster_uid(configuration: Configuration, uid: int) -> Configuration:
-    """Return the configuration of a cluster that has formed with this UID."""
+    """Return the configuration with its cluster UID assigned, which completes the bootstrap."""
     return structs.replace(configuration, version=configuration.version + 1, cluster_uid=uid)
 
 

@@ -17,8 +17,8 @@ def majority_of(voters: int) -> int:
 def required_bootstrap_peers(voters: int) -> int:
     """Return how many peers must accept an initial member with an empty disk before it may take part in Raft.
 
-    The member may have voted before its disk was wiped. This many peers overlap every majority that it could have
-    belonged to.
+    The member may have voted before its disk was wiped. Any set of this many peers includes one from each quorum that
+    the member was part of, and that peer would reject it.
     """
     return min(voters - 1, voters - majority_of(voters) + 1)
 

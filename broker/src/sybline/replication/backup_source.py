@@ -49,7 +49,11 @@ class BackupSnapshot(PinnedSnapshot):
 
 
 def _compute_content_ids(journal: Journal) -> dict[str, str]:
-    """Return a content id per immutable file: a page file's checksum, or a cold file's random seed and term."""
+    """Map each immutable file's name to an id of its content, so that a backup can skip unchanged files.
+
+    For a checkpoint's page file, the id is its checksum. For an old log segment, it is the file's random checksum seed
+    and the term of its last entry.
+    """
     checkpoint = journal.checkpoints.newest
     ids = {page_file_name(each.number): f"{each.checksum:08x}" for each in checkpoint.files}
     for file in journal.cold.tier:

@@ -24,7 +24,7 @@ BodyRuns = list[tuple[int, int]]  # Messages of one entry: the number of the fir
 
 
 class LostData(NamedTuple):
-    """The data of which no member has a good copy."""
+    """The message bodies and stream index pages of which no member has an intact copy."""
 
     bodies: tuple[tuple[int, int], ...] = ()  # Ranges of positions, start and end. All needed bodies in them are lost.
     pages: tuple[IndexPage, ...] = ()
@@ -120,13 +120,13 @@ class AddProposal(Protocol):
 
 
 class CommandSource(Protocol):
-    """Supplies commands at the last moment of a group commit, so that they can be batched. It must not block.
+    """Supplies commands just before a group commit is flushed, so that they join its batch. It must not block.
 
     In a running member, this is `delivery.multiplexer.Multiplexer`.
     """
 
     def on_proposed(self, command: AnyCommand) -> None:
-        """Observe another caller's command on its way to the log. The leader sees those of all members."""
+        """Observe a command that another component has proposed. On the leader, this includes forwarded commands."""
 
     def flush(self, add: AddProposal) -> None:
         """Call `add` for each pending command, if any. They are ordered after those seen by `on_proposed`."""
@@ -155,7 +155,8 @@ class ReplicatedLog(Protocol):
     def propose_nowait(self, command: AnyCommand, *, deadline_s: float) -> Future[AnyReply]:
         """Like `propose`, but return a future immediately. Cancel it if the reply is no longer needed.
 
-        Commands that are in flight together may be applied in any order. Their futures resolve in that order (O-5).
+        Commands that are in flight together may be applied in any order. Their futures resolve in the order of
+        application (O-5).
         """
 
     async def barrier(self, *, deadline_s: float, note: bytes = b"") -> bytes:
@@ -172,12 +173,13 @@ class ReplicatedLog(Protocol):
         """Return whether a leader is known, waiting up to `deadline_s` seconds for one."""
 
     def now_ms(self) -> int:
-        """Return the log time that an entry would get now. The estimate is never ahead of the leader's clock."""
+        """Estimate the timestamp that the leader would give a new entry. It is never ahead of the leader's clock."""
 
     def on_applied(self, hear: Callable[[], None], *, is_awaited: Callable[[], bool] | None = None) -> None:
-        """Register `hear` to be called whenever entries were applied here. It must be quick.
+        """Register the callback `hear`, which runs after entries are applied locally. It must be quick.
 
-        Unless `is_awaited` returns True, this member may learn of commits up to `limits.COMMIT_NOTICE_DELAY_S` late.
+        `is_awaited` returns whether the caller is waiting for new entries. If nothing is waiting, the leader may delay
+        commit index updates to this member by up to `limits.COMMIT_NOTICE_DELAY_S`.
         """
 
     def add_command_source(self, source: CommandSource) -> None:
@@ -186,7 +188,7 @@ class ReplicatedLog(Protocol):
     def request_flush(self, *, is_urgent: bool = False) -> None:
         """Signal that a command source has a pending command. `CommandSource.flush` is called soon, never inline.
 
-        With `is_urgent`, this member does not linger for further commands.
+        With `is_urgent`, group commit does not wait for a larger batch.
         """
 
     def payload(self, index: int) -> bytes:
@@ -296,7 +298,8 @@ class ReplicatedState(Protocol):
     def begin_checkpoint(self, first_page: int) -> StateCapture:
         """Start an incremental checkpoint at the last applied entry. The state may change while it is collected.
 
-        New pages are numbered from `first_page` on. This call invalidates any earlier capture.
+        The state is saved as numbered pages, and new ones start at `first_page`. This call invalidates the result of
+        any earlier call.
         """
 
     @property
@@ -307,9 +310,10 @@ class ReplicatedState(Protocol):
         """Replace the state by a saved one. An exception stops the member: never go on with an empty state."""
 
     def live_bodies(self, start: int, end: int, runs_max: int) -> LiveRuns:
-        """Return the still referenced messages at positions [start, end). The result may cover only a prefix.
+        """Return the ranges of messages at positions [start, end) that queues still reference.
 
-        A message that is not needed now is never needed later.
+        A position combines a log index with a message's number within that entry. Beyond about `runs_max` ranges, the
+        result covers only a prefix. An unreferenced message is never referenced again.
         """
 
     def needs_body(self, start: int, end: int) -> bool:

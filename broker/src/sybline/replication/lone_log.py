@@ -102,11 +102,11 @@ class InMemoryLog:
         return LostData()
 
     async def read_ahead(self, indexes: Sequence[int]) -> int:
-        """Report all entries as read, because they are in memory."""
+        """Return the number of entries, without prefetching: all are already in memory."""
         return len(indexes)
 
     def status(self) -> ReplicationStatus:
-        """Return the view of the only member."""
+        """Return the Raft status of this single-member cluster."""
         last = len(self._payloads)
         return ReplicationStatus(
             member=_MEMBER.id,

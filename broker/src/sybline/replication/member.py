@@ -237,11 +237,11 @@ class Member(ReplicatedLog):
         return MemberIdentity(found.member, found.name, found.cluster_uid, found.known_state_version)
 
     def now_ms(self) -> int:
-        """Return the estimate of log time, milliseconds; see `ReplicatedLog`."""
+        """Estimate the timestamp in ms that the leader would give a new entry; see `ReplicatedLog`."""
         return 0 if self._engine is None else self._engine.log_now_ms()
 
     def on_applied(self, hear: Callable[[], None], *, is_awaited: Callable[[], bool] | None = None) -> None:
-        """Call `hear` from now on whenever entries were applied here; see `ReplicatedLog`."""
+        """Register the callback `hear`, which runs after entries are applied locally; see `ReplicatedLog`."""
         self._applied_hooks.append(hear)
         if is_awaited is not None:
             self._commit_waiters.append(is_awaited)
@@ -377,7 +377,7 @@ class Member(ReplicatedLog):
         return ResourceUse() if self._engine is None else self._engine.resources.use
 
     def disk_headroom(self) -> float:
-        """Return free space divided by the low watermark, for the first disk to block publishes. Leader only."""
+        """Return the cluster's free disk space ratio; see `ClusterAlarms.disk_headroom`. Valid only on the leader."""
         engine = self._engine
         return math.inf if engine is None else engine.pressure.disk_headroom(engine.node.member)
 

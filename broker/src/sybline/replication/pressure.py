@@ -87,7 +87,10 @@ class ClusterAlarms:
             self._headrooms[member] = headroom
 
     def disk_headroom(self, leader: int) -> float:
-        """Return free space divided by the low watermark, for the disk whose alarm would block publishes first."""
+        """Return how far the cluster is from a blocking disk alarm, as free space divided by the low watermark.
+
+        This is the lowest ratio among the leader and the quorum of members with the highest ratios.
+        """
         headrooms = sorted((self._headrooms.get(member, math.inf) for member in self._members), reverse=True)
         return min([self._headrooms.get(leader, math.inf), *headrooms[: self._quorum]])
 

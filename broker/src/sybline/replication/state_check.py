@@ -1,8 +1,8 @@
-"""Compares one slice of the state at a time with the other members, and fences this member if it differs (ADR-0036).
+"""Detects state machine divergence by comparing hashes with the other members, and fences this member (ADR-0036).
 
-The leader begins a round by naming a slice and a log index. Each member hashes that slice when it has applied exactly
-that index and sends the digest to all others. If a majority agrees on a different digest, the member fences itself: it
-rejects clients until a snapshot has replaced its state.
+Each round covers one slice (a small part) of the state. The leader chooses the slice and a log index. Each member
+hashes that slice when it has applied exactly that index and sends the digest to all others. If a majority agrees on a
+different digest, the member fences itself: it rejects clients until a snapshot has replaced its state.
 """
 
 import hashlib

@@ -1,6 +1,6 @@
 """Schedules a member's work: at most once per iteration of the event loop, and when a timer is due.
 
-One run handles everything that became ready in one iteration, which is the basis of group commit.
+One run handles all events of a loop iteration, so that their proposals share one log write (group commit).
 """
 
 import asyncio

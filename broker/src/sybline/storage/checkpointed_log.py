@@ -1,4 +1,7 @@
-"""Adds term and vote, checkpoints and cold files to the log. `Journal` extends it, and documents thread safety."""
+"""Adds term and vote, checkpoints and cold files to the log. `Journal` extends it, and documents thread safety.
+
+Cold files are old log segments that are kept because queues still reference their message bodies.
+"""
 
 import contextlib
 import threading
@@ -110,7 +113,7 @@ class CheckpointedLog(SegmentedLog):
 
     @property
     def cluster_uid(self) -> int:
-        """Return the UID of this member's cluster, or 0 if it knows of none that has formed."""
+        """Return the UID of this member's cluster, or 0 if the member has not learned it yet."""
         return self._vote.vote.cluster_uid
 
     def set_cluster_uid(self, uid: int) -> None:
@@ -145,7 +148,7 @@ class CheckpointedLog(SegmentedLog):
             self._failed = self._failed or not saved
 
     def lift_voting_restriction(self) -> None:
-        """Durably lift the voting restriction of a damaged log, because the log has recovered."""
+        """Durably allow this member to vote normally again, after its damaged log has been recovered."""
         with self.limit_sync():
             self.salvage.clear_vote_floor(self._path)
 
@@ -230,7 +233,7 @@ class CheckpointedLog(SegmentedLog):
         warm_page_cache(self._files, spans)
 
     def log_and_checkpoint_files(self) -> dict[Path, int]:
-        """Map each file of the log and the newest checkpoint to its stable length, excluding any write in progress."""
+        """Map each file of the log and the newest checkpoint to its length, excluding any write in progress."""
         found = {self._path / name: size for name, size in self.checkpoints.newest.names()}
         found |= {segment.path: segment.length for segment in self._index.segments}
         if (batch := self._batch) is not None:
@@ -266,8 +269,8 @@ class CheckpointedLog(SegmentedLog):
 
         Then alternate `job.collect` and `run_checkpoint` until the job is done.
 
-        The entry must be durable on this disk. A leader may have committed it with the disks of other members, but a
-        checkpoint must never be ahead of the log, which has the message bodies.
+        The entry must be durable on this disk. A leader may have committed it through a quorum of followers before its
+        own fsync, but a checkpoint must never be ahead of the log, which has the message bodies.
 
         `live(first, end)` says whether the state, as of the entry, needs a body from the entries `first` to `end - 1`.
         The log is kept from the entry `keep_from` on. The default is a fixed margin before the checkpoint. Damaged
@@ -301,7 +304,7 @@ class CheckpointedLog(SegmentedLog):
         return self._checkpoint_job
 
     def _last_entries_of_terms(self, index: int) -> tuple[EntryId, ...]:
-        """Return the last entry of each recent term up to a committed index, including terms that have left the log."""
+        """Return the last entry of each recent term up to a committed index, including compacted terms."""
         ends = dict((*self.checkpoints.newest.term_ends, *self._terms.last_entries_of_terms(index)))
         return tuple(EntryId(*end) for end in sorted(ends.items())[-TERM_ENDS_MAX:])
 

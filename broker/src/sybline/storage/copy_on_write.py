@@ -1,4 +1,4 @@
-"""Disables copy-on-write where possible, and detects the file systems where it is not.
+"""Disables copy-on-write for data files, and detects file systems on which it cannot be disabled.
 
 A member preallocates disk space, so that it can still store votes and acks on a full disk. A copy-on-write file system
 writes every change to a new block instead. It needs free space for that, whatever was preallocated, so a full disk
@@ -41,7 +41,7 @@ def disable_copy_on_write(directory: Path) -> None:
 
 
 def copy_on_write_file_system(file: Path) -> str:
-    """Return the name of the file system if it copies this file on write, or "" if it overwrites in place.
+    """Return the file system's name if this file is copy-on-write, or "" if it is overwritten in place.
 
     Raises:
         OSError: the file cannot be read.

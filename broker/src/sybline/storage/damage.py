@@ -31,7 +31,7 @@ class DamageRegistry:
 
     @property
     def allows_snapshots(self) -> bool:
-        """Return whether the files are safe to send. An incomplete snapshot could replace the last good copy."""
+        """Return whether snapshots may be sent. One with missing data could overwrite a follower's intact copy."""
         return self.is_audited and not (self.count or self.is_suspected)
 
     def report(self, error: CorruptData) -> None:
@@ -54,7 +54,7 @@ class DamageRegistry:
             self.holes.append(entries)
 
     def report_missing_page(self) -> None:
-        """Record that no page file has a page that the state needs."""
+        """Record that a page of the saved state is missing from the checkpoint's files."""
         if not self.lacks_pages:
             self.lacks_pages = True
             self.reports += 1

@@ -6,11 +6,11 @@
     <dir>/group-0/MEMBERS       the first configuration; written once
     <dir>/group-0/PEERS         a copy of the newest committed configuration, for a start with a damaged log
     <dir>/group-0/CURRENT       names the generation in use and its newest segment; replaced by rename
-    <dir>/group-0/NEXT          becomes CURRENT when the reserve becomes a segment
-    <dir>/group-0/gen-0000000001/   log segments, cold files and the checkpoint
+    <dir>/group-0/NEXT          the next CURRENT, renamed when the log starts a new segment
+    <dir>/group-0/gen-0000000001/   a generation: current and old log segments, and the checkpoint
 
-A directory is initialised only if it has no IDENTITY, no group and no files of another program. Nothing here replaces
-what is damaged or missing; `salvage/` does that.
+A directory is initialised only if it has no IDENTITY, no `group-0` and no files of another program. Nothing here
+replaces what is damaged or missing; `salvage/` does that.
 """
 
 import contextlib
@@ -240,7 +240,7 @@ class DataDirectory:
             raise CorruptData(self.vote_path, 0, "the Raft vote file is missing")
 
     def _reject_foreign_files(self, unfinished: str) -> None:
-        """Reject a directory with files of another program, such as those of the server that Sybline replaces."""
+        """Reject a directory that contains another program's files, such as those of the original Sybline server."""
         expected = {"LOCK", unfinished, "lost+found"}
         if self.files.exists(self.root / STAGING_NAME):
             advice = "Run `sybline restore` again, or delete it to start without the backup."

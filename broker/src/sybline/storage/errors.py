@@ -25,12 +25,12 @@ class CorruptData(Exception):
 
     @property
     def is_failed_write(self) -> bool:
-        """Return whether a new file did not read back as it was written. No repair can work on such a disk."""
+        """Return whether a new file failed its read-back check. The disk is then faulty, so repairs would fail too."""
         return self.path.suffix == ".tmp"
 
 
 class ForeignData(CorruptData):
-    """A file belongs to another cluster, or has a newer format. No repair may replace it."""
+    """A file belongs to another cluster, or has a newer format. Automatic repair must not overwrite it."""
 
 
 @contextlib.contextmanager

@@ -1,4 +1,4 @@
-"""Verifies one file of a generation by itself, for the scrubber and for a backup that copies it."""
+"""Verifies a single log or checkpoint file, for the background scrubber and for backups."""
 
 import contextlib
 from collections import deque

@@ -102,7 +102,7 @@ class Files(ReadableFiles, Protocol):
         """Return the free space for users other than root."""
 
     def copy_on_write_file_system(self, path: Path) -> str:
-        """Return the name of the file system if it copies this file on write, or "" if it overwrites in place."""
+        """Return the file system's name if this file is copy-on-write, or "" if it is overwritten in place."""
 
     def lock(self, path: Path) -> Lock:
         """Create a file, if it is missing, and lock it.

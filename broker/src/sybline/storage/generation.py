@@ -1,4 +1,6 @@
-"""Verifies a generation without changing it. A generation is a log with its checkpoint and cold files.
+"""Verifies a generation without changing it. A generation is a directory with a log, checkpoint and cold files.
+
+Cold files are old log segments kept for their message bodies. Each has an index file, called its sidecar.
 
 Startup verifies the generation in use, and a follower verifies each snapshot that it receives. The newest segment
 may end with a torn write, unless a later record marks it as fsynced. Damage that a running member can repair is
@@ -159,7 +161,7 @@ def recover_generation(
 def _split_log_and_cold(
     path: Path, names: GenerationNames, checkpoint: CheckpointInfo
 ) -> tuple[list[int], list[ColdName]]:
-    """Return the segments of the log, and the files that may be cold.
+    """Split the files into the segments of the Raft log, and older files that may still hold referenced bodies.
 
     The newest checkpoint says where the log begins.
     """
@@ -206,7 +208,7 @@ def verify_cold_file(files: ReadableFiles, path: Path, owner: FileOwner, name: C
 def _rebuild_segment_index(
     files: ReadableFiles, path: Path, owner: FileOwner, complete: bool, sequence: int
 ) -> ColdFile:
-    """Verify a cold segment that was not rewritten, and find its records."""
+    """Verify an uncompacted cold segment, and rebuild the index of its record offsets."""
     replay = _Replay(files, path, owner, complete)
     segment = replay.load_segment(sequence)
     if complete:
@@ -220,7 +222,7 @@ def _rebuild_segment_index(
 
 
 def _check_length(segment: Segment, after: SegmentHeader) -> None:
-    """Check that a segment is as long as the header of the next one says."""
+    """Check a segment's length against the value recorded in the next segment's header."""
     if after.length_before != segment.length:
         raise CorruptData(
             segment.path,

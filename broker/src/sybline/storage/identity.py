@@ -32,7 +32,7 @@ class Identity:
 
     @property
     def cluster_hash(self) -> bytes:
-        """Return the 16 bytes that stand for the cluster id in files and handshakes."""
+        """Return the 16-byte hash of the cluster id that is used in file headers and handshakes."""
         return hashlib.sha256(self.cluster_id.encode()).digest()[:16]
 
     @property

@@ -126,7 +126,7 @@ def _read_record_batches(file: ReadableFile, offsets: Sequence[int]) -> Iterator
 
 
 def _link(files: Files, path: Path, owner: FileOwner, file: ColdFile) -> None:
-    """Hard-link a file into the new generation. Its sidecar records how much of it is valid."""
+    """Hard-link a file into the new generation, along with the index file that lists its valid records."""
     linked = replace(file, path=path / file.path.name)
     try:
         files.link(file.path, linked.path)

@@ -1,10 +1,10 @@
 """Receives a snapshot, and installs it.
 
-The receiver writes the files into a new generation, beside the one in use, and verifies all of them. Then `CURRENT` is
-switched to the new generation. After a crash before that, the old generation is unchanged, and the next start removes
-the new one.
+The receiver writes the files into a new log directory (generation), beside the one in use, and verifies all of them.
+Then `CURRENT` is switched to the new generation. After a crash before that, the old generation is unchanged, and the
+next start removes the new one.
 
-A thread syncs and verifies the complete files while later ones arrive, so that little remains after the last byte.
+A thread syncs and verifies the complete files while later ones arrive, which shortens the final verification.
 """
 
 import contextlib
@@ -66,7 +66,10 @@ class Installation:
         own_files: Callable[[EntryId], Sequence[ColdFile]],
         ended: Callable[["Installation"], None],
     ) -> None:
-        """`own_files` returns this member's files up to an entry, or none if that entry is unusable as a base."""
+        """`own_files(base)` returns the local files that an incremental snapshot after entry `base` can reuse.
+
+        Its result is empty if this member cannot install such a snapshot.
+        """
         self.index = announced.index
         self.term = announced.term
         self.total_bytes = announced.total_bytes

@@ -1,5 +1,7 @@
 """The Raft log of one member on disk, with its term and vote, its checkpoints and its snapshots.
 
+Its files are in one directory, called a generation. Cold files are old log segments kept for their message bodies.
+
 The event loop's thread owns a journal. Only the `run_` methods may run in another thread, one of each kind at a time. A
 write takes three steps, so that a slow disk never blocks the loop: `begin_sync` (loop) takes what was appended,
 `run_sync` (thread) writes and syncs it, and `end_sync` (loop) advances `durable`. After an OSError the member must
@@ -143,7 +145,7 @@ class Journal(CheckpointedLog):
         return self._index.segments[0].header.sequence
 
     def report_missing_entry(self, index: int) -> None:
-        """Report a missing message body in a cold entry.
+        """Report a missing message body of an entry that precedes the Raft log, and so belongs in a cold file.
 
         Entries still in the log are already reported as file damage.
         """
@@ -151,7 +153,7 @@ class Journal(CheckpointedLog):
             self.damage.report_missing_entry(index, self.cold.tier.file_and_range_at(index, self.first)[1])
 
     def cache_last_entry(self) -> None:
-        """Cache the last entry at startup, so that an idle member can replace its segment if that is damaged."""
+        """Cache the last entry at startup, so that `roll_segment` can rewrite it if its segment gets damaged."""
         if (
             not self._recent.bytes
             and self.last >= self.first
@@ -160,7 +162,7 @@ class Journal(CheckpointedLog):
             self._recent.add([entry])
 
     def roll_segment(self, entries: Sequence[Entry]) -> None:
-        """Rewrite the log's last entries into a new segment, so that a checkpoint can retire the earlier segments."""
+        """Rewrite the log's last entries into a new segment, so that a checkpoint can drop all earlier segments."""
         with self.limit_sync():
             self._rewrite_in_new_segment(entries)
 
@@ -179,7 +181,7 @@ class Journal(CheckpointedLog):
         self._directory.save_current(CurrentGeneration(self._generation, self._index.tail.header.sequence))
 
     def needs_file(self, path: Path) -> bool:
-        """Return whether a file of the generation is still needed."""
+        """Return whether a file belongs to the current log, the newest checkpoint or the cold files."""
         return path in self.log_and_checkpoint_files() or any(
             path in (file.path, file.sidecar_path) for file in self.cold.tier
         )
@@ -223,9 +225,10 @@ class Journal(CheckpointedLog):
             return None
 
     def _is_usable_incremental_base(self, base: EntryId) -> bool:
-        """Return whether entry `base` is in this member's history and in the range of its cold files.
+        """Return whether entry `base` is committed on this member, and within the index range of its cold files.
 
-        After disks were restored, even a committed entry may belong to another history (ADR-0014).
+        The term is compared too, because after a disk rollback two members may have committed different entries at one
+        index (ADR-0014).
         """
         is_shared = base.log_index <= dict(self._last_entries_of_terms(self.checkpoint_index)).get(base.term, 0)
         return is_shared and any(file.base <= base.log_index < self.first for file in self.cold.tier)
@@ -263,7 +266,7 @@ class Journal(CheckpointedLog):
 
     @property
     def is_removing_files(self) -> bool:
-        """Return whether files of replaced generations or of snapshots that were abandoned are still being removed."""
+        """Return whether replaced log directories or abandoned snapshots are still being deleted."""
         return not self._leftovers.is_empty
 
     def _install_ended(self, installation: Installation) -> None:
@@ -289,7 +292,7 @@ class Journal(CheckpointedLog):
         return [*self.cold.tier, *(ColdFile.of_segment(segment) for segment in log if segment.offsets)]
 
     def _adopt_generation(self, installation: Installation, verified: VerifiedGeneration) -> bool:
-        """Switch to a received generation and return True.
+        """Switch to the log directory of a received snapshot, and return True.
 
         Return False if the log already has the snapshot's last entry, unless the installation is forced.
         """
@@ -345,7 +348,7 @@ class Journal(CheckpointedLog):
             self._files.sync_directory(self._path)
 
     def _free_space_for_spare_segment(self) -> None:
-        """Remove replaced files until the next segment can be allocated, because a member without one must stop."""
+        """Delete obsolete files until the next segment can be preallocated. Without that segment, the member stops."""
         while self.is_full and self.is_removing_files:
             self._leftovers.remove_next_file()
             self._leftovers.advance_if_removed()

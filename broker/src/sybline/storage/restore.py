@@ -1,7 +1,7 @@
 """Builds a data directory from the files of a snapshot, for the same or another cluster id (ADR-0018).
 
-The directory is assembled in `<dir>/restoring`. A member refuses to initialise a data directory that contains it, so it
-never starts empty after an interrupted restore. Moving `IDENTITY` into place is the commit point.
+The directory is assembled in `<dir>/restoring`. A member refuses to initialise a data directory that has this
+subdirectory, and so never starts empty after an interrupted restore. Moving `IDENTITY` into place is the commit point.
 """
 
 import contextlib

@@ -1,5 +1,7 @@
 """Snapshot transfer: a checkpoint, the cold files, and the log up to the checkpoint, for a lagging follower.
 
+Cold files are old log segments that are kept for their message bodies.
+
 A snapshot is one stream of bytes: a header that names the files with their sizes, then the files. The last log segment
 ends after the checkpoint's entry. The journal does not remove the files of a snapshot that is being sent.
 
@@ -170,7 +172,7 @@ class Snapshot:
 
     @property
     def is_open(self) -> bool:
-        """Return whether the files are still pinned. The journal closes a snapshot when it replaces them."""
+        """Return whether the snapshot is still readable. It is closed when the journal replaces its files."""
         return self._is_open
 
     def read_file(self, name: str, offset: int, size: int) -> bytes:
@@ -221,7 +223,7 @@ def describe_snapshot(
 
 
 class VerifiedGeneration:
-    """A received generation that is verified, durable and ready for writing."""
+    """The log directory of a received snapshot: verified, durable and ready for writing."""
 
     def __init__(self, recovered: RecoveredGeneration, tail: File, state: SavedState) -> None:
         self.recovered = recovered

@@ -1,4 +1,4 @@
-"""Keeps the slices of the state on which members have disagreed, and the marker of a diverged member (ADR-0036).
+"""Stores debug dumps of state that differs between members, and this member's DIVERGED marker file (ADR-0036).
 
 The files are outside the log directory, so installing a snapshot does not replace them.
 """
@@ -41,7 +41,7 @@ class StateEvidence:
         return self._directory / f"{_PREFIX}{index:020}.txt"
 
     def save(self, index: int, lines: Sequence[str]) -> None:
-        """Save a dump of mismatching state. Keep only the newest dumps and the oldest, which is nearest the cause."""
+        """Save a dump of mismatching state. Only the newest dumps are kept, plus the first for root cause analysis."""
         replace_file(self._files, self.path_of(index), ["".join(f"{line}\n" for line in lines).encode()])
         names = sorted(name for name in self._files.names(self._directory) if name.startswith(_PREFIX))
         for name in names[1 : 1 - SLICES_KEPT]:

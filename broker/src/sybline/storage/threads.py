@@ -1,8 +1,9 @@
 """The threads that access a member's files, so that a slow disk never blocks the event loop.
 
 One thread syncs the log; another writes checkpoints, snapshots and cold files. The Raft node decides what they write,
-and when. An error in a thread is re-raised on the loop, under the fail-stop guard. The journal is closed only while
-neither thread is writing. Message bodies are read by separate threads, because a hanging disk blocks them.
+and when. An error in a thread is re-raised on the loop, where it terminates the process. The journal is closed only
+while neither thread is writing. Message bodies are read by separate threads, because a read may block indefinitely on a
+hung disk.
 
 Only a vote, a term and the switch to a received snapshot are synced on the loop, because nothing may happen before they
 are durable. A watchdog thread limits how long that takes.
@@ -27,7 +28,7 @@ QUICK_S: Final = 0.001  # how long the loop blocks for a fast disk
 
 
 class _Work:
-    """One job of a worker thread. The event loop completes it after a short blocking wait, or in a callback."""
+    """A job for a worker thread. The event loop either blocks briefly for its result, or gets it in a callback."""
 
     __slots__ = ("done", "error", "has_run", "is_awaited", "is_over", "run", "seconds")
 
@@ -218,7 +219,7 @@ class StorageThreads:
                 raise FailStop(f"shutdown timed out: the disk was still busy after {STOP_S:g} s") from error
 
     async def _wait_until_idle(self) -> None:
-        """Return when both threads are idle. The end of one write may begin another."""
+        """Wait until both threads are idle at once, because a job's completion callback may start another job."""
         while self.syncs.is_busy or self.files.is_busy:
             await self.syncs.wait_until_idle()
             await self.files.wait_until_idle()

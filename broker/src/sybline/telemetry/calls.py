@@ -1,4 +1,4 @@
-"""Metrics about gRPC calls and HTTP requests, named as in the original Sybline for its dashboards (wire §11).
+"""gRPC and HTTP metrics. They keep the original Sybline's names, so that its dashboards work (wire contract §11).
 
 Counting a call costs about a microsecond, because it only increments numbers on the event loop, without locks. Names
 and labels are formatted at scrape time. Rejected calls are counted like all others.
@@ -67,7 +67,7 @@ class GrpcCalls:
         found.durations.observe(seconds)
 
     def count_internal_error(self) -> None:
-        """Count a call that hit a bug. `handled` also counts it, with the code INTERNAL."""
+        """Count a call that raised an unexpected exception. `handled` also counts it, with the code INTERNAL."""
         self._panics += 1
 
     def render(self) -> str:

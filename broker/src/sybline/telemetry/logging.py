@@ -57,7 +57,7 @@ def configure_logging(*, level: str, member: int | None, stream: TextIO) -> None
 
 
 def set_level(level: str) -> None:
-    """Change the level of all loggers. No logger is cached, so it applies to all."""
+    """Change the log level. Loggers are not cached, so existing ones are affected too."""
     number = logging.getLevelNamesMapping()[level.upper()]
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(number))
     logging.getLogger().setLevel(number)

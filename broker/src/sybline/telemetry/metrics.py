@@ -102,7 +102,7 @@ class Metrics:
         self._calls.handled(path, code_name, seconds)
 
     def grpc_panicked(self) -> None:
-        """Count a call that hit a bug. `grpc_handled` also counts it."""
+        """Count a call that raised an unexpected exception. `grpc_handled` also counts it."""
         self._calls.count_internal_error()
 
     def login_failed(self) -> None:

@@ -196,7 +196,10 @@ class QueueMetrics:
     def _retain_deleted_counters(
         self, rows: _Rows, deleted: Mapping[int, QueueCounters], now_ms: int
     ) -> dict[int, QueueCounters]:
-        """Keep exporting deleted queues' removal counts for a while. Return the counters that go to `_other`."""
+        """Keep exporting the removed-message counters of deleted queues for a while.
+
+        Return the counters of the deleted queues that cannot keep their own series, to be added to `_other`.
+        """
         names, self._labels = self._labels, {queue.number: labels for labels, queue in rows}
         taken, others = set(self._labels.values()), {}
         self._deleted = {name: each for name, each in self._deleted.items() if each[0] > now_ms and name not in taken}

@@ -1,4 +1,4 @@
-"""Logs why a member is not ready. Otherwise a member that waits for something would be silent."""
+"""Logs why a member is not ready, so that a stalled member can be diagnosed from its log."""
 
 from typing import Final
 

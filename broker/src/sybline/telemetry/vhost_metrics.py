@@ -1,6 +1,7 @@
-"""The usage and limits of virtual hosts, and the label that names one.
+"""Metrics on the usage and limits of virtual hosts, and the `vhost` label.
 
-The default virtual host has no label, so its series are those of earlier releases. In a query, `vhost=""` selects it.
+The default virtual host has no label, which keeps its series compatible with earlier releases. In a query, `vhost=""`
+selects it.
 """
 
 from collections.abc import Iterable

@@ -94,7 +94,7 @@ class LeaderCalls:
     """Tracks the administrative requests between this member and its peers."""
 
     def __init__(self, *, wire: PeerSender, first_request: int) -> None:
-        """`first_request` is random, so that a response to an earlier process of this member matches no request."""
+        """`first_request` is the first request id. It is random, so that responses from before a restart match none."""
         self._wire = wire
         self._next_request = first_request
         self._waiting: dict[int, tuple[int, asyncio.Future[AnyResponse]]] = {}

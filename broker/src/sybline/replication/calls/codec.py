@@ -3,9 +3,9 @@
 offset  bytes
 0       1       format version
 1       8       log time in milliseconds, stamped by the leader when it appends
-9       8       origin: random number of the proposing process
-17      8       sequence: of that process, rising
-25      8       answered_below: that process waits for no reply to a smaller sequence
+9       8       origin: random id of the proposing process
+17      8       sequence: the proposer's increasing request number
+25      8       answered_below: low-water mark; the proposer has no pending request below this sequence number
 33      …       msgpack array [tag, fields…], see state_machine/commands/
 """
 
@@ -105,8 +105,9 @@ def compact_payload(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | 
     """Return a publish payload without the messages that no queue references, or None if none would remain.
 
     `live` lists the ranges to keep as (first message number, count), in order. Those messages keep their numbers,
-    bodies, headers and labels; the others become REMOVED placeholders. Fields that only `apply` needs are dropped,
-    because the result is never applied. The result needs no later state version than the original payload.
+    bodies, headers, routing keys, exchanges, priorities and groups; the others become REMOVED placeholders. Fields that
+    only `apply` needs are dropped, because the result is never applied. The result needs no later state version than
+    the original payload.
 
     Raises:
         UnknownFormat: the payload is not a command that this version knows.
@@ -166,7 +167,10 @@ def _count_retained_messages(runs: Iterable[EnqueueRun]) -> int:
 
 
 def _live_headers(rows: HeaderRows, runs: Iterable[EnqueueRun]) -> Iterator[tuple[int, bytes]]:
-    """Yield (message count, header set) pairs for the runs. Removed messages get empty headers."""
+    """Yield (message count, encoded headers) for consecutive messages with equal headers.
+
+    Removed messages get empty headers.
+    """
     number = 0
     for run in runs:
         if run.key_number == REMOVED:
@@ -177,7 +181,10 @@ def _live_headers(rows: HeaderRows, runs: Iterable[EnqueueRun]) -> Iterator[tupl
 
 
 def _split_live_ranges(command: Enqueue, live: Iterable[tuple[int, int]]) -> Iterator[tuple[int, int, int, int, Label]]:
-    """Yield (first message number, count, body size, offset, label) for the live ranges, split at run boundaries."""
+    """Split the `live` message ranges into parts whose messages have the same body size and routing metadata.
+
+    Yield (first message number, count, body size, offset in the bodies, routing metadata) for each part.
+    """
     first = offset = 0  # of the current run
     labels = LabelRows(command)
     runs = iter(uniform_size_runs(command))

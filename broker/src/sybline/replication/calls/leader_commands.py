@@ -1,7 +1,8 @@
 """The commands that the leader proposes by itself: `Tick`, `RaiseVersion` and `SetClock`. No caller waits for them.
 
-`SetClock` keeps the replicated wall clock slightly behind the leader's own (L-10). Moving that clock forward shortens
-message delays that have already begun, so the leader corrects it before timestamping any command.
+`Tick` processes timeouts, and `RaiseVersion` upgrades the state version. `SetClock` keeps the state machine's wall
+clock slightly behind the leader's (L-10). A forward correction makes already delayed messages due earlier, so the
+leader proposes it before it timestamps further commands.
 """
 
 from collections.abc import Callable
@@ -60,7 +61,7 @@ class LeaderCommands:
         self._has_warned = False
 
     def propose_due(self, now_s: float) -> None:
-        """Propose the due leader commands. A ready leader calls this whenever a tick or version check is due."""
+        """Propose the commands that are due. The leader calls this to check for timeouts and version upgrades."""
         self.correct_clock()
         if self.ticks.is_due(now_s, self._log_time.now_ms()):
             self._counters.ticks_proposed += 1
@@ -100,7 +101,7 @@ class LeaderCommands:
             self._set_clock(wanted_ms, by_ms=wanted_ms - (current_ms or 0))
 
     def _measure_offset_ms(self) -> int:
-        """Measure wall time minus log time, less CLOCK_LAG_MS, for a `SetClock` command."""
+        """Return the offset for `SetClock`: the wall clock minus the current log timestamp minus CLOCK_LAG_MS."""
         for _ in range(_READINGS_MAX):  # The thread may be paused between two clocks.
             before_ms, wall_ms, after_ms = self._log_time.stamp_ms(), self._clock.wall_ms(), self._log_time.stamp_ms()
             if before_ms == after_ms:
@@ -131,7 +132,7 @@ class LeaderCommands:
             log.info("clock_corrected", by_ms=by_ms)
 
     def _forget_pending_proposals(self, _obstacle: ProposalRejection | None = None) -> None:
-        """Forget the pending proposals, which may never reach the log, and rely on the applied state again."""
+        """Clear the proposed state version and clock offset, which may never commit, so they can be proposed again."""
         self._version, self._offset_ms = 0, None
 
     def _on_tick_rejected(self, obstacle: ProposalRejection) -> None:

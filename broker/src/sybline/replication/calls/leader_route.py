@@ -1,7 +1,7 @@
 """Routes commands and reads to the leader, and into its log.
 
 `LeaderRoute` sends the commands and reads of this member's callers to the leader, which may be this member.
-`ProposalAdmission` is the receiving end: it stamps a command with log time and passes it to the node. It responds to a
+`ProposalAdmission` is the receiving end: it timestamps a command and proposes it to the Raft node. It responds to a
 peer only if a command was definitely not appended. The peer sees every other outcome in its own log (ADR-0003).
 """
 
@@ -54,7 +54,7 @@ def send_message(wire: PeerSender, peer: int, message: Message) -> bool:
 
 
 def overload_error_for(leader: int, obstacle: int) -> Overloaded | None:
-    """Return the error for the caller of a rejected command, or None if the leader may accept a retry soon."""
+    """Convert a leader's rejection reason to the caller's error, or return None if the command should be retried."""
     if obstacle == ProposalRejection.DISK_FULL:
         return DiskFull(leader)
     if obstacle == ProposalRejection.UNKNOWN_COMMAND:

@@ -1,10 +1,10 @@
-"""The clock of the log (L-8): the time that the leader stamps on entries, and when it proposes a Tick.
+"""Log time (L-8): the clock with which the leader timestamps entries, and schedules Tick commands for timeouts.
 
 Log time never goes back, and a change of the wall clock does not affect it. Only the first stamp in the life of a
 cluster comes from the wall clock. A follower estimates log time: the newest stamp that it has applied, plus the time
 since then by its own monotonic clock. The estimate is always behind the leader's clock, because the follower applies an
-entry after the leader has stamped it. A new leader continues from its estimate. So it never shortens a lease that an
-earlier leader granted.
+entry after the leader has stamped it. A new leader continues from its estimate. Log time therefore never jumps ahead at
+a failover, and no lease expires early.
 """
 
 from sybline.clock import Clock
@@ -76,7 +76,7 @@ class TickSource:
             self.next_check_s = now_s + TICK_INTERVAL_S
 
     def reset(self) -> None:
-        """Leadership changed: forget the Tick in flight, which another leader may have proposed."""
+        """After a leader change, stop waiting for the pending Tick, and check for due timeouts immediately."""
         self._is_in_flight = False
         self.next_check_s = 0.0
 

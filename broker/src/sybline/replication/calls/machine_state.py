@@ -135,7 +135,7 @@ class MachineState(ReplicatedState):
     def wants_checkpoint(self) -> bool:
         """Return whether the state's version is newer than that of the last checkpoint.
 
-        With the new version in a checkpoint, an older program rejects the data directory when it starts.
+        A checkpoint is then due, so that an older release fails at startup instead of while replaying the log.
         """
         return self.machine.version > self._saved_version
 
@@ -158,7 +158,7 @@ class MachineState(ReplicatedState):
         self.is_mid_entry, self.applying_index, self._slices = False, None, iter(())
 
     def live_bodies(self, start: int, end: int, runs_max: int) -> LiveRuns:
-        """Return the still referenced messages at positions [start, end). The result may cover only a prefix."""
+        """Return the referenced messages at log positions [start, end); see `ReplicatedState.live_bodies`."""
         return self.machine.live_bodies(start, end, runs_max)
 
     def needs_body(self, start: int, end: int) -> bool:

@@ -1,7 +1,7 @@
 """Dispatches each message from a peer to the part that handles it. Raft's own messages go to the node.
 
-On the leader, this module also confirms the reads of other members. It resends this member's commands and reads when
-the leader or the connection to it has changed.
+On the leader, this module also serves the read index requests of followers. It resends this member's commands and reads
+when the leader or the connection to it has changed.
 """
 
 from collections import Counter
@@ -70,7 +70,7 @@ class PeerCalls:
         wake: Callable[[], None],
         on_digest: Callable[[int, DigestRequest | DigestReport], None] = lambda _peer, _message: None,
     ) -> None:
-        """`wake` schedules an engine run (a turn), which must call `begin_turn` before the node's tick."""
+        """`wake` schedules `Engine.run_turn`, which must call `begin_turn` before it ticks the Raft node."""
         self._node = node
         self._wire = wire
         self._intake = intake

@@ -38,7 +38,7 @@ class PeerClocks:
             self._send(peer, ClockReport(self._clock.wall_ms()))
 
     def report_if_due(self, now_s: float, peers: Iterable[int]) -> None:
-        """Send the periodic reports. No timer is needed, because heartbeats wake the engine often enough."""
+        """Send this member's wall clock to the peers if due. Heartbeats trigger this often enough without a timer."""
         if now_s >= self._next_report_s:
             self._next_report_s = now_s + REPORT_INTERVAL_S
             for peer in peers:

@@ -1,8 +1,9 @@
 """The commands that this member has proposed, and the callers that wait for their replies.
 
-Each command gets a request id (origin, sequence). A failed command has a definite error only if every submission to a
-leader was rejected; otherwise its outcome is unknown (ADR-0003). When the leader or the connection to it changes, every
-command without a reply is submitted again. A retry has the same id, so the state machine applies it once (P-9).
+Each command gets a request id (origin, sequence). A failed command is reported as definitely not applied only if every
+submission to a leader was rejected; otherwise its outcome is unknown (ADR-0003). When the leader or the connection to
+it changes, every command without a reply is submitted again. A retry has the same id, so the state machine applies it
+once (P-9).
 
 Commands may enter the log in another order than they were proposed, because later ones overtake one that is retried.
 Replies are always passed on in log order (O-5).
@@ -163,7 +164,7 @@ class Proposals:
         self._observer.proposal_seconds(self._clock.monotonic_s() - waiter.started_s)
 
     def on_snapshot_installed(self, replies_of: Callable[[int], Mapping[int, AnyReply]]) -> None:
-        """After a snapshot has replaced the state, complete the commands whose replies it contains."""
+        """After a snapshot is installed, complete the pending commands whose replies are cached in its state."""
         for sequence, reply in replies_of(self.origin).items():
             self.on_applied(sequence, reply)
 
@@ -178,7 +179,10 @@ class Proposals:
             self._schedule_poll(waiter)
 
     def on_rejected(self, sequence: int, overload: Overloaded | None) -> None:
-        """Record that a leader definitely did not append a command. `overload` is set if a retry would fail too."""
+        """Schedule a retry of a command that the leader has rejected.
+
+        If `overload` is given, fail the command with that error instead, unless another attempt may have been appended.
+        """
         waiter = self._waiters.get(sequence)
         if waiter is None:
             return

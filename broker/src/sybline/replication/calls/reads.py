@@ -1,8 +1,8 @@
 """Linearizable reads with Raft's read index. A read barrier waits until all earlier commits are applied locally.
 
-Barriers with no piggybacked payload (note) share the next request to be sent, so one heartbeat round confirms them
-all. When the leader or the connection changes, the request is retried. That is always safe, because a read changes
-nothing.
+Concurrent barriers share one read index request, so one heartbeat round confirms them all. A barrier with a `note` (a
+piggybacked request to the leader) gets its own. When the leader or the connection changes, the request is retried. That
+is always safe, because a read changes nothing.
 """
 
 from typing import Protocol
@@ -51,7 +51,7 @@ class Reads:
     """This process's pending read barriers, grouped by read index request."""
 
     def __init__(self, *, node: RaftNode, route: LeaderRoute, clock: Clock, first_request: int) -> None:
-        """`first_request` is random, so that a response to an earlier process of this member matches no request."""
+        """`first_request` is the first request id. It is random, so that responses from before a restart match none."""
         self._node = node
         self._route = route
         self._clock = clock

@@ -1,7 +1,8 @@
 """Decides whether a member may be stopped now. The same rule covers every planned disruption. No I/O.
 
-A wrong "no" costs minutes, but a wrong "yes" may cause an outage. The verdict is therefore "no" when anything is
-missing, stale or unconfirmed. An allowed stop leaves a quorum of healthy voters that have caught up.
+Denying a safe stop only delays maintenance, but allowing an unsafe stop may cause an outage. So the stop is denied when
+any status information is missing, stale or unconfirmed. An allowed stop leaves a quorum of healthy voters that have
+caught up.
 """
 
 from dataclasses import dataclass

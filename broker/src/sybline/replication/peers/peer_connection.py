@@ -109,8 +109,9 @@ class PeerConnection(asyncio.BufferedProtocol):
     def flush(self) -> None:
         """Write the queued frames.
 
-        Small parts are joined, because TLS would make a record of each one. Large ones are written one by one, because
-        TLS encrypts each write into one buffer, and a buffer of `LARGE_BUFFER_BYTES` costs a page fault for each page.
+        Small buffers are concatenated, so that each does not become its own TLS record. Large buffers are written
+        separately: TLS allocates one output buffer per write, and allocations of `LARGE_BUFFER_BYTES` or more incur a
+        page fault per memory page.
         """
         parts, transport = self._queued, self._transport
         self._queued, self._queued_bytes = [], 0
@@ -264,7 +265,7 @@ class Probe:
 
     # --- peer_connection.ConnectionOwner ---
     def on_opened(self, connection: PeerConnection) -> None:
-        """Store the peer's introduction and close the connection."""
+        """Store the identity that the peer announced in the handshake, and close the connection."""
         introduction = connection.handshake.other
         if introduction is not None and not self._response.done():
             self._response.set_result(introduction)

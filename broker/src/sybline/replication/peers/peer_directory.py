@@ -1,6 +1,6 @@
 """The peers of this member: their addresses, which of them to dial, which may connect, and what is known of them.
 
-This module also decides what this member does when another one rejects it. It does not change the membership.
+This module also decides how to react when a peer rejects this member's connection. It does not change the membership.
 """
 
 import math

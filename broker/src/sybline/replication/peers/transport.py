@@ -315,7 +315,7 @@ class PeerTransport:
             task.add_done_callback(partial(self._on_open_done, accepted, connection))
 
     def _close_oldest_handshake(self) -> None:
-        """Close the oldest unauthenticated connection. The newest is more likely to be from a member."""
+        """Close the oldest unauthenticated connection. It is unlikely to be a peer, as peers authenticate quickly."""
         oldest = next((each for each in self._openings if not each.handshake.is_dialer), None)
         if oldest is None:
             return
@@ -369,7 +369,7 @@ class PeerTransport:
             delay_s = min(delay_s * REDIAL_FACTOR, REDIAL_S_MAX)
 
     async def _is_dial_overdue(self, peer: int) -> bool:
-        """Wait for the peer to dial, and return whether it has not. The peer may not know this member yet."""
+        """Wait for the peer to connect, and return True if it has not: its configuration may lack this member."""
         await asyncio.sleep(STAND_IN_S * self._rng.uniform(0.7, 1.3))
         return peer not in self._live
 
@@ -431,7 +431,7 @@ class PeerTransport:
             self._log_rejection(self._unauthenticated_warnings, address, f"TLS: {error.args[-1]}")
 
     def _discard_unopened_connection(self, connection: PeerConnection) -> None:
-        """Forget a connection that never opened, which would otherwise count against OPENINGS_MAX."""
+        """Drop a connection that never opened, so that it does not count toward the limit on pending handshakes."""
         if connection.is_closing:
             self._cancel_handshake_timer(connection)
 
@@ -443,8 +443,8 @@ class PeerTransport:
     async def _check_keepalives(self) -> None:
         """Send keepalives, and disconnect peers that are silent.
 
-        The timeout counts checks, not seconds, because after a pause of this process a live peer's frames may still be
-        unread.
+        The timeout is a number of consecutive checks without data, not a duration. Otherwise a pause of this process
+        would disconnect healthy peers whose frames are still in the socket buffer.
         """
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)

@@ -1,4 +1,4 @@
-"""Decides when a member writes a checkpoint, and writes it in slices so that the event loop keeps running.
+"""Decides when a member writes a checkpoint, and writes it in batches (slices) to keep the event loop responsive.
 
 Only the slices are written in the file thread; everything else runs on the loop. The journal decides what a checkpoint
 consists of and when it takes effect.
@@ -72,7 +72,7 @@ class Checkpointing:
         return lambda: None if self._begun - (self._job is not None) < number else self._written >= number
 
     def reset(self) -> None:
-        """Reset the progress towards the next checkpoint."""
+        """Reset the counters that are compared with the checkpoint thresholds."""
         self._log_bytes, self._work_s = 0, 0.0
         self._begun_after = (0, 0.0)  # both values at the start of the running checkpoint
 
@@ -119,7 +119,7 @@ class Checkpointing:
     def _may_retain_log_for(self, follower: Progress) -> bool:
         """Return whether to retain log entries for a lagging follower.
 
-        They may use up to half of the spare disk space.
+        The retained entries must be smaller than the remaining free disk space above the low watermark.
         """
         journal, now_s = self._core.journal, self._core.now_s()
         size = journal.log_bytes - journal.bytes_before(follower.first_needed)

@@ -150,7 +150,7 @@ class RaftCore(SyncObjAdapter):
         return len(self.voters.intersection(members)) >= quorums.majority_of(len(self.voters))
 
     def reached_by_majority(self, reached: list[rules.Number], own: rules.Number) -> rules.Number:
-        """Return the highest value that a majority of the voters has reached.
+        """Return the highest value, such as a match index, that a majority of the voters has reached.
 
         `reached` has the value of each voting peer, `own` is that of this member.
         """
@@ -244,7 +244,7 @@ class RaftCore(SyncObjAdapter):
         self._record_vote_write_latency(self.now_s() - began_s)
 
     def _record_vote_write_latency(self, taken_s: float) -> None:
-        """Track vote write latency. The faster of the last two writes counts, so an outlier delays no election."""
+        """Adjust the election timeout to the vote write latency: the lower of the last two, to ignore outliers."""
         self.disk_allowance_s = self.timing.allowance_s(min(taken_s, self._vote_write_s))
         self._vote_write_s = taken_s
 
@@ -282,7 +282,7 @@ class RaftCore(SyncObjAdapter):
             raise FailStop(f"the log cannot be synced: {error}") from error
 
     def _end_sync(self, batch: SyncBatch) -> None:
-        """Release the messages that waited for this sync. The next tick commits, and begins the next sync."""
+        """Send the messages held for this fsync. Committing and the next fsync are left to the next tick."""
         self.journal.end_sync(batch)
         self._syncing = None
         self.syncs_ended += 1

@@ -83,8 +83,9 @@ class Elections:
     def _must_campaign_as_learner(self) -> bool:
         """Return whether a candidate whose log is behind this learner's has recently requested its vote.
 
-        That candidate knows of a promotion that this member has not seen, and cannot win. This member can win with the
-        voters of its own configuration, not counting itself (thesis 4.2.2). Otherwise no member could be elected.
+        The request shows that this learner was promoted in a configuration that it does not have. The candidate cannot
+        get its vote, so there might never be a leader unless the learner campaigns. It then needs a majority of the
+        voters in its own configuration, not counting itself (thesis 4.2.2).
         """
         is_learner = self._core.configuration.get(self._core.member) is not None
         return is_learner and self._core.now_s() < self._wanted_until_s
@@ -301,7 +302,7 @@ class Elections:
             self.campaign(now_s, transfer=True)
 
     def _is_log_up_to_date(self, asked: PreVote | RequestVote, now_s: float) -> bool:
-        """Return whether a candidate's log is at least as up to date as the local log and any lost entries.
+        """Return whether a candidate's log is at least as up to date as the local log was before any damage.
 
         A candidate that is behind the local log also lets a learner campaign; see `_must_campaign_as_learner`.
         """

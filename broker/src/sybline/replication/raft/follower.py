@@ -51,7 +51,7 @@ class Follower:
     def __init__(
         self, core: RaftCore, elections: Elections, state: ReplicatedState, awaits_commit: Callable[[], bool]
     ) -> None:
-        """`awaits_commit` returns whether a caller at this member waits for a commit."""
+        """`awaits_commit` returns whether a local request is waiting for the commit index to advance."""
         self._awaits_commit = awaits_commit
         self._core = core
         self._elections = elections
@@ -183,7 +183,7 @@ class Follower:
         return ReceivedSnapshot(peer, installation, message)
 
     def _satisfies_snapshot_request(self, index: int) -> bool:
-        """Return whether this member has requested a snapshot, and one at `index` covers all acknowledged entries."""
+        """Return whether this member has requested a snapshot, and a snapshot at `index` covers its whole log."""
         return self._core.wants_snapshot and index >= self._core.journal.last
 
     def finish_snapshot_install(self, snapshot: ReceivedSnapshot) -> bool:

@@ -9,8 +9,8 @@ Proposals therefore linger only if both conditions hold (ADR-0013):
   were recent callers, each of which sends its next command after its reply.
 - The event loop has been busy at least half of the time since the last flush or the last check of this condition.
 
-The linger is limited in CPU time, so that a member with only a share of a core still gets large batches. An urgent
-proposal ends the linger (ADR-0031).
+The linger is also capped by CPU time used, which passes more slowly on a CPU-throttled member, so that such a member
+still gets large batches. An urgent proposal ends the linger (ADR-0031).
 """
 
 import math

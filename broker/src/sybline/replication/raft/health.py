@@ -1,7 +1,7 @@
 """Measures how long this member waits for its disk, and exchanges health reports with its peers (ADR-0037).
 
 A member whose disk is much slower than the others' withdraws: it gives up its leadership and ignores Raft's messages,
-because storing a term would block its event loop. To Raft that is a partition, so no safety rule depends on it.
+because storing a term would block its event loop. This is safe, because to Raft it looks like a network partition.
 """
 
 import math
@@ -41,7 +41,10 @@ class DiskTimer:
         return max(self.current_wait_s, self._last_wait_s)
 
     def advance(self, now_s: float) -> None:
-        """Update the fsync wait time, and probe an idle disk. A long pause of the process is capped."""
+        """Update the fsync wait time, and run a test fsync if the disk is idle.
+
+        The time added per call is capped, so that a paused process is not mistaken for a slow disk.
+        """
         core = self._core
         passed_s, self._checked_s = min(now_s - self._checked_s, LATE_CHECKS * limits.HEALTH_CHECK_S), now_s
         ended, self._syncs_ended = core.syncs_ended - self._syncs_ended, core.syncs_ended
@@ -96,7 +99,7 @@ class MemberHealth:
 
     # --- peers ---
     def on_connected(self, peer: int) -> None:
-        """Send a health report to a new peer, before any response can make this member look healthy."""
+        """Send a health report to a newly connected peer, which would otherwise assume that this member is healthy."""
         self._connected.add(peer)
         self._send(peer, self.report_of(self._core.member))
 

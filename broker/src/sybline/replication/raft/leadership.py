@@ -94,7 +94,7 @@ class Leadership:
     # --- changes of the members ---
     @property
     def are_no_op_and_configuration_committed(self) -> bool:
-        """Return whether the effective configuration and this leadership's no-op are committed."""
+        """Return whether the latest configuration and the no-op entry of this leader's term are committed."""
         return self._core.is_configuration_committed and self._core.commit_index >= self._no_op
 
     @property

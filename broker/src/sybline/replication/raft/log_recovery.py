@@ -1,4 +1,4 @@
-"""Drives the recovery of a member with a damaged log, from startup until its votes are unrestricted (ADR-0035).
+"""Recovers a member with a damaged log, from startup until it may vote normally again (ADR-0035).
 
 The vote floor is the highest entry that this member may have acknowledged. The member votes only for candidates whose
 log reaches that entry. `Elections` enforces this, and `LogExchange` copies entries. This module lowers the floor when
@@ -89,7 +89,7 @@ class LogRecovery:
                 self.exchange.on_reply(peer, message, now_s)
 
     def should_ignore_leader(self, leader: int, message: RaftMessage, now_s: float) -> bool:
-        """Return whether to ignore a leader for now, because it would send entries that can be salvaged locally."""
+        """Return whether to ignore a leader's message, so that intact local entries are salvaged instead of resent."""
         if not isinstance(message, Append | BaseRequest | SnapshotChunk) or self._elections.has_recent_leader_contact(
             now_s
         ):
@@ -137,7 +137,7 @@ class LogRecovery:
             self._force_election_if_leader_cannot_report()
 
     def _force_election_if_leader_cannot_report(self) -> None:
-        """Force an election if recovery is stuck under a 0.5.0 leader, which cannot report its last log index."""
+        """Force an election if recovery needs the leader's last log index, which release 0.5.0 cannot report."""
         core, floor = self._core, self._elections.floor
         is_older = (
             core.leader is not None and core.leader in self._connected and not self._supports_reports(core.leader)

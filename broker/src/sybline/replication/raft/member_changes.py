@@ -95,9 +95,9 @@ class MemberChanges:
             quorums.check_quorum(after, self._healthy_members())
 
     def _may_have_last_copy(self, member: int, after: Configuration) -> bool:
-        """Return whether a member may hold the last intact copy of damaged data.
+        """Return whether removing `member` could lose data: it is a reachable voter, and all others report damage.
 
-        A member that is down does not count; otherwise the data could never be declared lost.
+        An unreachable member may be removed. Otherwise repairs would wait for it forever, and never report the loss.
         """
         reports = (self._health.report_of(each).integrity for each in after.voters)
         is_up = (
@@ -126,7 +126,7 @@ class MemberChanges:
     def assign_cluster_uid_if_ready(self) -> None:
         """Assign the UID of a new cluster once every voter has entries on disk.
 
-        From then on, a bootstrap member with an empty disk is known to have lost its disk.
+        Once the UID exists, an initial member that connects with an empty disk must have lost its data.
         """
         core = self._core
         if core.configuration.cluster_uid or not self._may_begin_change:

@@ -1,8 +1,8 @@
 """The messages between members, and their wire format.
 
-Decoding is strict: every length and number is checked. The indexes of entries follow from `prev`, so a frame cannot
-contain a gap. All numbers are little endian. Member ids are not sent, because each connection belongs to one peer.
-Nothing is unpickled.
+Decoding is strict: every length and number is checked. Entry indexes are not sent: they count up from `prev` (Raft's
+prevLogIndex), so they are always consecutive. All numbers are little endian. Member ids are not sent, because each
+connection belongs to one peer. Nothing is unpickled.
 """
 
 import struct
@@ -188,7 +188,7 @@ class FlushRequest(Struct, frozen=True):
 
 
 class ProposalRejection(IntEnum):
-    """Why a leader definitely does not append a command. Older members treat all but the first as TOO_MANY."""
+    """Why the leader rejected a proposal. Older releases read every nonzero value as TOO_MANY."""
 
     NOT_LEADING = 0  # or it accepts no commands right now; retry soon
     TOO_MANY = 1  # too many commands are pending
@@ -369,7 +369,7 @@ def encode(message: Message) -> tuple[int, bytes]:
 
 
 def encode_parts(message: Message) -> tuple[int, *tuple[bytes, ...]]:
-    """Return the kind and the body of a frame in parts: large entries are not copied."""
+    """Return a frame's kind, and its body as a list of buffers, to avoid copying large entries."""
     if (fixed := _BY_TYPE.get(type(message))) is not None:
         return fixed[0], fixed[1].pack(*structs.astuple(message))
     if isinstance(message, Append):

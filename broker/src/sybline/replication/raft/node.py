@@ -113,7 +113,7 @@ class RaftNode(RaftCore):
 
         - `linger_s`: The longest linger time of `GroupCommit`.
         - `work_s`: Returns the event loop's busy time. If None, the loop counts as always busy.
-        - `cpu_s`: Returns its CPU time.
+        - `cpu_s`: Returns the event loop's CPU time.
         - `before_append`: Called just before the queued proposals are appended (`Engine._flush_command_sources`).
           Commands that it proposes join the same batch.
         - `awaits_commit`: Returns whether a caller at this member waits for entries to be committed.
@@ -121,7 +121,7 @@ class RaftNode(RaftCore):
         - `window_bytes`: The most bytes in flight to one follower.
         - `supports_incremental`: Returns whether a connected peer can receive incremental snapshots.
         - `supports_recovery`: Returns whether a connected peer can read a `LogReport`.
-        - `supports_demands`: Returns whether it understands a `SnapshotDemand`.
+        - `supports_demands`: Returns whether a connected peer can read a `SnapshotDemand`.
         """
         super().__init__(
             member=member,
@@ -215,7 +215,7 @@ class RaftNode(RaftCore):
         return not is_routine or self.has_work()
 
     def _is_leader_and_membership_stable(self) -> bool:
-        """Return whether the listener is up to date on leader and membership, and no change is in progress."""
+        """Return whether `NodeListener` knows the current leader and configuration, and no change is pending."""
         return self._steady == (self.term, self.leader, self.configurations.index)
 
     def has_work(self) -> bool:
@@ -284,7 +284,7 @@ class RaftNode(RaftCore):
             self.elections.become_follower(self.term, None)
 
     def _handle_committed_changes(self) -> None:
-        """After a commit, complete a membership change, store the cluster UID, form the cluster, or step down."""
+        """After a commit, complete a membership change, store or assign the cluster UID, and step down if removed."""
         self.leadership.complete_change()
         self.elections.store_cluster_uid_if_committed()
         if self.role_number == LEADER:
@@ -346,7 +346,7 @@ class RaftNode(RaftCore):
                 self._demands.on_snapshot_demand(peer, message, now_s)
 
     def _reply_to_callers(self, now_s: float) -> None:
-        """After a commit, reply to the callers before the rest of the tick.
+        """Send the new commit index and apply the committed entries early in the tick, to reduce reply latency.
 
         A leader with pending proposals skips this, because they must be flushed first.
         """
@@ -369,8 +369,8 @@ class RaftNode(RaftCore):
         """Append a command with the next tick; `rejected` is called if, and only if, it is definitely not appended.
 
         A leader that has lost contact with its quorum rejects proposals even before it steps down, because their
-        outcome would be unknown. Nothing is accepted before the cluster has formed, because the loss of a disk would
-        not be detected yet (ADR-0005).
+        outcome would be unknown. Proposals are also rejected until the cluster has its UID, because until then a member
+        with a wiped disk cannot be told from a new member (ADR-0005).
         """
         leadership, journal = self.leadership, self.journal
         if not (leadership.quorum_confirmed and journal.cluster_uid) or leadership.is_transferring:
@@ -444,7 +444,10 @@ class RaftNode(RaftCore):
         self._listener.applied(self.applied_index)
 
     def call_at_index(self, index: int, call: Callable[[], None]) -> None:
-        """Run `call` when the applied index equals `index`; never if it is past it. Replaces any earlier callback."""
+        """Run `call` when the applied index reaches `index`, replacing any earlier callback.
+
+        The callback never runs if later entries are already applied.
+        """
         self._watched_index, self._on_watched_index = index, call
         if index == self.applied_index and not self.state.is_mid_entry:
             call()
@@ -471,7 +474,7 @@ class RaftNode(RaftCore):
         self.leadership.read_index(done)
 
     def on_caller_waiting(self, peer: int) -> None:
-        """Record that a caller at a follower waits for a commit."""
+        """Record that a request on follower `peer` awaits a commit, so that commit index updates are not delayed."""
         self.replicator.on_caller_waiting(peer)
 
     def change_members(

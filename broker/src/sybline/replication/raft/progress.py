@@ -21,7 +21,7 @@ class Mode(Enum):
 
 
 class Progress:
-    """The leader's knowledge about one follower. `match` falls only if the follower's disk was rolled back."""
+    """A follower's replication progress. The match index decreases only if the follower's disk was rolled back."""
 
     __slots__ = (
         "acked_s",
@@ -115,7 +115,7 @@ class Progress:
             self.in_flight_bytes -= self.in_flight.popleft()[1]
 
     def record_large_send(self, size_bytes: int, now_s: float) -> None:
-        """Estimate when a large entry will have arrived. Earlier retransmissions would congest the connection."""
+        """Suppress retransmission for the estimated transfer time of a large entry, to avoid congestion."""
         self.large_until_s = now_s + size_bytes / limits.LARGE_ENTRY_BYTES_PER_S
 
     def enter_probe_mode(self, now_s: float, *, at: int | None = None) -> None:
@@ -144,7 +144,10 @@ class Progress:
         self.in_flight_bytes = 0
 
     def enter_snapshot_mode(self, transfer: SnapshotTransfer | None, now_s: float) -> None:
-        """Start a snapshot transfer. With None, first ask the follower for the base of an incremental one."""
+        """Switch to snapshot mode.
+
+        If `transfer` is None, the follower is first asked for its last committed entry, for an incremental snapshot.
+        """
         if self.mode is Mode.INSTALL and self.transfer is transfer:
             return  # The next heartbeat asks again.
         self.close_snapshot()

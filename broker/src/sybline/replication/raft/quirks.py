@@ -1,9 +1,9 @@
 """Every private name of pysyncobj that we use or replace, and a check that the installed release is the reviewed one.
 
 `SyncObjAdapter` is `pysyncobj.SyncObj` with its private names translated to ours. The library keeps term, vote, role,
-leader, commit index and the queue of proposals; we plug in our own Node and Journal. The unsafe parts of
-0.3.17 are overridden here or in `node.py` (ADR-0001). Another release of the library could call around an override
-without any error. Therefore `check_library` compares its digest.
+leader, commit index and the queue of proposals; we plug in our own Node and Journal. The unsafe parts of 0.3.17 are
+overridden here or in `node.py` (ADR-0001). Another release of the library could silently bypass an override, so
+`check_library` verifies the hash of its source.
 
 | name | what we do | why |
 | --- | --- | --- |
@@ -56,7 +56,7 @@ check_library(VERSION, Path(library.__file__).read_bytes())
 
 
 class MemberNode(Node):
-    """A member as the library sees it; its hash does not depend on PYTHONHASHSEED."""
+    """A pysyncobj `Node` for a member. Its hash does not depend on PYTHONHASHSEED."""
 
     def __hash__(self) -> int:
         return int(self.id)
@@ -110,7 +110,7 @@ def _alias_property(private_name: str) -> Any:
 
 
 class SyncObjAdapter(SyncObj):
-    """pysyncobj's object, with our names for its private state."""
+    """A `pysyncobj.SyncObj` that exposes its private attributes under readable names."""
 
     def __init__(
         self,

@@ -110,7 +110,7 @@ class Replicator:
                 progress.enter_probe_mode(self._core.now_s())
 
     def on_caller_waiting(self, peer: int) -> None:
-        """Record that a caller at this follower now waits for a commit."""
+        """Record that a request on follower `peer` awaits a commit, so that commit index updates are not delayed."""
         progress = self.progress.get(peer)
         if progress is not None:
             progress.notice_can_wait = False
@@ -185,7 +185,7 @@ class Replicator:
             known.append((self.round, now_s))
 
     def _send_due(self, peer: int, progress: Progress, now_s: float, *, is_round: bool) -> None:
-        """Send a follower the messages that are due. A heartbeat alone neither reads entries nor sends them again."""
+        """Send a follower the entries, snapshot chunks or heartbeat that are due. Heartbeats retransmit no entries."""
         journal, timing, commit = self._core.journal, self._core.timing, self._core.commit_index
         if is_round and progress.mode is Mode.REPLICATE and not progress.is_idle:
             timeout_s = timing.retry_s + progress.in_flight_bytes / limits.LARGE_ENTRY_BYTES_PER_S
@@ -207,10 +207,10 @@ class Replicator:
             self._send_append(peer, progress, (), commit=commit)
 
     def _fill_window(self, peer: int, progress: Progress, now_s: float, *, is_round: bool) -> None:
-        """Send the entries that fit into the window, and a commit notification if one is due.
+        """Send as many entries as the in-flight limit allows, and the new commit index if it is due.
 
-        If no caller at the follower waits for a commit, appends carry the old commit index until the notification is
-        due. The follower then applies entries in larger batches, which is cheaper.
+        If no request on the follower awaits a commit, commit index updates are delayed by up to COMMIT_NOTICE_DELAY_S.
+        The follower then applies entries in larger batches, which is cheaper.
         """
         commit, last = self._core.commit_index, self._core.journal.last
         # A notification that is nearly due travels with entries, and saves a frame of its own.

@@ -14,16 +14,16 @@ def is_up_to_date(*, last: int, last_term: int, own_last: int, own_last_term: in
 
 
 def term_after_restart(term: int, *, wall_ms: int) -> int:
-    """Return a term that no leader has used, even if this disk was restored and has lost later terms (ADR-0014).
+    """Return a term that no leader has used, even if this disk was rolled back to an older term (ADR-0014).
 
-    The term is the wall clock in milliseconds, which exceeds any lost term. If the clock is behind the stored term, a
-    clock-derived increment still makes a collision unlikely.
+    The new term is the wall clock in milliseconds, which grows faster than elections increment terms. If the clock is
+    behind the stored term, that term is increased by 1 to 1,000, depending on the clock, to make reuse unlikely.
     """
     return wall_ms if wall_ms > term else term + 1 + wall_ms % 1000
 
 
 def reached_by_majority(reached: Iterable[Number], voters: int) -> Number:
-    """Return the highest value that a majority has reached; `reached` has one value per counted voter."""
+    """Return the highest value, such as a match index, that a majority has reached. `reached` has one per voter."""
     return sorted(reached, reverse=True)[quorums.majority_of(voters) - 1]
 
 

@@ -1,8 +1,9 @@
 """Replaces the state and all files of a running member by the leader's, even if its log is current (ADR-0036).
 
-The member keeps voting and acknowledging entries, and repeats its demand. The leader then sends it no further entries,
-writes a checkpoint that covers all that it has sent, and transfers it as a full snapshot. So the snapshot contains
-every entry that the member has acknowledged. If anything fails, replication goes on, and the leader tries again later.
+The member keeps voting and acknowledging entries, and periodically resends its snapshot request (`SnapshotDemand`). The
+leader then sends it no further entries, writes a checkpoint that covers all that it has sent, and transfers it as a
+full snapshot. So the snapshot contains every entry that the member has acknowledged. If anything fails, replication
+goes on, and the leader tries again later.
 """
 
 import math

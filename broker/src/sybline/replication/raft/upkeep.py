@@ -3,8 +3,8 @@
 A survey scans a file for live messages, which a queue still references. It runs on the event loop in short slices. File
 jobs run one at a time in the file thread; `storage/cold/cold_store.py` chooses them.
 
-A round surveys all files. Files with many ranges of live messages go to a separate, slower scan, so that a large
-backlog or stream does not delay reclaiming the files that a busy queue has just emptied.
+A round surveys all files. Files with many ranges of live messages, such as those of a large backlog, take long to scan.
+They are scanned separately at a lower rate, so that they do not delay the deletion of other files.
 """
 
 import math
@@ -52,7 +52,7 @@ class CompactionScheduler:
         self.reset()
 
     def reset(self) -> None:
-        """Forget everything about the files, because a snapshot has replaced them."""
+        """Discard all scan state, because an installed snapshot has replaced the files."""
         self._store: ColdStore = self._core.journal.cold
         self._to_survey: list[ColdFile] = []
         self._survey: _FileScan | None = None
@@ -96,7 +96,8 @@ class CompactionScheduler:
     def _pause_after_scan_step(self, slice_s: float) -> float:
         """Return how long to pause after a scan step that took `slice_s` seconds.
 
-        The pause is shorter while the scan is behind. Otherwise fast publishers could outpace it and fill the disk.
+        The pause is shorter while a file awaits its first scan. Otherwise fast publishers could create files faster
+        than they are reclaimed, and fill the disk.
         """
         is_behind = bool(self._line) and self._line[0].needs is None
         return CATCH_UP_RESTS * slice_s if is_behind else max(SURVEY_STEP_S, SURVEY_RESTS * slice_s)
@@ -152,7 +153,7 @@ class CompactionScheduler:
         return True
 
     def _begin_round(self, now_s: float) -> bool:
-        """Start a scan of all files, unless nothing has changed or earlier results are still being processed."""
+        """Start a scan of all files if it is due, new entries were applied, and no compaction is pending."""
         store, applied = self._store, self._core.applied_index
         if (
             now_s < self._survey_again_s

@@ -1,8 +1,8 @@
 """Forced recovery after a permanent loss of quorum: picks the survivor with the longest log as the sole voter.
 
-This is the only way around the majority rule. It therefore works only on stopped members, reports what will be lost,
-and requires a token that the dry run prints. The survivor becomes the first member of a *new* cluster. Members of the
-old cluster cannot connect to it, so they can never bring back entries that it does not have.
+This is the only membership change that needs no quorum. It therefore works only on stopped members, reports what will
+be lost, and requires a token that the dry run prints. The survivor becomes the first member of a *new* cluster. Members
+of the old cluster cannot connect to it, so they can never bring back entries that it does not have.
 """
 
 import contextlib
@@ -48,7 +48,7 @@ class SurvivorComparison:
 
     @property
     def joined_log(self) -> JoinedLog:
-        """Return the merged log that the best survivor receives if any survivor's log is damaged."""
+        """Return the log merged from all survivors, which replaces that of `best` if any of their logs is damaged."""
         return join_logs(self.best, self.survivors)
 
     @property
@@ -64,7 +64,9 @@ class SurvivorComparison:
 
 
 def compare_survivors(survivors: Sequence[Survivor]) -> SurvivorComparison:
-    """Compare the directories and choose the best survivor.
+    """Compare the surviving members' data directories, and choose the one with the most up-to-date log.
+
+    If any directory is damaged, the one with the newest checkpoint is chosen instead.
 
     Raises:
         RecoveryRefused: they belong to different clusters, two belong to the same member, or none has a state.
@@ -92,7 +94,7 @@ def confirmation_token(survivor: Survivor) -> str:
 
 
 def check_chosen_survivor(outlook: SurvivorComparison, chosen: Survivor, token: str) -> None:
-    """Reject a survivor unless it is the best one and the token shows that the dry run was read.
+    """Reject the chosen survivor if `compare_survivors` found a better one, or `token` is not the dry run's.
 
     Raises:
         RecoveryRefused: the recovery would be wrong, or the token does not match.

@@ -135,7 +135,7 @@ def _damaged_survivor(place: DataDirectory, salvage: Salvage, damage: str) -> Su
 
 
 def _find_configuration(place: DataDirectory, found: VerifiedContents) -> Configuration:
-    """Return the latest configuration in the log, otherwise the one in the checkpoint, otherwise the first one."""
+    """Return the latest configuration in the log, or else the checkpoint's, or else the initial configuration."""
     recovered = found.recovered
     behind = [index for index in recovered.configurations if index > recovered.checkpoint.index]
     data = recovered.checkpoint.configuration

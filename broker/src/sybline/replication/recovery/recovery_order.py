@@ -1,9 +1,9 @@
 """A forced recovery that is requested through a file, which a member reads at startup.
 
 This serves an operator that can restart a member but cannot run `sybline recover` on its disk, as on Kubernetes. The
-request (a recovery order) names a member and the state of its disk. So only that member executes it, and only once,
-even if the file stays or other members read it. `forced_configuration` does the work. This module does not decide
-whether the quorum is lost.
+request (a recovery order) names a member and the expected state of its disk, which the recovery changes. So only that
+member executes it, and only once, even if the file stays or other members read it. `forced_configuration` does the
+work. This module does not decide whether the quorum is lost.
 """
 
 from pathlib import Path

@@ -1,8 +1,8 @@
 """The parts of a checkpoint: a capture of the state, and the root file that refers to everything else.
 
-The state provides a root and numbered pages, which are opaque to storage. A page is written once, and later checkpoints
-refer to it by its number until the state has changed it. The numbers are local: two members with the same state have
-different pages.
+The state machine serializes itself as a root record and numbered blobs (pages), which are opaque to storage. A page is
+written once, and later checkpoints reuse it by number until its content changes. Page numbers are local: two members
+with the same state have different pages.
 
 The root file names the log entry, the configuration of the members, the needed segments and the page files with their
 checksums. One checksum covers all of it.
@@ -51,7 +51,7 @@ class StateCapture(Protocol):
         """Return a number that is larger than those of all pages."""
 
     def end(self, *, saved: bool) -> None:
-        """Record whether the checkpoint is durable. If it is not, the next capture contains its pages again."""
+        """Finish the capture. If `saved` is false, its pages stay dirty and are included in the next capture."""
 
 
 class SavedState:
@@ -112,9 +112,9 @@ class CheckpointInfo:
         return self.root_bytes + sum(file.total_bytes for file in self.files)
 
     def has_in_history(self, index: int, term: int) -> bool | None:
-        """Return whether the checkpoint's history contains this entry, or None if its term is too old to tell.
+        """Return whether entry (index, term) was committed up to this checkpoint, or None if it is too old to tell.
 
-        The last committed index of each term is enough, because a term's committed entries are a prefix of its entries.
+        `term_ends` stores the last committed index of each recent term. All earlier entries of that term are committed.
         """
         at = bisect_left(self.term_ends, (term, index))
         if at < len(self.term_ends) and self.term_ends[at].term == term:
@@ -145,7 +145,7 @@ def parse_checkpoint_name(name: str) -> int | None:
 def write_root_file(files: Files, path: Path, owner: FileOwner, info: CheckpointInfo, state: bytes) -> CheckpointInfo:
     """Write a root file, read it back, and rename it durably. Return its metadata with the file's size.
 
-    The names of the page files must be durable first, because names may reach the disk in any order.
+    The caller must fsync the directory first. Otherwise a crash could keep the root file but lose its page files.
 
     Raises:
         OSError, CorruptData: the file could not be written or renamed.

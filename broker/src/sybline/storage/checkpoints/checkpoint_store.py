@@ -1,9 +1,9 @@
-"""The checkpoints of one generation: the newest one with all its files, and the one being written.
+"""Manages the checkpoints in one log directory (generation): the newest complete one, and the one being written.
 
-A checkpoint writes the changed pages and a root file. Unchanged pages stay in the page files they are in. When most
-pages of a file are no longer needed, the rest is copied to a new file, so page files stay below twice the needed pages
-plus a constant. The previous checkpoint stays until the new one is durable and read back. Only `run` may be called in
-another thread.
+The state is saved as numbered blobs (pages). A checkpoint writes the changed pages, and a root file that lists the page
+files. Unchanged pages stay in the page files they are in. When most pages of a file are no longer needed, the rest is
+copied to a new file, which limits disk usage to twice the size of the live pages plus a constant. The previous
+checkpoint stays until the new one is durable and read back. Only `run` may be called in another thread.
 """
 
 import contextlib
@@ -275,7 +275,7 @@ class CheckpointStore:
         needed: tuple[tuple[int, int], ...],
         term_ends: tuple[EntryId, ...] = (),
     ) -> CheckpointJob:
-        """Begin a checkpoint, and collect the first slice of the state."""
+        """Begin a checkpoint, and collect the first batch of state pages."""
         slice_bytes = min(limits.CHECKPOINT_SLICE_BYTES, self._file_bytes)
         job = CheckpointJob(index, term, configuration, needed, capture, slice_bytes, term_ends, dict(self.intact))
         job.collect()
@@ -339,7 +339,9 @@ class CheckpointStore:
         job.info = write_root_file(self._files, path, self._owner, info, job.capture.root())
 
     def _verify_reused_files(self, kept: list[PageFileInfo]) -> None:
-        """Read reused page files from the device, because the log that could rebuild them is about to be compacted.
+        """Verify the page files reused from the last checkpoint, bypassing the page cache.
+
+        Damage must be found now, because the log entries that could rebuild those pages are about to be compacted.
 
         For a large state, each checkpoint verifies only some files, in rotation, to bound its cost.
         """

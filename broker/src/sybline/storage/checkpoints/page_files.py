@@ -1,4 +1,4 @@
-"""Page files: immutable files of state pages, which successive checkpoints share.
+"""Page files: immutable files of numbered state blobs (pages), which successive checkpoints share.
 
 A page file has a header, the pages one after another, and an index of the pages with a checksum for each. The root file
 of a checkpoint has the size of each page file and the checksum of its header and index.
@@ -80,7 +80,7 @@ class PageFileWriter:
         self.total_bytes += sum(map(len, parts))
 
     def finish(self) -> "PageFile":
-        """Write the index, sync, read everything back, and rename the file. The caller makes the name durable.
+        """Write the index, fsync, verify and rename the file. The caller must fsync the directory.
 
         Return the file, closed.
 
@@ -244,9 +244,8 @@ class PageFileUse:
 def files_to_rewrite(uses: Sequence[PageFileUse], *, new_bytes: int, usual_bytes: int, loose_bytes: int) -> list[int]:
     """Return the page files whose needed pages should be copied to a new file.
 
-    Files that are mostly unneeded are copied, the emptiest first, and only while unneeded bytes exceed needed ones. So
-    at most about one byte is copied for each byte that was written before. When there are too many small files, half of
-    them are merged, so a page is copied only a few times.
+    Files are chosen by lowest share of live bytes, until dead bytes exceed live bytes by at most `loose_bytes`. This
+    limits write amplification to about 2. If there are too many small files, the smaller half is merged too.
 
     `new_bytes` is the size of the checkpoint's new pages. Files without a live page are not returned, because they are
     simply deleted.

@@ -65,7 +65,7 @@ def parse_cold_name(name: str) -> ColdName | None:
 
 
 def parse_sidecar_name(name: str) -> ColdName | None:
-    """Return the file that a sidecar belongs to, or None if it is not the name of a sidecar."""
+    """Return the name of the cold file that an index file (sidecar) belongs to, or None for any other name."""
     base = name.removesuffix(SIDECAR_SUFFIX)
     return None if base == name else parse_record_file_name(base)
 
@@ -122,7 +122,7 @@ class ColdFile:
 
     @property
     def next_index(self) -> int:
-        """Return the index after its last entry; `base` if it has none."""
+        """Return the log index after the file's last entry, or `base` if the file is empty."""
         if not self.offsets:
             return self.base
         return self.base + (self.indexes[-1] + 1 if self.indexes is not None else len(self.offsets))
@@ -149,7 +149,7 @@ class ColdFile:
         )
 
     def truncate_from(self, index: int) -> None:
-        """Remove the entries from `index` on, because later files have the ones that replaced them."""
+        """Drop the entries from `index` on, because entries in later files have overwritten them."""
         keep = self.count_before(index)
         if self.indexes is not None:
             del self.indexes[keep:]

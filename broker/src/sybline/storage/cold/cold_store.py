@@ -171,7 +171,7 @@ class ColdStore:
     ) -> None:
         """`is_pinned` says whether an open snapshot needs a file. `forget` closes a file that is about to be removed.
 
-        `leftovers` are removed before any other work.
+        `leftovers` lists obsolete directories, which are deleted before any other job runs.
         """
         self.tier = ColdTier(file for file in cold if file.offsets)
         self._files = files
@@ -279,7 +279,7 @@ class ColdStore:
         )
 
     def _compaction_groups(self, checkpoint_index: int) -> Iterator[list[ColdFile]]:
-        """Yield adjacent files that are worth rewriting as one."""
+        """Yield groups of adjacent files that are worth compacting into one file."""
         group: list[ColdFile] = []
         for file in self.tier:
             if group and not (self._may_compact(file, checkpoint_index) and self._fits_in_group(group, file)):
@@ -358,13 +358,13 @@ class ColdStore:
     # ------------------------------------------------------------------ repairs
 
     def is_damaged(self, file: ColdFile) -> bool:
-        """Return whether a file or its sidecar waits for a repair."""
+        """Return whether a cold file or its index file has unrepaired damage."""
         damaged = self._damage.files
         return bool(damaged) and (file.path in damaged or file.sidecar_path in damaged)
 
     @property
     def has_no_pending_cleanup(self) -> bool:
-        """Return whether no replaced file is queued for removal, and no sidecar is waiting to be written."""
+        """Return whether no replaced file awaits deletion, and no index file (sidecar) remains to be written."""
         return not self._to_remove and (
             self._is_full or all(file.has_sidecar or self.is_damaged(file) for file in self.tier)
         )

@@ -1,4 +1,7 @@
-"""Opens a generation's cold files from their headers and sidecars, and detects truncated or missing files."""
+"""Opens the cold files of a log directory, and detects truncated or missing files.
+
+Cold files are old log segments kept for their message bodies. Each has an index file, called its sidecar.
+"""
 
 import contextlib
 from array import array
@@ -116,9 +119,9 @@ def _open_damaged_cold_file(
 
 
 def drop_overwritten_entries(cold: Sequence[ColdFile], first_of_log: int) -> None:
-    """Drop the entries that a later file has replaced.
+    """Drop each file's trailing entries whose indexes also appear in a later file or in the log.
 
-    A file does not record which of its entries were truncated later.
+    Those entries were truncated after the file was closed, so the file itself has no record of the truncation.
     """
     following = first_of_log
     for file in reversed(cold):

@@ -1,4 +1,6 @@
-"""Writes a new cold file: adjacent files with only their needed messages, or a repaired file.
+"""Writes a new cold file, either to compact adjacent files or to repair a damaged file.
+
+Cold files are old log segments that are kept for their message bodies.
 
 This runs in a thread and removes no source file, so a crash loses nothing. The live messages are passed in, because the
 event loop may change `ColdFile.needs` meanwhile.
@@ -68,7 +70,7 @@ class Rewrite:
             self.result = written
 
     def _live_entries(self, files: Files) -> Iterator[Entry]:
-        """Yield the needed entries with their needed bodies."""
+        """Yield the entries that queues still reference, with unreferenced message bodies removed."""
         with contextlib.closing(SegmentReader(files)) as reader:
             for source, needs in self.sources:
                 for index, runs in live_runs_by_entry(needs.positions, needs.counts):
@@ -136,7 +138,7 @@ def _flush(file: File, at: int, parts: list[bytes]) -> int:
 
 
 def write_sidecar_if_room(files: Files, owner: FileOwner, cold: ColdFile) -> None:
-    """Write a sidecar. On a full disk this is skipped, and the next start reads the whole file instead.
+    """Write a cold file's index (sidecar). On a full disk, skip it: the next startup scans the cold file instead.
 
     Raises:
         OSError: the disk failed for another reason than missing space.

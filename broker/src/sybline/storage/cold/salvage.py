@@ -1,4 +1,7 @@
-"""Finds the intact records of a damaged cold file. They may be the last good copies, so a repair keeps them all."""
+"""Finds the intact records of a damaged cold file (an old log segment that is kept for its message bodies).
+
+A repair keeps all of these records, because they may be the only intact copies in the cluster.
+"""
 
 import contextlib
 from array import array
@@ -45,7 +48,10 @@ def index_intact_records(files: ReadableFiles, cold: ColdFile, within: range, ch
 
 
 def merge_entries(files: ReadableFiles, intact: ColdFile | None, fetched: Mapping[int, Entry]) -> Iterator[Entry]:
-    """Merge intact and fetched entries in index order. A fetched entry wins, because the local one lacks bodies."""
+    """Merge local entries with those fetched from peers, in index order.
+
+    For an index in both, the fetched entry is used: it was fetched because the local copy lacks message bodies.
+    """
     if intact is None:
         yield from (fetched[index] for index in sorted(fetched))
         return

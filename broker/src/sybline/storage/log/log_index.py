@@ -1,6 +1,7 @@
 """The in-memory index of the log: the offset and term of every entry, and a cache of the newest entries.
 
-An entry costs four bytes for its offset. Terms are stored as runs, because a term changes only at an election. No I/O.
+An entry costs four bytes for its offset. Terms are run-length encoded, because a term changes only at an election. No
+I/O.
 """
 
 from bisect import bisect_right
@@ -135,7 +136,7 @@ ENTRY_COST_BYTES = 256  # memory that an entry takes besides its payload
 
 
 class RecentEntries:
-    """The newest entries of the log, up to a limit of bytes. Entries that are not on disk yet are always here."""
+    """A size-limited cache of the newest log entries. Entries that are not durable yet are never evicted."""
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max

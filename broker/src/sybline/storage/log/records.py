@@ -80,7 +80,7 @@ class Entry(msgspec.Struct, frozen=True, gc=False):
 
 
 class ChecksummedEntry(Entry, frozen=True, gc=False):
-    """An entry with the leader's checksum, which it keeps until it is on disk (ADR-0036).
+    """An entry with a payload checksum computed by the leader, to detect corruption before it is written (ADR-0036).
 
     Equality ignores the checksum.
     """
@@ -127,7 +127,7 @@ def encode_batch_mark(seed: int, durable: int, committed: int) -> bytes:
 
 
 def encode_records(seed: int, durable: int, committed: int, records: list[Record]) -> list[bytes]:
-    """Return the bytes of one write in parts: large payloads are not copied."""
+    """Encode the records of one write as a list of buffers, to avoid copying large payloads."""
     parts = [encode_batch_mark(seed, durable, committed)]
     for record in records:
         if isinstance(record, Truncation):
@@ -141,7 +141,7 @@ def encode_records(seed: int, durable: int, committed: int, records: list[Record
 
 
 def encode_entry(seed: int, entry: Entry, packed: bytes | None = None) -> list[bytes]:
-    """Return the record of one entry in parts. `packed` is its compressed payload, if that is to be stored instead."""
+    """Encode an entry's record as a list of buffers. If given, `packed` is the compressed payload to store."""
     kind, payload = (ENTRY, entry.payload) if packed is None else (PACKED, packed)
     return [_encode_head(seed, kind, entry.kind, entry.index, entry.term, payload), payload]
 

@@ -1,4 +1,4 @@
-"""Runs of intact entries, and how runs from several damaged logs join into one valid log (ADR-0035). No I/O."""
+"""Merges ranges of intact entries (runs) from several damaged logs into one valid log (ADR-0035). No I/O."""
 
 from collections.abc import Iterable
 from typing import NamedTuple
@@ -57,8 +57,9 @@ def subtract_run(runs: Iterable[EntryRun], gap: EntryRun) -> list[EntryRun]:
 def most_up_to_date_log(base: EntryId, runs: Iterable[EntryRun]) -> list[EntryRun]:
     """Return the most up-to-date log after `base` that consists of these entries, as one run for each term.
 
-    The first run has the term of `base`, and may be empty. Runs of different terms are joined only if `term_before`
-    links them. Adjacent indexes are not enough, because the later leader may have replaced the earlier entry.
+    The first run has the term of `base`, and may be empty. Runs of different terms are joined only if the later run's
+    `term_before` is the earlier run's term. Adjacent indexes are not enough, because the later leader may have replaced
+    the earlier entry.
     """
     reached = {base.term: EntryRun(base.term, base.log_index + 1, base.log_index)}
     for run in merge_runs(runs):

@@ -1,6 +1,6 @@
-"""One file of the log: the header on disk, and the offsets of its entries in memory.
+"""A log segment file: its header on disk, and the offsets of its entries in memory.
 
-A segment contains no term or vote of a member, so it can be copied to another member of the same cluster.
+A segment holds no member-specific data, so it can be copied to another member of the same cluster.
 """
 
 import struct
@@ -64,12 +64,12 @@ class Segment:
 
     @property
     def next_index(self) -> int:
-        """Return the index after its last live entry."""
+        """Return the log index after the segment's last live entry."""
         return self.base + len(self.offsets)
 
     @property
     def seed(self) -> int:
-        """Return the seed for the checksums of its records."""
+        """Return the initial CRC value for the checksums of the segment's records."""
         return self.header.seed
 
     def position_of(self, index: int) -> int | None:

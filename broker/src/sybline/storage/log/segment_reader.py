@@ -1,8 +1,8 @@
 """Reading entries from segments and cold files, and bringing them into the page cache first.
 
-Every record is verified before it is used. A read from a cold disk would block the event loop, so a thread reads
-the same bytes first and throws them away. Files may be rewritten or removed meanwhile, so the thread ignores errors:
-the loop looks for the entry again and verifies it.
+Every record is verified before it is used. A page cache miss would block the event loop, so a thread prefetches the
+bytes. Files may be rewritten or removed meanwhile, so the thread ignores errors: the loop looks for the entry again and
+verifies it.
 """
 
 import contextlib
@@ -22,7 +22,7 @@ GAP_BYTES: Final = 64 * 1024
 
 
 class Span(NamedTuple):
-    """A part of a file, from `start` to before `end`."""
+    """The byte range [start, end) of a file."""
 
     path: Path
     start: int
@@ -30,7 +30,7 @@ class Span(NamedTuple):
 
 
 def read_cost_bytes(span: Span, *, after: Span | None) -> int:
-    """Return how many bytes are read for a part of a file, including a small gap after the previous part."""
+    """Return the size of `span`, plus the gap since the span `after` if both are close enough to be read together."""
     gap = span.start - after.end if after is not None and after.path == span.path else 0
     return span.end - span.start + (gap if 0 < gap <= GAP_BYTES else 0)
 

@@ -1,4 +1,4 @@
-"""Writes the log: the open segment at its end, called the tail, and the reserve, which becomes the next segment.
+"""Writes the log's active segment (the tail), and preallocates the file for the next segment (the reserve).
 
 `append` and `start_segment` run in a thread, one at a time, and their errors stop the member. The reserve is
 preallocated, so the member notices a full disk while it still has space for votes and acks.
@@ -72,7 +72,7 @@ class SegmentWriter:
         self._file.sync()
 
     def probe(self, offset: int) -> None:
-        """Probe the disk by syncing a zero after the log's end. A sync without a write would not reach the device."""
+        """Test the disk: write a zero byte after the log's end and fsync. An fsync alone would not reach the device."""
         try:
             self._file.write_at(offset, [b"\0"])
         except OSError as error:
@@ -146,10 +146,10 @@ def create_segment(files: Files, segment: Segment, segment_bytes: int) -> File:
 def repair_active_segment(files: Files, segment: Segment, durable: int) -> File:
     """Rewrite and sync the active segment's last records, zero the rest, and return it open for writing.
 
-    This works in place, and so on a full disk. The first `durable` bytes are known to be on disk and are not changed.
-    The records after them are written again, because after a failed sync they may be in the page cache only. The space
-    after the records is overwritten with zeros, even if it reads as zeros. Otherwise an old record could reappear there
-    and become valid.
+    The file is overwritten in place, so this needs no free disk space. The first `durable` bytes are known to be on
+    disk and are not changed. The records after them are written again, because after a failed sync they may be in the
+    page cache only. The space after the records is overwritten with zeros, even if it reads as zeros: the device may
+    still hold an old record there, which could reappear after a crash.
 
     Raises:
         CorruptData: a record changed since it was verified. It was never acknowledged, and the next start cuts it off.

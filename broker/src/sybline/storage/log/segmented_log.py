@@ -127,7 +127,7 @@ class SegmentedLog(ABC):
             raise LogRangeError("the journal is closed")
 
     def _close_log(self) -> None:
-        """Append a marker that the log is fully synced, if it is, and close the files."""
+        """Close the files. If all entries are synced, first append a record that marks the log as durable."""
         if not self._failed and self._batch is None and not self._pending:
             self._writer.mark_durable(self._index.tail, self.committed)
         self._writer.close()
@@ -141,7 +141,7 @@ class SegmentedLog(ABC):
         return self._index.segments[0].base
 
     def note_committed(self, index: int) -> None:
-        """Note that the entries up to `index` are committed. The next write stores this, at no extra cost."""
+        """Advance the commit index to `index`. It is persisted with the next log write, without an extra fsync."""
         self.committed = max(self.committed, index)
 
     @property
@@ -161,8 +161,8 @@ class SegmentedLog(ABC):
     def has_room(self) -> bool:
         """Return whether the log has enough disk space for the leader to accept proposals.
 
-        When the disk is full, it may do so only while the current segment has room. Half a segment is reserved for
-        entries that are being written and for Raft's own entries.
+        When the disk is full, proposals are accepted only while the active segment has preallocated space left. Half a
+        segment is reserved for writes in progress and for Raft's own entries.
         """
         if not self._writer.is_full:
             return True
@@ -192,7 +192,7 @@ class SegmentedLog(ABC):
 
     @property
     def recent_bytes(self) -> int:
-        """Return the memory that the recent entries take."""
+        """Return the size of the in-memory cache of recent entries."""
         return self._recent.bytes
 
     def term(self, index: int) -> int:
@@ -212,7 +212,7 @@ class SegmentedLog(ABC):
         return runs_by_term(self._terms, self.first)
 
     def start_of_term(self, index: int) -> int:
-        """Return the first known index with the same term as entry `index`. It is the hint in a rejected append.
+        """Return the first known index of the term of entry `index`, for the conflict hint of AppendEntries.
 
         Raises:
             LogRangeError: the index is outside the log.
@@ -220,7 +220,7 @@ class SegmentedLog(ABC):
         return self._terms.start_of_run(index)
 
     def cached_entry(self, index: int) -> Entry | None:
-        """Return an entry if it is still in memory, which it may be even after it has left the log."""
+        """Return an entry from the cache, or None. The cache may still hold entries that log compaction has dropped."""
         return self._recent.get(index)
 
     def entry(self, index: int) -> Entry:
@@ -260,7 +260,7 @@ class SegmentedLog(ABC):
         return entries
 
     def _read_entries_in_segment(self, index: int, last: int) -> Iterator[Entry]:
-        """Read entries from `index` on, as far as they are in one segment."""
+        """Read the entries from `index` to `last`, stopping at the end of the segment."""
         segment = self._index.locate(index)
         return self._reader.entries(segment, index, min(last, segment.next_index - 1, self.durable))
 
@@ -414,7 +414,7 @@ class SegmentedLog(ABC):
             return self._writer.preallocate_spare_segment(self._path)
 
     def end_sync(self, batch: SyncBatch) -> None:
-        """Count a batch as durable. Call it after `run_sync` has returned."""
+        """Advance the durable index past a batch. Call this after `run_sync` has returned."""
         if batch is not self._batch:
             return
         self._batch = None
@@ -456,7 +456,7 @@ class SegmentedLog(ABC):
         return self._index.segments[: self._index.count_segments_below(floor)]
 
     def _drop_first_segments(self, leading: Sequence[Segment]) -> None:
-        """Remove segments from the beginning of the log. Their files stay."""
+        """Drop the oldest segments from the log, without deleting their files."""
         assert self._index.segments[: len(leading)] == list(leading)
         del self._index.segments[: len(leading)]
         self._terms.drop_before(self.first)

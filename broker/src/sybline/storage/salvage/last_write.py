@@ -1,7 +1,8 @@
 """Distinguishes a torn last write from a damaged one.
 
 The space after the log is zeroed, and a disk writes whole sectors. A torn record therefore overlaps a sector of zeros,
-or the end of the file. Corruption can look the same, but a power loss cannot cause any other kind of bad record.
+or the end of the file. Any other invalid record must be corruption. Corruption that zeroes a sector cannot be told from
+a torn write.
 """
 
 import contextlib

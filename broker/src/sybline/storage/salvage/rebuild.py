@@ -63,7 +63,7 @@ def _file_names_to_link(remains: SalvagedGeneration) -> Iterator[str]:
 
 
 def _committed_runs(remains: SalvagedGeneration) -> list[EntryRun]:
-    """Return the salvaged entry runs that are known to be in the checkpoint's committed history, in order."""
+    """Return the ranges of salvaged entries that the checkpoint shows to be committed, in log order."""
     checkpoint, runs = remains.checkpoint, merge_runs(remains.runs)
     ends = {**dict(checkpoint.term_ends), checkpoint.term: checkpoint.index}
     for run in reversed(runs):  # Checkpoints of releases up to 0.4.0 have no `term_ends`.

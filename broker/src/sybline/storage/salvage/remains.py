@@ -1,7 +1,7 @@
 """Finds the intact checkpoint and entries in a damaged log directory (generation), without changing it.
 
-A gap may hide a truncation record, so some intact entries may have been overwritten by a later leader. Index and term
-still identify each entry uniquely.
+A damaged region may have held a truncation record, so an intact entry may be one that a later leader has replaced.
+Index and term still identify each entry uniquely.
 """
 
 import contextlib
@@ -148,7 +148,10 @@ class SalvagedGeneration:
                         yield reader.entry(file, index)
 
     def _open_compacted_files(self) -> list[ColdFile]:
-        """Open the rewritten cold files if no checkpoint survived. Otherwise the rebuilt generation inherits them."""
+        """Open the compacted log files for salvage, if the checkpoint is lost.
+
+        With an intact checkpoint none are opened, because they are hard-linked into the rebuilt log directory.
+        """
         names = (
             []
             if self.checkpoint.index
@@ -228,7 +231,7 @@ class SalvagedGeneration:
         self.highest = max(self.highest, entry)
 
     def _find_or_start_run(self, entry: EntryId, path: Path, seed: int, size: int) -> StoredRun:
-        """Return the run that an entry continues, or begin one."""
+        """Return the `StoredRun` that this entry directly follows, or start a new one."""
         term, index = entry
         last = self.stored[-1] if self.stored else None
         if last is None or last.path is not path or (last.term, last.first + len(last.offsets)) != entry:

@@ -56,7 +56,7 @@ class OnDamage(Enum):
 def read_salvageable_generation(
     place: DataDirectory, load_state: LoadState | None = None
 ) -> tuple[CurrentGeneration, SalvagedGeneration]:
-    """Return the generation in use, and what is intact in it. See `SalvagedGeneration`."""
+    """Return the current log directory's number and its intact contents. See `SalvagedGeneration`."""
     current = _find_generation(place)
     path = place.generation(current.generation)
     return current, SalvagedGeneration(
@@ -143,7 +143,10 @@ class Startup:
         return self._reuse_restored_checkpoint(self._check_last_write(contents))
 
     def _reuse_restored_checkpoint(self, contents: VerifiedContents) -> VerifiedContents:
-        """Reuse a quarantined checkpoint whose files have been restored. Voting stays restricted."""
+        """Adopt the checkpoint of a quarantined log directory if it is readable again and ahead of the current log.
+
+        This applies only if the current directory has no checkpoint. The vote floor remains.
+        """
         remains = max(self._salvage.generations.values(), key=lambda each: each.checkpoint.index, default=None)
         recovered, number = contents.recovered, contents.current.generation
         if remains is None or recovered.checkpoint.index or remains.checkpoint.index <= recovered.terms.last:
@@ -226,7 +229,7 @@ class Startup:
         return reached
 
     def _restore_first_configuration(self, remains: SalvagedGeneration) -> None:
-        """Replace a damaged `MEMBERS` if a checkpoint has superseded it."""
+        """Rewrite a damaged `MEMBERS` file (the initial configuration) from the checkpoint's configuration, if any."""
         try:
             self._place.load_first_configuration()
         except CorruptData as error:

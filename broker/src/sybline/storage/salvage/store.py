@@ -1,4 +1,4 @@
-"""Keeps a recovering member's damaged generations, and its vote floor: the last entry it may have acked.
+"""Tracks a member's damaged log directories (generations), and its vote floor: the last entry it may have acked.
 
 The member votes only for candidates whose log reaches the floor. Each damaged generation is a directory
 `damaged-<generation>-<term>-<index>`, where term and index are its floor. A rename therefore stores or lifts the floor
@@ -101,7 +101,7 @@ class Salvage:
         self.floor = max(self.floor, floor)
 
     def clear_vote_floor(self, in_use: Path) -> None:
-        """Durably remove the vote floor, because the log again has every entry that this member must have."""
+        """Durably remove the vote floor, because the log has been recovered."""
         for number, remains in self.generations.items():
             self.quarantine(number, remains, NO_ENTRY)
         self.floor = NO_ENTRY

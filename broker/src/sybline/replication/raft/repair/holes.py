@@ -1,4 +1,4 @@
-"""Restores the missing entries (holes) of cold files from peers.
+"""Fetches from peers the entries (holes) missing from cold files: old log segments kept for their message bodies.
 
 Each repair writes a new file with all intact records.
 """
@@ -86,7 +86,7 @@ class MissingEntryRepair:
         return fetched, entries.stop
 
     def _record_missing_bodies(self, needed: Bodies, missing: Bodies) -> None:
-        """Record the bodies that are still missing, merged into ranges that contain no intact body."""
+        """Add the positions of still missing bodies to `unfilled`. Ranges merge unless an intact body lies between."""
         self._failures += len(missing)
         continues = False  # The previous needed body is missing too.
         for index, runs in needed.items():

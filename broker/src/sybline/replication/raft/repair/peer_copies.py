@@ -1,4 +1,4 @@
-"""Fetches entries and pages of stream indexes from the peers, and serves their requests. It needs no leader."""
+"""Fetches log entries and stream index pages from peers for repairs, and serves such requests. It needs no leader."""
 
 from collections.abc import Callable, Iterator
 from typing import Final
@@ -38,7 +38,7 @@ class PeerCopies:
 
     # --- fetching ---
     def fetch_entries(self, needed: Bodies) -> Steps[dict[int, Entry | None]]:
-        """Fetch a non-empty prefix of the needed entries, by index.
+        """Fetch one or more entries from the start of `needed`, and return them keyed by log index.
 
         An entry is None if no copy has all needed bodies.
         """
@@ -77,7 +77,7 @@ class PeerCopies:
         return self._core.journal.read_stored_entry(index) or next(self._quarantined_copies(index), None)
 
     def _is_in_history(self, entry: Entry, reply: RepairReply) -> bool:
-        """Return whether an entry matches this member's history.
+        """Return whether a peer's entry is the one that was committed at its index.
 
         A peer may still have an entry that a later leader replaced.
         """

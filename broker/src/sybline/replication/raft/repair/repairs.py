@@ -192,7 +192,10 @@ class Repairs:
                 yield None
 
     def _replace_damaged_log_and_page_files(self) -> Steps[None]:
-        """Write a checkpoint that replaces damaged page files, and moves damaged segments to the cold tier."""
+        """Write a checkpoint that replaces damaged checkpoint files, and drops damaged segments from the Raft log.
+
+        Segments with referenced message bodies are kept as cold files.
+        """
         journal, applied, checkpoints = self._journal, self._core.applied_index, self._journal.checkpoints
         if journal.first <= applied < journal.first_intact_index:  # The log must keep the entry of the checkpoint.
             with self._defer_on_failure():
@@ -238,7 +241,10 @@ class Repairs:
         raise DataDamaged("the repair needs a new checkpoint, but none can be written now")
 
     def _update_lost_data(self) -> Steps[None]:
-        """Update `lost` with the data that no voter could supply and that is still needed after catching up."""
+        """Set `lost` to the data that no voter could supply and that queues still reference.
+
+        This first waits until the highest commit index reported by the peers is applied locally.
+        """
         core, copies, (bodies, pages, *_) = self._core, self.copies, self._unfilled
         if not (bodies or pages) or copies.undecided:
             self.lost = LostData()
@@ -256,7 +262,7 @@ class Repairs:
             self.lost = LostData(bodies, pages, messages)
 
     def _clear_repaired_damage(self, filled: list[range]) -> Steps[None]:
-        """Clear the repaired damage, once a checkpoint no longer references any missing data."""
+        """Write a checkpoint of the repaired data, then remove the repaired items from `Journal.damage`."""
         journal, damage = self._journal, self._journal.damage
         if damage.is_audited and filled == damage.holes:
             journal.cold.awaited.clear()

@@ -1,7 +1,8 @@
-"""Reads all files of a running member from the device, so that damage is repaired while good copies exist.
+"""Verifies the checksums of a running member's files, so that damage is found while peers still have intact copies.
 
-A pass over the cold files may take days, so it resumes after a restart. During a pass, the files needed at startup are
-rechecked periodically. The scrubber repairs nothing; it reports to `Journal.damage`.
+A pass over the cold files (old log segments kept for their message bodies) may take days, so it resumes after a
+restart. During a pass, the files needed at startup are rechecked periodically. The scrubber repairs nothing; it reports
+to `Journal.damage`.
 """
 
 import contextlib
