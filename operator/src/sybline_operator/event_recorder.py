@@ -1,7 +1,7 @@
-"""Reports steps and blocking problems (refusals) as Kubernetes events, metrics and log lines.
+"""Reports the operator's actions and blocking problems as Kubernetes events, metrics and log lines.
 
-A refusal is reported once, when it becomes the reason of a condition; the stored conditions show which were reported
-before. Writing an event is best effort. Identical events share a name, so that repeats increment its count.
+A blocking problem is reported once, when it first appears as the reason of a status condition. Writing an event is best
+effort. A repeated event increments the count of the existing Event object.
 """
 
 import hashlib

@@ -101,7 +101,7 @@ class Names:
 
     @property
     def issued_secret(self) -> str:
-        """Return the name of the Secret for issued certificates."""
+        """Return the name of the Secret in which cert-manager or the operator's CA stores each new certificate."""
         return f"{self.cluster}-issued"
 
     @property

@@ -327,7 +327,7 @@ class _Reconcile:
         return text, "", False
 
     def _why_blocked(self, step: Step) -> str:
-        """Return why a step must wait for objects that are not written yet, or "" if it need not wait.
+        """Return why Kubernetes objects that the step requires, such as the NetworkPolicy, are not applied, or "".
 
         Raises:
             ApiError: the objects cannot be read.
@@ -342,7 +342,8 @@ class _Reconcile:
     def _patch_status_early(self, status: Json) -> None:
         """Patch changed status fields immediately, instead of at the end of the reconcile.
 
-        The cluster UID is stored before its step runs. Otherwise a crash after the step could allow a second bootstrap.
+        For example, the cluster UID is saved before the step that completes the bootstrap. Otherwise an operator crash
+        after that step could lose the UID, and allow a second bootstrap.
         """
         before = self._body.get("status", {})
         if has_changed(status, before):

@@ -1,8 +1,8 @@
 """Builds the status of a SyblineCluster from the observed state and the plan. Pure.
 
 A condition keeps the time of its last change. An unchanged status is written only once a minute, to refresh
-`observedAt`, because each write wakes every watcher. `status.members` also records which PVC belongs to which member,
-so that record is carried over while it cannot be observed.
+`observedAt`, because each write wakes every watcher. `status.members` is also where the operator persists each member's
+PVC UID, so its previous entries are kept while the membership cannot be read.
 """
 
 import hashlib
@@ -182,16 +182,17 @@ def resource_conditions(
 
 
 def _root_cause_sort_key(amiss: Condition) -> int:
-    """Return a sort key: the cause first, then consequences, then conditions that block nothing."""
+    """Return a sort key for failing conditions: root causes, then their symptoms, then non-blocking conditions."""
     if amiss.reason not in REFUSALS:
         return 2
     return int(amiss.reason in _CONSEQUENCES)
 
 
 def with_unready_reason(phase: str, ready: Condition, *, is_done: bool = True) -> str:
-    """Return `phase`, the STATUS column of `kubectl get`, with the reason why the cluster is not ready.
+    """Add the reason why the cluster is not ready to `phase`, the STATUS column of `kubectl get`.
 
-    The reason is appended if the plan `is_done`. Otherwise it is prepended, and only if it is a root cause.
+    If the operator has no work left (`is_done`), the reason is appended. Otherwise it is prepended if it is a root
+    cause, and omitted if it is only a symptom or blocks nothing.
     """
     if ready.is_true or (ready.message and ready.message in phase):
         return phase
@@ -309,7 +310,7 @@ def _quorum_condition(seen: ObservedCluster, goal: Goal) -> Condition:
 
 
 def _recovery_condition(seen: ObservedCluster, goal: Goal) -> Condition:
-    """Return the Recovery condition: whether a quorum recovery is in progress, offered, or rejected."""
+    """Return the Recovery condition: quorum recovery is running, was rejected, can be requested, or is not needed."""
     if seen.recovery.record is not None:
         return Condition("Recovery", True, "UnderWay", f"as requested: {seen.recovery.record.request}")
     wrong = recovery.why_rejected(goal.recovery, seen)
@@ -386,7 +387,7 @@ def _member_row(seen: ObservedCluster, member: ObservedMember) -> Json:
 def _unknown_role_member_row(
     seen: ObservedCluster, name: str, member: int = 0, known: RecordedMember | None = None
 ) -> Json:
-    """Return a `status.members` entry with role "unknown", for a leaderless member or a pod that has not joined."""
+    """Return a `status.members` entry with role "unknown", used if there is no leader or the pod has not joined."""
     own = {"memberId": str(member)} if known is not None else {}
     return {"name": name, "role": "unknown", **own, **_pod_fields(seen, member, name)}
 
@@ -418,8 +419,8 @@ def settings_state_of(status: ObservedMemberStatus | None, file: str) -> str:
 def _claim_uid(seen: ObservedCluster, member: int, name: str) -> str:
     """Return the PVC UID to record for a member in `status.members`.
 
-    It is recorded once the member responds from that volume. A single-member cluster accepts a replaced PVC, because
-    there is no other copy of the data.
+    The UID is recorded when the member first responds, and then kept, so that a replaced PVC can be detected. Only a
+    single-member cluster records the new UID of a replaced PVC, because it has no other replica to recover from.
     """
     known, claim = seen.recorded.get(member), seen.claims.get(seen.names.claim_of(name))
     is_alone = len(seen.members) == 1

@@ -100,7 +100,10 @@ class ClaimRules:
         return token_account_name(name)
 
     def _parse_scope(self, text: str, claims: Mapping[str, Any]) -> Scope | str | None:
-        """Return a scope, a tag, or None for a scope that is malformed or meant for another service."""
+        """Parse an OAuth scope into a permission (`Scope`) or a user tag (str).
+
+        Return None if the scope is malformed or meant for another service.
+        """
         kind, _, rest = text.removeprefix(self.scope_prefix).partition(":")
         if not (self.uses_scopes and text.startswith(self.scope_prefix) and rest):
             return None

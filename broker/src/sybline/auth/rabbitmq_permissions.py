@@ -1,10 +1,12 @@
 """Converts a RabbitMQ user's permission regexes to a Sybline role that grants no additional access.
 
-Only a cluster with members of release 0.4.0 or earlier needs this. Later ones evaluate the expressions (ADR-0026).
+Only a cluster with members of release 0.4.0 or earlier needs this. Later releases evaluate the regexes directly
+(ADR-0026).
 
-RabbitMQ has one expression each for `configure`, `write` and `read`, and names the default exchange `amq.default`. A
-role names `QUEUE` for the default exchange and `EXCHANGE/KEY` for the others, so one prefix can cover both. Where that
-would allow too much, the role lists the queues and exchanges of the export by name instead.
+RabbitMQ has one regex each for `configure`, `write` and `read`, and calls the default exchange `amq.default`. A role's
+allow list has `QUEUE` entries for the default exchange, and `EXCHANGE/ROUTING_KEY` entries for other exchanges. A
+wildcard such as `orders*` therefore matches both queues and exchanges. Where that would grant more than RabbitMQ does,
+the role lists the queues and exchanges from the RabbitMQ definitions export by name.
 """
 
 import hashlib
@@ -54,7 +56,8 @@ def build_shared_role(expressions: Expressions) -> SharedRole:
     """Translate permission regexes to a role, independently of which queues and exchanges exist.
 
     The role is more permissive than RabbitMQ in one way: a prefix in `write` also allows publishing to queues with that
-    prefix through the default exchange. Otherwise it could not cover exchanges that are declared later.
+    prefix through the default exchange. Covering exchanges that are declared later takes a wildcard, and a role's
+    wildcards match queue names too.
 
     Raises:
         ValueError: an expression is not a list of names and prefixes, or no role can express it.
@@ -81,10 +84,10 @@ def build_shared_role(expressions: Expressions) -> SharedRole:
 def may_embed_topic_permissions(
     permissions: tuple[Permission, ...], expressions: Expressions, exchanges: Iterable[str], known: Collection[str]
 ) -> bool:
-    """Return whether an imported role may include topic permissions on other exchanges than the `known` ones.
+    """Guess whether a role imported from RabbitMQ encodes topic permissions for an exchange outside `known`.
 
-    The role does not record topic permissions, so they are inferred: from entries for single routing keys, from a list
-    in place of `*`, or from a topic exchange that the expressions match but the role omits.
+    The import does not keep the original topic permissions. The signs are: a grant for specific routing keys, explicit
+    names where the regex matches everything, or no grant for a topic exchange that the regex matches.
     """
     grants = Grants(Role("", "", permissions).rules)
     (write, is_exact), (read, _) = regex_to_name_set(expressions.write), regex_to_name_set(expressions.read)
@@ -125,9 +128,10 @@ class RoleConverter:
         internal: Sequence[str],
         is_shared: bool = False,
     ) -> None:
-        """`queues` and `exchanges` (name to type) are the exported objects that exist in the cluster.
+        """Convert the permissions.
 
-        For `is_shared`, see `build_shared_role`.
+        `queues` and `exchanges` (name to type) are the objects from the RabbitMQ export that exist in this cluster.
+        `is_shared` keeps `write` prefixes as wildcards, as described in `build_shared_role`.
         """
         self.rights: dict[str, Any] = {}
         self._is_shared = is_shared
@@ -200,9 +204,10 @@ class RoleConverter:
         self._allow(KEY_ACTIONS, allowed, denied)
 
     def _allow_binding(self, write: NameSet, read: NameSet, restricted: Mapping[str, NameSet]) -> None:
-        """Grant the role its binding permissions.
+        """Grant bind and unbind.
 
-        One permission covers destinations, sources and routing keys, so a name must be safe in all three uses.
+        One allow list covers binding destinations, source exchanges and routing keys. So a name is added only if none
+        of these uses exceeds the RabbitMQ permissions.
         """
         both = write & read
         destinations = self._exclude_exchanges(both, restricted)
@@ -219,9 +224,11 @@ class RoleConverter:
     def _routing_key_grants(
         self, verb: str, exchanges: NameSet, safe: NameSet, restricted: Mapping[str, NameSet]
     ) -> NameSet:
-        """Return the `EXCHANGE/KEY` names and prefixes that grant access to these exchanges.
+        """Return the `EXCHANGE/ROUTING_KEY` allow list entries that grant access to `exchanges`.
 
-        An exchange prefix stays a wildcard only if `safe` covers it; otherwise the known exchanges are listed by name.
+        `safe` holds the prefixes that can be granted as wildcards although they also match queue names. Any other
+        prefix is expanded to the known exchanges that it matches. `restricted` maps exchanges with topic permissions to
+        their allowed routing keys.
         """
         kept = frozenset(filter(safe.covers_prefix, self._exclude_exchanges(exchanges, restricted).prefixes))
         if kept != exchanges.prefixes:
@@ -236,7 +243,10 @@ class RoleConverter:
 
     @staticmethod
     def _exclude_exchanges(names: NameSet, restricted: Iterable[str]) -> NameSet:
-        """Remove the prefixes that contain a slash, or that would cover routing keys of these exchanges."""
+        """Return `names` without the prefixes that contain a slash or match an exchange in `restricted`.
+
+        As wildcards, such prefixes would also match `EXCHANGE/ROUTING_KEY` entries that the user must not get.
+        """
         prefixes = (
             prefix
             for prefix in names.prefixes

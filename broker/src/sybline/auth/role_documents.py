@@ -107,7 +107,10 @@ def write_role_document(name: str, permissions: Iterable[Permission]) -> str:
 
 
 def _join_entries(entries: list[str]) -> str | list[str]:
-    """Join entries with commas unless one contains a comma, so that a recreated role matches its stored text."""
+    """Return the entries as a comma-separated string, or as a list if any entry contains a comma.
+
+    The string is preferred so that serializing an existing role again reproduces its stored JSON.
+    """
     return entries if any("," in each for each in entries) else ",".join(entries)
 
 

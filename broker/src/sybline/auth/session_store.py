@@ -154,10 +154,10 @@ class SessionStore:
             log.info("session_store_reached_again")
 
     async def _rediscover_nodes(self) -> bool:
-        """Switch to a new client if it passes the health check, and return whether it did.
+        """Reconnect from the configured Redis addresses, and return whether the new client replaced the current client.
 
-        The current client only knows the nodes that it discovered last, which may all be gone. If the check fails,
-        the current client is kept, because its nodes may be the only ones left.
+        The nodes that the current client discovered may all be gone. But the configured addresses may be stale too, so
+        the new client is used only if it passes the health check.
         """
         redis, sentinels = _build_clients(self._options, self._tls)
         try:
@@ -253,10 +253,10 @@ class SessionStore:
 
 
 class _SerializedSentinel(Sentinel):
-    """Serializes master discovery.
+    """A Sentinel client that runs one master discovery at a time, to avoid a race in the `redis` package.
 
-    The package moves the Sentinel that responded to the front of its list. If discoveries run concurrently while one
-    Sentinel is down, others are dropped from the list and never asked again.
+    Each discovery swaps the responding Sentinel to the front of a shared list. While a Sentinel is down, concurrent
+    swaps can overwrite other entries, and those Sentinels are never queried again.
     """
 
     def __init__(self, addresses: Iterable[tuple[str, int]], **options: Any) -> None:

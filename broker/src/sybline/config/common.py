@@ -1,7 +1,8 @@
 """Cluster-wide settings: their effective values, and where this member's own configuration differs.
 
-A value set by an administrator overrides the one that the cluster adopted from the leader's configuration (ADR-0012).
-Until all members support cluster-wide settings, each uses its own configuration.
+The leader replicates the values in its configuration to all members; the cluster "adopts" them. A value that an
+administrator sets at runtime overrides the adopted value (ADR-0012). Until all members support cluster-wide settings,
+each uses its own configuration.
 """
 
 import asyncio
@@ -53,7 +54,7 @@ class EffectiveSettings:
         return int(self._merged_settings().queues.lease_s * 1000)
 
     def retention_grace_ms(self) -> int:
-        """Return the grace period before a lowered retention takes effect, used while this member is the leader."""
+        """Return the delay before a reduced stream retention takes effect. Only the leader's value is used."""
         return int(self._own().queues.retention_grace_s * 1000)
 
     def queue_defaults(self) -> QueueOptions:
@@ -75,19 +76,19 @@ class EffectiveSettings:
 
     # --- for the member ---
     def values_to_adopt(self) -> tuple[tuple[str, str], ...]:
-        """Return the (name, value) pairs of this member's configuration that the cluster has not adopted.
+        """Return the (name, value) pairs in this member's configuration that differ from the replicated values.
 
-        The cluster adopts them only if this member is the leader.
+        If this member is the leader, they are proposed as the new cluster-wide values.
         """
         adopted, own = self._machine().settings.adopted, self._own()
         values = {name: _setting_text(own, name) for name in COMMON_KEYS}
         return tuple((name, value) for name, value in values.items() if adopted.get(name) != value)
 
     def differences(self, *, leads: bool) -> tuple[str, ...]:
-        """Describe each of this member's values that is overridden, with the CLI command that resolves it.
+        """Describe each local setting that a cluster-wide value overrides, with the CLI command that resolves it.
 
-        If this member is the leader (`leads`), report only an administrator's overrides, because the cluster is about
-        to adopt its other values.
+        On the leader (`leads`), report only values set by an administrator. Other differences are transient, because
+        the leader is about to replicate its own configuration.
         """
         return tuple(
             _describe_override(each)

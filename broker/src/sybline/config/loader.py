@@ -243,7 +243,10 @@ def _find_legacy_image_data_dir(
 def _clamp_heartbeat(
     settings: Settings, given: Mapping[str, RawSetting], wrong: frozenset[str]
 ) -> tuple[Settings, tuple[str, ...]]:
-    """Lower the heartbeat to fit the election timeout, if it is the default or comes from HEARTBEAT_TIMEOUT."""
+    """Shorten a heartbeat interval that is too long for the election timeout. Return the settings and warnings.
+
+    Only the default and a value from the legacy variable HEARTBEAT_TIMEOUT are adjusted.
+    """
     key, election = "raft.heartbeat_s", settings.raft.election_timeout_s
     beats = limits.HEARTBEATS_PER_ELECTION_MIN
     most = math.floor(1000 * election / beats) / 1000

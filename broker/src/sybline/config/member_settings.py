@@ -26,7 +26,10 @@ VOTERS_NAME: Final = "voters"  # The name of the file beside `member.bootstrap_s
 
 
 def member_settings(settings: Settings, tls: "PeerTls | None", *, earlier_secrets: Sequence[str]) -> MemberSettings:
-    """Return the replication settings. `earlier_secrets[0]`, if any, is the peer secret as 0.1.0 parsed it.
+    """Return the replication settings.
+
+    Release 0.1.0 kept whitespace around the peer secret. `earlier_secrets[0]`, if any, is that untrimmed form, which
+    members of that release still use.
 
     Raises:
         OSError: a seed file cannot be read.

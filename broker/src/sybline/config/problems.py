@@ -23,8 +23,8 @@ _PASSWORD_IN_URL: Final = re.compile(r"://[^/,]*@")
 class ConfigError(InvalidContentError):
     """The settings are invalid. `problems` has one line for each reason.
 
-    `warnings` are those that a startup would also log. `settings` is set if the TLS settings are valid, so that the
-    certificates can be checked in the same run.
+    `warnings` are the non-fatal configuration warnings. `settings` is set if at least the TLS settings are valid, so
+    that the caller can also check the certificate files and report all errors together.
     """
 
     def __init__(

@@ -50,7 +50,7 @@ def split_live_and_pending(running: Settings, wanted: Settings) -> SettingsChang
 
 
 def _is_secret_from_file(path: str, running: Settings, wanted: Settings) -> bool:
-    """Return whether a secret is read from its own file, which is not watched."""
+    """Return whether the setting `path` is a secret loaded through its `_file` setting. Such files are not watched."""
     sibling = ALTERNATIVES.get(path)
     return sibling is not None and None not in (value_of(s, sibling) for s in (running, wanted))
 

@@ -42,7 +42,7 @@ class SignOnOptions:
 
     @property
     def permission_scopes(self) -> list[str]:
-        """Return the requested scopes that look like permissions or tags, ignoring the prefix (`oidc.scope_prefix`)."""
+        """Return the requested OAuth scopes that look like RabbitMQ-style permissions or user tags, with any prefix."""
         return [each for each in self.scope.split() if _GRANTING.search(each)]
 
 

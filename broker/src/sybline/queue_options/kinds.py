@@ -120,12 +120,12 @@ class Limit(Number):
 
     @property
     def setting(self) -> str:
-        """The stored name of the cluster setting that holds this limit's default, such as `queues.deliveries`."""
+        """The Raft log's name for the cluster setting with this limit's default, such as `queues.deliveries`."""
         return f"queues.{self.key}"
 
     @property
     def setting_name(self) -> str:
-        """The documented name of that cluster setting, such as `queues.max_attempts`."""
+        """The user-facing name of the cluster setting with this limit's default, such as `queues.max_attempts`."""
         return f"queues.{self.name}"
 
 

@@ -268,7 +268,7 @@ class QueueOptions:
 
     @property
     def has_zero_length_limit(self) -> bool:
-        """Whether the length limit is zero messages, as opposed to a 0 that disables the limit."""
+        """Whether `max_messages=0` means a limit of zero, like RabbitMQ's `x-max-length: 0`, and not unlimited."""
         return type(self.max_messages) is int and not self.max_messages and self.limits_exclude_unacked is True
 
     def specified(self) -> dict[str, Any]:
@@ -280,11 +280,14 @@ class QueueOptions:
         return {each.name: value for each in LIMITS if (value := getattr(self, each.name)) is not None}
 
     def features(self) -> dict[str, Any]:
-        """Return the specified "features": all options other than the three limits. Release 0.2.0 has none."""
+        """Return the specified options other than max_messages, max_bytes and max_attempts, by name.
+
+        Release 0.2.0 supports only those three limits.
+        """
         return {each.name: value for each in FEATURE_FIELDS if (value := getattr(self, each.name)) is not None}
 
     def custom_features(self) -> dict[str, Any]:
-        """Return the non-limit options that differ from their built-in defaults."""
+        """Return the options that differ from their defaults, except max_messages, max_bytes and max_attempts."""
         return {name: value for name, value in self.features().items() if value != _FEATURE_DEFAULTS[name]}
 
     def with_defaults(self, defaults: "QueueOptions") -> "QueueOptions":
@@ -292,7 +295,7 @@ class QueueOptions:
         return replace(defaults, **self.specified())
 
     def completed(self) -> "QueueOptions":
-        """Return a copy with defaults for the unspecified non-limit options. Unspecified limits stay None."""
+        """Return a copy with built-in defaults filled in, except for max_messages, max_bytes and max_attempts."""
         # A full exclusive or auto-delete queue skips messages instead of rejecting the publish (F-11).
         overflow: dict[str, Any] = {"overflow": "skip"} if self.is_exclusive_or_auto_delete else {}
         return self.with_defaults(QueueOptions(**_FEATURE_DEFAULTS | overflow)).with_max_retry_delay_raised(self)
@@ -338,7 +341,7 @@ class QueueOptions:
 
     @classmethod
     def from_keys(cls, values: Mapping[str, Any]) -> "QueueOptions":
-        """Parse the options of a queue in a definitions file, which names each limit by its `Limit.key`."""
+        """Parse a queue's options from a definitions file, where limits have other names, such as `deliveries`."""
         named: dict[str, Any] = {each.name: values.get(each.key) for each in LIMITS}
         return cls(**named | {each.name: values.get(each.name) for each in FEATURE_FIELDS})
 
@@ -358,7 +361,7 @@ class QueueOptions:
 
     @classmethod
     def from_limits(cls, message: Any) -> "QueueOptions":
-        """Convert a QueueLimits message. A 0 means unspecified for limits that cannot be disabled."""
+        """Convert a QueueLimits proto. A 0 means unlimited where the limit allows that, and otherwise unspecified."""
         values: dict[str, Any] = {
             each.name: getattr(message, each.key) or (0 if each.zero else None) for each in LIMITS
         }

@@ -34,7 +34,8 @@ class Rate(NamedTuple):
 def parse_rate(value: object) -> tuple[int, int] | None:
     """Return the limit and the period of `100/m`, `5/10s` or `0.5/s`, or None if it is malformed or out of range.
 
-    A period of one second is returned as the default, 0, so that `5/s` and 5 are the same options.
+    The period is in milliseconds. One second is normalised to 0 (the default), so that `5/s` compares equal to a plain
+    limit of 5.
     """
     found = _RATE.fullmatch(value.strip()) if isinstance(value, str) else None
     if found is None:

@@ -247,7 +247,10 @@ def describe_message(message: Any, schemas: dict[str, Any]) -> dict[str, str]:
 
 
 def _required_field_schema(message: Descriptor, field: Any) -> Mapping[str, Any]:
-    """Return the constraints and an example for a required field. A default value counts as missing."""
+    """Return the OpenAPI constraints and an example for a required field.
+
+    The constraints exclude empty and zero values where protobuf cannot distinguish them from an omitted field.
+    """
     is_text = field.type in (FieldDescriptor.TYPE_STRING, FieldDescriptor.TYPE_BYTES)
     described: dict[str, Any] = {}
     if field.is_repeated:

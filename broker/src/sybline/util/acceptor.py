@@ -57,7 +57,8 @@ class Acceptor:
         """Start accepting. `accepted` receives each connection and must close it.
 
         `failed` is called with each error, after which accepting continues. While `has_room` returns False, new
-        connections wait in the kernel's listen backlog. With `lane`, accepts share its time budget (see `turn_budget`).
+        connections wait in the kernel's listen backlog. `lane`, if given, limits the time spent accepting per event
+        loop iteration (see `turn_budget`).
         """
         self._listener = listener
         self._accepted = accepted

@@ -27,7 +27,7 @@ def largest_request_bytes(body_bytes_max: int) -> int:
 
 @dataclass(frozen=True, slots=True)
 class MemoryBudget:
-    """The sizes of one member's buffers. Bytes in flight count each message once, however many copies it has."""
+    """The sizes of one member's buffers. In-flight budgets count each message once, ignoring copies in memory."""
 
     spare_bytes: int = FULL_SPARE_BYTES  # The memory between an idle member and its watermark.
     request_bytes_max: int = limits.MESSAGE_BYTES_MAX
@@ -45,7 +45,10 @@ class MemoryBudget:
 
     @property
     def replicating_bytes(self) -> int:
-        """Return this member's byte budget for large publishes in replication. The leader buffers every member's."""
+        """Return the byte budget for large publishes that this member has proposed and that are being replicated.
+
+        It is small because the leader buffers the proposals of all members at once.
+        """
         return max(self.spare_bytes // 16, self.request_bytes_max)
 
     @property
@@ -66,7 +69,7 @@ class MemoryBudget:
 
     @property
     def unread_bytes(self) -> int:
-        """Return the bytes that a client may send on a call before the member reads it."""
+        """Return the receive window of one RPC: how many bytes a client may send that the member has not read yet."""
         return self._scale(limits.UNREAD_BYTES, _UNREAD_BYTES_MIN)
 
     @property

@@ -23,9 +23,10 @@ Step = Callable[[], None]
 
 
 class Lane:
-    """A FIFO of one listener's pending steps. Lanes run round-robin, so a burst on one port cannot starve another.
+    """A FIFO of one listener's deferred connection work ("steps"): accepts, handshakes and logins.
 
-    Its length is bounded, because each connection has at most one pending step, and accepting is a step too.
+    Lanes run round-robin, so a burst on one port cannot starve another. The length is bounded: each connection has at
+    most one pending step, and new connections are accepted only through the same FIFO.
     """
 
     def __init__(self) -> None:
@@ -33,7 +34,7 @@ class Lane:
 
     @property
     def delay_s(self) -> float:
-        """Return the longest recent queueing delay. Timeouts are extended by it, as the client is not at fault."""
+        """Return the longest recent queueing delay. Callers add it to client timeouts, since the server caused it."""
         return self._delay_s if time.perf_counter() - self._delayed_at_s < _DELAY_MEMORY_S else 0.0
 
     def record_delay(self, since_s: float) -> None:
@@ -42,14 +43,14 @@ class Lane:
             self._delay_s, self._delayed_at_s = now_s - since_s, now_s
 
     def run(self, step: Step) -> None:
-        """Run a step now if this turn has time left, and otherwise in a later one."""
+        """Run `step` now if this event loop iteration has time budget left, and otherwise in a later iteration."""
         loop = asyncio.get_running_loop()
         if (budget := _BUDGETS.get(loop)) is None:
             budget = _BUDGETS[loop] = _TurnBudget()
         budget.run(self, step)
 
     async def wait_for_turn(self) -> None:
-        """Wait until the event loop's budget allows another step, and charge the caller's next work to it."""
+        """Wait until an event loop iteration has time budget left. The caller's next work counts against it."""
         turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.run(partial(_wake, turn))
         await turn

@@ -68,7 +68,11 @@ class WatchedFiles(Generic[Content, Made]):
         return is_open and self._try_apply(content)
 
     def _try_apply(self, content: Content) -> bool:
-        """Apply content unless the files changed meanwhile, in which case the next check sees the whole change."""
+        """Build the current object from `content`, and return whether it was replaced.
+
+        If the files changed again meanwhile, `content` may be a partial update. It is ignored, and the next poll reads
+        the files again.
+        """
         try:
             made = self._make(content)
         except InvalidContentError as error:

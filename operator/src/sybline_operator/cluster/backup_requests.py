@@ -57,8 +57,8 @@ class BackupRequests:
     def expire_pruned_backups(self, result: Json, *, since: str) -> None:
         """Mark completed SyblineBackups as Expired if a later backup Job's `result` no longer lists them.
 
-        Release 0.3.0 recorded neither location nor cluster UID. Its backups are attributed to this cluster if they were
-        taken at or after `since`.
+        Only backups with the same S3 location and cluster UID as `result` can expire. Release 0.3.0 recorded neither
+        field, so its backups are assumed to match if they were taken at or after `since`.
         """
         if not (remaining := result.get("remaining")):
             return

@@ -226,7 +226,7 @@ class Backups:
 def why_members_too_old_for_backups(seen: ObservedCluster) -> str:
     """Return an error message if any member's release is too old for online backups, else "".
 
-    A backup requested before an upgrade then fails at once, instead of staying pending.
+    The error makes a SyblineBackup fail immediately, instead of staying pending until the members are upgraded.
     """
     old = sorted(pod for pod, status in seen.statuses.items() if status.version.startswith(("0.1.", "0.2.")))
     return f"online backups need release 0.3.0 or newer, but these members are older: {', '.join(old)}" if old else ""

@@ -150,7 +150,7 @@ class GrpcAdmin:
 
     # --- calls ---
     def _call(self, method: str, request: Any, *, at: str = "", timeout_s: float = limits.ADMIN_TIMEOUT_S) -> Any:
-        """Call an admin RPC on the connected member or, without a session, on the member at address `at`."""
+        """Call an admin RPC on the connected member, or on the address `at`. A call to `at` opens no session."""
         try:
             return self._session.call_once(method, request, at=at, timeout_s=timeout_s)
         except BrokerError as error:

@@ -72,7 +72,10 @@ class BrokerSession:
         return listed
 
     def call_once(self, method: str, request: Any, *, at: str, timeout_s: float) -> Any:
-        """Call an RPC without retries, on the connected member or, without a session, at address `at`."""
+        """Call an RPC without retries on the connected member, or on the address `at`.
+
+        A call to `at` uses basic authentication if there is no session yet, because opening a session needs a leader.
+        """
         return self._loop.run(self._call_without_retry, method, request, at, timeout_s)
 
     def close(self) -> None:

@@ -139,8 +139,8 @@ def _restart_pod(step: RestartPod, api: KubernetesApi, wanted: Wanted, seen: Obs
 def _blocks_all_evictions(api: KubernetesApi, wanted: Wanted, seen: ObservedCluster) -> bool:
     """Return whether the PodDisruptionBudget forbids all evictions although every member's pod is ready.
 
-    This can last forever: a member may lag until it is restarted, or the budget may have another owner. Bypassing the
-    budget is then safe, because it also keeps node drains from evicting a second member.
+    Waiting could deadlock: a member may lag until it is restarted, or the budget may not be managed by the operator.
+    Deleting the pod directly is safe in this state, because the budget keeps node drains from evicting a second member.
     """
     budget = api.get(*BUDGET, wanted.names.namespace, wanted.names.disruption_budget)
     if budget is None:
@@ -254,7 +254,7 @@ def _replace_stateful_set(api: KubernetesApi, body: Json, seen: ObservedCluster,
 def _build_stateful_set(
     wanted: Wanted, seen: ObservedCluster, *, replicas: int, template: Json | None, changes: int
 ) -> Json:
-    """Build the StatefulSet. `changes` is the amount by which this write raises its generation."""
+    """Build the StatefulSet. `changes` is the expected increase of its `metadata.generation` from this write."""
     found = seen.workload
     applied = found.template if found is not None else seen.revision
     return workload.stateful_set(
@@ -271,8 +271,8 @@ def _build_stateful_set(
 def repair_stateful_set(api: KubernetesApi, wanted: Wanted, seen: ObservedCluster, *, template: Json) -> None:
     """Restore the StatefulSet if it has drifted from the last write or from the desired state.
 
-    `template` is the desired pod template. If its rollout has not begun, the stored template is kept unchanged, because
-    there is nothing to compare it with.
+    `template` is the desired pod template. It is written only if its rollout has begun. Until then the StatefulSet's
+    template is left as it is, because the operator cannot rebuild an older template to detect drift.
 
     Raises:
         ApiError: rejected, or the API server does not respond.

@@ -56,9 +56,9 @@ def _read_secret_value(value: SecretValue, secret: Json | None) -> bytes:
 
 
 def _why_unusable(setting: str, found: Mapping[str, bytes]) -> str:
-    """Return why members would reject a value when they start, or "" if they would not.
+    """Return why members would reject the file content `found[setting]` at startup, or "" if it is valid.
 
-    A certificate is checked only when `setting` is its key, so it must already be in `found`.
+    `cert_file` is validated together with `key_file`, so add it to `found` before checking `key_file`.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     try:

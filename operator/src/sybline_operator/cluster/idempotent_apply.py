@@ -31,8 +31,8 @@ def is_rejection(error: ApiError) -> bool:
 def is_object_error(error: ApiError) -> bool:
     """Return whether the error concerns only this object: it is rejected, or a webhook for it is down.
 
-    A 5xx response to a write counts as a webhook failure, since an API server outage would also fail reads. Such a
-    write may still have been applied.
+    A 5xx response to a write is blamed on an admission webhook: in an API server outage, the preceding reads would
+    already have failed. The write may have been applied despite the error.
     """
     return is_rejection(error) or (error.status >= 500 and not error.is_read)
 

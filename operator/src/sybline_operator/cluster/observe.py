@@ -158,9 +158,10 @@ def _parse_stateful_set(found: Json | None, owner_uid: str) -> ObservedStatefulS
 
 
 def _dry_run_recreation(api: KubernetesApi, found: Json) -> str:
-    """Return why the StatefulSet could not be recreated after deletion, such as a newer policy, or "" if it could.
+    """Return why the API server would reject recreating the StatefulSet, or "" if it would accept it.
 
-    A dry-run create passes through quotas and admission policies even if the StatefulSet already exists.
+    For example, an admission policy may have been added since its creation. A dry-run create is checked against quotas
+    and admission policies even though the StatefulSet still exists.
     """
     kept = ("name", "namespace", "labels", "annotations")
     about = {key: value for key, value in found["metadata"].items() if key in kept}

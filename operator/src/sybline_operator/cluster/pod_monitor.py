@@ -38,7 +38,7 @@ def reconcile_pod_monitor(api: KubernetesApi, wanted: Wanted, seen: ObservedClus
 
 
 def _monitored_condition(seen: ObservedCluster, interval_s: float) -> Condition:
-    """Return the Monitored condition from the scrapes that members report, excusing recently started members."""
+    """Return the Monitored condition: whether Prometheus scraped each member recently. New pods get a grace period."""
     counting = {pod: status for pod, status in seen.statuses.items() if status.scrapes is not None}
     if seen.statuses and not counting:
         text = "the PodMonitor exists; members before 0.3.0 do not report whether Prometheus scrapes them"

@@ -40,7 +40,7 @@ class Restore:
         self._record = record
 
     def advance(self, plan: Plan, seen: ObservedCluster, why_blocked: Callable[[], str]) -> Plan:
-        """Take the next step of a restore, and return the plan that applies instead of `plan`.
+        """Take the next step of a restore and return its plan. If no restore is needed, return `plan` unchanged.
 
         `why_blocked` returns the reason why the restore cannot start yet, or "".
 

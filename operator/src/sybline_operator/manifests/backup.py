@@ -147,7 +147,11 @@ def _cap_state_version(template: Json, version: int) -> None:
 
 
 def _source_cluster(wanted: Wanted, source: RestoreSource) -> str:
-    """Return `--source-cluster`: this cluster's ID, unless the spec names another backup, cluster or location."""
+    """Return the `--source-cluster` value, which selects whose backups the restore Job may use.
+
+    An explicit cluster ID in the spec wins. Otherwise, restoring the latest backup from this cluster's own S3 location
+    uses this cluster's ID. "*" accepts any cluster, and "" leaves the choice to the restore command.
+    """
     if source.cluster_id or source.backup != "latest":
         return source.cluster_id
     own = wanted.spec.backup and wanted.spec.backup.s3

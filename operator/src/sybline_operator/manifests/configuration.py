@@ -81,7 +81,10 @@ def _tls_settings(wanted: Wanted) -> dict[str, Any]:
 
 
 def drain_s(wanted: Wanted) -> float:
-    """Return the shutdown drain time in seconds: the gRPC drain, plus any AMQP drain beyond its default."""
+    """Return the graceful shutdown time in seconds.
+
+    This is `grpc.drain_s`, extended by the amount by which the AMQP drain timeout exceeds its default.
+    """
     chosen = wanted.spec.config.get("grpc", {}).get("drain_s")
     amqp_s = (wanted.spec.amqp.drain_seconds or 0) if wanted.spec.amqp.enabled else 0
     return (DRAIN_S_DEFAULT if chosen is None else float(chosen)) + max(0.0, amqp_s - AMQP_DRAIN_S_DEFAULT)
@@ -93,11 +96,11 @@ def restart_settings(wanted: Wanted) -> Json:
 
 
 def settings_file(wanted: Wanted, *, starting_with: Json | None, present: str) -> str:
-    """Render the configuration file: the pod template's startup settings plus the spec's hot-reloadable settings.
+    """Render the members' configuration file.
 
-    `starting_with` holds those startup settings, or None if there is no template yet. Using them means that a recreated
-    pod gets no change before its rollout. If the combination is invalid, the hot-reloadable settings are taken from
-    `present`, the text of the existing file.
+    Settings that need a restart come from `starting_with`, the values of the current pod template (None if there is no
+    template yet). This keeps a recreated pod from picking up new values before the rolling restart. Hot-reloadable
+    settings come from the spec or, if that combination is invalid, from `present`, the text of the existing file.
     """
     restart = {key: value for key, value in _startup_settings(wanted, starting_with).items() if key not in _LISTENERS}
     for live in (

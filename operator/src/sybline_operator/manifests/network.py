@@ -42,7 +42,10 @@ def _rest_port(wanted: Wanted) -> Json:
 
 
 def _optional_port(wanted: Wanted, name: str, *, plain: str) -> list[Json]:
-    """Return the Service port, or [] if disabled. A named targetPort skips pods that lack it during a rollout."""
+    """Return a list with the AMQP or management Service port, or [] if that listener is disabled.
+
+    The targetPort is a name, so that during a rollout the Service skips old pods that do not declare the port.
+    """
     port, protocol = wanted.spec.optional_ports.get(name), _app_protocol(wanted, plain=plain)
     if port is None:
         return []

@@ -13,9 +13,10 @@ def rest_port(spec: ClusterSpec) -> int:
 
 
 def may_serve_rest_on_metrics_port(spec: ClusterSpec) -> bool:
-    """Return whether the NetworkPolicy allows client access to every source that can reach the metrics port.
+    """Return whether REST can share the metrics port without bypassing the NetworkPolicy.
 
-    Otherwise REST must not be served there, because a NetworkPolicy filters ports, not paths.
+    A NetworkPolicy filters ports, not URL paths. So every source that may scrape metrics must also be an allowed
+    client.
     """
     policy = spec.network_policy
     if not policy.enabled or policy.clients is None:

@@ -134,7 +134,10 @@ def new_claim_metadata(wanted: Wanted) -> Json:
 
 
 def is_claim_metadata_current(about: Json, given: Metadata) -> bool:
-    """Return whether PVC template metadata was built from `given`. Compares digests, as webhooks may add labels."""
+    """Return whether the PVC template's metadata `about` has the user's current labels and annotations, `given`.
+
+    This checks a stored digest instead of the labels themselves, because mutating webhooks may add labels.
+    """
     return bool(about.get("annotations", {}).get(_CLAIM_DIGEST_ANNOTATION, "") == _digest_of(given))
 
 

@@ -39,7 +39,7 @@ def next_bootstrap_step(goal: Goal, seen: ObservedCluster) -> Plan | None:
 
 
 def _await_deletion(goal: Goal, seen: ObservedCluster) -> Plan | None:
-    """Wait while objects of an earlier resource with this name are being deleted.
+    """Wait while the StatefulSet or PVCs of a deleted SyblineCluster with the same name are terminating.
 
     The old pods may still be running on terminating volumes. Recording their cluster's UID would make the operator wait
     forever for a cluster that is about to vanish. If any volume is retained, that cluster is adopted instead.
@@ -87,7 +87,10 @@ def _plan_bootstrap_with_existing_disks(goal: Goal, seen: ObservedCluster) -> Pl
 
 
 def _describe_unknown_disks(claims: Sequence[str], seen: ObservedCluster) -> str:
-    """Return the status message for PVCs not known to be empty. It advises deletion only once no reply is expected."""
+    """Return the status message for PVCs that block the bootstrap because they may hold data.
+
+    The message advises deleting them only when their pods are no longer expected to start and report their contents.
+    """
     asked = [claim for claim in claims if _may_respond_soon(seen.names.pod_of(claim), seen)]
     if asked:
         return f"inspecting {', '.join(asked)}"
@@ -105,7 +108,10 @@ def _may_respond_soon(name: str, seen: ObservedCluster) -> bool:
 
 
 def _replace_first_disk(seen: ObservedCluster) -> Plan:
-    """Plan to recreate the first pod's empty volume, because its member is waiting to join instead of bootstrapping."""
+    """Plan to recreate pod 0 and its empty PVC if the member has not bootstrapped within BOOTSTRAP_S.
+
+    Such a member is waiting to join an existing cluster instead. A PVC that the user may have created is never deleted.
+    """
     pod = seen.pod(0)
     claim = seen.claims.get(seen.names.claim(0))
     if pod is None or claim is None or pod.running_s < limits.BOOTSTRAP_S:

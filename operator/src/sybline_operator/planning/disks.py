@@ -68,10 +68,10 @@ def describe_pending_expansion(size: str, seen: ObservedCluster) -> str:
 
 
 def pvc_template_size(size: str, seen: ObservedCluster) -> str:
-    """Return the size for the claim template of the StatefulSet.
+    """Return the storage size for the StatefulSet's PVC template.
 
-    An existing StatefulSet keeps its size. A new one gets the desired size if every disk has it, otherwise the size of
-    the smallest disk, because `storage.size` may be reverted to that.
+    An existing StatefulSet keeps its size, which is immutable. A new StatefulSet gets `size`, or the size of the
+    smallest PVC if that is less, so that the user can still revert `storage.size` after a failed expansion.
     """
     if seen.workload is not None:
         return seen.workload.storage_size

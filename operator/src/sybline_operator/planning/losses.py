@@ -1,7 +1,7 @@
 """Computes how many nodes, disks and pods a cluster can lose now. Pure.
 
-`tolerance` feeds the status, and `pdb_min_available` the disruption budget. `may_accept_clients` admits clients only
-once a message would be replicated.
+`tolerance` is reported in the status, and `pdb_min_available` sets the PodDisruptionBudget. `may_accept_clients` keeps
+clients away from a new cluster until it has enough voters to replicate their messages.
 """
 
 from collections import Counter
@@ -42,7 +42,10 @@ def max_tolerated_failures(members: int) -> int:
 
 
 def tolerance(seen: ObservedCluster) -> Tolerance:
-    """Return how many failures the cluster tolerates now, counting only healthy voters and undeleted disks."""
+    """Return how many node and disk failures the quorum can survive now.
+
+    Only healthy, caught-up voters count. A terminating PVC counts as a disk that has already failed.
+    """
     fit = [voter for voter in seen.voters if voter.is_healthy_and_caught_up]
     lasting = sum(not seen.is_claim_deleting(voter.name) for voter in fit)
     needed = majority(len(seen.voters))
@@ -85,31 +88,34 @@ def _format_count(number: int, what: str) -> str:
 
 
 def may_accept_clients(replicas: int, seen: ObservedCluster) -> bool:
-    """Return whether clients may reach the members.
+    """Return whether the client Service should route to the members.
 
-    A new cluster begins with one voter, so its messages would be on one disk only. Clients therefore wait until a
-    majority of `replicas` are voters. After that the Service stays open, even if members are lost.
+    A new cluster begins with one voter, so its messages would not be replicated. The Service therefore has no endpoints
+    until a majority of `replicas` are voters. After that it stays enabled, even if members are lost.
     """
     return seen.was_open or len(seen.voters) >= majority(replicas)
 
 
 def was_client_service_opened(status: Json) -> bool:
-    """Return whether the stored status shows that the client Service was already opened to clients.
+    """Return whether the stored status shows that the client Service has already been enabled.
 
-    Older operators opened it immediately and never wrote TOO_FEW_VOTERS, so their clusters count as open.
+    Older operators enabled it at creation and never wrote the condition reason TOO_FEW_VOTERS, so the result is True
+    for their clusters.
     """
     reported = next((each for each in status.get("conditions", ()) if each["type"] == "Available"), None)
     return bool(status.get("clusterUid")) and reported is not None and reported["reason"] != TOO_FEW_VOTERS
 
 
 def pdb_min_available(replicas: int, seen: ObservedCluster) -> int | None:
-    """Return the PodDisruptionBudget's minAvailable, or None if there is one member, which never blocks a drain.
-
-    If the PVC of a needed disk is terminating, no pod may be evicted, because that would destroy the disk.
+    """Return the PodDisruptionBudget's minAvailable, or None for a single member, which must not block node drains.
 
     Kubernetes counts ready pods and does not know which are voters. So the result is a quorum of voters, plus all pods
-    that do not help this quorum: learners, lagging voters, and ready pods without a member. Stuck learners are not
-    counted. Unready pods need no special rule: Kubernetes allows their eviction while enough others are ready.
+    that do not help this quorum: learners, lagging voters, and ready pods that are not Raft members. Learners that fail
+    to start are not counted. Unready pods need no special rule: Kubernetes allows their eviction while enough others
+    are ready.
+
+    If a PVC that the cluster needs is terminating, all evictions are blocked, because Kubernetes deletes that PVC as
+    soon as its pod is gone.
     """
     if any(seen.would_lose_needed_disk(pod.name) for pod in seen.pods):
         return len(seen.pods)
@@ -138,7 +144,10 @@ def _count_ready_pods_without_member(membership: ObservedMembership, seen: Obser
 
 
 def _count_unhealthy_voters_missed_by_pdb(membership: ObservedMembership, seen: ObservedCluster) -> int:
-    """Count unhealthy or lagging voters that the disruption budget misses: those with ready pods, and external ones."""
+    """Count the unhealthy or lagging voters that the PodDisruptionBudget does not see as unavailable.
+
+    These voters either have a ready pod, or run outside the StatefulSet.
+    """
     ready = {pod.name for pod in seen.pods if pod.ready}
     return sum(
         (voter.name in ready or voter not in seen.own_members) and not voter.is_healthy_and_caught_up

@@ -317,7 +317,7 @@ class ObservedCluster:
         return sum(pod.ready and pod.name not in silent for pod in self.pods)
 
     def self_reported_status(self, member: int, name: str) -> ObservedMemberStatus | None:
-        """Return the status of `member` from the pod `name`, or None if that pod is silent or has another member ID."""
+        """Return the status reported by the pod `name`, or None if it did not respond or its ID is not `member`."""
         status = self.statuses.get(name)
         return status if status is not None and status.id == member else None
 
@@ -339,7 +339,7 @@ class ObservedCluster:
         return claim is not None and claim.deleting
 
     def would_lose_needed_disk(self, pod: str) -> bool:
-        """Return whether terminating a pod would delete a disk that the cluster needs."""
+        """Return whether a pod's PVC is terminating, and losing it could cost the quorum or the only data copy."""
         return self.is_claim_deleting(pod) and self.needs_disk_of(pod)
 
     def needs_disk_of(self, pod: str) -> bool:

@@ -152,7 +152,10 @@ def _repair_addresses(goal: Goal, seen: ObservedCluster, membership: ObservedMem
 
 
 def _enable_publishes(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
-    """Enable publishes on a new cluster that awaits more voters than it needs since `replicas` was lowered."""
+    """Plan to enable publishes on a new cluster once a majority of `replicas` are voters.
+
+    If `replicas` was lowered, the cluster might otherwise wait forever for the voter count set at bootstrap.
+    """
     if membership.voters_awaited and may_accept_clients(goal.replicas, seen):
         return Plan(TakeMessages(membership.version))
     return None
@@ -173,11 +176,11 @@ def _replace_lost_disks(goal: Goal, seen: ObservedCluster, membership: ObservedM
 
 
 def _replace_restored_members(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
-    """Remove a member whose disk may be an older copy; it joins again as a learner.
+    """Remove a member whose volume may have been restored from a snapshot, so that it rejoins as a learner.
 
-    A restored copy may lack votes and entries that the member acknowledged, so the member must not vote until it has
-    caught up. All disks may be copies, for example after a move to another storage class. So members are replaced one
-    at a time, each only when all other members are present, and the leader last.
+    A restored volume may lack votes and entries that the member acknowledged, so the member must not vote until it has
+    caught up. This can affect every member at once, for example after a move to another storage class. To keep the
+    quorum, members are replaced one at a time, each after the previous one has rejoined, and the leader last.
     """
     if len(membership.members) == 1 or _learners_to_promote(goal, seen):
         return None
@@ -257,7 +260,7 @@ def _await_learners(goal: Goal, seen: ObservedCluster, membership: ObservedMembe
 
 
 def _add_members_before_removals(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
-    """Add the members that will stay before other members leave. Otherwise too few may be left for a quorum."""
+    """Plan pending member additions before any removal, so that enough members remain for a quorum."""
     plan = _scale_up(goal, seen, membership)
     return plan if plan is not None and plan.step is not None else None
 
@@ -298,7 +301,7 @@ def _scale_down(goal: Goal, seen: ObservedCluster, membership: ObservedMembershi
 def _plan_scale_down_removal(
     member: ObservedMember, goal: Goal, seen: ObservedCluster, membership: ObservedMembership
 ) -> Plan:
-    """Remove a member, unless the cluster would then need a disk that is being deleted."""
+    """Plan a member's removal, unless the remaining quorum would depend on a member whose PVC is terminating."""
     left = replace(membership, members=tuple(m for m in membership.members if m.id != member.id))
     then = replace(seen, membership=left)
     staying = (name for ordinal in range(goal.replicas) if left.members_named(name := seen.names.pod(ordinal)))

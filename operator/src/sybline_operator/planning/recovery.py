@@ -58,7 +58,7 @@ class QuorumLoss:
 
     @property
     def request(self) -> str:
-        """Return the recover-quorum annotation value that starts the recovery, or "" if none is offered."""
+        """Return the recover-quorum annotation value that starts the recovery, or "" if recovery is not allowed now."""
         if not self.is_offered:
             return ""
         first = self.survivors[0]
@@ -150,7 +150,10 @@ def _why_quorum_may_return(
 
 
 def _terminating_survivor_pvc_warning(survivor: str, seen: ObservedCluster) -> str:
-    """Return a warning if the restart of the survivor would destroy the last disk, or "" if it is safe."""
+    """Return a warning if the surviving member's PVC is terminating, else "".
+
+    Recovery restarts that member's pod, which would then destroy the last copy of the data.
+    """
     if not seen.is_claim_deleting(survivor):
         return ""
     return (

@@ -46,13 +46,15 @@ def _has_rejected_pods(seen: ObservedCluster, workload: ObservedStatefulSet) -> 
 
 
 def _is_stuck(pod: ObservedPod, goal: Goal, seen: ObservedCluster) -> bool:
-    """Return whether a pod cannot start and may be deleted.
+    """Return whether a pod fails to become ready and is safe to delete.
 
     A pod whose container is not running can be deleted, because it serves no client. A crash-looping pod can be deleted
-    if the quorum does not need it, is lost anyway, or is prevented by differing templates. A pod that stays unready for
-    no known reason can be deleted if its template is outdated, since the new one may fix a volume or sidecar; this
-    excludes members that are catching up or waiting for a peer. A pod on an unreachable node is never deleted, because
-    it may still be running.
+    if the quorum survives without it, if a cluster of one or two members has already lost its quorum, or if
+    incompatible pod templates may have partitioned the members.
+
+    The same applies to a pod with an outdated template that stays unready for no known reason, since the new template
+    may fix a volume or sidecar. Members that are catching up or waiting for a peer are excluded. A pod on an
+    unreachable node is never deleted, because it may still be running.
     """
     limit_s = limits.START_S if pod.running else limits.STUCK_S  # a running member may be reading a long log
     is_late = pod.template != goal.template_hash and pod.stuck_s >= limit_s
@@ -81,26 +83,27 @@ def _makes_progress(pod: ObservedPod, members: Sequence[ObservedMember], seen: O
 
 
 def _waits_for_stopped_peer(pod: ObservedPod, seen: ObservedCluster) -> bool:
-    """Return whether a member responds and only waits for its peer, whose pod is not running."""
+    """Return whether this pod's member responds, while another member's pod is down or failing."""
     others = [each.name for each in seen.recorded.values() if each.name != pod.name]
     running = {each.name for each in seen.pods if each.running and not each.trouble}
     return pod.name in seen.statuses and any(name not in running for name in others)
 
 
 def _should_await_container_restart(pod: ObservedPod, goal: Goal) -> bool:
-    """Return whether to wait until the kubelet starts the container again.
+    """Return whether to let the kubelet restart a crashed container, instead of replacing its pod.
 
-    A crash loop bypasses restart approval, but a single crash does not. They are distinguished by `unready_s`, because
-    each container start resets `stuck_s`.
+    While restarts await approval or a maintenance window, a pod is replaced only for a crash loop, not for a single
+    crash. A crash loop means being unready for STUCK_S. `pod.stuck_s` cannot measure that, because each container start
+    resets it.
     """
     return not goal.may_restart and bool(pod.node) and pod.unready_s < limits.STUCK_S
 
 
 def _may_be_partitioned_by_templates(goal: Goal, seen: ObservedCluster) -> bool:
-    """Return whether differing pod templates may have partitioned the members.
+    """Return whether an unfinished rollout may have left old and new pods unable to connect to each other.
 
-    This is the case if no member is ready, the running pods have different templates, and the desired template has not
-    reached a majority. If it has, another restart would not help.
+    This is assumed if no member is ready, the running pods have different templates, and no majority has the desired
+    template yet. An updated majority could form a quorum by itself, so restarting more pods would not help.
     """
     running = {pod.template for pod in seen.pods if pod.running and not pod.is_lost}
     have_it = sum(pod.template == goal.template_hash for pod in seen.pods)

@@ -109,10 +109,11 @@ def assess_restart(
 def _previous_template_summary(
     wish: DesiredTemplate, workload: ObservedStatefulSet, outdated: Sequence[ObservedPod]
 ) -> TemplateSummary | None:
-    """Return the template summary to compare with: the oldest outdated pod's, or else the StatefulSet's.
+    """Return the summary of the pod template being replaced, from which the cause of a restart is determined.
 
-    Comparing with the StatefulSet alone could attribute a user's unfinished rollout to an operator upgrade, and halt
-    it. Pods that match its template are skipped, because different specs can produce identical pods.
+    The oldest outdated pod's summary is preferred to the StatefulSet's. During a rollout the StatefulSet already has
+    the user's change, so an operator upgrade would look like the only cause, and could pause the rollout. Pods that
+    have the StatefulSet's template are skipped: their summary may be stale after a spec change that needed no restart.
     """
     applied = read_template_summary(workload.made_of)
     behind = [pod for pod in outdated if pod.template != workload.template_hash and not pod.terminating]

@@ -70,9 +70,9 @@ def _restart_next(outdated: list[ObservedPod], seen: ObservedCluster, membership
 
 
 def restart_lagging_learner(learner: ObservedMember, goal: Goal, seen: ObservedCluster) -> Plan | None:
-    """Plan to restart a long-lagging, outdated learner, as the new template may give it more CPU.
+    """Plan to restart a learner that fails to catch up and has an outdated pod template.
 
-    Learners do not vote, so this cannot cost the quorum.
+    The new template may help, for example with more CPU. Learners do not vote, so the restart cannot break the quorum.
     """
     pod, workload = seen.pod_named(learner.name), seen.workload
     assert workload is not None
@@ -86,7 +86,7 @@ def restart_lagging_learner(learner: ObservedMember, goal: Goal, seen: ObservedC
 
 
 def update_template_summary(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
-    """Plan to refresh the template's summary annotation after a spec change that leaves the pods identical."""
+    """Plan to update the pod template's `TemplateSummary` annotation after a spec change that needs no restart."""
     workload = seen.workload
     assert workload is not None
     if workload.template_hash != goal.template_hash or workload.made_of == goal.made_of:
@@ -97,7 +97,8 @@ def update_template_summary(goal: Goal, seen: ObservedCluster, membership: Obser
 def await_pods(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
     """Wait for recently restarted pods, so that a rollout counts as finished only when all members are ready.
 
-    Kubernetes does not say how long a pod has been missing. `degraded_s` is the best estimate.
+    The wait times out after START_S. A missing pod has no timestamps, so its downtime is estimated as the time for
+    which the cluster has been degraded.
     """
     for member in seen.own_members:
         pod = seen.pod_named(member.name)

@@ -30,7 +30,7 @@ class WithdrawFounding:
 
 @dataclass(frozen=True, slots=True)
 class RenewBlankDisk:
-    """Delete the first pod and its disk, which has never been used, so that the next pod bootstraps the cluster."""
+    """Delete pod 0 and its empty PVC, so that the recreated pod bootstraps the cluster instead of waiting to join."""
 
     victim: FenceTarget
 
@@ -88,7 +88,11 @@ class UpdateMember:
 
 @dataclass(frozen=True, slots=True)
 class TakeMessages:
-    """Let a new cluster accept publishes with fewer voters than it first required, after `replicas` was lowered."""
+    """Enable publishes on a new cluster with its current voters.
+
+    A new cluster rejects publishes until it has the voter count set at bootstrap. That count may be unreachable after
+    `replicas` is lowered.
+    """
 
     expected_version: int
 

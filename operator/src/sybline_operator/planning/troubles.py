@@ -62,7 +62,10 @@ def list_cluster_problems(seen: ObservedCluster, replicas: int, *, may_share_nod
 
 
 def _urgency(trouble: Trouble) -> tuple[bool, bool]:
-    """Return a sort key that puts problems needing manual action first. The first one sets the condition's reason."""
+    """Return a sort key that puts problems needing manual action before transient problems.
+
+    The first problem in that order becomes the reason of the status condition.
+    """
     return trouble.reason in DegradedReason, trouble.reason is Refusal.POD_CANNOT_START
 
 
@@ -93,7 +96,10 @@ def _report_terminating_pvcs(seen: ObservedCluster, replicas: int) -> Iterator[T
 
 
 def _has_terminating_needed_pvc(pod: str, seen: ObservedCluster) -> bool:
-    """Return whether the pod has a terminating PVC that the cluster needs, unless a recovery is fencing it."""
+    """Return whether a pod's PVC is terminating although the cluster needs its data.
+
+    PVCs that a quorum recovery deletes on purpose do not count.
+    """
     record = seen.recovery.record
     is_fenced = record is not None and pod in {victim.pod for victim in record.fence}
     return seen.would_lose_needed_disk(pod) and not is_fenced
@@ -208,7 +214,7 @@ def _report_image_too_old_for_amqp(seen: ObservedCluster) -> Iterator[Trouble]:
 
 
 def _replace_id_with_name(text: str, seen: ObservedCluster) -> str:
-    """Replace the member's id at the end of a text by its name."""
+    """Replace a trailing "member <id>" in `text` with that member's name."""
     head, _, number = text.rpartition(" member ")
     name = next((member.name for member in seen.members if str(member.id) == number), "")
     return f"{head} {name}" if name else text
@@ -285,10 +291,10 @@ def _explain_unbound_claim(pod: ObservedPod, seen: ObservedCluster) -> str:
 
 
 def _explain_volume_affinity(pod: ObservedPod, seen: ObservedCluster) -> Trouble:
-    """Explain an unscheduled pod whose disk only some nodes can use.
+    """Explain why a pod whose volume has a node affinity cannot be scheduled.
 
-    The scheduler's message only counts nodes per rejection reason, without naming them. Deleting the disk is suggested
-    only if nothing indicates that its node is still running.
+    The scheduler's message does not name the volume's node, so this adds it. Deleting the PVC is suggested only if
+    nothing indicates that the node is still running.
     """
     claim = seen.claims.get(seen.names.claim_of(pod.name))
     node = claim.node if claim is not None else ""
@@ -329,7 +335,10 @@ def _explain_cordoned_node(pod: ObservedPod, seen: ObservedCluster) -> str:
 
 
 def _pvc_deletion_advice(pod: ObservedPod, seen: ObservedCluster, *, by_force: bool = False) -> str:
-    """Advise when a missing pod's claim may be deleted. `by_force` means that the kubelet cannot stop the pod."""
+    """Return advice on whether it is safe to delete the PVC of an unavailable pod.
+
+    With `by_force`, also advise force-deleting the pod, because its kubelet cannot stop it.
+    """
     if seen.membership is None or seen.needs_disk_of(pod.name):
         return "do not delete its claim, because its disk may have messages that no other disk has"
     claim = seen.names.claim_of(pod.name)

@@ -1,7 +1,7 @@
 """Watches Kubernetes, and wakes the reconcile queue when a SyblineCluster or one of its objects changes.
 
-This is the only module that uses kopf. Handlers are stateless and decide nothing. They are all event handlers, because
-every other kind makes kopf write into the objects.
+This is the only module that uses kopf. Handlers only enqueue work. Resources are watched only with `kopf.on.event`,
+because kopf's create, update and delete handlers store their state in the watched objects.
 """
 
 import asyncio
@@ -102,8 +102,8 @@ watching.watch_objs = _restart_after_errors(watching.watch_objs)
 class RetryDelays:
     """An endless sequence of retry delays, in seconds.
 
-    With a finite sequence, kopf would give up and stop the operator. But a watched namespace may be deleted together
-    with its Role, and be recreated much later.
+    With a finite sequence, kopf would eventually give up and stop the operator. A watch can fail for a long time, for
+    example if its namespace is deleted, along with the operator's RBAC Role, and recreated much later.
     """
 
     def __iter__(self) -> Iterator[float]:

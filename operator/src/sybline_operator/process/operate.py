@@ -110,7 +110,10 @@ class _Process:
             guard.cancel()
 
     async def _shut_down_when_crds_are_newer(self) -> None:
-        """Shut down gracefully when newer CRDs appear, which releases the Lease. The restarted process then waits."""
+        """Shut down gracefully, releasing the Lease, when CRDs of a newer operator release are installed.
+
+        After its restart, this process stays inactive while the CRDs are newer.
+        """
         while True:
             await asyncio.sleep(limits.CRD_CHECK_S)
             if await asyncio.to_thread(are_crds_newer, self.api):

@@ -170,7 +170,7 @@ def check_references(spec: ClusterSpec, names: Names) -> None:
 
 
 def parse_observable_spec(raw: Mapping[str, Any]) -> ClusterSpec:
-    """Return the part of a rejected spec that is needed to observe the cluster without changing it.
+    """Parse only the basic fields of an invalid spec, enough to report status and renew certificates.
 
     Raises:
         SpecError: that part is rejected, too.
@@ -184,7 +184,7 @@ def parse_observable_spec(raw: Mapping[str, Any]) -> ClusterSpec:
 
 
 def with_accepted_amqp(cluster: Json) -> Json:
-    """Return the SyblineCluster. If its spec is invalid, replace `spec.amqp` with the last accepted value."""
+    """Return the SyblineCluster, with the last valid `spec.amqp` (kept in the status) if its spec is invalid."""
     spec, accepted, about = cluster["spec"], cluster.get("status", {}).get("amqp"), cluster["metadata"]
     if accepted is None or accepted == Amqp.model_validate(spec.get("amqp", {})).to_status():
         return cluster

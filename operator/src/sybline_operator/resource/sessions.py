@@ -111,7 +111,7 @@ class Sessions(Part):
 
     @property
     def used_redis(self) -> Redis | None:
-        """Return the connection to Redis, or None if sessions are stored in the log."""
+        """Return the Redis connection settings, or None if sessions are stored in the Raft log."""
         return self.redis if self.store == "Redis" else None
 
 

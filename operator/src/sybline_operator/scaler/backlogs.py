@@ -31,7 +31,7 @@ T = TypeVar("T")
 
 @dataclass(slots=True)
 class _Cluster:
-    """A cluster's cached resource and session, or lookup error. Its queues share it for SCALER_LOOKUP_S."""
+    """A cache entry with a SyblineCluster and its broker session, or the lookup error. Its TTL is SCALER_LOOKUP_S."""
 
     found: tuple[Json, Broker] | str = ""  # the resource and the session, or why the cluster is unavailable
     expires_s: float = 0.0

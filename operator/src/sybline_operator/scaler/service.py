@@ -47,7 +47,7 @@ class _Scaler:
         self._read_backlog = read_backlog
 
     async def GetMetricSpec(self, request: keda_pb2.ScaledObjectRef, context: _Context) -> Any:
-        """Return the target backlog per replica. The cluster is not queried, so the HPA survives an outage."""
+        """Return the target backlog per replica. It comes from the trigger, so this works while the broker is down."""
         async with _trigger_or_abort(request, context) as trigger:
             spec = keda_pb2.MetricSpec(metric_name=METRIC, target_size=trigger.target, target_size_float=trigger.target)
             return keda_pb2.GetMetricSpecResponse(metric_specs=[spec])

@@ -179,7 +179,9 @@ class CertificateReconciler:
         return plan, ""
 
     def _write_tls_secret(self, act: CertificateStep, composed: MountedMaterial, left_out: Mapping[str, str]) -> None:
-        """Publish the CAs for clients, then write the Secret. Clients must trust a certificate before members use it.
+        """Update the clients' CA ConfigMap, then the members' TLS Secret.
+
+        In this order, clients can trust a new CA before members serve a certificate issued by it.
 
         Raises:
             ApiError: the API server rejects the request, or the Secret changed since it was read.
@@ -216,7 +218,10 @@ class CertificateReconciler:
             self._write_tls_secret(CertificateStep.REPLACE, composed, {})
 
     def _adopt_orphaned_secrets(self) -> None:
-        """Adopt the Secrets that an earlier resource of this name orphaned, so that they are deleted with this one."""
+        """Add this SyblineCluster as the owner of TLS Secrets left by a deleted cluster of the same name.
+
+        Kubernetes then garbage-collects the Secrets when this SyblineCluster is deleted.
+        """
         names = self._wanted.names
         if self._found is None or self._found["metadata"].get("ownerReferences"):
             return
@@ -295,15 +300,19 @@ class CertificateReconciler:
 def cas_for_probing(given: Material, applied: Material) -> frozenset[Ca]:
     """Return the CAs with which to verify members' certificates when probing.
 
-    Once the desired certificate (`given`) is mounted (`applied`), only its own CAs are used, because the others will be
-    dropped. Whole chains are compared, because the same leaf may need new intermediates under a new root.
+    `given` is the desired TLS material, and `applied` is what the pods mount. The mounted CAs are used until the
+    desired certificate is mounted. From then on only the desired CAs are used, because the old CAs are about to be
+    removed. The comparison includes intermediates, which may change under a new root while the leaf stays the same.
     """
     is_given = given.certificate == applied.certificate
     return given.authorities if is_given else applied.authorities
 
 
 def _waits_only_for_unreachable_nodes(plan: RotationPlan, seen: ObservedCluster) -> bool:
-    """Return whether the rotation waits only for pods on unreachable nodes, whose next event triggers a reconcile."""
+    """Return whether the rotation waits only for pods on unreachable nodes.
+
+    Frequent polling is then needless, because the watch triggers a reconcile when such a pod changes.
+    """
     lost = {pod.name for pod in seen.pods if pod.is_lost}
     return plan.act is None and bool(plan.behind) and plan.behind.keys() <= lost
 

@@ -127,7 +127,10 @@ def _switch_ca(
 
 
 def _expires_soon(composed: MountedMaterial, now_s: float) -> bool:
-    """Return whether the certificate expires within TLS_EXPIRING_S, or within half its period of use if shorter."""
+    """Return whether the certificate expires within TLS_EXPIRING_S.
+
+    For short-lived certificates, the threshold is capped at half the time from the last CA bundle change to the expiry.
+    """
     ends_s = _expires_s(composed.material)
     return ends_s - now_s <= min(limits.TLS_EXPIRING_S, (ends_s - composed.trusted_since_s) / 2)
 

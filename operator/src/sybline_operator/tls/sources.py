@@ -49,7 +49,7 @@ class SourceMaterial:
 
 
 class Source:
-    """The certificate source selected by `spec.tls.mode`. With `may_write`, it issues or requests certificates."""
+    """Obtains the members' certificate from the operator's CA, cert-manager or a Secret, as `spec.tls.mode` selects."""
 
     def __init__(self, api: KubernetesApi, wanted: Wanted, recorder: EventRecorder, *, now: datetime) -> None:
         self._api = api
@@ -59,6 +59,8 @@ class Source:
 
     def material(self, applied: Material | None, *, may_write: bool) -> SourceMaterial:
         """Return the desired certificate, key and CAs. `applied` holds those that the pods mount now.
+
+        Certificates are issued, or requested from cert-manager, only if `may_write` is set.
 
         Raises:
             SourceUnusable: the source has no material that members could use.
@@ -77,7 +79,10 @@ class Source:
 
     # --- Secrets that cert-manager or the user fills ---
     def _from_cert_manager(self) -> Material:
-        """Return cert-manager's certificate. One from another issuer is ignored, because it would not be renewed."""
+        """Return the certificate, key and CAs issued by cert-manager.
+
+        Raises SourceUnusable if the certificate is not from the configured issuer, because it would not be renewed.
+        """
         name, issuer = self._wanted.names.issued_secret, self._wanted.spec.tls.issuer_ref
         assert issuer is not None
         state, found = self._certificate_status(), self._get_secret(name)
@@ -167,7 +172,10 @@ class Source:
         return authority, annotations.get(certificates.REQUEST_ANNOTATION, "")
 
     def _create_ca(self, terms: CertificateParameters, found: Json | None, request: str) -> Authority:
-        """Generate a CA and store it, replacing the Secret `found`. Rotation starts once it issues a certificate."""
+        """Generate a CA and store it in the CA Secret. `found` is the existing Secret, if any.
+
+        The members' CA rotation starts later, when the new CA has issued a member certificate.
+        """
         if found is not None:
             self._check_operator_owns(found, self._wanted.names.ca_secret)
         made = self_signed.make_authority(terms, self._now)
@@ -184,7 +192,10 @@ class Source:
     def _issue_member_certificate(
         self, authority: Authority, terms: CertificateParameters, found: Json | None
     ) -> Material:
-        """Write a new certificate. It replaces ours, or the one that cert-manager issued for this cluster."""
+        """Issue a member certificate from `authority`, and store it in a Secret.
+
+        The existing Secret `found` is overwritten only if the operator or cert-manager created it for this cluster.
+        """
         names = self._wanted.names
         if found is not None:
             ordered_as = _annotations(found).get(CERT_MANAGER_ANNOTATION)

@@ -4,7 +4,10 @@ from sybline.v1 import queues_pb2
 
 
 def count_backlog(queue: queues_pb2.Queue) -> int:
-    """Return unacked plus deliverable messages, and at least 1 while any work is waiting."""
+    """Return the number of unacked plus deliverable messages.
+
+    The result is at least 1 if there are ready messages, even if none of them can be delivered right now.
+    """
     if queue.HasField("flow"):
         return queue.flow.backlog
     counts = queue.counts

@@ -24,7 +24,11 @@ log = structlog.get_logger(__name__)
 
 
 def belongs_in_batch(topology: Topology, resource: Resource) -> bool:
-    """Return whether a resource's edit may affect messages, and so belongs in the atomic batch."""
+    """Return whether a resource has a pending change that must be applied atomically with the other changes.
+
+    These are the changes that may affect message routing or retention: to policies, bindings, and existing queues and
+    exchanges.
+    """
     vhost = topology.vhosts.get(topology.vhost_key(resource.vhost))
     if resource.was_applied or not topology.has_batches or vhost is None or not vhost.queues:
         return False
@@ -85,7 +89,7 @@ def _plan_resources(topology: Topology, vhost: Vhost, resources: Iterable[Resour
 
 
 def _changes_passing_dry_run(vhost: Vhost, groups: list[list[Change]]) -> list[Change]:
-    """Return the changes of the groups that pass a dry run, bisecting to exclude the rejected groups."""
+    """Dry-run `groups` of changes, bisecting to drop the rejected groups, and return the remaining changes."""
     changes, middle = [each for group in groups for each in group], len(groups) // 2
     try:
         _send_batches(vhost, changes, is_dry_run=True)

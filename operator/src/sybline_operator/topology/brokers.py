@@ -47,7 +47,10 @@ class Rejected(NotReady):
 
 
 def unreachable(names: Names, why: str) -> ClusterUnavailable:
-    """Return the error for an unreachable cluster. `why` must be stable, to avoid needless status writes."""
+    """Return the error for an unreachable cluster.
+
+    `why` goes into resource statuses, so a text that varies between retries would cause needless status writes.
+    """
     return ClusterUnavailable(Reason.CLUSTER_UNREACHABLE, f"cluster {names.namespace}/{names.cluster}: {why}")
 
 

@@ -52,7 +52,7 @@ class ClaimedObject(ABC):
 
     @abstractmethod
     def restrict_to_scope(self, vhost: Vhost, scope: TenantScope) -> None:
-        """Remove this object's links to names that its namespace may no longer use."""
+        """Undo the parts of this object that affect queues or exchanges outside its tenant's allowed name prefixes."""
 
     @abstractmethod
     def is_in_use(self, vhost: Vhost) -> bool:

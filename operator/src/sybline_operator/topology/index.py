@@ -84,7 +84,10 @@ class Index:
             return None if found is None else found.on_delete
 
     def deleted_users(self, cluster: Key) -> set[OwnedObject]:
-        """Return the users whose resources were applied, and then seen to be deleted with `onDelete: Delete`."""
+        """Return the users whose SyblineUser the watch reported as deleted with `onDelete: Delete`.
+
+        Resources that were never applied are omitted.
+        """
         with self._lock:
             found = (each for each in self._deleted.get(cluster, {}).items() if each[0].kind == USER_KIND)
             return {owned for owned, final in found if final.was_applied and final.on_delete == "Delete"}
@@ -97,7 +100,11 @@ class Index:
     def prune(
         self, cluster: Key, *, listed: Collection[OwnedObject], owned: Collection[OwnedObject], before_s: float
     ) -> None:
-        """Drop entries older than `before_s`, except resources in `listed` and deletions of objects in `owned`."""
+        """Drop a cluster's stale index entries that were recorded before `before_s`.
+
+        An entry is kept if its resource still exists (`listed`). A deletion record is kept if its broker object still
+        awaits cleanup (`owned`).
+        """
         with self._lock:
             seen, deleted = self._seen.pop(cluster, {}), self._deleted.pop(cluster, {})
             if seen := {key: each for key, each in seen.items() if key in listed or each.at_s >= before_s}:

@@ -34,7 +34,7 @@ HELD_IN: Final = "heldIn"  # In an owner's data: the cluster UID in which a user
 
 @dataclass(slots=True)
 class Outcome:
-    """The status fields, repaired drift, adoption changes and events from applying a resource."""
+    """The result of applying a resource: status fields, events, and changes made to revert drift or adopt an object."""
 
     status: Json = field(default_factory=dict)
     drift: list[str] = field(default_factory=list)  # The manual changes that were undone.
@@ -76,7 +76,7 @@ class Vhost:
             self._recorded = None
 
     def read_owners(self, *, has_claims: bool) -> None:
-        """Load the queues and ownership claims from the broker."""
+        """Load the queues with their owners and, if `has_claims`, the ownership records of other objects."""
         self.queues = {each.name: each for each in self._list("Queues.ListQueues", queues_pb2).queues}
         if has_claims:
             self.claims = {each.name: each.owner for each in self._list("Vhosts.ListClaims", vhosts_pb2).claims}
@@ -206,7 +206,7 @@ class Topology:
         return next((each for each in listed.users if each.name == name), None)
 
     def definitions(self, vhost: Vhost) -> Definitions:
-        """Return the queues of a virtual host and the settings, in the form that `plan_queues` compares."""
+        """Return a virtual host's queues and the cluster settings as `Definitions`, for diffing with `plan_queues`."""
         if vhost.definitions is None:
             vhost.definitions = self.definitions_of_queues(vhost.queues.values())
         return vhost.definitions
@@ -233,7 +233,8 @@ class Topology:
     def object_reference(self, resource: Resource) -> OwnedObject:
         """Return the reference to a resource's broker object, with its virtual host resolved.
 
-        An unknown virtual host resolves to the default one, so that renaming the default does not orphan its objects.
+        An unknown virtual host name may be the former name of the default virtual host. It resolves to the default, so
+        that a rename does not make the objects there look orphaned.
         """
         owned = resource.owned
         return owned._replace(vhost=self.vhost_key(owned.vhost) if owned.vhost in self.vhosts else "")

@@ -148,7 +148,10 @@ def _delete_or_release_user(
 
 
 def _delete_unowned_user(topology: Topology, name: str) -> None:
-    """Delete a manually recreated user, and its per-user role unless that is assigned to another user."""
+    """Delete a broker user that has no ownership record because it was recreated manually.
+
+    The role generated for the user's permissions is deleted too, unless another user has it.
+    """
     topology.broker.call("Accounts.DeleteUser", accounts_pb2.DeleteUserRequest(username=name))
     try:
         topology.broker.call("Accounts.DeleteRole", accounts_pb2.DeleteRoleRequest(name=per_user_role_name(name)))

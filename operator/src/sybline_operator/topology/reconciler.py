@@ -195,7 +195,7 @@ class _Reconcile:
         return NotReady(Reason.NOT_ALLOWED, f"{problems} (spec.tenants of cluster {cluster})") if problems else None
 
     def _apply_due_resources(self, resources: list[Resource]) -> float:
-        """Apply the resources that this round has not checked, and return the seconds until more are due."""
+        """Apply the resources that have changed or are due for a drift check. Return the seconds until the next run."""
         progress = self._round
         if progress.next_s is not None and self._began_s >= progress.next_s:
             progress.checked.clear()
@@ -242,7 +242,11 @@ class _Reconcile:
         return resource.version, about["uid"], about["generation"]
 
     def _due_resources_in_order(self, resources: list[Resource]) -> Iterator[Resource]:
-        """Yield unchecked resources in order: new objects, edits, new users, unchanged ones, timed-out ones."""
+        """Yield the resources that have changed or are due for a drift check, in the order in which to apply them.
+
+        The order is: changes that need no atomic batch, batched changes, new users, unchanged resources, and finally
+        resources whose last apply timed out.
+        """
         live = (each for each in resources if "deletionTimestamp" not in each.metadata)
         due = sorted(
             (each for each in live if self._version_key(each) not in self._round.checked), key=_apply_order_key
@@ -282,7 +286,10 @@ class _Reconcile:
             return  # Its own turn reports that.
 
     def _check_new_user_may_proceed(self, resource: Resource) -> None:
-        """Raise NotReady for a new user while its namespace has pending resources that its clients may need."""
+        """Raise NotReady for a new SyblineUser while other kinds of resources in its namespace await being applied.
+
+        This withholds the user's Secret, so that applications do not connect before their queues and bindings exist.
+        """
         if _is_new_user(resource):
             for each in (each for each in self._pending.values() if each.namespace == resource.namespace):
                 raise NotReady(
@@ -292,7 +299,8 @@ class _Reconcile:
     def _apply_batches(self, edits: list[Resource], resources: list[Resource]) -> Iterator[Resource]:
         """Apply each virtual host's edits and deletions as one batch, and yield the edited resources.
 
-        If a policy or binding was just deleted, the batch is deferred by up to ORPHAN_DELAY_S to include that deletion.
+        Deleting a policy or binding takes effect after a grace period of ORPHAN_DELAY_S. The batch waits up to that
+        long, so that the edits and the deletion are applied atomically.
         """
         topology, progress, now_s = self._topology, self._round, self._index.clock()
         deleted = [*self._find_deletions(resources)] if topology.has_batches else []
@@ -395,9 +403,10 @@ class _Reconcile:
         self._reporter.record_event(self._topology.cluster, "Warning", reason, text)
 
     def _handle_due_orphans(self, resources: list[Resource]) -> float:
-        """Delete or release objects that have been orphaned for a short delay. Return the seconds until more are due.
+        """Apply the deletion policy to broker objects whose Kubernetes resource has been gone for ORPHAN_DELAY_S.
 
-        The delay lets the watch report the deleted resource's final spec, and lets a recreated resource reappear.
+        Return the seconds until the next check. The grace period gives the watch time to report the resource's final
+        `onDelete`, and protects the object if the resource is only being recreated.
         """
         now_s, before = self._index.clock(), self._round.missing_since_s
         # The reverse order of creation, so that an exchange is empty once its bindings are gone.
@@ -424,10 +433,11 @@ class _Reconcile:
         return self._topology.owned() | {owned: user.owner for owned, user in users if user and not user.owner.name}
 
     def _find_orphans(self, resources: list[Resource]) -> Iterator[tuple[OwnedObject, accounts_pb2.Owner]]:
-        """Yield objects whose owning resource is gone, unless another resource declares them, as after a rename.
+        """Yield the broker objects whose owning Kubernetes resource is gone, each with its ownership record.
 
-        A user is still yielded if that other resource cannot be applied. So is a user whose resource was seen to be
-        deleted, even if its namespace can no longer be listed.
+        An object is skipped if another resource now declares it, as after a rename. Users are treated more strictly: a
+        replacement SyblineUser that fails to apply does not count, and a deletion event from the watch is enough even
+        if the namespace can no longer be listed.
         """
         topology = self._topology
         located = (topology.object_reference(each) for each in resources if self._check_scope(each) is None)
@@ -444,7 +454,10 @@ class _Reconcile:
                 yield owned, owner
 
     def _policy_at_deletion(self, owned: OwnedObject) -> OnDelete | None:
-        """Return the deleted resource's last `onDelete`, or None if no deletion was seen or two disagree."""
+        """Return a deleted resource's final `onDelete`, or None if the watch saw no deletion.
+
+        The default virtual host may be named or omitted, so two deletions can match. If they differ, return None.
+        """
         found = {
             self._index.policy_at_deletion(self._key, each) for each in self._topology.equivalent_references(owned)
         } - {None}

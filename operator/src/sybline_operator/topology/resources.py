@@ -128,7 +128,10 @@ class Resource:
 
     @property
     def key(self) -> str:
-        """Return the key of its ownership record in the broker: a queue name, user name or claim name."""
+        """Return the key under which the broker records the object's owner.
+
+        This is the name of a queue or user, or "kind/name" for other objects, such as "exchange/orders".
+        """
         if self.kind not in CLAIMED_KINDS:
             return self.target
         noun = ClaimKind.OPERATOR_POLICY if self.spec.get("operator") else _NOUNS[self.kind]
@@ -162,7 +165,8 @@ class Resource:
     def manages(self, owner: str) -> bool:
         """Return whether this resource manages its broker object, whose recorded owner is `owner`.
 
-        An ownerless object counts if this resource was applied before, because it was then recreated manually.
+        If the resource was applied before but the object has no owner, someone has deleted and recreated the object
+        manually. The resource still manages it.
         """
         return owner == self.owner or (not owner and "appliedGeneration" in self.status)
 

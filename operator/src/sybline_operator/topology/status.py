@@ -21,7 +21,7 @@ log = structlog.get_logger(__name__)
 
 
 class Reporter:
-    """Writes the status and events of one cluster's topology resources."""
+    """Writes the status and events of the resources that declare a cluster's queues, users and other broker objects."""
 
     def __init__(self, api: KubernetesApi, now: Callable[[], str], resources: int) -> None:
         self._api = api
@@ -81,9 +81,10 @@ class Reporter:
         return {**_initial_status_fields(resource), **outcome.status, **applied, **observed}
 
     def _is_stalled(self, resource: Resource, problem: NotReady) -> bool:
-        """Return whether a problem is permanent.
+        """Return whether a problem is permanent, and so sets the Stalled condition.
 
-        NotAllowed gets a grace period, because a GitOps sync may create a resource just before its tenant entry.
+        NotAllowed gets a grace period, because a GitOps sync may create a resource just before it adds the resource's
+        namespace to `spec.tenants`.
         """
         if problem.reason is not Reason.NOT_ALLOWED:
             return problem.is_permanent

@@ -45,9 +45,9 @@ def _vhosts_with_regex_permissions(topology: Topology, user: pb.User) -> set[str
 
 
 def _clear_regex_permissions(topology: Topology, user: pb.User) -> list[str]:
-    """Remove a user's regex permissions, and describe what was removed.
+    """Remove a user's RabbitMQ-style regex permissions, and return a message for each affected virtual host.
 
-    Topic permissions stay, because they only restrict.
+    Topic permissions are kept, because they grant no access by themselves.
     """
     vhosts = [topology.vhosts[each] for each in sorted(_vhosts_with_regex_permissions(topology, user))]
     for vhost in vhosts:

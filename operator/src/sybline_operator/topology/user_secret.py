@@ -72,7 +72,10 @@ class UserSecret:
 
     @property
     def version(self) -> str:
-        """Return the Secret's UID and resourceVersion as the password version. A digest could leak the password."""
+        """Return an identifier that changes with the password: the Secret's UID and resourceVersion.
+
+        A hash of the password is not used, because it could be brute-forced.
+        """
         if self._spec.service_account_name:
             return "no password"
         return f"{self._found['metadata']['uid']}/{self.resource_version}" if self._found else ""

@@ -41,7 +41,11 @@ def check_user_scope(resource: Resource, scope: TenantScope) -> Iterator[str]:
 
 
 def _check_username_not_reserved(topology: Topology, resource: Resource) -> None:
-    """Raise NotReady if the user name starts with "<other namespace>." and no explicit tenant prefix allows it."""
+    """Raise NotReady if the user name is reserved for another namespace.
+
+    Names that start with "<namespace>." are reserved for that namespace. The exceptions are resources in the cluster's
+    own namespace, and prefixes granted explicitly in `spec.tenants`.
+    """
     cluster, (namespace, dot, _) = topology.cluster, resource.target.partition(".")
     scope = TenantScope.of(cluster, resource.namespace, resource.vhost)
     known = {cluster["metadata"]["namespace"], *(each["namespace"] for each in cluster["spec"].get("tenants", ()))}
@@ -88,7 +92,10 @@ def restrict_user_to_scope(topology: Topology, resource: Resource, scope: Tenant
 
 
 def _roles_in_other_vhosts(topology: Topology, user: pb.User, home: str | None) -> list[tuple[str, str]]:
-    """Return the virtual host and name of each role, except DENY, that a user has outside `home`."""
+    """Return a user's (virtual host, role) pairs outside the virtual host `home`.
+
+    The built-in role DENY, which disables a user, is omitted.
+    """
     others = sorted({"", *(name for name in user.vhosts if name in topology.vhosts)} - {home})
     found = ((vhost, topology.find_user(user.name, vhost) or pb.User()) for vhost in others)
     return [(vhost, role) for vhost, there in found for role in there.roles if role != DISABLED]
@@ -102,7 +109,9 @@ def _unassign_roles(topology: Topology, user: pb.User, roles: list[tuple[str, st
 
 
 def _restrict_to_vhost(topology: Topology, resource: Resource, user: pb.User, vhost: str) -> list[str]:
-    """Remove a user's roles in other virtual hosts, so that its Secret cannot access them, and describe each.
+    """Remove a user's roles in all virtual hosts but `vhost`, and return a message for each removal.
+
+    Otherwise the credentials in the user's Secret would give access to those virtual hosts.
 
     Raises:
         NotReady: the resource may not adopt this user.
@@ -173,7 +182,10 @@ def apply_user(
 
 
 def create_user_without_secret(api: KubernetesApi, topology: Topology, resource: Resource) -> None:
-    """Create a user before its Secret, so that queue access lists can refer to it. Raises as `apply_user` does."""
+    """Create the broker user without writing its Secret yet, so that queue ACLs can already name the user.
+
+    Raises the same errors as `apply_user`.
+    """
     spec = UserSpec.model_validate(resource.spec)
     _check_spec(topology, resource, spec)
     vhost = topology.find_vhost(resource.vhost).name
@@ -191,7 +203,11 @@ def create_user_without_secret(api: KubernetesApi, topology: Topology, resource:
 def _call_apply_user(
     topology: Topology, resource: Resource, vhost: str, restored: pb.User | None, password: str, version: str
 ) -> None:
-    """Call ApplyUser with the spec and `password`. A `restored` user keeps its owner data from the backup."""
+    """Create or update the broker user through the ApplyUser RPC.
+
+    `restored` is the existing user if it came from a backup. It then stays marked as restored, and its old password
+    gets no grace period.
+    """
     name, request = resource.target, _build_request(resource, _permissions_in_spec(resource))
     before = topology.users.get(name, pb.User())
     request.owner.CopyFrom(topology.build_owner(resource.owner, resource.on_delete))
@@ -253,7 +269,10 @@ def _permissions_in_role(topology: Topology, username: str) -> Allowed:
 
 
 def _read_roles(user: pb.User) -> set[str]:
-    """Return the user's roles that `spec.roles` manages: all except its per-user role and DENY."""
+    """Return the user's roles to compare with `spec.roles`.
+
+    This omits the generated role that holds the user's own permissions, and the role DENY, which disables a user.
+    """
     return set(user.roles) - {per_user_role_name(user.name), DISABLED}
 
 

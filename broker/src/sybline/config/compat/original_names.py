@@ -119,7 +119,10 @@ def read_legacy_variables(environment: Mapping[str, str], *, with_redis: bool) -
 
 
 def implied_bootstrap_setting(original: SourceValues) -> SourceValues:
-    """Return `member.bootstrap: true` if a legacy variable sets the member id, as that marks an initial member."""
+    """Return `member.bootstrap: true` if a legacy environment variable sets the member id.
+
+    Legacy configurations have no bootstrap setting; a member with a configured id is one of the initial voters.
+    """
     number = original.given.get("member.id")
     return SourceValues() if number is None else SourceValues({"member.bootstrap": RawSetting(number.name, "true")})
 

@@ -29,9 +29,10 @@ class ResolvedPaths:
     problems: list[str] = field(default_factory=list)
 
     def resolve(self, key: str, stored: str, why: str, *, is_as_good: bool = False) -> None:
-        """Use the legacy path `stored` for a key if only that path has data. `why` describes the 0.1.0 bug.
+        """Fall back to `stored`, the path that release 0.1.0 used for the setting `key`, if only that path has data.
 
-        With `is_as_good`, the old path remains valid, so no warning is logged.
+        The fallback adds a warning unless `is_as_good` is set. Data at both paths is an error. `why` explains in these
+        messages why the two paths differ.
         """
         wanted = self.given[key]
         path, stored_path = Path(str(wanted.value)), Path(stored)
@@ -55,7 +56,8 @@ class ResolvedPaths:
 def resolve_legacy_paths(given: Mapping[str, RawSetting], *, overriding: RawSetting | None = None) -> ResolvedPaths:
     """Resolve the path settings, falling back to release 0.1.0's path where only that one has data.
 
-    `overriding` is the container image's data directory, if it overrode the given one in that release.
+    `overriding` is the container image's default data directory, if release 0.1.0 used it instead of the configured
+    directory.
     """
     choice = ResolvedPaths(dict(given))
     for key, each in given.items():
