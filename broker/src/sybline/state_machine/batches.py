@@ -33,12 +33,12 @@ _delivery_options = attrgetter("delivery_options")
 
 
 def decide_consumer_batch(state: State, meta: Meta, batch: ConsumerBatch, *, execute: Execute) -> Decision:
-    """Decide a batch of leases and acks. Its commands are decided and applied one by one."""
+    """Handle a batch of leases and acks. Its commands are validated and applied one by one."""
     return lambda: Replies(tuple([execute(state, meta, command) for command in batch.commands]))
 
 
 def decide_enqueue_batch(state: State, meta: Meta, batch: EnqueueBatch, *, execute: Execute) -> Decision:
-    """Decide a batch of publishes. They are decided and applied one by one."""
+    """Handle a batch of publishes. They are validated and applied one by one."""
     counts = [count_fast_path_messages(command) or -count_messages(command) for command in batch.commands]
     if sum(map(abs, counts)) > limits.BATCH_MESSAGES_MAX:
         raise ValueError(f"the batch has more than {limits.BATCH_MESSAGES_MAX} messages")
@@ -72,7 +72,7 @@ def append_unbatched(state: State, meta: Meta, command: AnyCommand) -> Enqueued 
 
 
 def count_published(command: AnyCommand) -> int:
-    """Return how many message positions a command occupies in its log entry."""
+    """Return how many messages a command publishes, including those that will be rejected."""
     commands = command.commands if isinstance(command, EnqueueBatch) else (command,)
     return sum(run.count for each in commands if isinstance(each, Enqueue) for run in each.runs)
 

@@ -1,4 +1,4 @@
-"""Checks the conditions that hold after every command. Tests and diagnosis call it; applying a command does not.
+"""Checks the invariants that hold after every command. It is used in tests and diagnostics, not during apply.
 
 A broken invariant raises AssertionError. It is a bug of the state machine, never the fault of a command.
 """

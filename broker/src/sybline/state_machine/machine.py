@@ -1,8 +1,8 @@
 """The state machine: applies one command and returns one reply, in two phases (C-9).
 
-The first phase decides and only reads; an exception there becomes the reply INTERNAL. The second phase changes the
-state; an exception there stops the member. A command whose proposer id and sequence number were already applied gets
-the cached reply.
+The first phase validates the command and only reads; an exception there becomes the reply INTERNAL. The second phase
+changes the state; an exception there stops the member. A command whose proposer id and sequence number were already
+applied gets the cached reply.
 """
 
 from collections.abc import Callable, Container, Generator
@@ -200,7 +200,7 @@ class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads, sus
         """Apply one committed command. A duplicate gets the cached reply and changes nothing.
 
         Raises:
-            Exception: an effect failed. The state can no longer be trusted, so the member must stop.
+            Exception: a state change failed. The state can no longer be trusted, so the member must stop.
         """
         if type(command) is commands.ChangeBatch:
             return _run_to_completion(self.apply_in_slices(meta, command))
@@ -250,12 +250,12 @@ class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads, sus
         return lost_messages.list_ids(queue, bodies), offsets
 
     def check_changes(self, part: commands.ChangeBatch, now_ms: int) -> Rejected | None:
-        """Return why a slice of a change batch would be rejected at this log time, without applying it."""
+        """Dry-run one part of a batch of configuration changes at this log time, and return its rejection or None."""
         decided = _decide(self._state, Meta(self._state.index + 1, 0, now_ms, 0, 0, 0), part)
         return decided if isinstance(decided, Rejected) else None
 
     def preview_changes(self, batch: commands.ChangeBatch, now_ms: int) -> ChangePreview:
-        """Preview the effect of a validated change batch at this log time, without applying it."""
+        """Preview the effect of a validated batch of configuration changes at this log time, without applying it."""
         return ChangePreview(self._state, batch, now_ms)
 
     def pop_unacked_removal_counts(self) -> dict[Loss, int]:

@@ -1,8 +1,8 @@
 """The log entry metadata that command handlers receive, and the types that they return.
 
-A decision is a function `decide_<command>(state, meta, command)`. It only reads. If nothing is to change, it returns
-the reply. Otherwise it returns an `Effect`: a function that carries out the decision, cannot fail, and returns the
-reply (C-9).
+A handler is a function `decide_<command>(state, meta, command)` that validates a command without changing the state. If
+nothing is to change, it returns the reply. Otherwise it returns an `Effect`: a function that applies the change, cannot
+fail, and returns the reply (C-9).
 """
 
 from collections.abc import Callable

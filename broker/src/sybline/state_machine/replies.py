@@ -115,7 +115,10 @@ class Enqueued(Reply, frozen=True, tag=2):
 
 
 class KeyRejected(Stored, frozen=True):
-    """Why a frame's messages with one routing key were not stored. Each queue that skipped them adds an entry."""
+    """Why a batch's messages with one routing key were not stored.
+
+    A reply has one such record for each full queue that skipped them.
+    """
 
     key_number: int  # index into `Enqueue.routing_keys`
     refused: Rejected
@@ -123,14 +126,14 @@ class KeyRejected(Stored, frozen=True):
 
 
 class PartlyEnqueued(Reply, frozen=True, tag=7):
-    """The frame is stored, except for messages of some routing keys."""
+    """The published batch is stored, except for messages with some routing keys."""
 
     index: int
     keys: tuple[KeyRejected, ...]
 
 
 class PartRejected(Stored, frozen=True):
-    """The rejected routing keys among a frame's messages with sequence numbers in (after, sequence]."""
+    """The rejected routing keys of one part of a split batch: the sequence numbers in (after, sequence]."""
 
     after: int
     sequence: int
@@ -138,7 +141,7 @@ class PartRejected(Stored, frozen=True):
 
 
 class PartEnqueued(Reply, frozen=True, tag=9):
-    """A part of a frame is stored. If the frame has a producer, `rejected` covers its earlier parts too (T-10)."""
+    """One part of a split batch is stored. With a producer id, `rejected` covers the earlier parts too (T-10)."""
 
     index: int
     rejected: tuple[PartRejected, ...]

@@ -78,7 +78,7 @@ class LeaseDeadlines:
 
 
 class State:
-    """Everything that a checkpoint contains, and what can be computed from it."""
+    """The replicated state: everything that a checkpoint contains, plus derived indexes and caches."""
 
     __slots__ = (
         "accounts",
@@ -227,7 +227,7 @@ class State:
         return self.now_ms + self.calendar.timer_offset_ms
 
     def add_queue(self, vhost: int, name: str, declared: Declared, *, dead_letter_of: str) -> Queue:
-        """Create a queue whose name is free."""
+        """Create a queue whose name is not in use."""
         queue = Queue(self.next_number, name, declared, dead_letter_of, vhost)
         self.next_number += 1
         self.index_queue(queue)

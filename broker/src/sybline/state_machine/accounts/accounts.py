@@ -156,7 +156,7 @@ class Accounts:
         return self._roles
 
     def token_user_names(self) -> Iterable[str]:
-        """Return the names of all token users."""
+        """Return the names of the temporary users that carry the permissions of JWTs."""
         return self._token_users.keys()
 
     def role_names(self) -> Iterable[str]:
@@ -223,7 +223,10 @@ class Accounts:
         user.epoch, user.revision = epoch, 0
 
     def replace_hash(self, user: User, password: PasswordHash, revision: int) -> None:
-        """Replace the password hash and record `revision`, keeping sessions and leases. The password may differ."""
+        """Replace the password hash, possibly with that of another password, without ending the user's sessions.
+
+        `revision` identifies this change.
+        """
         self.renew_hash(user, password)
         user.revision = revision
 
@@ -263,7 +266,7 @@ class Accounts:
         self.scope_bytes += user.size_bytes
 
     def remove_token_user(self, name: str) -> None:
-        """Remove the token user of this name, if there is one."""
+        """Remove a JWT login's temporary user, if it exists."""
         if (user := self._token_users.pop(name, None)) is not None:
             self.scope_bytes -= user.size_bytes
 
@@ -291,7 +294,7 @@ class Accounts:
         self._scopes.clear()
 
     def add_role(self, role: Role) -> None:
-        """Add a role whose name is free."""
+        """Add a role whose name is not in use."""
         self._roles[role.name] = role
         self._created.put(role.name, role)
         self._resolve_token_roles()

@@ -42,7 +42,7 @@ SET_PASSWORD_NEEDS = (Action.CREATE_USER, Action.DELETE_USER, Action.ASSIGN_ROLE
 
 
 def decide_bootstrap_admin(state: State, meta: Meta, command: BootstrapAdmin) -> Decision:
-    """Decide the creation of the initial administrator, which happens once per cluster (U-1)."""
+    """Handle the creation of the initial administrator, which happens once per cluster (U-1)."""
     accounts = state.accounts
     if accounts.is_bootstrapped:
         return _ALREADY
@@ -59,7 +59,7 @@ def decide_bootstrap_admin(state: State, meta: Meta, command: BootstrapAdmin) ->
 
 # --- users ---
 def decide_create_user(state: State, meta: Meta, command: CreateUser) -> Decision:
-    """Decide CreateUser.
+    """Handle CreateUser.
 
     If the user exists, the command succeeds only as a retry by the same session with the same password (G-4).
     """
@@ -88,7 +88,7 @@ def decide_create_user(state: State, meta: Meta, command: CreateUser) -> Decisio
 
 
 def decide_delete_user(state: State, meta: Meta, command: DeleteUser) -> Decision:
-    """Decide DeleteUser, which also removes the user's sessions, roles and access list entries (U-2, U-3)."""
+    """Handle DeleteUser, which also removes the user's sessions, roles and access list entries (U-2, U-3)."""
     rejected = authorise(state, command.caller, Action.DELETE_USER, ())
     if rejected is not None:
         return rejected
@@ -121,7 +121,7 @@ def decide_delete_user(state: State, meta: Meta, command: DeleteUser) -> Decisio
 
 
 def decide_change_password(state: State, meta: Meta, command: ChangePassword) -> Decision:
-    """Decide ChangePassword. Of two concurrent changes, the first wins. The user's other sessions end.
+    """Handle ChangePassword. Of two concurrent changes, the first wins. The user's other sessions end.
 
     The API verified the passwords against the password version `checked_epoch`. If only the new one matched, the
     command is accepted only as a retry by the same session.
@@ -161,7 +161,7 @@ def _authorise_credential_change(state: State, command: SetPassword | SetIdentit
 
 
 def decide_set_identities(state: State, _meta: Meta, command: SetIdentities) -> Decision:
-    """Decide SetIdentities, which sets the JWT and certificate identities that log in as a user (J-1)."""
+    """Handle SetIdentities, which sets the JWT and certificate identities that log in as a user (J-1)."""
     user = _authorise_credential_change(state, command)
     if isinstance(user, Rejected):
         return user
@@ -176,7 +176,7 @@ def decide_set_identities(state: State, _meta: Meta, command: SetIdentities) -> 
 
 
 def decide_set_password(state: State, meta: Meta, command: SetPassword) -> Decision:
-    """Decide SetPassword, with which an administrator sets a user's password without knowing the old one."""
+    """Handle SetPassword, with which an administrator sets a user's password without knowing the old one."""
     user = _authorise_credential_change(state, command)
     if isinstance(user, Rejected):
         return user
@@ -194,7 +194,7 @@ def decide_set_password(state: State, meta: Meta, command: SetPassword) -> Decis
 
 
 def decide_renew_password_hash(state: State, _meta: Meta, command: RenewPasswordHash) -> Decision:
-    """Decide a rehash of the same password at a higher cost. It is ignored if the password changed meanwhile."""
+    """Handle a rehash of the same password at a higher cost. It is ignored if the password changed meanwhile."""
     user = state.accounts.user(command.username)
     if user is None or (user.epoch, user.revision) != (command.epoch, command.revision):
         return _ALREADY
@@ -211,7 +211,7 @@ def decide_renew_password_hash(state: State, _meta: Meta, command: RenewPassword
 
 # --- roles ---
 def decide_create_role(state: State, meta: Meta, command: CreateRole | ReplaceRole) -> Decision:
-    """Decide CreateRole. For an existing role, the same document is OK and a different one is rejected."""
+    """Handle CreateRole. For an existing role, the same document is OK and a different one is rejected."""
     rejected = authorise(state, command.caller, Action.CREATE_ROLE, ())
     if rejected is not None:
         return rejected
@@ -239,7 +239,7 @@ def _build_role(state: State, command: CreateRole | ReplaceRole) -> Role:
 
 
 def decide_replace_role(state: State, meta: Meta, command: ReplaceRole) -> Decision:
-    """Decide ReplaceRole, which creates the role if needed (A-6). Its users get the new permissions at once.
+    """Handle ReplaceRole, which creates the role if needed (A-6). Its users get the new permissions at once.
 
     Replacing an assigned role therefore also requires the permission to assign roles.
     """
@@ -269,7 +269,7 @@ def decide_replace_role(state: State, meta: Meta, command: ReplaceRole) -> Decis
 
 
 def decide_delete_role(state: State, meta: Meta, command: DeleteRole) -> Decision:
-    """Decide DeleteRole. A built-in or assigned role cannot be deleted."""
+    """Handle DeleteRole. A built-in or assigned role cannot be deleted."""
     rejected = authorise(state, command.caller, Action.DELETE_ROLE, ())
     if rejected is not None:
         return rejected
@@ -294,7 +294,7 @@ def decide_delete_role(state: State, meta: Meta, command: DeleteRole) -> Decisio
 
 
 def decide_assign_role(state: State, meta: Meta, command: AssignRole) -> Decision:
-    """Decide AssignRole. Only ROOT assigns ROOT, and one ROOT user must remain able to unassign roles (U-2)."""
+    """Handle AssignRole. Only ROOT assigns ROOT, and one ROOT user must remain able to unassign roles (U-2)."""
     rejected = _authorise_assignment(state, command, Action.ASSIGN_ROLE)
     if rejected is not None:
         return rejected
@@ -328,7 +328,7 @@ def decide_assign_role(state: State, meta: Meta, command: AssignRole) -> Decisio
 
 
 def decide_unassign_role(state: State, meta: Meta, command: UnassignRole) -> Decision:
-    """Decide UnassignRole. Only ROOT unassigns ROOT, and the last ROOT user keeps it (U-2)."""
+    """Handle UnassignRole. Only ROOT unassigns ROOT, and the last ROOT user keeps it (U-2)."""
     rejected = _authorise_assignment(state, command, Action.UNASSIGN_ROLE)
     if rejected is not None:
         return rejected

@@ -44,8 +44,8 @@ NO_PERMISSIONS: Final = VhostPermissions()
 def required_permissions(action: Action, name: str, *, is_first: bool = True) -> tuple[Need, ...]:
     """Return the RabbitMQ permissions that an action needs on `name`, or () if no permission pattern can allow it.
 
-    `is_first` marks the action's first name, which is the queue. Later names are a redrive's target or a binding's
-    routing keys.
+    An action can involve several resources. `is_first` means that `name` is the queue itself, rather than a redrive's
+    target or a binding's routing key.
     """
     if action in QUEUE_ACTIONS:
         if action is Action.REDRIVE_QUEUE:

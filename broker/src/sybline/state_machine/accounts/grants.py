@@ -119,7 +119,7 @@ class Grants(dict[str, Grant]):
         return self._ceilings.get(action, _UNLIMITED)
 
     def publish_match_cost(self, exchange: str, routing_key: str) -> int:
-        """Return the worst-case cost of matching a publish against the permission regexes, in routing steps (R-7)."""
+        """Estimate the worst-case CPU cost of matching a publish against the permission regexes (R-7)."""
         own, topic = self.expressions, self.topics.get(exchange)
         steps = 0 if own is None else self._match_cost(own.write, exchange)
         return steps if topic is None else steps + self._match_cost(topic.write, routing_key)

@@ -41,7 +41,7 @@ def find_user(state: State, verified: VerifiedLogin) -> User | Rejected:
 
 
 def decide_open_identity_session(state: State, meta: Meta, command: OpenIdentitySession) -> Decision:
-    """Decide a JWT or certificate login, which opens a session or renews one's expiry and permissions."""
+    """Handle a JWT or certificate login, which opens a session or updates a session's expiry and permissions."""
     user, sessions = find_user(state, command.login), state.sessions
     if isinstance(user, Rejected):
         return user
@@ -79,7 +79,7 @@ def decide_open_identity_session(state: State, meta: Meta, command: OpenIdentity
 def _find_resumable_session(state: State, command: OpenIdentitySession) -> Session | None:
     """Return the unexpired session of the command's resume token if its identity is the same, else None.
 
-    Rebinding an identity ends its sessions, so the same identity implies the same user.
+    The user needs no check, because mapping an identity to another user ends that identity's sessions.
     """
     session = state.sessions.of_token(command.resume_token_hash)
     if session is None or session.login is None or session.ends_ms <= state.now_ms:

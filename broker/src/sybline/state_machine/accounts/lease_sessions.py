@@ -1,9 +1,10 @@
 """Creates a session's row in the session table lazily, with its first lease.
 
-An external session (one stored in Redis) gets a row in the session table with its first lease, because leases end with
-their session. The row is kept for as long as the leases may last; the session itself continues without it.
+A session that is stored in Redis gets a row in the replicated session table with its first lease, because leases are
+tracked per session row. The row is kept for as long as the leases may last; removing it does not end the session.
 
-A consume stream likewise gets its session with its first lease, so an idle consumer costs the log nothing (T-7).
+The session of a streaming consumer is also created with its first lease, so an idle consumer causes no log writes
+(T-7).
 """
 
 from sybline import limits
@@ -21,7 +22,7 @@ from sybline.state_machine.vhosts.names import account_of
 
 
 def decide_lease(state: State, meta: Meta, command: LeaseMessages) -> Decision:
-    """Decide GetMessages. The first lease of a stream or of an external session creates its session row."""
+    """Handle GetMessages. The first lease of a streaming consumer or a Redis-stored session creates a session row."""
     caller = command.caller
     if command.login and state.sessions.get(caller.consumer) is None:
         login = Caller(caller.principal, command.login)
@@ -30,7 +31,7 @@ def decide_lease(state: State, meta: Meta, command: LeaseMessages) -> Decision:
 
 
 def decide_resume(state: State, meta: Meta, command: ResumeConsumer) -> Decision:
-    """Decide ResumeConsumer: move a reconnected consumer's leases to a new session, and end its earlier sessions."""
+    """Handle ResumeConsumer: move a reconnected consumer's leases to a new session, and end its earlier sessions."""
     caller, login = command.caller, Caller(command.caller.principal, command.login)
     if (rejected := decide(state, login, Consume(command.queue))) is not None:
         return rejected
@@ -59,7 +60,10 @@ def decide_resume(state: State, meta: Meta, command: ResumeConsumer) -> Decision
 
 
 def _with_new_session(state: State, caller: Caller, login: Caller, decided: Decision) -> Decision:
-    """Wrap `decided` so that it first opens the consumer's session. `login` is the client's own session."""
+    """Wrap the state change `decided` so that it first opens a session for the consumer.
+
+    `login` is the login session of the client that runs the consumer.
+    """
     sessions = state.sessions
     if isinstance(decided, Reply):
         return decided
@@ -91,7 +95,7 @@ def _with_new_session(state: State, caller: Caller, login: Caller, decided: Deci
 
 
 def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
-    """Decide a lease renewal, which also extends the row of an external session."""
+    """Handle a lease renewal. For a Redis-stored session, also postpone the expiry of its row in the session table."""
     return _with_session_row(state, command, leasing.decide_renew(state, meta, command))
 
 

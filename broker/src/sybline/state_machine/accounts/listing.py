@@ -54,7 +54,7 @@ class ListedConnection(Struct, frozen=True):
 
 
 class ListedSession(Struct, frozen=True):
-    """A session: one login, and all logins that resumed it."""
+    """A client's session as listings show it."""
 
     user: str
     consumer: bytes
@@ -107,7 +107,7 @@ def list_sessions(state: State, user: str) -> Iterator[ListedSession]:
 
 
 def connection_of(state: State, consumer: bytes) -> ListedConnection | None:
-    """Return the open connection that owns this session, directly or through one of its consumers (S-13)."""
+    """Return the open connection of the session with id `consumer`, or that of its parent session (S-13)."""
     session = state.sessions.get(consumer)
     if session is not None and session.parent:
         session = state.sessions.get(session.parent)

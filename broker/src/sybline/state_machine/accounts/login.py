@@ -35,7 +35,7 @@ _EVICTED_SHARE: Final = 100  # One session in this many is evicted at once, so t
 
 
 def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decision:
-    """Decide Login: a new session, or a new token for the session that it resumes (S-1, S-6 to S-8)."""
+    """Handle a login, which opens a session or adds a token to the session that it resumes (S-1, S-6 to S-8)."""
     user = state.accounts.user(command.username)
     if user is None or user.epoch != command.credential_epoch:
         return Rejected(Reason.INVALID_LOGIN)
@@ -131,7 +131,7 @@ def _has_leases(state: State, consumer: bytes) -> bool:
 
 
 def decide_close_session(state: State, meta: Meta, command: CloseSession) -> Decision:
-    """Decide LogOut, which ends the session and all its tokens, even if its virtual host was deleted (S-5, S-7)."""
+    """Handle LogOut, which ends the session and all its tokens, even if its virtual host was deleted (S-5, S-7)."""
     rejected = authenticate(state, command.caller.in_vhost(DEFAULT_VHOST))
     if rejected is not None:
         return rejected
@@ -169,7 +169,7 @@ def _record_revocation(state: State, user: str, consumer: bytes, tokens_ms: int 
 
 
 def decide_end_sessions(state: State, meta: Meta, command: EndSessions) -> Decision:
-    """Decide EndSessions (S-11). Ending one's own sessions needs no permission."""
+    """Handle EndSessions (S-11). Ending one's own sessions needs no permission."""
     caller = command.caller
     rejected = authenticate(state, caller)
     if rejected is None and command.username != caller.account:
@@ -200,7 +200,7 @@ def decide_end_sessions(state: State, meta: Meta, command: EndSessions) -> Decis
 
 
 def decide_renew_session(state: State, meta: Meta, command: RenewSession) -> Decision:
-    """Decide the renewal of the caller's token (S-12)."""
+    """Handle the renewal of the caller's token (S-12)."""
     rejected = authenticate(state, command.caller)
     if rejected is not None:
         return rejected
@@ -217,7 +217,7 @@ def decide_renew_session(state: State, meta: Meta, command: RenewSession) -> Dec
 
 
 def end_user_sessions(state: State, user: str, *, spared: bytes = b"") -> None:
-    """End all sessions of a user, including external ones, except the session `spared`."""
+    """End all sessions of a user, including those stored in Redis, except the session `spared`."""
     if state.version >= versions.EXTERNAL_SESSIONS:
         state.outside.revoke_user_sessions(user, state.now_ms, spared=spared)
     end_sessions(state, (session for session in state.sessions.of_user(user) if session.consumer != spared))
@@ -226,8 +226,8 @@ def end_user_sessions(state: State, user: str, *, spared: bytes = b"") -> None:
 def end_sessions(state: State, ended: Iterable[Session], *, counted: bool = False) -> None:
     """End sessions and their child sessions, and requeue their unacked messages (S-5).
 
-    Later ticks requeue the messages over the per-command limit. With `counted`, the messages that are requeued now
-    count as failed deliveries.
+    Later Tick commands requeue the messages over the per-command limit. With `counted`, the messages that are requeued
+    now count as failed deliveries.
     """
     left = limits.MOVES_PER_COMMAND_MAX
     for number, session in enumerate(ended):
@@ -242,14 +242,14 @@ def end_sessions(state: State, ended: Iterable[Session], *, counted: bool = Fals
 
 
 def _revoke(state: State, session: Session) -> None:
-    """Revoke the tokens of a session and its child sessions. A later tick cleans the sessions up."""
+    """Revoke the tokens of a session and its child sessions. A later Tick command cleans the sessions up."""
     for each in (*state.sessions.children_of(session.consumer), session):
         if each.tokens and state.sessions.get(each.consumer) is not None:
             state.sessions.revoke(each)
 
 
 def end_expired_connections(state: State) -> None:
-    """End a batch of the connections whose member process has stopped renewing them (S-13).
+    """Close a batch of the client connections whose broker process has stopped renewing its lease (S-13).
 
     The batch size is limited by the number of consumers and exclusive queues that end with the connections.
     """
@@ -284,9 +284,9 @@ def expire_sessions(state: State, now_ms: int, budget: int) -> int:
 
 
 def _clean_up_session(state: State, session: Session, budget: int, *, counted: bool) -> int:
-    """Clean up an ended session's exclusive queues and leases, remove it when done, and return the budget used.
+    """Delete an ended session's exclusive queues and requeue its unacked messages, then remove the session.
 
-    With `counted`, each lease counts as a failed attempt.
+    Return how much of the work limit `budget` was used. With `counted`, each requeue counts as a failed delivery.
     """
     owned = state.connection_queues.get(session.consumer, {})
     most = (

@@ -78,9 +78,10 @@ class Revocations:
     def consumer_id_for_password_auth(self, user: str, epoch: int) -> bytes | None:
         """Return the session id for a user's password-authenticated requests, or None if all candidates are revoked.
 
-        All members derive the same id. Its start time is just after the user's last revocation cutoff, so the next
-        cutoff revokes it. The id includes the password version `epoch`, because a password change does not revoke the
-        session that made the change.
+        All members derive the same id, from a fixed number of candidates. The id contains a start time just after the
+        user's sessions were last revoked, so the next such revocation covers it. It also depends on the password
+        version `epoch`: a password change spares the session that made it, and that session's id must not be used
+        afterwards.
         """
         cut_ms, _ = self._cuts.get(user) or (0, b"")
         identity = hashlib.sha256(f"{epoch}:{user}".encode()).digest()[: RANDOM_BYTES - 1]

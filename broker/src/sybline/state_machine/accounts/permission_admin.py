@@ -20,7 +20,7 @@ PermissionCommand = SetUserTags | SetPermissions | SetTopicPermissions
 
 
 def list_needed_actions(command: PermissionCommand) -> tuple[Action, ...]:
-    """Return the actions that the caller must be allowed: those needed to make the same change through roles."""
+    """Return the permissions that the command requires: the same as for making an equivalent change with roles."""
     if isinstance(command, SetUserTags):
         return (Action.ASSIGN_ROLE,)
     if isinstance(command, SetPermissions) and command.expressions is None:
@@ -36,7 +36,7 @@ def _find_user(state: State, command: PermissionCommand) -> User | Rejected:
 
 
 def decide_set_user_tags(state: State, _meta: Meta, command: SetUserTags) -> Decision:
-    """Decide SetUserTags, which replaces a user's tags."""
+    """Handle SetUserTags, which replaces a user's tags."""
     user, are_active = _find_user(state, command), state.version >= versions.EVALUATED_PERMISSIONS
     if isinstance(user, Rejected):
         return user
@@ -51,7 +51,7 @@ def decide_set_user_tags(state: State, _meta: Meta, command: SetUserTags) -> Dec
 
 
 def decide_set_permissions(state: State, _meta: Meta, command: SetPermissions) -> Decision:
-    """Decide SetPermissions, whose regexes the API has validated. Topic permissions are kept, as in RabbitMQ."""
+    """Handle SetPermissions, whose regexes the API has validated. Topic permissions are kept, as in RabbitMQ."""
     user, vhost = _find_user(state, command), command.caller.vhost
     if isinstance(user, Rejected):
         return user
@@ -63,7 +63,7 @@ def decide_set_permissions(state: State, _meta: Meta, command: SetPermissions) -
 
 
 def decide_set_topic_permissions(state: State, _meta: Meta, command: SetTopicPermissions) -> Decision:
-    """Decide SetTopicPermissions, which the API has validated. The exchange need not exist."""
+    """Handle SetTopicPermissions, which the API has validated. The exchange need not exist."""
     user, vhost = _find_user(state, command), command.caller.vhost
     if isinstance(user, Rejected):
         return user

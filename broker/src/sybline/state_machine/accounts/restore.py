@@ -13,7 +13,7 @@ from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 
 
 def decide_reset_access(state: State, meta: Meta, command: ResetAccess) -> Decision:
-    """Decide ResetAccess. The leases of the ended sessions are requeued without counting a failed attempt (S-5)."""
+    """Handle ResetAccess. The leases of the ended sessions are requeued without counting a failed attempt (S-5)."""
 
     def change() -> AnyReply:
         for user in state.accounts:

@@ -62,7 +62,7 @@ def worst_case_regexes(scopes: Sequence[Scope], vhost: str) -> tuple[list[str], 
 def _costliest_key_patterns(scopes: Sequence[Scope], vhost: str) -> Iterable[str]:
     """Return the costliest set of routing key patterns that could apply to one exchange.
 
-    Two scopes share an exchange only if one's literal prefix starts with the other's.
+    Two scopes can match the same exchange only if the literal prefix of one's exchange pattern starts with the other's.
     """
     weights: dict[str, dict[str, int]] = {}  # By prefix and key.
     for scope, filled in zip(scopes, fill_in_vhost(scopes, vhost), strict=True):

@@ -47,7 +47,7 @@ class SessionsPage(Stored, frozen=True):
 
 
 class Session:
-    """One login and all logins that resumed it."""
+    """A client's session. It starts with a login, and later logins can resume it with new tokens."""
 
     __slots__ = (
         "connection",
@@ -80,7 +80,7 @@ class Session:
 
     @property
     def ends_ms(self) -> int:
-        """When the session is deleted unless a login resumes it (S-4). A session without tokens is due at once."""
+        """When the session is deleted unless a login resumes it (S-4), or 0 (at once) if it has no tokens."""
         return min(self.live_until_ms + limits.RESUME_WINDOW_MS, self.deadline_ms) if self.tokens else 0
 
     def next_expiry_ms(self, now_ms: int) -> int:
@@ -125,7 +125,7 @@ class Sessions:
         return iter(self._rows.values())
 
     def has_ended(self, consumer: bytes) -> bool:
-        """Return whether the session has ended and ticks are still requeuing its leases."""
+        """Return whether the session has ended, but its unacked messages are still being requeued."""
         session = self._by_consumer.get(consumer)
         return session is not None and not session.tokens
 
@@ -208,7 +208,7 @@ class Sessions:
         session.live_until_ms = max(session.live_until_ms, until_ms)
 
     def revoke(self, session: Session) -> None:
-        """Remove all tokens of a session: no call can use or resume it, and the next tick ends it."""
+        """Remove all tokens of a session: no call can use or resume it, and the next Tick command ends it."""
         self.schedule_expiry_check(session, 0)
         self._forget_tokens(session)
         session.live_until_ms = 0

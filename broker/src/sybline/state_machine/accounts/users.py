@@ -1,4 +1,4 @@
-"""A stored user, and the temporary one that holds the permissions of a token."""
+"""User records: stored users, and temporary users that carry the permissions of a JWT."""
 
 from collections.abc import Callable, Mapping
 from typing import Final

@@ -1,9 +1,9 @@
 """Incremental, copy-on-write checkpoints: a state of any size is written as of one moment while it keeps changing.
 
 The state is divided into parts, and each part is written as one page. A part keeps its page number until it changes, so
-an unchanged part is never written again. A capture numbers the pages of all dirty parts at once and encodes them later,
-slice by slice. A part that changes before its turn is encoded first. Page numbers are local to a member, and no command
-depends on them.
+an unchanged part is never written again. A checkpoint in progress (`Capture`) assigns page numbers to all dirty parts
+at once, and encodes them later in batches. If a part is about to change before it was encoded, it is encoded
+immediately. Page numbers are local to a member, and no command depends on them.
 
 A `Table` is a dict whose rows are divided into such parts.
 """
@@ -131,7 +131,7 @@ class Capture:
 
     @property
     def is_whole(self) -> bool:
-        """Return whether every new page was collected."""
+        """Return whether `collect` has returned all new pages."""
         return not self._left and not self._ready
 
     def root(self) -> bytes:
@@ -311,7 +311,7 @@ class Table(Generic[K, V]):
         return self.encode_rows(dict(self.items()))
 
     def digest_rows(self, turn: int) -> list[Part]:
-        """Return the rows to hash in round `turn` of the state comparison between replicas."""
+        """Return the subset of rows to hash in round `turn` of the consistency check between replicas."""
         chunks = list(self._chunks.values())
         return select_window(chunks, [len(each.rows) for each in chunks], self._encode_row, turn, are_large=True)
 

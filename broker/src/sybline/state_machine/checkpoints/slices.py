@@ -64,7 +64,10 @@ def _iter_digest_parts(state: State, start: Cursor) -> Iterator[tuple[Cursor, Pa
 
 
 def _structs_to_tuples(value: object) -> object:
-    """Expand queue options to all fields. msgspec omits defaults by object identity, which differs between members."""
+    """Convert structs to tuples of all their fields, so that equal values encode equally on all members.
+
+    msgspec omits a field only if it is the very same object as the default, which can differ between members.
+    """
     if isinstance(value, bool):  # Caches of options take True for 1.
         return int(value)
     fields = structs.astuple(value) if isinstance(value, Struct) else value

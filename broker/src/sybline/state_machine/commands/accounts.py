@@ -1,4 +1,4 @@
-"""Commands that manage users and roles. Their tags are 32 to 47."""
+"""Commands that manage users and roles. Their msgpack tags are 32 to 47."""
 
 from typing import TypeAlias
 
@@ -34,7 +34,7 @@ class DeleteUser(Command, frozen=True, tag=34):
 class ChangePassword(Command, frozen=True, tag=35):
     """Change the caller's own password. The API has verified the old one at the password version `checked_epoch`.
 
-    `already_current` means that the API found the *new* password to be current at `checked_epoch` (G-4).
+    `already_current` means that the API found the *new* password to be set already, as when a client retries (G-4).
     """
 
     caller: Caller

@@ -16,7 +16,10 @@ class Caller(Stored, frozen=True):
 
     @property
     def account(self) -> str:
-        """Return the name used in listings and ownership. Unlike `user`, all sessions of a token subject share it."""
+        """Return the user name for listings and ownership.
+
+        For a JWT login, it omits the per-session suffix of `user`.
+        """
         return account_of(self.user)
 
     @property
@@ -28,7 +31,7 @@ class Caller(Stored, frozen=True):
         return Caller(principal_of(self.user, vhost), self.consumer)
 
     def queue_key(self, queue: str) -> QueueKey:
-        """Return the key of the queue with this name in the caller's virtual host."""
+        """Return the queue's name qualified by the caller's virtual host."""
         return queue_key(self.vhost, queue)
 
 

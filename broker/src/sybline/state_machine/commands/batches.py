@@ -25,7 +25,7 @@ from sybline.state_machine.commands.vhosts import DeletePolicy, PutPolicy
 
 
 class EnqueueBatch(Command, frozen=True, tag=9):
-    """The publishes of many callers in one entry. Each is decided separately, in order (ADR-0015).
+    """The publishes of many callers in one log entry. Each succeeds or fails separately, in order (ADR-0015).
 
     The messages are numbered across all publishes, including the rejected ones.
     """
@@ -50,10 +50,10 @@ ConsumerCommand: TypeAlias = (
 
 
 class ConsumerBatch(Command, frozen=True, tag=10):
-    """The commands of many consumers in one entry. Each is decided separately, in order (ADR-0015).
+    """The commands of many consumers in one log entry. Each succeeds or fails separately, in order (ADR-0015).
 
-    Publishes are excluded: their log positions would collide with the sort keys of messages that the entry
-    dead-letters.
+    It cannot contain publishes. Published and dead-lettered messages both take their sort keys from the entry's key
+    range, and would collide.
     """
 
     commands: tuple[ConsumerCommand, ...]

@@ -1,4 +1,4 @@
-"""Cluster-wide commands, such as version, clock and settings changes. Their tags are 64 to 79."""
+"""Cluster-wide commands, such as version, clock and settings changes. Their msgpack tags are 64 to 79."""
 
 from typing import TypeAlias
 

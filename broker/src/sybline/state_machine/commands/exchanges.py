@@ -1,4 +1,4 @@
-"""Commands that manage exchanges and their bindings (R-7). Their tags are 80 to 95."""
+"""Commands that manage exchanges and their bindings (R-7). Their msgpack tags are 80 to 95."""
 
 from typing import ClassVar, TypeAlias
 

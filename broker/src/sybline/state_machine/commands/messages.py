@@ -1,4 +1,4 @@
-"""Commands that publish, lease and ack messages. Their tags are 1 to 15, and from 96 on."""
+"""Commands that publish, lease and ack messages. Their msgpack tags are 1 to 15, and from 96 on."""
 
 from collections.abc import Iterator
 from itertools import islice
@@ -35,7 +35,7 @@ NO_DELIVERY_OPTIONS: Final = DeliveryOptions()
 
 
 class Enqueue(Command, frozen=True, tag=1):
-    """Publish a batch atomically (P-2, P-4). Only this entry holds the bodies; queues store positions."""
+    """Publish a batch atomically (P-2, P-4). The bodies stay in this log entry, and queues store only references."""
 
     caller: Caller
     routing_keys: tuple[str, ...]  # distinct
@@ -69,7 +69,7 @@ class EnqueueFrame(Enqueue, frozen=True, tag=7):
 
 
 class EnqueuePart(EnqueueFrame, frozen=True, tag=96):
-    """Publish one part of a frame that the broker has split (T-10). It is never inside an EnqueueBatch."""
+    """Publish one part of a message batch that the broker has split (T-10). It is never inside an EnqueueBatch."""
 
     part_of: int = 0  # The sequence number of the whole frame.
     since = 4
@@ -128,7 +128,7 @@ class Renew(Command, frozen=True, tag=8):
 
 
 class RenewAll(Command, frozen=True, tag=11):
-    """Like Renew, for the consumers of one member process whose ids are between `first` and `last` (T-5)."""
+    """Like Renew, for the consumers of one broker process whose ids are between `first` and `last` (T-5)."""
 
     process: bytes  # The ids of its consumers end with this.
     first: bytes
@@ -178,7 +178,7 @@ class Unsubscribe(Command, frozen=True, tag=14):
 
 
 class RenewSubscriptions(Command, frozen=True, tag=15):
-    """Keep the subscriptions and connections of a member process for another SUBSCRIPTION_MS."""
+    """A broker process's heartbeat, which keeps its subscriptions and connections alive for SUBSCRIPTION_MS."""
 
     process: bytes
     since = 3
@@ -218,7 +218,10 @@ class Discard(Command, frozen=True, tag=5):
 
 
 class ResumeConsumer(Command, frozen=True, tag=98):
-    """Move leases to a consumer's next session, and end its earlier ones. The reply lists the moved leases (T-12)."""
+    """Transfer a reconnected consumer's unacked messages to its new session, and end its old sessions (T-12).
+
+    The reply lists the transferred messages.
+    """
 
     caller: Caller  # The new session, which this opens.
     queue: str

@@ -1,4 +1,4 @@
-"""Commands that manage queues. Their tags are 16 to 31."""
+"""Commands that manage queues. Their msgpack tags are 16 to 31."""
 
 from typing import ClassVar, TypeAlias
 

@@ -1,4 +1,4 @@
-"""Commands that open and end sessions. Their tags are 48 to 63."""
+"""Commands that open and end sessions. Their msgpack tags are 48 to 63."""
 
 from typing import ClassVar, TypeAlias
 
@@ -8,7 +8,7 @@ from sybline.state_machine.versions import Stored
 
 
 class ConnectionInfo(Stored, frozen=True):
-    """The connection that a session belongs to (S-13)."""
+    """Metadata of the client connection that a session belongs to (S-13)."""
 
     protocol: str
     address: str  # of the client
@@ -17,7 +17,7 @@ class ConnectionInfo(Stored, frozen=True):
 
 
 class OpenSession(Command, frozen=True, tag=48):
-    """Open or resume a session. The API has verified the password at its version `credential_epoch` (S-1, S-6)."""
+    """Open or resume a session (S-1, S-6). `credential_epoch` is the version of the password that the API verified."""
 
     username: str
     credential_epoch: int

@@ -1,4 +1,4 @@
-"""Commands about streams. Their tags are 160 to 175.
+"""Commands about streams. Their msgpack tags are 160 to 175.
 
 The state machine never reads a stream's index, which may be on disk, so the proposer looks up offsets and log
 positions. Commands carry the stream's unique `number`, to detect that it was deleted and recreated meanwhile.
@@ -22,7 +22,7 @@ class StreamCall(Command, frozen=True):
 
 
 class OpenReader(StreamCall, frozen=True, tag=160):
-    """Make a consumer the only active instance of a named stream reader."""
+    """Make a consumer the only active one for a named stream reader."""
 
     name: str
     holder: bytes
@@ -36,7 +36,7 @@ class OpenReader(StreamCall, frozen=True, tag=160):
 
 
 class ReleaseReader(Command, frozen=True, tag=170):
-    """Free a reader name so that a standby can take over. There is no `caller`, as the session may have ended."""
+    """Let a standby consumer take over a named reader. There is no `caller`, as the session may have ended."""
 
     number: int
     name: str

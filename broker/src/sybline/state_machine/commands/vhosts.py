@@ -1,4 +1,4 @@
-"""Commands that manage virtual hosts and their policies (V-1 to V-7). Their tags are 112 to 127."""
+"""Commands that manage virtual hosts and their policies (V-1 to V-7). Their msgpack tags are 112 to 127."""
 
 from typing import ClassVar, TypeAlias
 
@@ -68,7 +68,10 @@ class DeletePolicy(Command, frozen=True, tag=115):
 
 
 class SetClaim(Command, frozen=True, tag=116):
-    """Set the controller that owns a name in a virtual host. An owner with an empty name removes the claim (M-7)."""
+    """Record which controller, such as the operator, manages a named object in a virtual host (M-7).
+
+    An owner with an empty name removes the record.
+    """
 
     caller: Caller
     name: str

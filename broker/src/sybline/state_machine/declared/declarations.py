@@ -1,4 +1,4 @@
-"""Encodes the original declaration of a queue or exchange, with ignored flags and untranslated arguments."""
+"""Encodes a queue's or exchange's AMQP declaration as sent, including flags and arguments that have no effect."""
 
 from collections.abc import Mapping
 from typing import Any

@@ -72,7 +72,7 @@ class Declared:
         return Declared(own, None, self.declaration, config, features)
 
     def upgrade(self, settings: Mapping[str, str]) -> "Declared":
-        """Convert a legacy declaration (state versions 1 to 4) to one with definitions, given the cluster settings."""
+        """Convert a legacy declaration (state versions 1 to 4) to QueueDefinitions, given the cluster settings."""
         return Declared.of(
             legacy_options.infer_definition(self.own, self.declaration, settings),
             legacy_options.infer_definition(self.original_options, self.declaration, settings),

@@ -107,7 +107,10 @@ def _apply_definition(
 
 
 def _choose_overflow(own: QueueOptions, declared: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
-    """Choose the overflow mode. A queue not declared over AMQP drops its oldest messages only if that was requested."""
+    """Return the overflow options that result from the queue's arguments and the policy's (`given`).
+
+    A queue without AMQP arguments switches to `drop_oldest` only if the policy says `drop-head`.
+    """
     overflow = declared.get("x-overflow") or given.get("x-overflow")
     if not declared:
         return {"overflow": "drop_oldest"} if overflow == "drop-head" and own.overflow == "reject" else {}

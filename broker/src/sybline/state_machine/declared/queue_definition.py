@@ -1,7 +1,7 @@
 """A queue's declaration, and `derive_options`, which computes its effective options (V-6, ADR-0025).
 
-Options have the names of `queue_options`. Arguments and policy keys have RabbitMQ's. The table of precedence is in
-`_option_sources_by_precedence`.
+Options use the names in `queue_options`, while arguments and policy keys use RabbitMQ's names.
+`_option_sources_by_precedence` defines which source wins.
 """
 
 from collections.abc import Callable, Mapping
@@ -187,7 +187,10 @@ def _policy_retention(definition: QueueDefinition, policy: PolicyKeys, above: Op
 
 
 def _stricter_limits(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
-    """For each limit in the policy, return the lower of it and the declared one. The built-in value means no limit."""
+    """For each limit in the policy, return the lower of the policy's value and the queue's declared value.
+
+    A value equal to its default in BUILT_IN counts as unlimited.
+    """
     of_policy = arguments.queue_options({f"x-{key}": policy.get(key) for key in policy_keys.LIMIT_KEYS})
     stated = definition.declared_options
     return {
@@ -203,7 +206,10 @@ def _stricter_flow_limits(definition: QueueDefinition, policy: PolicyKeys, above
 
 
 def _policy_dead_letter_target(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
-    """Return the policy's dead-letter target, or only its routing key if the queue states only an exchange."""
+    """Return the dead-letter exchange and routing key that the policy contributes.
+
+    If the queue declares its own exchange but no routing key, only the policy's routing key is used.
+    """
     exchange, key, has_empty_key = map(definition.declared_options.get, _TARGET)
     if definition.dead_letters or key:
         return {}
@@ -262,7 +268,10 @@ def _argument_options(definition: QueueDefinition, policy: PolicyKeys, above: Op
 
 
 def _lifted_default_limits(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
-    """Remove default length limits that would drop messages before the explicit limits are reached."""
+    """Disable the default length limits if a policy sets a length limit and overflow drops messages.
+
+    Otherwise a default limit could drop messages before the configured limit is reached.
+    """
     drops = _has_length_limit(above) and above.get("overflow", "reject") != "reject"
     return {name: NO_LIMITS[name] for name in _LENGTHS} if drops and not _LENGTH_KEYS.isdisjoint(policy) else {}
 

@@ -71,7 +71,7 @@ class QueueFeatures(Struct, frozen=True, kw_only=True, omit_defaults=True, forbi
 
     @property
     def keeps_routing_keys(self) -> bool:
-        """Return whether dead letters go to an exchange with the routing key that they came with (D-8)."""
+        """Return whether dead letters go to an exchange with their original routing key (D-8)."""
         return bool(self.dead_letter_exchange) and not (
             self.dead_letter_routing_key or self.empty_dead_letter_routing_key
         )

@@ -1,7 +1,7 @@
 """Records each session's recent account changes, so that a call whose response was lost is safe to retry (G-4).
 
 The newest RETRY_OPERATIONS_MAX operations of a session are kept for RETRY_WINDOW_MS of log time. This module only
-records that something was done; the decision checks whether the result still holds.
+records the operation. On a retry, the command handler checks that it has not been undone since.
 """
 
 from collections.abc import Iterator

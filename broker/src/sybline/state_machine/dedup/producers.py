@@ -1,8 +1,7 @@
-"""Deduplicates the frames of publish streams, so that a resent frame is stored once (T-2).
+"""Deduplicates the message batches (frames) of streaming publish RPCs, so that a resent one is stored once (T-2).
 
-A producer gives its frames increasing sequence numbers, and each frame names its predecessor, so one number per
-producer is enough. A frame whose predecessor is missing is rejected, because it must not overtake the frame that will
-be resent.
+Each frame carries an increasing sequence number and that of its predecessor, so only a producer's latest number must be
+stored. A frame whose predecessor is missing is rejected, to preserve order when the predecessor is resent.
 """
 
 from typing import Final
@@ -118,7 +117,11 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
 
 
 def _merge_rejections(rejected: tuple[PartRejected, ...], part: PartRejected) -> tuple[PartRejected, ...]:
-    """Append a frame part's rejections. Adjacent parts with identical ones are merged if those keys stored nothing."""
+    """Append the rejections of one part of a split batch.
+
+    They are merged with those of the preceding part if they are identical, and no message with the rejected routing
+    keys was stored.
+    """
     if not part.keys:
         return rejected
     last = rejected[-1] if rejected else None

@@ -33,7 +33,7 @@ class ProcessRow(Stored, frozen=True):
 
 
 class _ProcessReplies:
-    """The cached replies of one proposing process, from the sequence number `floor` on."""
+    """The cached replies of one proposing process. Those with a sequence number below `floor` were evicted."""
 
     __slots__ = ("floor", "last_ms", "replies", "weight")
 
@@ -146,7 +146,8 @@ class ReplyCache(ExpiringTable[int, _ProcessReplies]):
     def dump(self, expand: Expand = expand_rows) -> object:
         """Dump the cache for comparison.
 
-        A digest gets only the row count, as error texts vary between Python versions.
+        Digests for replica comparison cover only the row count, because cached error texts vary between Python
+        versions.
         """
         return super().dump() if expand is expand_rows else len(self.rows)
 

@@ -75,7 +75,7 @@ class _Ranges:
         return self.by_start[next(reversed(self.by_start))][1]
 
     def remember(self, start: int, end: int, now_ms: int) -> None:
-        """Add a range. Ranges that it overlaps become part of it."""
+        """Add a range, merging it with the ranges that it overlaps."""
         for other in self._overlapping_starts(start, end):
             other_end = self._remove(other)
             start, end = min(start, other), max(end, other_end)
@@ -112,7 +112,7 @@ class _Ranges:
         return end
 
     def evict_old_ranges(self, now_ms: int) -> None:
-        """Evict expired ranges and those above RETRY_IDS_MAX, oldest first. It evicts in bulk, as it needs a sort."""
+        """Evict expired ranges and those above RETRY_IDS_MAX, oldest first. Eviction is batched to amortize a sort."""
         oldest_ms = now_ms - limits.RETRY_WINDOW_MS
         if self.ids <= _max_remembered_ids() and self._first_ms() >= oldest_ms - _GRAIN_MS:
             return

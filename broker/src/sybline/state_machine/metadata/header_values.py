@@ -53,7 +53,7 @@ def list_cc_keys(headers: Mapping[str, Any]) -> list[str]:
 
 
 def header_decode_steps(stored: bytes) -> int:
-    """Return the cost of decoding a header set, in the steps that limit the routing work of a command."""
+    """Estimate the CPU cost of decoding these headers, which counts toward a command's limit on routing work."""
     return len(stored) // _BYTES_PER_STEP
 
 

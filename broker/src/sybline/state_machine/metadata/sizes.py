@@ -39,8 +39,9 @@ def average_size(size_bytes: int) -> int:
 def merge_size_runs(runs: Iterable[tuple[int, int]]) -> "Iterator[tuple[int, int, array[int] | None]]":
     """Merge consecutive (count, size) runs, and yield (count, size field, per-message sizes or None) for each result.
 
-    One run is far cheaper to lease and ack than one for each message. But memory is reserved by the average size of a
-    run, so large bodies keep their own runs. So do empty bodies, which readers would mistake for removed messages.
+    A merged run is far cheaper to lease and ack than one run per message. Large bodies are not merged with other sizes,
+    because memory is reserved by a run's average size. Nor are empty bodies, because a per-message size of 0 would be
+    read as a removed message.
     """
     equal: list[tuple[int, int]] = []
     for run in runs:
@@ -160,7 +161,7 @@ class PerMessageSizes:
             self._firsts.append(chunk.keys[0])
 
     def digest_rows(self, turn: int) -> list[Part]:
-        """Return the rows to hash in round `turn` of the state comparison between replicas."""
+        """Return the subset of rows to hash in round `turn` of the consistency check between replicas."""
         return select_window(self._chunks, (len(each.keys) for each in self._chunks), _Chunk.row, turn, are_large=True)
 
     def dump(self) -> list[tuple[int, bytes, int]]:

@@ -45,7 +45,7 @@ def _check_owner(subject: str, owner: Owner | None, *expected: str) -> Rejected 
 
 # --- queues ---
 def decide_set_queue_owner(state: State, _meta: Meta, command: SetQueueOwner) -> Decision:
-    """Decide a compare-and-set of a queue's owner (M-1). A dead-letter queue has the owner of its queue."""
+    """Handle a compare-and-set of a queue's owner (M-1). A dead-letter queue has the owner of its source queue."""
     rejected = authorise(state, command.caller, Action.CREATE_QUEUE, (command.queue,))
     if rejected is not None:
         return rejected
@@ -72,7 +72,7 @@ def decide_set_queue_owner(state: State, _meta: Meta, command: SetQueueOwner) ->
 
 
 def decide_delete_owned_queue(state: State, meta: Meta, command: DeleteOwnedQueue) -> Decision:
-    """Decide the deletion of a queue and its dead-letter queue by their owner (M-2)."""
+    """Handle the deletion of a queue and its dead-letter queue by their owner (M-2)."""
     delete = queues.decide_delete_queue(state, meta, DeleteQueue(command.caller, command.queue))
     if isinstance(delete, Reply):
         return delete
@@ -96,7 +96,7 @@ def decide_delete_owned_queue(state: State, meta: Meta, command: DeleteOwnedQueu
 
 # --- users ---
 def decide_apply_user(state: State, meta: Meta, command: ApplyUser) -> Decision:
-    """Decide ApplyUser, which creates or updates a user with this owner, roles and password (M-3, M-4)."""
+    """Handle ApplyUser, which creates or updates a user with this owner, roles and password (M-3, M-4)."""
     rejected = _check_apply_user(state, command) or _check_roles(state, command)
     rejected = rejected or identity_login.check_identities_unbound(state, command.username, command.identities)
     if rejected is not None:
@@ -220,7 +220,7 @@ def _set_roles(state: State, user: User, own: Role, others: tuple[str, ...], vho
 
 
 def decide_release_user(state: State, meta: Meta, command: ReleaseUser) -> Decision:
-    """Decide ReleaseUser, which removes a user's owner, or deletes the user and its per-user role (M-5)."""
+    """Handle ReleaseUser, which removes a user's owner, or deletes the user and its per-user role (M-5)."""
     rejected = authorise(state, command.caller, Action.DELETE_USER, ())
     if rejected is not None:
         return rejected

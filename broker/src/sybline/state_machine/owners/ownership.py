@@ -54,7 +54,7 @@ class Ownership:
             self.queues.remove(key)
 
     def release_user(self, name: str) -> None:
-        """Remove the owner of a user, if it has one, and with it the previous password."""
+        """Remove a user's owner, if any, and the previous password that is kept during a rotation."""
         if name in self.users:
             self.users.remove(name)
 
@@ -63,7 +63,7 @@ class Ownership:
         return name in self.users and self.users[name].is_held
 
     def clear_disabled_by_restore(self, name: str) -> None:
-        """Clear the mark that a restored user is waiting for its controller."""
+        """Clear the flag that disables a restored user until its controller reapplies it."""
         self.users.put(name, structs.replace(self.users[name], is_held=False))
 
     # --- checkpoints ---

@@ -111,7 +111,7 @@ _programs: Final = _Programs()
 
 
 def _estimate_cost(node: Node) -> tuple[int, int]:
-    """Return a regex node's worst-case cost as (outside a loop, inside a loop)."""
+    """Return a regex node's worst-case cost as (cost if run once, cost inside a `*` or `+` group)."""
     match node:
         case Group(branches):
             parts = [_estimate_cost(each) for branch in branches for each in branch] + [(1, _LOOP_WEIGHT)] * len(
@@ -165,7 +165,11 @@ def _build_sequence(nodes: Sequence[Node], *, is_forward: bool) -> Iterator[_Ste
 
 
 def _build_repeat(node: Repeat, *, is_forward: bool) -> Iterator[_Step]:
-    """Compile a quantifier. Each repetition gets its own steps, because a loop remembers visited positions."""
+    """Compile a quantifier to match functions.
+
+    The body is compiled anew for each repetition, because a nested `*` or `+` tracks the positions that it has visited,
+    and repetitions must not share that state.
+    """
     build = partial(_compile_node, node.body, is_forward=is_forward)
     if isinstance(node.body, Byte):  # It remembers nothing, and thousands of repetitions would be slow to build.
         build = partial(next, repeat(build()))
@@ -209,7 +213,10 @@ def _match_literal(text: bytes, at: int, subject: _Subject) -> int:
 
 
 def _match_byte_run_forward(table: bytes, at: int, subject: _Subject) -> int:
-    """Advance over runs of matching bytes. An addition's carry propagates from each position to the end of its run."""
+    """Match `[class]*`: return the bit mask of all positions reachable from the positions in `at`.
+
+    One integer addition does this, as its carry propagates through consecutive matching bytes.
+    """
     matching = subject.positions_matching(table)
     return at | ((at & matching) + matching) ^ matching
 

@@ -1,4 +1,7 @@
-"""Permission checks for role actions, publishing and consuming, including the reply queue exemption (F-12)."""
+"""Permission checks for role actions, publishing and consuming.
+
+RPC reply queues need no permission for their name (F-12).
+"""
 
 from collections.abc import Sequence
 from typing import Final
@@ -55,7 +58,7 @@ class Consume(Struct, gc=False):
 
 
 class AddToQueue(Struct, gc=False):
-    """The access list check for adding messages to a queue, as part of an action that is already allowed."""
+    """Checks only that the queue's access list allows the user as a producer. Roles are checked separately."""
 
     queue: str
     action: Action

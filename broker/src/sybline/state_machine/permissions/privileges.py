@@ -1,4 +1,7 @@
-"""Permission checks that have no role action: connecting, listing, and tag privileges (A-2, A-10, V-3)."""
+"""Permission checks that do not map to a single `Action` (A-2, A-10, V-3).
+
+They cover connecting, listing, and privileges from user tags.
+"""
 
 from collections.abc import Callable
 from typing import Final, Literal
@@ -31,7 +34,10 @@ _UNGUESSABLE: Final = (limits.SERVER_NAMED_PREFIX, limits.DIRECT_REPLY_TO + ".")
 
 
 class Connect(Struct):
-    """The permission check for connecting to a virtual host. A new, unconfigured user may use the default one."""
+    """The permission check for connecting to a virtual host.
+
+    A user who was never given permissions may connect to the default virtual host.
+    """
 
     vhost: int
     is_call: bool = False  # Only name it in a call, and so learn that it exists.
@@ -65,7 +71,10 @@ class SeeInListing(Struct):
 
 
 class DeclarePassively(Struct):
-    """The permission check for a passive AMQP declare. It is lenient, because clients declare at every start."""
+    """The permission check for a passive AMQP declare.
+
+    Permission to use the object is enough, because clients routinely check at startup that it exists.
+    """
 
     kind: Literal["queue", "exchange"]
     name: str
@@ -96,7 +105,7 @@ class Privilege(Struct, frozen=True):
 
 
 def may_connect(who: Subject) -> bool:
-    """Return whether the subject's user may connect to its virtual host."""
+    """Return whether the user `who.user` may connect to the virtual host `who.vhost`."""
     return Connect(who.vhost.number).check(who) is None
 
 
@@ -115,7 +124,7 @@ def _may_list_all(who: Subject) -> bool:
 def _may_use_management_route(who: Subject, *tags: str) -> bool:
     """Return whether the user has one of the `tags` that a management API route needs, or is exempt from tags.
 
-    Users with a role are exempt, and so are users whose tags were never activated.
+    Users with a role are exempt, and so are users whose tags have not been set since tag enforcement was introduced.
     """
     return who.has_role or not who.user.has_active_tags or not who.grants.tags.isdisjoint(tags)
 

@@ -50,8 +50,8 @@ class Subject(Struct, gc=False):
     ) -> Verdict:
         """Return a rejection unless a role or a permission pattern allows the action, and no role denies it.
 
-        `needs` overrides the permissions that the patterns must grant, and `by_roles` the verdict of the roles. By
-        default both are derived from `action` and `name`.
+        `needs` lists the configure, write or read permissions that RabbitMQ's regexes must grant. `by_roles` is a
+        precomputed result of the role check. By default both are derived from `action` and `name`.
         """
         grant, expressions = self.grants.get(action), self.grants.expressions
         if by_roles is UNSET and grant is not None:
@@ -83,7 +83,7 @@ class Subject(Struct, gc=False):
 
     @property
     def has_monotonic_denies(self) -> bool:
-        """Return whether the state version has the rule that adding a deny never allows more (A-12)."""
+        """Return whether this state version guarantees that adding a deny rule never widens access (A-12)."""
         return self.state.version >= versions.MONOTONIC_PERMISSIONS
 
     def role_allows(self, action: Action, name: str = "") -> bool:
@@ -95,7 +95,7 @@ class Subject(Struct, gc=False):
         return action in self.grants and self.grants[action].allows_all_with_prefix(prefix)
 
     def role_denies(self, action: Action, name: str) -> bool:
-        """Return whether a deny rule matches this name or a prefix of it. Here, `*` matches only the name `*`."""
+        """Return whether a deny rule matches `name` exactly or by prefix pattern. A lone `*` is not a wildcard here."""
         return any(each == action and (name in deny.names or deny.match(name)) for each, _, deny in self._rules())
 
     def _rules(self) -> Iterator[Rule]:

@@ -112,7 +112,10 @@ def _check_forwarding(who: Subject, source: str, exchange: str, by_roles: Verdic
 
 
 def _check_forwarding_target(who: Subject, exchange: str, key: str) -> Verdict:
-    """Return a rejection unless roles allow forwarding to this target. An empty `key` needs all routing keys."""
+    """Return a rejection unless the user's roles allow forwarding messages to this exchange and routing key.
+
+    An empty `key` requires permission for all routing keys.
+    """
     if exchange == BY_QUEUE_NAME:  # Any queue may get that name later, whatever its routing keys are.
         key, may_create = "", who.role_allows_prefix(_CREATE, "")
     else:
@@ -167,7 +170,8 @@ class SendAmqpMethod(Struct):
     """The permission check for every AMQP declare or bind, even one that changes nothing.
 
     A user without a role needs matching permission patterns, as in RabbitMQ, even with the administrator tag. A user
-    with a role may redeclare objects that they could not create. An actual change is checked again by its command.
+    with a role may redeclare objects that they could not create. If the method does change something, the resulting
+    command has its own permission check.
     """
 
     action: Action

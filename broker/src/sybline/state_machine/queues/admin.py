@@ -46,7 +46,7 @@ from sybline.state_machine.vhosts import shares
 
 # --- queues ---
 def decide_declare_queue(state: State, meta: Meta, command: DeclareQueue) -> Decision:
-    """Decide CreateQueue, with the dead-letter queue and the binding (Q-1)."""
+    """Handle CreateQueue, which also creates the queue's binding and, if requested, its dead-letter queue (Q-1)."""
     rejected = decide(state, command.caller, DefineQueue(command))
     if rejected is not None:
         return rejected
@@ -73,7 +73,7 @@ def decide_declare_queue(state: State, meta: Meta, command: DeclareQueue) -> Dec
 
 
 def _decide_redeclaration(state: State, queue: Queue, config: QueueConfig, command: DeclareQueue) -> Decision:
-    """Decide the redeclaration of an existing queue (Q-3), which restarts a temporary queue's idle timer (F-10)."""
+    """Handle the redeclaration of an existing queue (Q-3), which restarts a temporary queue's idle timer (F-10)."""
     if subscriptions.is_locked_for(queue, command.caller):
         return Rejected(Reason.QUEUE_LOCKED, queue.name)
     has = options.upgrade_declaration(state, queue.declared)
@@ -107,8 +107,9 @@ def _find_declaration_mismatch(
 ) -> Rejected | None:
     """Return a rejection for the first requested limit or routing key that differs from the queue's, or None.
 
-    `has` may be the queue's original limits, so that clients can still redeclare it after an administrator changed them
-    (Q-9). Values are compared literally; `service.declarations` handles equivalent encodings.
+    `has` holds the limits to compare with. They may be the queue's original limits, so that clients can still redeclare
+    it after an administrator changed them (Q-9). Values must be identical; `service.declarations` handles different
+    values that mean the same.
     """
     fields = (
         ("size", has.size, config.size),
@@ -142,7 +143,10 @@ def _create_queue(state: State, command: DeclareQueue, declared: Declared) -> An
 
 
 def _attach_dead_letter_queue(state: State, queue: Queue) -> None:
-    """Create a new queue's dead-letter queue, or adopt an existing one even if it exceeds its new limit (D-6)."""
+    """Create a new queue's dead-letter queue, or reuse an existing one (D-6).
+
+    A reused queue gets the new queue's length limits, and keeps its messages even if they exceed them.
+    """
     config = QueueConfig(queue.config.size, NO_RETRY_LIMIT, dead_letter=False, max_bytes=queue.config.max_bytes)
     name = queue.name + limits.DEAD_LETTER_SUFFIX
     letters = state.vhosts[queue.vhost].queues.get(name)
@@ -159,7 +163,10 @@ def _attach_dead_letter_queue(state: State, queue: Queue) -> None:
 
 
 def decide_configure_queue(state: State, meta: Meta, command: ConfigureQueue) -> Decision:
-    """Decide new options for a queue (Q-9). A dead-letter queue never limits the attempts of its messages (D-3)."""
+    """Handle ConfigureQueue, which changes a queue's options (Q-9).
+
+    A dead-letter queue never gets a limit on delivery attempts (D-3).
+    """
     rejected = decide(state, command.caller, DefineQueue(command))
     if rejected is not None:
         return rejected
@@ -214,7 +221,7 @@ def reconfigure(state: State, queue: Queue, command: ConfigureQueue) -> Declared
 
 
 def decide_delete_queue(state: State, meta: Meta, command: DeleteQueue) -> Decision:
-    """Decide DeleteQueue (Q-4, Q-5)."""
+    """Handle DeleteQueue (Q-4, Q-5)."""
     rejected = authorise(state, command.caller, Action.DELETE_QUEUE, (command.queue,))
     if rejected is not None:
         return rejected
@@ -234,7 +241,7 @@ def decide_delete_queue(state: State, meta: Meta, command: DeleteQueue) -> Decis
 
 
 def decide_purge(state: State, meta: Meta, command: Purge) -> Decision:
-    """Decide Purge, which removes all messages or the listed ones. Leased ones stay unless `include_leased` (Q-7)."""
+    """Handle Purge, which removes all messages or the listed ones. Leased ones stay unless `include_leased` (Q-7)."""
     rejected = authorise(state, command.caller, Action.PURGE_QUEUE, (command.queue,))
     if rejected is not None:
         return rejected
@@ -300,7 +307,7 @@ def _check_binding_limits(state: State, command: DeclareQueue | Bind) -> Rejecte
 
 
 def decide_bind(state: State, meta: Meta, command: Bind) -> Decision:
-    """Decide Bind (the AddRoutingKey RPC), which binds a queue to a key of the default exchange (R-3)."""
+    """Handle Bind (the AddRoutingKey RPC), which binds a queue to a key of the default exchange (R-3)."""
     rejected = authorise(state, command.caller, Action.ADD_ROUTING_KEY, (command.queue, command.routing_key))
     if rejected is not None:
         return rejected
@@ -321,7 +328,7 @@ def decide_bind(state: State, meta: Meta, command: Bind) -> Decision:
 
 
 def decide_unbind(state: State, meta: Meta, command: Unbind) -> Decision:
-    """Decide Unbind (the DeleteRoutingKey RPC). An ordinary queue must keep at least one routing key (R-4, R-6)."""
+    """Handle Unbind (the DeleteRoutingKey RPC). An ordinary queue must keep at least one routing key (R-4, R-6)."""
     rejected = authorise(state, command.caller, Action.DELETE_ROUTING_KEY, (command.queue, command.routing_key))
     if rejected is not None:
         return rejected
@@ -342,7 +349,7 @@ def decide_unbind(state: State, meta: Meta, command: Unbind) -> Decision:
 
 # --- access lists ---
 def decide_set_queue_access(state: State, meta: Meta, command: SetQueueAccess) -> Decision:
-    """Decide the replacement of a queue's access list."""
+    """Handle the replacement of a queue's access list."""
     rejected = authorise(state, command.caller, Action.MANAGE_QUEUE_ACCESS, ())
     if rejected is not None:
         return rejected

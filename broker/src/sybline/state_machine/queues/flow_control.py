@@ -1,4 +1,6 @@
-"""Updates a queue's throttle and group scheduling from its options (F-14 to F-18). `leasing.py` enforces them.
+"""Applies a queue's flow-control options, such as rate and unacked limits (F-14 to F-18).
+
+`leasing.py` enforces them.
 
 These functions mutate the state while a command is applied, and cannot fail.
 """
@@ -17,7 +19,7 @@ SWEPT_PER_TICK_MAX: Final = 1_000  # Rows of marks. Each takes up to 20 us.
 
 
 def apply_flow_options(state: State, queue: Queue, before: QueueFeatures) -> None:
-    """Apply a queue's new flow-control options. Ticks apply a changed group limit to the existing groups."""
+    """Apply a queue's new flow-control options. A changed `group_max_unacked` reaches existing groups in batches."""
     queue.mark_dirty()
     options = queue.options
     if options.group_max_unacked != before.group_max_unacked:
@@ -35,7 +37,7 @@ def apply_flow_options(state: State, queue: Queue, before: QueueFeatures) -> Non
 
 
 def apply_changed_group_limits(state: State) -> None:
-    """Apply changed group limits to a batch of groups during a tick, longest-waiting queue first."""
+    """Apply a changed `group_max_unacked` to the next batch of message groups, longest-waiting queue first."""
     left = SWEPT_PER_TICK_MAX
     while left > 0 and (queue := state.timers.sweeps.first_due(state.now_ms)) is not None:
         left -= 1 + _apply_group_limit(state, queue, left)

@@ -1,8 +1,9 @@
 """Finds the message bodies that the queues still need. Storage may delete all others.
 
 A body is live while any queue references it. All queues are scanned at one moment, because separate scans could miss a
-message that moves between queues. A dead body never becomes live again, so a stale result is safe. `runs_max` bounds
-the work, apart from a small cost per non-empty queue.
+message that moves between queues. A dead body never becomes live again, so a stale result is safe. `runs_max` limits
+the number of runs (ranges of consecutive messages) in the result. This bounds the work, apart from a small cost per
+non-empty queue.
 """
 
 from array import array
@@ -30,7 +31,7 @@ _IsMoved = Callable[[int], bool]  # by key
 
 
 class LiveRuns(NamedTuple):
-    """The live messages of a range, as disjoint runs in position order."""
+    """The messages whose bodies are still referenced, as disjoint ranges sorted by log position."""
 
     positions: "array[int]"
     counts: "array[int]"
@@ -42,7 +43,7 @@ class LiveRuns(NamedTuple):
 
 
 class _LiveRunCollector:
-    """The live runs found so far, complete up to the position `end`, which is lowered if there are too many."""
+    """Collects the ranges of referenced bodies below the log position `end`. With too many ranges, `end` is lowered."""
 
     __slots__ = ("budget", "end", "left", "parts")
 
@@ -53,14 +54,17 @@ class _LiveRunCollector:
 
     @property
     def runs_max(self) -> int:
-        """Return how many runs the next message list may add.
+        """Return how many ranges the next scanned message list may add.
 
-        There is a minimum, because truncating one list shortens the position range of the whole result.
+        Each list gets a minimum even if the budget is used up, because truncating one list lowers `end` for all lists.
         """
         return max(self.left, self.budget // (len(self.parts) + 1), _RUNS_EACH_MIN)
 
     def add(self, rows: list[_Row]) -> None:
-        """Add one message list's live runs. An extra row beyond `runs_max` marks truncation, and lowers `end`."""
+        """Add the referenced ranges of one message list.
+
+        If there are more than `runs_max`, drop the last one and lower `end` to its start.
+        """
         if len(rows) > self.runs_max:
             self.end = min(self.end, rows.pop()[0])
         if rows:
@@ -69,7 +73,7 @@ class _LiveRunCollector:
 
 
 def live_bodies(state: State, start: int, end: int, runs_max: int) -> LiveRuns:
-    """Return the live messages with a position in [start, end).
+    """Return the live messages with a log position in [start, end).
 
     If they need more than about `runs_max` runs, the result covers only a non-empty prefix of the range.
     """
@@ -105,7 +109,7 @@ def needs_body(state: State, start: int, end: int) -> bool:
 
 
 def _scan_queue(queue: Queue, start: int, found: _LiveRunCollector) -> None:
-    """Add the messages of each list of a queue. A moved message's position comes from its move record."""
+    """Add the bodies that a queue references to `found`. For moved messages, `queue.moves` has the log positions."""
     is_moved = queue.moves.is_moved if len(queue.moves) else None
     if len(queue.moves) < queue.total:  # else all were moved in, as to most dead-letter queues
         for fresh, _ in queue.levels:

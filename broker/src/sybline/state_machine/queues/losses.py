@@ -62,6 +62,9 @@ class DeletedQueues:
                     add_count(total, reason, messages)
 
     def pop_counters(self, next_number: int) -> dict[int, QueueCounters]:
-        """Return the counters and reset them. Queues numbered below `next_number` count as scraped from now on."""
+        """Return the counters and reset them.
+
+        `next_number` is the number that the next new queue will get; it identifies queues created after this scrape.
+        """
         taken, self._counters, self._first_unseen = self._counters, {}, next_number
         return taken

@@ -1,4 +1,4 @@
-"""Finds and discards the messages whose bodies no member has (ADR-0034).
+"""Finds and discards the messages whose bodies are missing or damaged on every member (ADR-0034).
 
 A queue removes such messages. A stream keeps their offsets, and its readers count them as missed.
 """
@@ -50,7 +50,7 @@ def _find_keys(queue: Queue, start: int, end: int) -> Iterator[Range]:
 
 
 def decide_discard_lost(state: State, _meta: Meta, command: DiscardLost) -> Decision:
-    """Decide one batch of `sybline lost-messages --discard`."""
+    """Handle one batch of `sybline lost-messages --discard`."""
     if (rejected := authorise(state, command.caller, Action.MANAGE_CLUSTER, ())) is not None:
         return rejected
     if (queue := state.numbers.get(command.number)) is None:

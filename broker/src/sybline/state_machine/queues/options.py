@@ -31,7 +31,7 @@ def upgrade_declaration(state: State, declared: Declared) -> Declared:
 
 
 def redefine_queue(state: State, queue: Queue, declared: Declared, caller: Caller) -> None:
-    """Replace the definition of a queue. With another type, it may match other policies."""
+    """Replace a queue's definition, and match the policies again, because they depend on the queue type."""
     matched = queue.policies
     if state.version >= versions.QUEUE_DEFINITIONS:
         matched, _ = match_policies(state.vhosts[queue.vhost].policies, queue, declared)
@@ -44,7 +44,7 @@ def recompute_options(state: State, queue: Queue) -> None:
 
 
 def apply_matching_policies(state: State, queue: Queue, *, is_new: bool = False) -> int:
-    """Apply the policies that currently match a queue, and return the cost in matching steps."""
+    """Apply the matching policies, and return the estimated work, including option changes and dead-letter moves."""
     declared = upgrade_declaration(state, queue.declared)
     matched, steps = match_policies(state.vhosts[queue.vhost].policies, queue, declared)
     if matched == queue.policies and declared is queue.declared:
@@ -55,7 +55,7 @@ def apply_matching_policies(state: State, queue: Queue, *, is_new: bool = False)
 
 
 def match_policies(policies: Policies, queue: Queue, declared: Declared) -> tuple[PolicyMatch, int]:
-    """Return the policies that match a queue, and the cost in matching steps.
+    """Return the policies that match a queue, and the estimated CPU cost of matching them.
 
     Policies do not apply to a queue's built-in dead-letter queue, or to a direct reply-to queue.
     """

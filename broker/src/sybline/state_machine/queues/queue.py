@@ -37,7 +37,7 @@ _PageNumbers: TypeAlias = bytes  # a column
 
 
 class QueueCounters(Struct, array_like=True, forbid_unknown_fields=True):
-    """The counts of a queue since it was created. They are exact, and the same on every member."""
+    """A queue's cumulative counters since its creation. They are exact, and the same on every member."""
 
     published: int = 0
     moved_in: int = 0  # by dead-lettering or redrive
@@ -60,12 +60,12 @@ class QueueCounters(Struct, array_like=True, forbid_unknown_fields=True):
 
 
 def add_count(counters: dict[str, int], reason: str, messages: int) -> None:
-    """Add to a counter by reason."""
+    """Add `messages` to the counter for `reason`."""
     counters[reason] = counters.get(reason, 0) + messages
 
 
 class PendingOverflowDrops(Stored, frozen=True):
-    """The excess messages that a full queue must still drop, because a log entry's work budget ran out (F-7)."""
+    """The overflow drops that a full queue has deferred, because they exceeded one log entry's work limit (F-7)."""
 
     since_ms: int
     messages: int
@@ -259,7 +259,7 @@ class Queue(QueueMessages):
 
     @property
     def is_capped_by_low_disk(self) -> bool:
-        """Return whether it is a stream whose limits are lowered while disk space is low."""
+        """Return whether this is a stream that is capped at its current size because disk space is low."""
         return self.history is not None and self.history.held_at is not None
 
     def count_rejected(self, reason: str, messages: int, now_ms: int) -> None:
@@ -393,7 +393,10 @@ class Queue(QueueMessages):
 
     @classmethod
     def decode(cls, page: bytes, reader: PageReader) -> tuple["Queue", str]:
-        """Return the queue of a page, and the name of its source if it is a dead-letter queue."""
+        """Decode a queue from its checkpoint page.
+
+        Also return its source queue's name, if it is a dead-letter queue.
+        """
         saved = _page_decoder.decode(page)
         queue = cls(saved.number, saved.name, _decode_declared(saved), saved.dead_letter_of, saved.vhost)
         queue.config, queue.surplus = saved.config, saved.surplus

@@ -1,7 +1,7 @@
-"""Removes messages from a queue and counts the reason (G-3), or parks them as dead letters (D-4).
+"""Removes messages from a queue and counts them by reason (G-3), or holds them for later dead-lettering (D-4).
 
-These functions mutate the state and cannot fail. Before `remove` or `park`, the caller must take the range out of the
-list of its current state, such as ready or leased.
+These functions mutate the state and cannot fail. Before `remove` or `park`, the caller must take the messages out of
+the list that holds them, such as the ready or the leased list.
 """
 
 from typing import Final, Literal
@@ -45,7 +45,10 @@ def remove(
 
 
 def detach_in_any_state(state: State, queue: Queue, span: MessageRange) -> None:
-    """Detach messages from the list of their current state. The caller must then retry waiting dead letters."""
+    """Take messages out of whichever list holds them (ready, leased and so on).
+
+    The caller must then retry the queue's pending dead letters, which these messages may have blocked.
+    """
     if (leased := queue.leased.range_or_gap_at(span.key, span.end)[1]) is not None:
         queue.end_lease(leased)
     elif queue.parked.spans.at(span.key) is not None:
@@ -56,7 +59,10 @@ def detach_in_any_state(state: State, queue: Queue, span: MessageRange) -> None:
 
 
 def park(state: State, queue: Queue, span: MessageRange, reason: str) -> None:
-    """Park dead letters in their source queue until they can move. They stop blocking their groups (F-8)."""
+    """Hold dead letters in their source queue until a target accepts them.
+
+    Later messages of the same ordering group can then be delivered (F-8).
+    """
     queue.park(span, reason)
     if state.version >= versions.WAIT_LISTS:
         state.waits.wake(queue.number)  # A queue that drops its oldest does not count them while they can move.

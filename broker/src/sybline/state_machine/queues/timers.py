@@ -1,4 +1,7 @@
-"""Schedules the queues that have due work of one kind, round-robin. Only the round-robin order is checkpointed."""
+"""Per-queue timers, with one heap per task (delays, expiry, retention and so on).
+
+Due queues are served round-robin; only that order is checkpointed.
+"""
 
 from collections.abc import Callable, Mapping
 from heapq import heapify, heappop, heappush
@@ -10,12 +13,12 @@ _STALE_ENTRIES: Final = 1024
 
 
 class Timers:
-    """A heap of queues by due time. Call `arm` when work is added; postponed or removed work is detected lazily."""
+    """A heap of queues by deadline. Call `arm` for a new deadline; postponed or removed ones are detected lazily."""
 
     __slots__ = ("_armed", "_due_of", "_heap", "_numbers", "served")
 
     def __init__(self, numbers: Mapping[int, Queue], due_of: Callable[[Queue], int | None]) -> None:
-        """`numbers` has the existing queues. `due_of` returns when a queue has work, or None if it has none."""
+        """`numbers` maps queue numbers to queues. `due_of` returns a queue's next deadline in ms, or None."""
         self._numbers = numbers
         self._due_of = due_of
         self._armed: dict[int, int] = {}  # The time of each queue's valid entry.
@@ -39,7 +42,7 @@ class Timers:
             heapify(self._heap)
 
     def next_due_ms(self) -> int | None:
-        """Return the time of the earliest work, or None if there is none."""
+        """Return the earliest deadline of any queue, or None if there is none."""
         while self._heap:
             armed_ms, number = self._heap[0]
             is_valid, queue = self._armed.get(number) == armed_ms, self._numbers.get(number)
@@ -53,15 +56,15 @@ class Timers:
         return None
 
     def first_due(self, now_ms: int) -> Queue | None:
-        """Return the queue whose work is due earliest, or None if no work is due by `now_ms`."""
+        """Return the queue with the earliest deadline, or None if no deadline has passed by `now_ms`."""
         due_ms = self.next_due_ms()
         return None if due_ms is None or due_ms > now_ms else self._numbers[self._heap[0][1]]
 
     def serve_round_robin(self, now_ms: int, budget: int, work: Callable[[Queue, int], int]) -> int:
-        """Share a budget between the queues that are due, and return how much of it was used.
+        """Run `work` on the due queues round-robin, for up to `budget` units in total, and return the units used.
 
-        `work(queue, limit)` does up to `limit` units of work and returns how many. A queue that has more work goes
-        behind all that are due now, so its backlog delays another queue by one round at most.
+        `work(queue, limit)` does up to `limit` units of work and returns how many. A queue with work left moves behind
+        all other due queues, so its backlog delays them by one round at most.
         """
         taken: list[Queue] = []
         while len(taken) < budget and (first := self.first_due(now_ms)) is not None:
@@ -85,7 +88,7 @@ class Timers:
         return budget - left
 
     def reset_round_robin(self) -> None:
-        """Reset the round-robin order after the clock was set, so that only due times count."""
+        """Reset the round-robin order after a clock correction, so that queues are ordered by deadline alone."""
         served, self.served = self.served, {}
         for number in served:
             self.arm(self._numbers[number])
@@ -97,7 +100,7 @@ class Timers:
 
 
 class QueueTimers(NamedTuple):
-    """The timers of each kind of work."""
+    """One timer heap per queue maintenance task, such as delayed delivery, expiry and stream retention."""
 
     delays: Timers  # These three are in timer time.
     schedules: Timers

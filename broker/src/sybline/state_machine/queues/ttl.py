@@ -1,4 +1,4 @@
-"""Removes messages whose TTL has ended, wherever they are in their queue (F-4). `storing.py` sets the times."""
+"""Removes messages whose TTL has expired, anywhere in their queue (F-4). `storing.py` sets the expiry times."""
 
 from functools import partial
 from itertools import islice
@@ -24,7 +24,7 @@ def has_expired(state: State, queue: Queue) -> bool:
 
 
 def expire_due(state: State) -> None:
-    """Remove expired messages within the entry's work budget.
+    """Remove expired messages, up to the work limit of one log entry.
 
     Queues are served round-robin, or before version 4 by due time.
     """
@@ -76,10 +76,10 @@ def _expire_first(state: State, queue: Queue, budget: int) -> int:
 
 
 def _expiry_batch_size(state: State, queue: Queue, key: int, messages: int, budget: int) -> tuple[int, int]:
-    """Return how many messages from `key` on expire in one step, and the units of work that this takes.
+    """Return how many messages from `key` on to expire at once, and how much of the work limit `budget` that uses.
 
-    From state version 4 on, dead letters over the per-entry move limit wait as a single range, so they do not delay the
-    expiry of later messages.
+    From state version 4 on, dead-lettering adds no cost per message: messages that this log entry cannot move are set
+    aside as a single range, so they do not delay the expiry of later messages.
     """
     if messages == 1:
         return 1, 1

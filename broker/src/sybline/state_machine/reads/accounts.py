@@ -85,7 +85,7 @@ class AccountReads:
         return None if session is None else session.login
 
     def session_caller(self, consumer: bytes) -> Caller | None:
-        """Return the caller of a session, in the virtual host of its connection, or None if it has ended."""
+        """Return the user, virtual host and id of the session `consumer`, or None if it has ended."""
         session = self._state.sessions.get(consumer)
         return None if session is None else Caller(session.user, consumer).in_vhost(session.vhost)
 
@@ -102,7 +102,7 @@ class AccountReads:
         return NO_PERMISSION if needs_permissions and access.decide(self._state, identity, LOG_IN) else None
 
     def preview_login(self, login: VerifiedLogin) -> dict[int, tuple[listing.ListedUser, list[str]]] | Rejected:
-        """Map each virtual host to the user and operations that a login would get, or return a rejection."""
+        """Dry-run a login: map each virtual host to (user, allowed operations), or return a rejection."""
         state = self._state
         if isinstance(found := identity_login.find_user(state, login), Rejected):
             return found
@@ -115,11 +115,17 @@ class AccountReads:
         return shown
 
     def next_session_start_ms(self) -> int:
-        """Return the start time for an external session. Call this before the password is checked."""
+        """Return the start time for a session that is stored in Redis.
+
+        Call this before verifying the password, so that a concurrent revocation covers the session.
+        """
         return self._state.outside.next_session_start_ms(self._state.now_ms)
 
     def password_caller(self, credential: Credential) -> Caller | None:
-        """Return the Caller for password-authenticated requests, or None if all its session ids are revoked."""
+        """Return the user and session id for requests that carry a password instead of a token.
+
+        The id is one of a fixed number of candidates per user. Return None if all of them are revoked.
+        """
         consumer = self._state.outside.consumer_id_for_password_auth(credential.username, credential.epoch)
         return None if consumer is None else Caller(credential.username, consumer)
 
@@ -160,7 +166,7 @@ class AccountReads:
         return 0 if session is None else session.tokens[token_hash]
 
     def session_count(self) -> int:
-        """Return the number of sessions, those within their resume window included."""
+        """Return the number of sessions, including those whose tokens have expired but that can still be resumed."""
         return len(self._state.sessions)
 
     def user_names(self) -> tuple[str, ...]:

@@ -152,7 +152,7 @@ class StateReads:
         return self._state.requests.replies_of(origin)
 
     def next_due_ms(self) -> int | None:
-        """Return the log time at which a Tick has work, or None if nothing is scheduled."""
+        """Return the log time of the earliest pending timer, or None if there is none."""
         return expiry.next_due_ms(self._state)
 
     def live_bodies(self, start: int, end: int, runs_max: int) -> LiveRuns:
@@ -163,7 +163,7 @@ class StateReads:
         return live_bodies.live_bodies(self._state, start, end, runs_max)
 
     def needs_body(self, start: int, end: int) -> bool:
-        """Return whether the body of any message with a position in [start, end) is needed."""
+        """Return whether a queue still references any message body with a log position in [start, end)."""
         return live_bodies.needs_body(self._state, start, end)
 
     def has_leasable_messages(
@@ -171,8 +171,8 @@ class StateReads:
     ) -> bool | None:
         """Return whether a lease command could lease or renew anything (Q-8), or None if the queue is unknown.
 
-        `now_ms` is this member's estimate of log time. Without it, messages that are withheld from the consumer (N-6)
-        count too. For `is_repeated`, see `LeaseMessages`.
+        `now_ms` is this member's estimate of log time. Without it, messages that the consumer has just nacked and may
+        not get again yet (N-6) also count as leasable. For `is_repeated`, see `LeaseMessages`.
         """
         found = self._state.queues.get(queue)
         if found is None:
@@ -212,11 +212,14 @@ class StateReads:
         return found.moves.body_position(key) if found is not None and 0 <= key < COPY else None
 
     def has_dead_letters_awaiting_routing_keys(self) -> bool:
-        """Return whether dead letters are parked until `RouteDeadLetters` supplies their routing keys (D-8)."""
+        """Return whether any dead letters are waiting for the leader to read their routing keys from the log (D-8)."""
         return wait_lists.ROUTING_KEYS in self._state.waits.lists
 
     def dead_letters_awaiting_routing_keys(self, most: int) -> tuple[int, list[tuple[int, int]]]:
-        """Return the next queue whose dead letters await routing keys, and their (order key, position) pairs."""
+        """Return the next queue with dead letters whose routing keys must be read from the log.
+
+        Also return the (sort key, log position) of up to `most` of them.
+        """
         number = next(iter(self._state.waits.lists[wait_lists.ROUTING_KEYS]))
         return number, dead_letter_routes.parked_without_routing_data(self._state, self._state.numbers[number], most)
 
@@ -234,16 +237,19 @@ class StateReads:
         return [] if found is None else predict_next_deliveries(found, index, cache_bytes)
 
     def ready_messages(self, queue: QueueKey) -> int | None:
-        """Return how many messages could be leased without the queue's throttle, or None if the queue is unknown."""
+        """Return how many messages are deliverable, ignoring pause, rate limit and `max_unacked`.
+
+        Return None if the queue is unknown.
+        """
         found = self._state.queues.get(queue)
         return None if found is None else found.ready if found.turns is None else found.deliverable
 
     def lease_scheduling_info(
         self, queue: QueueKey
     ) -> tuple[int, int, Mapping[bytes, tuple[int, int, int]], bool] | None:
-        """Return (ready count, total deliveries, announced consumers, has flow control) for the lease scheduler.
+        """Return the inputs for sharing a queue's deliveries among members, or None if the queue is unknown.
 
-        Return None if the queue is unknown.
+        They are (ready count, cumulative deliveries, waiting consumers by broker process, whether flow control is on).
         """
         found = self._state.queues.get(queue)
         if found is None:
@@ -266,9 +272,9 @@ class StateReads:
     def with_dead_letter_info(
         self, queue: QueueKey, deliveries: Sequence[Delivery]
     ) -> tuple[Sequence[Delivery], Mapping[int, DeadLetterInfo]]:
-        """Return the deliveries, and the dead-letter metadata by delivery position.
+        """Return the deliveries, and their dead-letter metadata keyed by each delivery's first message id.
 
-        Deliveries are split so that all messages of one have the same metadata.
+        A delivery is a range of messages. It is split wherever the metadata changes.
         """
         found = self._state.queues.get(queue)
         if found is None or not found.read_only_counters.moved_in or not len(found.moves):
@@ -293,7 +299,7 @@ class StateReads:
         return self._state.producers.last_sequence(self._state.accounts.dedup_namespace_of(caller), producer)
 
     def redrive_requires_message_ids(self, queue: QueueKey) -> bool:
-        """Return whether a queue can be redriven, but only by the ids of its dead letters (D-7)."""
+        """Return whether a redrive must list message ids, because this ordinary queue holds dead letters (D-7)."""
         found = self._state.queues.get(queue)
         return found is not None and redrive.has_exchange_routed_dead_letters(self._state, found)
 
@@ -306,16 +312,19 @@ class StateReads:
         return VhostReads(self._state, number)
 
     def vhost_number(self, name: str) -> int | None:
-        """Return the number of the virtual host with a name, which is empty for the default one."""
+        """Return the number of the virtual host called `name`, or None. The default virtual host's name is ""."""
         found = self._state.named_vhosts.get(name)
         return None if found is None else found.number
 
     def vhost_names(self) -> dict[int, str]:
-        """Return the name of each virtual host that is not deleted, by number. That of the default one is empty."""
+        """Map the number of each existing virtual host to its name. The default virtual host's name is ""."""
         return {each.number: name for name, each in self._state.named_vhosts.items()}
 
     def traffic_by_vhost(self) -> dict[int, int]:
-        """Return a counter per virtual host that grows with publishes and acks, or {} unless several have queues."""
+        """Return an activity counter per virtual host, which grows with publishes and acks.
+
+        Return {} if fewer than two virtual hosts have queues.
+        """
         used = [each for each in self._state.vhosts.values() if each.queues]
         return {
             vhost.number: sum(
@@ -325,7 +334,7 @@ class StateReads:
         }
 
     def may_route_by_headers(self, vhost: int, sets: Sequence[bytes]) -> bool:
-        """Cheaply return whether routing could depend on any of these header sets."""
+        """Cheaply return whether routing could depend on any of the encoded message headers in `sets`."""
         found = self._state.vhosts.get(vhost)
         return found is not None and destinations.may_route_by_headers(found, sets)
 
@@ -370,7 +379,7 @@ class StateReads:
         return {queue.number: totals_of(queue.read_only_counters) for queue in self._state.queues.values()}
 
     def body_bytes(self) -> int:
-        """Return the bytes of all bodies that queues hold; one in several queues counts in each."""
+        """Return the total body bytes of all queues. A body that several queues share counts once per queue."""
         return sum(queue.bytes for queue in self._state.queues.values())
 
     def queue(self, queue: QueueKey) -> QueueStats | None:
@@ -379,7 +388,7 @@ class StateReads:
         return None if found is None else _stats(found)
 
     def peek(self, queue: QueueKey, after: int, holder: bytes = b"") -> Iterator[PeekedMessage]:
-        """Yield the messages of an existing queue whose key is above `after`. Consume them before the next await.
+        """Yield an existing queue's messages with a sort key above `after`. Finish iterating before the next await.
 
         With `holder`, only the messages that this consumer leases are yielded.
         """
@@ -417,7 +426,7 @@ class StateReads:
         )
 
     def leases_of_process(self, process: bytes) -> Iterator[tuple[Caller, int]]:
-        """Yield each consumer of a member process that leases messages, with its number of leased ranges."""
+        """Yield each consumer of a broker process that has unacked messages, with its number of message ranges."""
         for session, _, holding in leasing.lease_records_of_process(self._state, process):
             if session.tokens:
                 yield Caller(session.user, session.consumer), len(holding.deadlines)

@@ -17,7 +17,10 @@ class SubscriptionReads:
     _state: State
 
     def check_fetch(self, queue: QueueKey, login: bytes = b"") -> Rejected | None:
-        """Return a rejection if the queue exists and serves only consumers with a subscription (F-9, F-11, F-13)."""
+        """Return a rejection if the queue forbids polling, as with an exclusive or single active consumer.
+
+        See F-9, F-11 and F-13. An unknown queue is not rejected.
+        """
         found = self._state.queues.get(queue)
         if found is not None and found.history is not None:
             return Rejected(Reason.NOT_FOR_STREAMS, found.name, ("this call; read it from an offset instead",))
@@ -62,22 +65,25 @@ class SubscriptionReads:
         return b"" if found is None or found.subscribers is None else found.subscribers.connection
 
     def has_owner_disconnected(self, queue: QueueKey) -> bool:
-        """Return whether the connection of an exclusive queue has ended, so that a tick will delete the queue."""
+        """Return whether an exclusive queue's connection has closed, so that the queue is about to be deleted."""
         owner = self.owning_connection(queue)
         return bool(owner) and self._state.sessions.has_ended(owner)
 
     def last_renewal_ms(self, process: bytes) -> int | None:
-        """Return when a member process last renewed its connections and subscriptions, or None if it has none."""
+        """Return when a broker process last renewed the lease that keeps its connections and subscriptions alive.
+
+        Return None if it has no such lease.
+        """
         until_ms = self._state.subscribing.get(process)
         return None if until_ms is None else until_ms - limits.SUBSCRIPTION_MS
 
     def member_of_process(self, process: bytes) -> int | None:
-        """Return the member id of a process, read from one of its connections, or None if none provides it."""
+        """Return the member id of a broker process, as recorded with its client connections, or None if unknown."""
         session = next(iter(self._state.sessions.connections_of(process)), None)
         return None if session is None or session.connection is None else session.connection.member
 
     def connected_processes(self) -> dict[bytes, int]:
-        """Return the member of each process that has connections."""
+        """Map each broker process that has client connections to its member id."""
         members = ((process, self.member_of_process(process)) for process in self._state.subscribing)
         return {process: member for process, member in members if member is not None}
 
@@ -91,13 +97,16 @@ class SubscriptionReads:
         return [each.key for each in self._state.queues.values() if self.lock_holder(each.key).endswith(process)]
 
     def leased_keys(self, queue: QueueKey, consumer: bytes) -> Collection[int]:
-        """Return the first order key of each range that a consumer leases, as a view valid until the next await."""
+        """Return the first sort key of each range of a consumer's unacked messages.
+
+        The result is a live view, valid until the next await.
+        """
         found = self._state.queues.get(queue)
         holding = None if found is None else found.holdings.get(consumer)
         return () if holding is None else holding.deadlines.keys()
 
     def connections_of_process(self, process: bytes) -> list[Caller]:
-        """Return the sessions of the connections of a member process (S-13)."""
+        """Return the sessions of the connections of a broker process (S-13)."""
         return [Caller(each.user, each.consumer) for each in self._state.sessions.connections_of(process)]
 
     def connections(self, user: str = "") -> list[bytes]:
@@ -106,7 +115,7 @@ class SubscriptionReads:
         return [each.consumer for each in sessions if each.connection is not None and each.tokens]
 
     def connection_of(self, consumer: bytes) -> listing.ListedConnection | None:
-        """Return the open connection that owns this session, directly or through one of its consumers."""
+        """Return the open connection of the session with id `consumer`, or that of its parent session."""
         return listing.connection_of(self._state, consumer)
 
     def is_exclusive_to_another(self, queue: QueueKey, connection: Caller) -> bool:

@@ -86,7 +86,7 @@ class VhostReads:
         )
 
     def owners(self) -> dict[str, Owner]:
-        """Return the owner of each name that a controller has claimed."""
+        """Map the name of each managed object to its controller, such as the operator."""
         return dict(self._vhost.owners.items())
 
     # --- policies ---
@@ -109,7 +109,7 @@ class VhostReads:
         return self._vhost.policies.match(exchange, EXCHANGE)
 
     def exchange_policy_steps(self, exchange: str) -> int:
-        """Return the worst-case cost of `exchange_policy`, in routing steps."""
+        """Estimate the worst-case CPU cost of `exchange_policy`, in the same units as routing costs."""
         return self._vhost.policies.match_cost(exchange, EXCHANGE)
 
     @property
@@ -140,7 +140,7 @@ class VhostReads:
 
     # --- queues and routes ---
     def queue_key(self, queue: str) -> QueueKey:
-        """Return the key of a queue, for the queries of `StateMachine`."""
+        """Return a queue's name qualified by this virtual host, as the queries of `StateMachine` expect it."""
         return queue_key(self.number, queue)
 
     def queue_names(self, prefix: str = "") -> list[str]:
@@ -161,21 +161,21 @@ class VhostReads:
         return publishing.run_cost(self._vhost.route(exchange, routing_key, headers) or (), is_marked=is_marked)
 
     def routing_cost(self, routing_key: str, exchange: str, headers: bytes = b"") -> int:
-        """Return the cost of routing a key in routing steps, which is 0 for the default exchange (R-7)."""
+        """Estimate the CPU cost of routing a key, which is 0 for the default exchange (R-7)."""
         return self._vhost.routing_cost(exchange, routing_key, headers)
 
     def permission_match_cost(self, caller: Caller, routing_key: str, exchange: str, headers: bytes) -> int:
-        """Return the cost, in routing steps, of matching the destination against the caller's permission regexes."""
+        """Estimate the CPU cost of matching the exchange and routing key against the caller's permission regexes."""
         is_known = self._state.accounts.stored_or_token_user(caller.user) is not None
         return publishing.permission_match_cost(self._state, caller, exchange, routing_key, headers) if is_known else 0
 
     @property
     def has_header_routes(self) -> bool:
-        """Return whether any exchange reads headers."""
+        """Return whether any exchange routes by message headers."""
         return self._vhost.exchanges.header_readers > 0
 
     def routing_headers(self, routing_key: str, exchange: str, stored: bytes) -> bytes:
-        """Return the header set of a message if its route depends on it, or else b""."""
+        """Return the encoded headers `stored` if routing depends on them, or else b""."""
         return self._vhost.routing_headers(exchange, routing_key, stored)
 
     def destinations(self, command: Enqueue) -> Destinations:
@@ -198,7 +198,7 @@ class VhostReads:
         )
 
     def declared_exchange(self, name: str) -> DeclaredExchange | None:
-        """Return an exchange with all that it was declared with, or None if it is neither stored nor predeclared."""
+        """Return an exchange with its declared attributes, or None if it neither exists nor is built in."""
         found = self._vhost.exchanges.find(name)
         return None if found is None else DeclaredExchange(found.kind, found.alternate, found.bindings, found.traits)
 
@@ -210,8 +210,8 @@ class VhostReads:
     def is_bound(self, command: AddBinding) -> bool:
         """Return whether the binding that a command would add already exists.
 
-        If the user has no permission to bind, the arguments are ignored, so that a binding made by an administrator
-        matches.
+        For a user who may not bind, the arguments are ignored. Such a user can thus redeclare a binding that an
+        administrator created with other arguments.
         """
         binding = Binding(command.exchange, command.routing_key, command.destination, command.to_exchange)
         if self._vhost.exchanges.has_binding_with_arguments(binding, command.arguments):
@@ -224,7 +224,7 @@ class VhostReads:
         return sorted(name for name in self._vhost.exchanges.named if name.startswith(prefix))
 
     def bindings(self, after: Binding, *, exchange: str = "", queue: str = "") -> Iterator[Binding]:
-        """Yield the bindings to named exchanges that sort after `after`. Consume them before the next await.
+        """Yield the bindings to named exchanges that sort after `after`. Finish iterating before the next await.
 
         `exchange` selects those with this source, and `queue` those with this destination.
         """

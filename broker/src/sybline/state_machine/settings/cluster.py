@@ -14,12 +14,12 @@ from sybline.state_machine.vhosts import policy_admin
 
 
 def decide_adopt_settings(state: State, _meta: Meta, command: AdoptSettings) -> Decision:
-    """Decide the settings that a leader adopts from its own configuration."""
+    """Handle AdoptSettings, which copies values from the leader's configuration into the cluster settings."""
     return _decide_settings_change(state, state.settings.with_adopted(command.values))
 
 
 def decide_choose_settings(state: State, _meta: Meta, command: ChooseSettings) -> Decision:
-    """Decide the settings that an administrator sets or resets."""
+    """Handle ChooseSettings, with which an administrator overrides cluster settings or removes overrides."""
     rejected = authorise(state, command.caller, Action.MANAGE_CLUSTER, ())
     if rejected is not None:
         return rejected
@@ -27,7 +27,7 @@ def decide_choose_settings(state: State, _meta: Meta, command: ChooseSettings) -
 
 
 def decide_set_clock(state: State, _meta: Meta, command: SetClock) -> Decision:
-    """Decide SetClock. Setting the clock back postpones pending timers, but does not undo those that fired (L-10)."""
+    """Handle SetClock. Setting the clock back postpones pending timers, but does not undo those that fired (L-10)."""
     if command.offset_ms == state.calendar.offset_ms:
         return Done(changed=False)
 
@@ -52,7 +52,7 @@ def _decide_settings_change(state: State, settings: CommonSettings) -> Decision:
 
 
 def decide_raise_version(state: State, _meta: Meta, command: RaiseVersion) -> Decision:
-    """Decide RaiseVersion. A version that is already reached, as when a new leader retries, changes nothing."""
+    """Handle RaiseVersion. A version that is already reached, as when a new leader retries, changes nothing."""
     if command.version <= state.version:
         return Done(changed=False)
 

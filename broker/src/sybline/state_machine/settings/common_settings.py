@@ -19,7 +19,10 @@ class CommonSettings(Struct, frozen=True):
     chosen: Mapping[str, str] = {}  # Set by an administrator. They override the adopted values.
 
     def with_adopted(self, values: Pairs) -> "CommonSettings":
-        """Return the settings after a leader adopted these values."""
+        """Return the settings updated with `values` from the leader's configuration.
+
+        Administrator overrides are kept.
+        """
         return CommonSettings(_sorted({**self.adopted, **dict(values)}), self.chosen)
 
     def with_overrides(self, values: Pairs, reset: Collection[str]) -> "CommonSettings":
@@ -38,5 +41,5 @@ class CommonSettings(Struct, frozen=True):
 
 
 def _sorted(values: Mapping[str, str]) -> Mapping[str, str]:
-    """Return the values by name, so that equal settings have equal bytes."""
+    """Sort the values by name, so that equal settings encode to equal bytes."""
     return dict(sorted(values.items()))

@@ -87,7 +87,7 @@ _readers_decoder = msgpack.Decoder(dict[str, NamedReader])
 
 
 class _SegmentRows:
-    """A stream's segments as a `LongList`. Each digest window is one segment, which may have to be read from disk."""
+    """Exposes a stream's index for replica comparison, one segment per round. A segment may be read from disk."""
 
     def __init__(self, segments: list[IndexSegment]) -> None:
         self._segments = segments
@@ -129,7 +129,7 @@ class StreamHistory:
 
     @property
     def first_offset(self) -> int:
-        """Return the oldest retained offset, or the next one if the stream is empty."""
+        """Return the oldest retained offset, or the next offset to be assigned if the stream is empty."""
         return self.segments[0].summary.offset if self.segments else self.next_offset
 
     def count_header_bytes(self) -> int:
@@ -139,7 +139,10 @@ class StreamHistory:
         return Retention(options.retention_ms, options.retention_bytes, self.counts_headers)
 
     def effective_limits(self, config: QueueConfig) -> QueueConfig:
-        """Return `config`, capped by the maximum stream length or, while disk space is low, by the frozen size."""
+        """Return the limits in `config`, capped by the maximum stream length.
+
+        While disk space is low, they are capped at the size that the stream had when space ran low.
+        """
         messages, body_bytes = self.held_at or (limits.STREAM_MESSAGES_MAX, 0)
         max_bytes = min(filter(None, (config.max_bytes, body_bytes)), default=0)
         return structs.replace(config, size=min(config.size, messages), max_bytes=max_bytes)
@@ -165,7 +168,10 @@ class StreamHistory:
         self.segments.append(IndexSegment(SegmentSummary(self.next_offset, now_ms, now_ms, run.position, ceiling)))
 
     def trim_due_ms(self, options: QueueFeatures, body_bytes: int) -> int | None:
-        """Return when, in timer time, the oldest segment exceeds the retention. `body_bytes` is the retained size."""
+        """Return when retention deletes the oldest segment, on the `State.timer_ms` clock, or None for never.
+
+        `body_bytes` is the stream's current size.
+        """
         if not self.segments:
             return None
         first = self.segments[0].summary
@@ -194,7 +200,7 @@ class StreamHistory:
         ]
 
     def count_beyond_retention(self, retention: Retention, now_ms: int) -> int:
-        """Return how many messages a retention would delete at this timer time."""
+        """Return how many messages `retention` would delete at `now_ms`, on the `State.timer_ms` clock."""
         size = 0
         for summary in (each.summary for each in reversed(self.segments)):
             if 0 < retention.size_bytes <= size or 0 < retention.age_ms <= now_ms - summary.last_ms:
@@ -210,7 +216,10 @@ class StreamHistory:
                 yield from self.segments[at].read(max(offset, self.segments[at].summary.offset))
 
     def offset_at(self, time_ms: int) -> int:
-        """Return the first retained offset that entered at this timer time or later, or else the next one."""
+        """Return the first retained offset appended at or after `time_ms`, or else the end of the stream.
+
+        `time_ms` is on the `State.timer_ms` clock.
+        """
         at = bisect_left(self.segments, time_ms, key=_last_ms)
         return self.segments[at].offset_at(time_ms) if at < len(self.segments) else self.next_offset
 
@@ -221,7 +230,7 @@ class StreamHistory:
         return next((each for each in found if each.summary.messages == page.messages), None)
 
     def overlapping(self, start: int, end: int) -> Iterator[IndexSegment]:
-        """Yield the segments that may have a body with a position in [start, end)."""
+        """Yield the segments that may have a body with a log position in [start, end)."""
         later = islice(self.segments, bisect_right(self.segments, start, key=_ceiling), None)
         return (each for each in later if each.summary.lowest < end)
 

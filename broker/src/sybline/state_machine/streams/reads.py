@@ -53,7 +53,8 @@ class StreamView:
     def seek(self, start: Start, now_ms: int, *, is_end: bool = False) -> int:
         """Return the offset of a start position, clamped to the retained range. `now_ms` is the log time.
 
-        Message timestamps are slightly early, so a start time is moved back by SEEK_MARGIN_MS to miss no message.
+        A stored timestamp can be slightly earlier than the actual publish. A start time is therefore moved back by
+        SEEK_MARGIN_MS, so that no message is missed.
         """
         history, calendar = self._history, self._state.calendar
         if start.kind == "time":
@@ -104,7 +105,7 @@ class StreamView:
         return self._history.retention_of(self._state.streams[self.number].options)
 
     def retention_used_by_readers(self, readers: list[ReaderStats], now_ms: int) -> list[float]:
-        """Return how close each reader's oldest unread message is to deletion by retention. At 1, it is due."""
+        """Return how close each reader's oldest unread message is to deletion, as a fraction of the retention limit."""
         timer_ms = now_ms + self._state.calendar.timer_offset_ms
         return self._history.retention_used_fractions(self._retention, timer_ms, [each.offset for each in readers])
 
@@ -132,7 +133,10 @@ class StreamReads:
         return self._state.stream_appends
 
     def grown_streams(self, since: int) -> set[int] | None:
-        """Return the streams that have grown since a value of `stream_appends`, or None if that is too long ago."""
+        """Return the streams appended to since `stream_appends` returned `since`.
+
+        Return None if the bounded history of appends no longer reaches back that far.
+        """
         recent, appends = self._state.grown_streams, self._state.stream_appends - since
         return set(islice(reversed(recent), appends)) if appends <= len(recent) else None
 
@@ -151,8 +155,8 @@ class StreamReads:
     def find_grace_periods(self, began_by_ms: int | None) -> Iterator[int]:
         """Yield the numbers of the streams whose grace period began by the log time `began_by_ms` (None: at any time).
 
-        A grace period that an upgrade started has no start time. Its stream is included if the virtual host has
-        recently rejected a publish for being full.
+        A grace period delays the deletions of a lowered retention. One that a version upgrade started has no start
+        time; such a stream is included if its virtual host recently rejected a publish for exceeding `max_bytes`.
         """
 
         @cache
@@ -184,7 +188,7 @@ class StreamReads:
         ]
 
     def index_segment(self, page: IndexPage) -> IndexSegment | None:
-        """Return the segment of a page, unless it is deleted or not complete yet."""
+        """Return the stream index segment that `page` identifies, or None if it is deleted or still incomplete here."""
         stream = self._state.streams.get(page.stream)
         return None if stream is None or stream.history is None else stream.history.segment_of(page)
 

@@ -68,7 +68,10 @@ def may_grow(state: State, stream: Queue) -> bool:
 
 # --- grace periods ---
 def update_grace_period(state: State, stream: Queue, options: QueueFeatures) -> None:
-    """Begin, restart or cancel the grace period of a stream that is about to get these effective options."""
+    """Start, restart or cancel a stream's grace period before `options` take effect.
+
+    The grace period delays the deletions that a lowered retention causes.
+    """
     history = stream.history
     if history is None or not history.segments or state.version < versions.RETENTION_GRACE:
         return

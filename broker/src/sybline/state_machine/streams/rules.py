@@ -66,7 +66,7 @@ def _find_history(state: State, command: StreamCall, *actions: Action) -> Stream
 
 # --- named readers ---
 def decide_open_reader(state: State, meta: Meta, command: OpenReader) -> Decision:
-    """Decide OpenReader, which replaces the active instance of a named reader."""
+    """Handle OpenReader, which makes the caller the only active consumer of a named stream reader."""
     if isinstance(history := _find_history(state, command, Action.GET_MESSAGES, Action.BATCH_ACK), Rejected):
         return history
     known = history.readers.get(command.name)
@@ -91,7 +91,10 @@ def decide_open_reader(state: State, meta: Meta, command: OpenReader) -> Decisio
 
 
 def decide_release_reader(state: State, meta: Meta, command: ReleaseReader) -> Decision:
-    """Decide ReleaseReader, which frees a reader name for a standby. The previous client can still resume."""
+    """Handle ReleaseReader, which lets a standby consumer take over a named reader.
+
+    The previous consumer can still resume it.
+    """
     stream = state.streams.get(command.number)
     if stream is None or (history := stream.history) is None:
         return Done(changed=False)
@@ -108,9 +111,9 @@ def decide_release_reader(state: State, meta: Meta, command: ReleaseReader) -> D
 
 
 def is_reader_vacant(state: State, reader: NamedReader, now_ms: int) -> bool:
-    """Return whether a standby may take over a named reader.
+    """Return whether a standby consumer may take over a named reader.
 
-    This is so once the active instance or its member has stopped (T-13).
+    It may once the active consumer has released the reader, or that consumer's broker has stopped (T-13).
     """
     vacant_from = reader.holder.removeprefix(lineage.prefix_of(reader.holder))
     if len(vacant_from) == _VACANT_FROM_BYTES:
@@ -121,7 +124,7 @@ def is_reader_vacant(state: State, reader: NamedReader, now_ms: int) -> bool:
 
 
 def decide_store_offset(state: State, meta: Meta, command: StoreOffset) -> Decision:
-    """Decide StoreOffset for a named reader. Only a reset moves an offset back."""
+    """Handle StoreOffset, which commits a named reader's offset. Only ResetReader can lower an offset."""
     if isinstance(history := _find_history(state, command, Action.BATCH_ACK), Rejected):
         return history
     known = history.readers.get(command.name)
@@ -135,7 +138,7 @@ def decide_store_offset(state: State, meta: Meta, command: StoreOffset) -> Decis
 
 
 def decide_reset_reader(state: State, meta: Meta, command: ResetReader) -> Decision:
-    """Decide ResetReader. The active consumer is fenced, and continues at the new offset if it reconnects."""
+    """Handle ResetReader. The active consumer is fenced, and continues at the new offset if it reconnects."""
     if isinstance(history := _find_history(state, command, Action.PURGE_QUEUE), Rejected):
         return history
     if (known := history.readers.get(command.name)) is None:
@@ -163,7 +166,7 @@ def _decide_put_reader(
 
 
 def decide_delete_reader(state: State, meta: Meta, command: DeleteReader) -> Decision:
-    """Decide the removal of a named reader, which fences its consumer."""
+    """Handle the deletion of a named reader. Its active consumer can no longer commit offsets."""
     if isinstance(history := _find_history(state, command, Action.PURGE_QUEUE), Rejected):
         return history
     if command.name not in history.readers:
@@ -179,7 +182,7 @@ def decide_delete_reader(state: State, meta: Meta, command: DeleteReader) -> Dec
 
 # --- replay ---
 def decide_replay(state: State, meta: Meta, command: Replay) -> Decision:
-    """Decide Replay, which copies stream messages into a queue. It stops when the queue is full, and drops nothing."""
+    """Handle Replay, which copies stream messages into a queue. It stops when the queue is full, and drops nothing."""
     if (
         rejected := authorise(state, command.caller, Action.REDRIVE_QUEUE, (command.queue, command.target))
     ) is not None:
@@ -229,7 +232,7 @@ def _replay(state: State, target: Queue, command: Replay) -> AnyReply:
 
 # --- grace periods ---
 def decide_trim_stream(state: State, meta: Meta, command: TrimStream) -> Decision:
-    """Decide TrimStream, which applies a lowered retention now. The reply counts the messages to be deleted."""
+    """Handle TrimStream, which applies a lowered retention now. The reply counts the messages to be deleted."""
     if isinstance(history := _find_history(state, command, Action.PURGE_QUEUE), Rejected):
         return history
     if history.grace is None:
@@ -246,7 +249,7 @@ def decide_trim_stream(state: State, meta: Meta, command: TrimStream) -> Decisio
 
 
 def decide_end_grace_periods(state: State, meta: Meta, command: EndGracePeriods) -> Decision:
-    """Decide the end of the grace periods that the leader has chosen."""
+    """Handle EndGracePeriods, which applies the lowered retention of the listed streams to their older messages."""
     streams = [
         each
         for each in map(state.streams.get, command.numbers)
@@ -273,7 +276,7 @@ def streams_needing_cap_change(state: State, *, is_held: bool) -> list[Queue]:
 
 
 def decide_hold_streams(state: State, meta: Meta, command: HoldStreams) -> Decision:
-    """Decide HoldStreams, which caps growing streams at their current size on low disk space, or lifts the caps."""
+    """Handle HoldStreams, which caps growing streams at their current size on low disk space, or lifts the caps."""
     streams = streams_needing_cap_change(state, is_held=command.is_held)[:_HELD_PER_COMMAND_MAX]
 
     def change() -> AnyReply:

@@ -35,7 +35,7 @@ class RetainedRange(Delivery, frozen=True):
 
 
 class Run(Struct, gc=False):
-    """Messages with consecutive positions that enter a stream."""
+    """Messages with consecutive log positions, to be appended to a stream."""
 
     position: int
     messages: int
@@ -46,7 +46,7 @@ class Run(Struct, gc=False):
 
 
 class SegmentSummary(Struct, array_like=True, forbid_unknown_fields=True, gc=False):
-    """The in-memory summary of a segment. Times are in timer time, and never decrease."""
+    """The in-memory summary of a segment. Its times are on the `State.timer_ms` clock, and never decrease."""
 
     offset: int  # Of its first message.
     first_ms: int
@@ -83,7 +83,7 @@ class _Runs(NamedTuple):
 
 
 class ReadAhead:
-    """A read-ahead buffer for an index page on disk, because each scan step may use only a few of its runs."""
+    """Caches upcoming rows of an on-disk index page, so that an incremental scan need not reread it at every step."""
 
     __slots__ = ("columns", "end", "page", "start")
 
@@ -175,12 +175,12 @@ class IndexSegment(Paged):
             offset = end
 
     def offset_at(self, time_ms: int) -> int:
-        """Return the first offset that entered at this time or later. The segment must have one."""
+        """Return the first offset appended at or after `time_ms`. The segment must contain such an offset."""
         runs = self._load()
         return self.summary.offset + (runs.firsts[bisect_left(runs.times_ms, time_ms)] if runs.firsts else 0)
 
     def bodies_from(self, start: int, ahead: "ReadAhead") -> Iterator[BodyPart]:
-        """Lazily yield the runs that end after the position `start`, in sorted batches."""
+        """Lazily yield the log position ranges of the segment's bodies that end after `start`, in sorted batches."""
         if self.summary.lowest > start:
             yield self.summary.lowest, (), (), ()  # A merge may end before it gets here.
         if not self.summary.is_ordered:  # A message that was dead-lettered again and again is there many times.

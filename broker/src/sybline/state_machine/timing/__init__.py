@@ -1,1 +1,1 @@
-"""The clock of the state, and the work that becomes due as it advances."""
+"""The state machine's clocks, and the processing of its timers."""

@@ -18,8 +18,8 @@ _decoder = msgpack.Decoder(tuple[int, list[tuple[int, int]]])
 class Calendar:
     """Converts log time to wall time and to timer time.
 
-    Timer time excludes the first clock correction, which makes up for all downtime before state version 3 and would end
-    pending nack delays early.
+    Timer time, the clock for delays and TTLs, ignores the first clock correction. That correction includes all downtime
+    accumulated before state version 3, so applying it would fire pending nack delays early.
     """
 
     __slots__ = ("_first_offset_ms", "_steps", "timer_offset_ms")
@@ -42,7 +42,7 @@ class Calendar:
         self.timer_offset_ms = offset_ms - self._first_offset_ms
 
     def wall_ms_at(self, log_ms: int) -> int:
-        """Return the wall time at which the log had this time."""
+        """Convert a log time to wall time, with the clock offset that applied at that time."""
         steps = self._steps
         if not steps:
             return log_ms

@@ -1,6 +1,8 @@
-"""Tick runs due timers in a fixed order and in bounded batches (L-4, O-3, S-4, S-9, P-8, G-4, P-9, D-4, F-2, F-4).
+"""The Tick command, which runs due timers in a fixed order and in bounded batches.
 
-The leader proposes a tick when log time reaches `next_due_ms`, and another one if work is left.
+The rules are L-4, O-3, S-4, S-9, P-8, G-4, P-9, D-4, F-2 and F-4.
+
+The leader proposes a Tick command when log time reaches `next_due_ms`, and another one if work is left.
 """
 
 from collections.abc import Callable, Iterator
@@ -22,7 +24,10 @@ from sybline.state_machine.vhosts import policy_admin
 
 
 def decide_tick(state: State, meta: Meta, command: Tick) -> Decision:
-    """Decide a tick, in which each kind of work has a budget. Before version 3, all kinds share one."""
+    """Handle Tick, which runs the due timers.
+
+    Each task, such as lease or session expiry, has its own work limit. Before state version 3, they share one limit.
+    """
     due_ms = next_due_ms(state)
     if due_ms is None or due_ms > state.now_ms:
         return Done(changed=False)
@@ -69,7 +74,7 @@ def decide_tick(state: State, meta: Meta, command: Tick) -> Decision:
 
 
 def next_due_ms(state: State) -> int | None:
-    """Return the log time at which a tick has work, or None if nothing is scheduled. This is cheap."""
+    """Return the log time of the earliest pending timer, or None if there is none. This is cheap."""
     return min(_due_times(state), default=None)
 
 

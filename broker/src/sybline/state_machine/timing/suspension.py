@@ -26,12 +26,12 @@ class Expiring(NamedTuple):
 
 
 def decide_suspend_expiry(state: State, _meta: Meta, _command: SuspendExpiry) -> Decision:
-    """Decide SuspendExpiry, which suspends TTLs, queue expiry and retention in a restored cluster."""
+    """Handle SuspendExpiry, which suspends TTLs, queue expiry and retention in a restored cluster."""
     return partial(_set_suspended, state, is_suspended=True)
 
 
 def decide_resume_expiry(state: State, _meta: Meta, command: ResumeExpiry) -> Decision:
-    """Decide ResumeExpiry, which lets TTLs, queue expiry and retention delete messages again."""
+    """Handle ResumeExpiry, which lets TTLs, queue expiry and retention delete messages again."""
     return authorise(state, command.caller, Action.MANAGE_CLUSTER, ()) or partial(
         _set_suspended, state, is_suspended=False
     )
@@ -59,7 +59,10 @@ class ExpiryReads:
         return bool(queue.options.expires_ms) or (queue.expiry_due_ms(), queue.trim_due_ms()) != (None, None)
 
     def count_expiring(self, number: int, wall_ms: int) -> list[Expiring]:
-        """Count the messages that would expire at a wall time without the suspension. Each counts under one cause."""
+        """Count the messages that would expire by `wall_ms` if expiry were not suspended.
+
+        A message counts once, even if several of TTL, queue expiry and retention apply.
+        """
         if (queue := self._state.numbers.get(number)) is None:
             return []
         now_ms, counts = self._state.calendar.wall_to_timer(wall_ms), {}

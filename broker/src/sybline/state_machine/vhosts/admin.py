@@ -1,4 +1,4 @@
-"""The commands that manage virtual hosts, and record which controller owns a name in one (V-2 to V-4, M-7)."""
+"""The commands that manage virtual hosts, and record which controller manages an object (V-2 to V-4, M-7)."""
 
 from itertools import islice
 from typing import Final
@@ -19,7 +19,7 @@ _BINDINGS_PER_QUEUE: Final = 20  # Removing this many bindings takes as long as 
 
 
 def decide_put_vhost(state: State, _meta: Meta, command: PutVhost) -> Decision:
-    """Decide PutVhost, which creates or updates a virtual host. Lowering a limit deletes nothing."""
+    """Handle PutVhost, which creates or updates a virtual host. Lowering a limit deletes nothing."""
     rejected = authorise(state, command.caller, Action.MANAGE_CLUSTER, ())
     if rejected is not None:
         return rejected
@@ -38,7 +38,7 @@ def decide_put_vhost(state: State, _meta: Meta, command: PutVhost) -> Decision:
 
 
 def decide_delete_vhost(state: State, _meta: Meta, command: DeleteVhost) -> Decision:
-    """Decide the deletion of a virtual host. Its name is free at once, and ticks delete its queues."""
+    """Handle the deletion of a virtual host. Its name can be reused at once; its queues are deleted in batches."""
     rejected = authorise(state, command.caller, Action.MANAGE_CLUSTER, ())
     if rejected is not None:
         return rejected
@@ -59,7 +59,7 @@ def decide_delete_vhost(state: State, _meta: Meta, command: DeleteVhost) -> Deci
 
 
 def clean_up_deleted_vhost(state: State) -> None:
-    """Delete some queues of a deleted virtual host, and remove it after the last one. This is a part of a tick."""
+    """Delete a batch of a deleted virtual host's queues, and its own record once none are left. Called by Tick."""
     vhost = next((state.vhosts[each] for each in sorted(state.busy_vhosts) if state.vhosts[each].is_deleted), None)
     if vhost is None:
         return
@@ -77,7 +77,7 @@ def clean_up_deleted_vhost(state: State) -> None:
 
 
 def decide_set_claim(state: State, _meta: Meta, command: SetClaim) -> Decision:
-    """Decide SetClaim, a compare-and-set of the controller that owns a name."""
+    """Handle SetClaim, a compare-and-set of which controller, such as the operator, manages a named object."""
     rejected = decide(state, command.caller, ManageAllQueues())
     if rejected is not None:
         return rejected

@@ -1,6 +1,7 @@
 """Applies several changes of one virtual host atomically, in one log entry (ADR-0038).
 
-A large batch pauses between slices, so that the member can serve its event loop. No other entry is applied meanwhile.
+A large batch is processed in slices, and yields to the event loop between them. No other log entry is applied
+meanwhile.
 """
 
 from collections.abc import Callable, Generator, Iterator, Sequence
@@ -21,7 +22,7 @@ _POLICY_SLICES_MAX: Final = 200  # Enough for QUEUES_MAX queues, unless the patt
 
 
 def split_batch(batch: ChangeBatch) -> Iterator[ChangeBatch]:
-    """Yield the slices of a batch."""
+    """Split a batch into smaller ones, between which the event loop can run."""
     for first in range(0, len(batch.commands), CHANGES_PER_SLICE):
         yield ChangeBatch(batch.caller, batch.commands[first : first + CHANGES_PER_SLICE])
 

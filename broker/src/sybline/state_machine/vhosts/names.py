@@ -16,12 +16,12 @@ _MARK: Final = "\0"  # No queue has this in its name.
 
 
 def queue_key(vhost: int, name: str) -> QueueKey:
-    """Return the key of a queue. No name that a client sends can produce a key of another virtual host."""
+    """Return a queue's name qualified by its virtual host. No client-supplied name can collide across virtual hosts."""
     return QueueKey(f"{_MARK}{vhost}{_MARK}{name}" if vhost or name[:1] == _MARK else name)
 
 
 def name_of(key: QueueKey) -> str:
-    """Return the name of a queue in its virtual host."""
+    """Return the plain queue name from a name that is qualified by its virtual host."""
     return key.split(_MARK, 2)[2] if key[:1] == _MARK else key
 
 
@@ -38,10 +38,13 @@ def split_principal(principal: str) -> tuple[str, int]:
 
 
 def token_user_name(account: str, index: int) -> str:
-    """Return the name of the `TokenUser` created at a log index. Its colon sets it apart from stored users."""
+    """Return `account:index`, the name of the temporary user for a JWT login at this log index.
+
+    Stored user names cannot contain a colon.
+    """
     return f"{account}:{index}"
 
 
 def account_of(user: str) -> str:
-    """Strip the per-session suffix from a token user's name (J-2). A stored user's name is returned unchanged."""
+    """Strip the `:index` suffix from the name of a JWT login's temporary user (J-2). Other names are unchanged."""
     return user.rpartition(":")[0] if user.count(":") == 2 else user

@@ -1,4 +1,4 @@
-"""The policies of a virtual host, and which of them match a name (V-5). The rules are in `policy_admin`."""
+"""The policies of a virtual host, and which of them match a name (V-5). The handlers are in `policy_admin`."""
 
 from collections.abc import Iterable, Iterator
 from functools import reduce
@@ -104,20 +104,20 @@ class Policies:
         return PolicyMatch(*(next((p.stored for p in level if p.pattern.matches(name)), None) for level in levels))
 
     def match_cost(self, name: str, kind: str) -> int:
-        """Return the worst-case cost of `match`, in routing steps."""
+        """Estimate the worst-case CPU cost of `match`, in the same units as routing costs."""
         return self._costs.get(kind, SearchCost()).steps(name)
 
     def find_alternate(self, exchange: str) -> str:
-        """Return the alternate in the policy of an exchange, or "" if it has none."""
+        """Return the alternate exchange that a policy sets for `exchange`, or "" if there is none."""
         definition = next((each.definition for each in self._alternates if each.pattern.matches(exchange)), {})
         return str(definition.get(policy_keys.ALTERNATE, ""))
 
     def alternate_match_cost(self, exchange: str) -> int:
-        """Return the worst-case cost of `find_alternate`, in routing steps."""
+        """Estimate the worst-case CPU cost of `find_alternate`, in the same units as routing costs."""
         return self.alternates_cost.steps(exchange)
 
     def put(self, policy: CompiledPolicy, *, is_deferred: bool = False) -> None:
-        """Add or replace a policy. A deferred change needs `build_index` afterwards."""
+        """Add or replace a policy. With `is_deferred`, the caller must call `build_index` afterwards."""
         key = policy.stored.is_operator, policy.stored.name
         self.weight += policy.pattern.weight - self._weight_of(key)
         self.rows.put(key, policy)
@@ -144,7 +144,7 @@ class Policies:
         return table
 
     def build_index(self) -> None:
-        """Index all policies by kind and priority. A change batch calls this once for many changes."""
+        """Index all policies by kind and priority. After a batch of policy changes, one call is enough."""
         self._ranked, self._costs, self.weight = {}, {}, 0
         for each in sorted(self.rows.values(), key=lambda each: (-each.stored.priority, each.stored.name)):
             self.weight += each.pattern.weight

@@ -21,7 +21,7 @@ STEPS_PER_ENTRY_MAX: Final = 30_000  # Each takes at most about 1 us.
 
 
 def decide_put_policy(state: State, _meta: Meta, command: PutPolicy) -> Decision:
-    """Decide a new or changed policy, which the API has validated."""
+    """Handle the creation or update of a policy, which the API has validated."""
     policy = command.policy
     rejected = decide(state, command.caller, policy_change_check(is_operator=policy.is_operator))
     if rejected is not None:
@@ -45,7 +45,7 @@ def pattern_complexity_rejection() -> Rejected:
 
 
 def decide_delete_policy(state: State, _meta: Meta, command: DeletePolicy) -> Decision:
-    """Decide the deletion of a policy. Its queues return to their own options, or follow another policy."""
+    """Handle the deletion of a policy. Its queues revert to their own options, or to the next matching policy."""
     rejected = decide(state, command.caller, policy_change_check(is_operator=command.is_operator))
     if rejected is not None:
         return rejected
@@ -69,7 +69,7 @@ def _policy_change_effect(state: State, vhost: Vhost, mutation: Callable[..., No
 
 
 def apply_changed_policies(state: State, vhost: Vhost) -> None:
-    """Apply changed policies to a first batch of a virtual host's queues, and mark the rest as stale."""
+    """Apply changed policies to a first batch of a virtual host's queues, and leave the rest to Tick commands."""
     _mark_stale(state, vhost)
     apply_policies_to_stale_queues(state, vhost)
 
@@ -83,20 +83,20 @@ def _mark_stale(state: State, vhost: Vhost) -> None:
 
 
 def mark_all_stale(state: State) -> None:
-    """Let ticks derive the options of all queues again, because the rules have changed."""
+    """Schedule recomputing the effective options of all queues, after a state version changed how they are derived."""
     for vhost in state.vhosts.values():
         if vhost.queues and not vhost.is_deleted:
             _mark_stale(state, vhost)
 
 
 def refresh_policies_in_next_vhost(state: State) -> None:
-    """Apply changed policies to some queues of the next virtual host. This is part of a tick."""
+    """Apply changed policies to a batch of queues in the next virtual host. Called by the Tick command."""
     if numbers := [each for each in sorted(state.busy_vhosts) if not state.vhosts[each].is_deleted]:
         apply_policies_to_stale_queues(state, state.vhosts[numbers[state.index % len(numbers)]])
 
 
 def apply_policies_to_stale_queues(state: State, vhost: Vhost) -> None:
-    """Apply the current policies to a bounded number of stale queues."""
+    """Apply the current policies to a bounded number of the queues that a policy change has not reached yet."""
     steps = STEPS_PER_ENTRY_MAX
     while vhost.stale_queues and steps > 0:
         queue = state.numbers.get(vhost.stale_queues.pop())

@@ -22,7 +22,10 @@ def percent_of(most: int, percent: int) -> int:
 
 
 def fits_reserve(most: int, *, own: int, total: int) -> bool:
-    """Return whether a virtual host's usage `own`, and the `total` of all, fit the reserve above the limit `most`."""
+    """Return whether a virtual host may use the reserve, the extra capacity above the shared limit `most`.
+
+    Its usage `own` must not exceed the reserve, nor the `total` of all virtual hosts the limit plus the reserve.
+    """
     reserve = percent_of(most, limits.RESERVE_PERCENT)
     return own <= reserve and total <= most + reserve
 
@@ -61,7 +64,7 @@ class SharedLimit(NamedTuple):
 
 
 def _count_owned_roles(state: State, vhost: Vhost) -> int:
-    """Count the roles of managed users. A controller gives each of its users a role (M-3)."""
+    """Count the per-user roles in a virtual host. Each controller-managed user has such a role (M-3)."""
     users = filter(None, map(state.accounts.user, state.ownership.users))
     return sum([per_user_role_name(user.name) in user.roles_in(vhost.number) for user in users])
 

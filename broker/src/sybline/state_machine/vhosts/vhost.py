@@ -1,4 +1,4 @@
-"""A virtual host and its name tables (V-1). Every lookup of a queue by name goes through them."""
+"""A virtual host, with its queues, exchanges and policies indexed by name (V-1)."""
 
 from typing import Final
 
@@ -74,7 +74,7 @@ class Vhost:
 
     # --- routing ---
     def route(self, exchange: str, routing_key: str, headers: bytes = b"") -> tuple[Queue, ...] | None:
-        """Return the queues that a message enters, or None if the exchange or a default exchange's key is unknown.
+        """Return a message's target queues, or None if the exchange, or the key in the default exchange, is unknown.
 
         `headers` is the result of `routing_headers`.
         """
@@ -101,13 +101,13 @@ class Vhost:
     def separately_routed_cc_keys(self, exchange: str, headers: bytes) -> list[str]:
         """Return the CC and BCC keys that need separate route lookups.
 
-        There are none where a named exchange matches all keys in one pass (R-13).
+        The list is empty if a named exchange matches them together with the main routing key (R-13).
         """
         is_named = exchange not in ("", BY_QUEUE_NAME)
         return [] if is_named and self.exchanges.matches_copies else header_values.read_cc_keys(headers)
 
     def routing_cost(self, exchange: str, routing_key: str, headers: bytes = b"") -> int:
-        """Return the cost of a route in routing steps, which is 0 for one key of a default exchange (R-7)."""
+        """Estimate the CPU cost of routing a message. It is 0 for the default exchange without CC or BCC keys (R-7)."""
         steps = self.exchanges.routing_cost(exchange, routing_key, headers)
         if headers:
             steps += header_values.header_decode_steps(headers)
@@ -119,7 +119,7 @@ class Vhost:
         return steps
 
     def routing_headers(self, exchange: str, routing_key: str, stored: bytes) -> bytes:
-        """Return the header set of a message if its route depends on it, or else b""."""
+        """Return the encoded headers `stored` if routing depends on them, or else b""."""
         is_needed = header_values.has_cc_keys(stored) or self.exchanges.reads_headers(exchange, routing_key)
         return stored if is_needed else b""
 

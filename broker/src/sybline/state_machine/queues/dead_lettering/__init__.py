@@ -1,1 +1,1 @@
-"""Dead letters: their routes, how they wait for room, and redrive."""
+"""Dead-lettering: routing, retries when a target queue is full, and redrive."""

@@ -1,4 +1,4 @@
-"""Where a dead letter goes: its routing key, and the queues that this leads to (D-8)."""
+"""Dead-letter routing: finds a dead letter's routing key and target queues (D-8)."""
 
 from collections.abc import Sequence
 from itertools import islice
@@ -108,7 +108,7 @@ def target_queues(state: State, queue: Queue, key: int) -> Sequence[Queue] | Non
 def target_by_queue_name(vhost: Vhost, name: str, source: QueueType) -> Queue | None:
     """Return the queue called `name` if dead letters reach it by name, without a binding (state version 4 and later).
 
-    This is a fallback for a routing key without bindings, unless the source queue always dead-letters by queue name.
+    This applies if the routing key `name` has no bindings, or if the source queue's type sets `dead_letters_by_name`.
     """
     named = vhost.queues.get(name)
     if named is None or name in named.keys or not (source.dead_letters_by_name or name not in vhost.routing.keys):
@@ -117,7 +117,7 @@ def target_by_queue_name(vhost: Vhost, name: str, source: QueueType) -> Queue | 
 
 
 def parked_without_routing_data(state: State, queue: Queue, most: int) -> list[tuple[int, int]]:
-    """Return the order key and body position of the next parked messages whose routing data is only in the log."""
+    """Return the sort key and body position of the next pending dead letters whose routing data is only in the log."""
     keys = islice((key for parked in queue.parked.main_fifo() for key in range(parked.span.key, parked.span.end)), most)
     lacking = (key for key in keys if key in queue.found_keys or destination(state, queue, key) is None)
     return [(key, queue.moves.body_position(key)) for key in lacking]

@@ -2,7 +2,7 @@
 
 A dead letter moves at once, or is parked: it waits in its source queue until it has a route and the target has room. A
 queue may drop unroutable dead letters instead. These functions mutate the state and cannot fail. The caller must first
-remove the messages from the list of their current state, such as ready or leased.
+take the messages out of the list that holds them, such as the ready or the leased list.
 """
 
 from collections.abc import Collection
@@ -49,7 +49,7 @@ def dead_letter(state: State, queue: Queue, span: MessageRange, reason: str) -> 
 
 # --- parked messages ---
 def on_space_freed(state: State, queue: Queue) -> None:
-    """Move parked messages into a dead-letter queue that has room again (D-4)."""
+    """Move pending dead letters into a dead-letter queue that has room again (D-4)."""
     source = queue.source
     if source is not None and source.parked.messages:
         unpark(state, source, limits.MOVES_PER_COMMAND_MAX)
@@ -57,7 +57,7 @@ def on_space_freed(state: State, queue: Queue) -> None:
 
 
 def register_dead_letter_waits(state: State, queue: Queue) -> None:
-    """Register the events that can unblock a queue's parked dead letters, so that a tick then retries them."""
+    """Register the events that can unblock a queue's parked dead letters, so that a Tick command then retries them."""
     if state.version < versions.WAIT_LISTS:
         if needs_polling(state, queue):
             state.unparking[queue.number] = queue
@@ -84,17 +84,20 @@ def schedule_parked_retry(state: State, queue: Queue) -> None:
 
 
 def needs_polling(state: State, queue: Queue) -> bool:
-    """Return whether ticks must poll a queue's parked dead letters. Used only before state version 4."""
+    """Return whether Tick commands must poll a queue's parked dead letters. Used only before state version 4."""
     return queue.parked.messages > 0 and (queue.options.routes_dead_letters or can_unpark(state, queue))
 
 
 def can_unpark(state: State, queue: Queue) -> bool:
-    """Return whether the first waiting dead letter, not counting those in per-route lanes, could move now."""
+    """Return whether the next pending dead letter could move now. Those set aside in per-route FIFOs are ignored."""
     return (first := queue.parked.first()) is not None and not blocking_events(state, queue, first)
 
 
 def unpark(state: State, queue: Queue, budget: int) -> int:
-    """Move parked messages to their targets or to per-route lanes. Return how much of the move budget was used."""
+    """Move pending dead letters to their targets or, if blocked, to per-route FIFOs.
+
+    Return how much of `budget`, a number of message moves, was used.
+    """
     state.overflowed.pop(queue, None)
     budget = budget if state.version < versions.SHARED_MOVE_BUDGET else min(budget, moves_left(state, queue))
     used = 0

@@ -45,7 +45,7 @@ class DeadLetterInfo(Stored, frozen=True):
     }
 
     def copied_to_including(self, queue: str) -> tuple[str, ...]:
-        """Return `copied_to`, adding `queue` if the message was routed there with CC or BCC keys."""
+        """Return the queues that the message reached on routes with CC or BCC keys, adding `queue` if it is one."""
         is_new = self.has_copies and queue not in self.copied_to
         return (queue, *self.copied_to)[: limits.DEATHS_MAX] if is_new else self.copied_to
 

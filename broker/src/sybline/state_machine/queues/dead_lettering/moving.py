@@ -1,4 +1,4 @@
-"""Whether a dead letter can leave its queue now, and how it enters its targets (D-2, D-8 to D-10).
+"""Routes dead letters and moves them to their target queues, unless those are full or missing (D-2, D-8 to D-10).
 
 These functions mutate the state while a command is applied, and cannot fail.
 """
@@ -37,7 +37,8 @@ class _Plan(NamedTuple):
 def moves_left(state: State, queue: Queue) -> int:
     """Return how many more messages may be dead-lettered while the current log entry is applied.
 
-    Before version 4, the budget is per dead-letter queue, and its use is derived from that queue's last order key.
+    Before state version 4, the limit applies per dead-letter queue, and counts the messages that this log entry has
+    appended to that queue.
     """
     target, moved = queue.dead_letters, state.moved_dead_letters
     if target is not None and state.version < versions.SHARED_MOVE_BUDGET:
@@ -46,7 +47,10 @@ def moves_left(state: State, queue: Queue) -> int:
 
 
 def blocking_events(state: State, queue: Queue, first: ParkedRange) -> Causes:
-    """Return the events, such as room in a target, that the first parked message awaits, or () if it can move."""
+    """Return the events that could unblock the pending dead letter `first`, or () if it can move now.
+
+    An example is a target queue freeing space.
+    """
     span = first.span
     size_bytes = queue.body_bytes(span.key, 1, span.size_bytes)
     if queue.dead_letters is not None:
@@ -59,7 +63,7 @@ def blocking_events(state: State, queue: Queue, first: ParkedRange) -> Causes:
 
 
 def planning_cost(state: State, queue: Queue, key: int) -> int:
-    """Return the work budget used by routing a dead letter that turns out to be blocked."""
+    """Return the cost of routing a dead letter that cannot move, in units of one message move."""
     steps = dead_letter_routes.routing_cost(state, queue, key)
     return (steps + len(dead_letter_routes.target_queues(state, queue, key) or ())) // PLANNED_PER_MOVE
 
@@ -191,8 +195,8 @@ def move_to_target(
 ) -> bool:
     """Copy a message to the tail of `target`, or return False if it has no room. The caller removes the original.
 
-    A redriven message has no `dead_letter_info`, and never makes the target drop another (D-7). A message already in
-    the target is not duplicated (P-6).
+    A redriven message has no `dead_letter_info`, and never causes an overflow drop in the target (D-7). A message
+    already in the target is not duplicated (P-6).
     """
     position = source.moves.body_position(key)
     if target.holds_position(position) and source.moves.message_id_of(key) == position:

@@ -69,7 +69,7 @@ def retry_woken_lanes(state: State, queue: Queue, budget: int) -> int:
 
 
 def events_awaited_by_lanes(state: State, queue: Queue) -> Causes:
-    """Return the events that a queue's lanes wait for, plus TICK if a retry is already due."""
+    """Return the events that could unblock a queue's per-route FIFOs, plus TICK if a retry is already due."""
     if (lanes := queue.parked.lanes) is None:
         return ()
     causes = lanes.awaited_events()

@@ -20,7 +20,7 @@ from sybline.state_machine.vhosts import shares
 
 
 def decide_redrive(state: State, meta: Meta, command: Redrive) -> Decision:
-    """Decide a redrive of dead letters, oldest first, to their source queue or to a named queue."""
+    """Handle Redrive, which moves dead letters, oldest first, to their source queue or to a named queue."""
     queues = (command.queue, command.target) if command.target else (command.queue,)
     rejected = authorise(state, command.caller, Action.REDRIVE_QUEUE, queues)
     if rejected is not None:
@@ -65,7 +65,7 @@ def decide_redrive(state: State, meta: Meta, command: Redrive) -> Decision:
 def has_exchange_routed_dead_letters(state: State, queue: Queue) -> bool:
     """Return whether a regular queue holds dead letters routed to it by an exchange.
 
-    They are interleaved with other messages, so a redrive must give their positions.
+    They are interleaved with other messages, so a redrive must select them by message id.
     """
     return (
         state.version >= versions.REDRIVE_BEHIND_EXCHANGES and not queue.dead_letter_of and queue.moves.dead_letters > 0

@@ -1,4 +1,4 @@
-"""Retries parked (waiting) dead letters during ticks, and stores the routing keys that they lack (D-4, D-8)."""
+"""Retries parked (waiting) dead letters during Tick commands, and stores the routing keys that they lack (D-4, D-8)."""
 
 from typing import Final
 
@@ -16,14 +16,14 @@ TURNS_PER_TICK_MAX: Final = 100  # A turn in which nothing moves takes about as 
 
 
 def has_parked_work(state: State) -> bool:
-    """Return whether a tick has parked messages to process."""
+    """Return whether the next Tick command has pending dead letters to retry."""
     if state.version >= versions.WAIT_LISTS:
         return bool(state.waits.woken)
     return any(dead_letters.can_unpark(state, queue) for queue in state.unparking.values())
 
 
 def retry_woken_queues(state: State) -> None:
-    """Retry the parked dead letters of queues whose awaited event has occurred, within the budget of a tick."""
+    """Retry the parked dead letters of queues whose awaited event has occurred, within the budget of a Tick command."""
     waits = state.waits
     share = max(MOVES_PER_TICK_MAX // TURNS_PER_TICK_MAX, MOVES_PER_TICK_MAX // max(1, sum(waits.woken.values())))
     left = MOVES_PER_TICK_MAX
@@ -61,7 +61,10 @@ def poll_parked(state: State, budget: int) -> int:
 
 
 def migrate_to_version_4(state: State) -> None:
-    """Put the queues with parked messages on the wait lists, and note those that may lack routing keys."""
+    """Switch pending dead letters from polling to event-driven retries, on the upgrade to state version 4.
+
+    Also record the queues whose dead letters may need their routing keys read from the log.
+    """
     state.unparking.clear()
     for queue in state.queues.values():
         is_changed = queue.declared.first_features is not None
@@ -73,7 +76,7 @@ def migrate_to_version_4(state: State) -> None:
 
 
 def decide_route_dead_letters(state: State, meta: Meta, command: RouteDeadLetters) -> Decision:
-    """Decide RouteDeadLetters, which stores the routing keys of parked messages so that ticks can move them."""
+    """Handle RouteDeadLetters, which stores the routing keys of parked messages so that Tick commands can move them."""
     queue = state.numbers.get(command.queue)
     if queue is None or ROUTING_KEYS not in state.waits.awaited_events(queue.number):
         return Done(changed=False)

@@ -1,8 +1,8 @@
 """Wait lists: the queues with parked dead letters, by the event that they await. Since state version 4 (D-4).
 
 A parked dead letter waits in its source queue for a route or for room in a target. The queue is listed under each event
-that could unblock it. When the event occurs, the list is woken: ticks retry its queues, so no polling is needed. List
-order decides which queue gets scarce room first, so it is checkpointed.
+that could unblock it. When the event occurs, the list is woken: Tick commands retry its queues, so no polling is
+needed. List order decides which queue gets scarce room first, so it is checkpointed.
 """
 
 from typing import Final, TypeAlias
@@ -37,7 +37,10 @@ class WaitLists:
         return self._causes.get(queue, ()) not in ((), (TICK,), (ROUTING_KEYS,))
 
     def is_fully_blocked(self, queue: int) -> bool:
-        """Return whether a queue has parked messages, and none of them is about to move."""
+        """Return whether all of a queue's pending dead letters are waiting for a route or for room in a target.
+
+        Return False if it has none.
+        """
         return self.has_blocked_dead_letters(queue) and {TICK, ROUTING_KEYS}.isdisjoint(self._causes[queue])
 
     def set_awaited_events(self, queue: int, causes: Causes) -> None:
@@ -57,7 +60,7 @@ class WaitLists:
             self.wake(TICK)
 
     def wake(self, cause: int) -> None:
-        """Schedule every queue that waits for this event."""
+        """Schedule a dead-letter retry for every queue that waits for the event `cause`."""
         if cause in self.lists:
             self.woken[cause] = len(self.lists[cause])
 

@@ -1,1 +1,1 @@
-"""How published messages enter their queues, and what a full queue does."""
+"""Enqueuing of published messages, and overflow handling."""

@@ -1,7 +1,6 @@
 """The fast path for publishes with one routing key and one body size that fit into all their queues (ADR-0031).
 
-It never rejects. Any publish that it cannot store falls back to `publishing.py`, which decides rejections, skips and
-drops.
+It never rejects. Any publish that it cannot store falls back to `publishing.py`, which handles rejections and overflow.
 """
 
 from collections.abc import Sequence

@@ -67,7 +67,10 @@ def _find_accepted_prefix(state: State, prefixes: _PrefixSums, loads: dict[Queue
 
 
 def _accept_by_size_runs(state: State, parts: Iterable[Part], loads: dict[Queue, Load]) -> KeyRejected | None:
-    """Like `accept_what_fits` for state versions before 5, which check each run of equally sized messages."""
+    """Like `accept_what_fits`, for state versions before 5.
+
+    Those check the limits once per sequence of equally sized messages.
+    """
     stored = 0
     for part in parts:
         is_scheduled = part.due_ms > 0

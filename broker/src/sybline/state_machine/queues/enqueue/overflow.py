@@ -1,8 +1,8 @@
-"""Whether a queue has room for more messages, and how one with the overflow `drop_oldest` makes room (Q-2, F-7).
+"""Enforces queue length limits, including the overflow mode `drop_oldest` (Q-2, F-7).
 
-Such a queue stores the new messages first and then drops the excess. Dropped messages are dead-lettered only at the end
-of the log entry, because they must sort after all messages that the entry publishes. Work beyond the per-entry limits
-is left to later ticks.
+A `drop_oldest` queue stores the new messages first and then drops the excess. Dropped messages are dead-lettered only
+after the rest of the log entry is applied, because in the target queue they must follow all messages that the entry
+publishes. Drops beyond the work limit of one entry are left to later Tick commands.
 """
 
 from array import array
@@ -47,7 +47,7 @@ class Load(Struct, frozen=True, gc=False):
 
     @classmethod
     def of(cls, messages: int, body_bytes: int, largest_bytes: int, *, is_scheduled: bool) -> "Load":
-        """Return the load of messages that are either all scheduled or all immediately ready."""
+        """Build a Load for messages that are either all delayed (`is_scheduled`) or all ready at once."""
         if is_scheduled:
             return cls(messages, body_bytes, 0, messages, body_bytes)
         return cls(messages, body_bytes, largest_bytes if messages else 0)
@@ -81,9 +81,10 @@ def _outgoing_dead_letter_usage(state: State, queue: Queue) -> tuple[int, int]:
 
 
 def _excess(state: State, queue: Queue, load: Load) -> tuple[int, int]:
-    """Return how many messages and bytes of the load exceed the limits.
+    """Return by how many messages and bytes the incoming `load` would exceed the queue's limits.
 
-    A queue that is above a lowered limit (Q-9) drops only as much as it takes in, which bounds the work of a publish.
+    The result is at most the size of `load`, even if the queue is already above a lowered limit (Q-9). This bounds how
+    many messages one publish drops.
     """
     config = queue.config
     leaving, leaving_bytes = _outgoing_dead_letter_usage(state, queue)
@@ -131,7 +132,10 @@ def count_acceptable(
 
 
 def _plan_drop(state: State, queue: Queue, load: Load, over: int, over_bytes: int) -> tuple[int, int, int] | None:
-    """Return (first key, count, bytes) of the messages to drop for the load, or None if dropping cannot make room."""
+    """Plan which messages to drop so that the incoming `load` fits.
+
+    Return (first sort key, count, bytes), or None if dropping cannot make enough room.
+    """
     if not queue.config.size:  # It keeps nothing, so a message need not fit.
         return None if load.scheduled else (END, load.messages, load.body_bytes)
     dropped = dropped_bytes = inspected = 0
@@ -186,9 +190,10 @@ def _blocks_dead_letters_when_full(state: State, target: Queue) -> bool:
 
 
 def _droppable_ranges(state: State, queue: Queue) -> Iterator[MessageRange]:
-    """Yield the ready and group-blocked messages in drop order: lowest priority first, then oldest first.
+    """Yield the messages that overflow may drop: lowest priority first, then oldest first.
 
-    Before state version 4, all blocked messages count as lowest priority.
+    These are the ready messages, and those blocked behind an earlier message of their ordering group. Before state
+    version 4, all blocked messages count as lowest priority.
     """
     for priority, level in zip(queue.priorities, queue.levels, strict=True):
         if state.version >= versions.DROPS_BY_PRIORITY:
@@ -245,7 +250,10 @@ def store_and_drop_excess(
 
 
 def _drop_excess(state: State, queue: Queue, over: int, over_bytes: int, budget: int) -> int:
-    """Drop excess messages and return the number of ranges dropped. Work beyond `budget` is deferred to ticks."""
+    """Drop excess messages and return the number of ranges dropped.
+
+    Work beyond `budget` is deferred to Tick commands.
+    """
     used = 0
     while (over > 0 or over_bytes > 0) and (span := next(_droppable_ranges(state, queue), None)) is not None:
         if used >= budget:
@@ -264,7 +272,10 @@ def _drop_excess(state: State, queue: Queue, over: int, over_bytes: int, budget:
 
 
 def drop_deferred_overflow(state: State) -> None:
-    """Drop the overflow that publishes deferred to ticks, round-robin, unless consumers have made room since."""
+    """Continue the overflow drops that exceeded a publish's work limit, serving queues round-robin.
+
+    Messages are kept if consumers have made room since.
+    """
     state.timers.surpluses.serve_round_robin(
         state.now_ms, DROPPED_PER_ENTRY_MAX, partial(_drop_deferred_in_queue, state)
     )

@@ -73,7 +73,7 @@ def load_of(parts: Iterable[Part]) -> Load:
 
 # --- reading ---
 def frame_parts(state: State, command: EnqueueFrame) -> list[Part]:
-    """Return the runs of a frame. Raise ValueError if it is malformed."""
+    """Split a published batch into `Part`s. Raise ValueError if it is malformed."""
     own_sizes = _read_per_message_sizes(command)
     if not command.delivery_options:
         return list(map(Part, command.runs, own_sizes))
@@ -83,7 +83,10 @@ def frame_parts(state: State, command: EnqueueFrame) -> list[Part]:
 
 
 def header_counting_threshold(state: State, vhost: Vhost) -> int | None:
-    """Return the size above which headers count toward the bytes of a virtual host, or None if none do (V-4)."""
+    """Return the size above which a message's headers count toward the virtual host's `max_bytes` (V-4).
+
+    Return None if headers never count.
+    """
     if vhost.settings.max_bytes is None or state.version < versions.COUNTED_HEADERS:
         return None
     return 0 if vhost.max_share else limits.UNCOUNTED_HEADERS_BYTES_MAX
@@ -95,7 +98,10 @@ def counts_all_headers(queue: Queue) -> bool:
 
 
 def with_header_sizes(parts: list[Part], headers: HeaderColumns, uncounted_bytes: int) -> list[Part]:
-    """Return the parts with `header_bytes` set to their average header size, ignoring sets up to `uncounted_bytes`."""
+    """Return the parts with `header_bytes` set to the average header size per message.
+
+    Headers of at most `uncounted_bytes` count as 0.
+    """
     if max(map(len, headers.sets), default=0) <= uncounted_bytes:
         return parts
     rows, number, counted = HeaderRows(headers), 0, []
@@ -174,9 +180,9 @@ def count_messages(command: Enqueue) -> int:
 def store_parts(
     state: State, meta: Meta, destinations: Destinations, parts: Sequence[Part], first: Mapping[int, int]
 ) -> list[KeyRejected]:
-    """Append the messages to the queues of their routes, and return which queues skipped some.
+    """Append the messages to their target queues, and return a rejection for each full queue that skipped some.
 
-    `first` maps a routing key number to how many of its leading messages to store.
+    `first` maps a routing key's index to how many of its leading messages to store. Other keys store all messages.
     """
     position = meta.index * limits.BATCH_MESSAGES_MAX + meta.first_number
     vhost = state.vhost_of(destinations.command.caller)
@@ -233,7 +239,7 @@ def store_parts(
 
 
 def _count_skips(state: State, command: Enqueue, queue: Queue, messages: int, taken: int) -> None:
-    """Count the messages that a full queue skipped. They count as rejected if the skip fails the publish."""
+    """Count messages that a full queue did not store: as rejected if that fails the publish, else as skipped."""
     session = state.sessions.get(command.caller.consumer)
     is_nacked = session is not None and session.connection is not None
     if state.version >= versions.NACKS_ARE_REJECTIONS and (is_nacked or queue.declared.type.skips_are_rejections):
@@ -244,7 +250,7 @@ def _count_skips(state: State, command: Enqueue, queue: Queue, messages: int, ta
 
 
 def _needs_keys_from_log(state: State, queue: Queue, headers: bytes) -> bool:
-    """Return whether dead-lettering must read a message's CC and BCC keys from the log. The state omits them."""
+    """Return whether dead-lettering will need the message's CC and BCC keys, which only the log stores."""
     return (
         has_cc_keys(headers) and queue.options.keeps_routing_keys and state.version >= versions.COPIES_TRAVEL_TOGETHER
     )

@@ -51,7 +51,7 @@ def action_of(command: Enqueue) -> Action:
 
 
 def decide_enqueue(state: State, meta: Meta, command: Enqueue) -> Decision:
-    """Decide SubmitMessage and SubmitBatchedMessages. The first check that fails gives the error (P-1)."""
+    """Handle SubmitMessage and SubmitBatchedMessages. The first check that fails gives the error (P-1)."""
     caller = command.caller
     action = action_of(command)
     rejected = decide(state, caller, PerformAction(action, command.routing_keys))
@@ -87,7 +87,7 @@ def decide_enqueue(state: State, meta: Meta, command: Enqueue) -> Decision:
 
 
 def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Decision:
-    """Decide one frame (message batch) of a publish stream. Unlike Enqueue, it may be stored partially."""
+    """Handle one message batch (frame) of a streaming publish RPC. Unlike Enqueue, it may be stored partially."""
     rejected = authenticate(state, command.caller)
     if rejected is not None:
         return rejected
@@ -132,7 +132,7 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
 def _rejections_by_routing_key(
     state: State, destinations: Destinations, parts: Sequence[Part]
 ) -> dict[int, KeyRejected]:
-    """Return the rejections of a frame, by routing key number.
+    """Return the rejections of a message batch (frame), keyed by the index of the routing key.
 
     If only some of a key's messages fit, those are stored. Otherwise a frame that combines many publishers' messages
     might never fit into a small queue, however often they retry.
@@ -197,7 +197,8 @@ def _check_quota(vhost: Vhost, body_bytes: int) -> Rejected | None:
 def _reject_from_excessive_delay(state: State, parts: list[Part]) -> KeyRejected | None:
     """Truncate `parts` at the first one whose delay exceeds the limit, and return its rejection, or None (F-1).
 
-    The API cannot decide this, because a resent frame must get the same rejections at any later time (T-2).
+    The check depends on the current time. It runs here and not in the API, so that its result is recorded and a resent
+    batch gets the same rejections (T-2).
     """
     now_ms = state.timer_ms
     for at, part in enumerate(parts):
@@ -266,7 +267,7 @@ def permission_match_cost(state: State, caller: Caller, exchange: str, key: str,
 
 
 def check_run_count(runs: int) -> Rejected | None:
-    """Return a rejection if a batch has too many runs.
+    """Return a rejection if a batch has too many runs (consecutive messages that are stored as one record).
 
     The API's early check counts each run once. The state machine counts it once per target queue.
     """
@@ -282,7 +283,7 @@ def run_cost(queues: Iterable[Queue], *, is_marked: bool) -> int:
 
 
 def reply_to_duplicate(state: State, command: Enqueue) -> AnyReply | None:
-    """Return the reply to a publish whose idempotency key is a duplicate or unusable, or None if the key is new."""
+    """Return the reply to a publish whose idempotency key is a duplicate or is rejected, or None if the key is new."""
     scope = state.accounts.dedup_namespace_of(command.caller)
     found = state.idempotency.find(scope, command.idempotency_key, command.digest, state.now_ms)
     if found is None:
@@ -291,7 +292,7 @@ def reply_to_duplicate(state: State, command: Enqueue) -> AnyReply | None:
 
 
 def _count_runs(vhost: Vhost, command: Enqueue) -> int:
-    """Return how many runs all queues would store, which is the cost of this uninterruptible command."""
+    """Return how many message records the publish adds to all queues, as a measure of how long applying it blocks."""
     queues = [len(vhost.routing.keys[key]) for key in command.routing_keys]
     return sum(queues[run.key_number] for run in command.runs)
 

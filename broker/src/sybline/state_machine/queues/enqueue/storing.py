@@ -122,7 +122,7 @@ def _release_due_in_queue(state: State, queue: Queue, budget: int) -> int:
 
 
 def _append_due(state: State, queue: Queue, key: int, rows: list[Row], *, has_marks: bool) -> None:
-    """Append delayed messages that are now due to the queue's tail, with consecutive order keys from `key` on."""
+    """Append delayed messages that are now due to the queue's tail, with consecutive sort keys from `key` on."""
     entered_s = _enqueue_time_s(state)
     for is_separate, same in groupby(rows, lambda row: has_marks or row[3] >= OWN_SIZES):
         if is_separate:

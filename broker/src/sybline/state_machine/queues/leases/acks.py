@@ -2,8 +2,8 @@
 
 Each message is first classified: leased by the caller, requeued after the caller's lease expired, already handled by an
 earlier call, leased by another session, or unknown. The valid messages are processed, and the reply lists the others
-(B-4). A dead letter that still waits for room counts as gone, so the reply to a late ack does not depend on how full
-the dead-letter queue is (L-6, D-4).
+(B-4). A dead letter that still waits for room in its target is treated as already moved, so the reply to a late ack
+does not depend on how full the dead-letter queue is (L-6, D-4).
 """
 
 from bisect import bisect_right
@@ -47,7 +47,7 @@ class _AckClassifier:
         self._failed: list[AckFailure] = []
 
     def add(self, key: int, position: int, messages: int) -> None:
-        """Classify messages with consecutive keys and positions."""
+        """Classify a range of messages whose sort keys and log positions are both consecutive."""
         shift, end = position - key, key + messages
         while key < end:
             stop, span = self._queue.leased.range_or_gap_at(key, end)
@@ -81,7 +81,11 @@ class _AckClassifier:
                 self._failed.append(AckFailure(part.position, part.messages, reason))
 
     def decision(self, *, leased: _Step, former: _Step, is_final: bool = False) -> Decision:
-        """Return the reply, or an effect that calls `leased` on each leased range and `former` on each expired one."""
+        """Return a function that applies the ack, nack or reject, or just the reply if nothing changes.
+
+        The function calls `leased` for messages that the consumer still leases, and `former` for those whose lease has
+        expired.
+        """
         reply = AckResult(self._repeated + sum(n for _, n in self._named), tuple(self._failed))
         if not self._named:
             return reply
@@ -107,7 +111,7 @@ class _AckClassifier:
 
 
 def decide_ack(state: State, meta: Meta, command: Ack) -> Decision:
-    """Decide Ack and BatchAck."""
+    """Handle Ack and BatchAck."""
     queue = _find_queue(state, command, Action.BATCH_ACK if command.batch else Action.ACK)
     if isinstance(queue, Rejected):
         return queue
@@ -166,7 +170,7 @@ def _ack_leased(state: State, queue: Queue, spans: list[MessageRange]) -> AnyRep
 
 
 def decide_nack(state: State, meta: Meta, command: Nack) -> Decision:
-    """Decide Nack and BatchNack, and the requeuing of messages that never reached the consumer."""
+    """Handle Nack and BatchNack, including the requeue of messages that never reached the consumer."""
     if command.undelivered:
         return _decide_undelivered(state, command)
     queue = _find_queue(state, command, Action.BATCH_ACK if command.batch else Action.ACK)
@@ -184,9 +188,9 @@ def decide_nack(state: State, meta: Meta, command: Nack) -> Decision:
         return command.delays_ms[bisect_right(command.ranges, position, key=_position) - 1]
 
     def withhold(span: MessageRange) -> None:
-        """Withhold the messages from the consumer that nacked them for a while, if others poll the queue (N-6).
+        """Briefly avoid redelivering nacked messages to the same consumer, if other consumers poll the queue (N-6).
 
-        The number of withheld messages is bounded, because each poll of that consumer skips all of them.
+        The number of such messages is limited, because each poll by that consumer has to scan past all of them.
         """
         has_place = queue.level_of(span.key).returned.messages < limits.RETURNED_AVOIDING_MAX
         if command.others_polling and has_place and not (delay_ms(span) or queue.options.retry_delay_ms):
@@ -224,7 +228,7 @@ def _decide_undelivered(state: State, command: Nack) -> Decision:
 
 
 def decide_discard(state: State, meta: Meta, command: Discard) -> Decision:
-    """Decide Discard, which dead-letters the messages, or drops them if there is no dead-letter queue (N-8)."""
+    """Handle Discard, which dead-letters the messages, or drops them if there is no dead-letter queue (N-8)."""
     queue = _find_queue(state, command, Action.BATCH_ACK)
     if isinstance(queue, Rejected):
         return queue

@@ -95,7 +95,10 @@ class _ResponseCapacity:
 
 
 class _LeasePlan:
-    """The (range, message count) pairs that a lease command will renew and lease. Only the last may be partial."""
+    """The messages that a fetch will renew and lease, as (range, number of its leading messages) pairs.
+
+    Only the last pair may cover less than its whole range.
+    """
 
     __slots__ = ("for_turns", "fresh", "ready", "renewed")
 
@@ -108,7 +111,11 @@ class _LeasePlan:
 
 
 def decide_lease(state: State, command: LeaseMessages, authenticated: Caller) -> Decision:
-    """Decide GetMessages (L-1, L-2). `authenticated` is the caller or, if it has no session yet, its client."""
+    """Handle GetMessages, which leases messages to a consumer (L-1, L-2).
+
+    Permissions are checked for `authenticated`: the consumer's own session or, if that does not exist yet, the client's
+    login session.
+    """
     caller = command.caller
     queue = find_consumed_queue(state, authenticated, command.queue)
     if isinstance(queue, Rejected):
@@ -212,7 +219,7 @@ def _plan_renewals(
 
 
 def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
-    """Decide the renewal of all of a consumer's leases in a queue. A lease that has ended is not revived."""
+    """Handle the renewal of all of a consumer's leases in a queue. A lease that has ended is not revived."""
     rejected = authenticate(state, command.caller)
     if rejected is not None:
         return rejected
@@ -229,7 +236,7 @@ def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
 
 
 def decide_renew_all(state: State, meta: Meta, command: RenewAll) -> Decision:
-    """Decide the renewal of the leases of many consumers. Those whose session has ended or expired are skipped."""
+    """Handle the renewal of the leases of many consumers. Those whose session has ended or expired are skipped."""
     held = lease_records_of_process(state, command.process, (command.first, command.last))
     renewed = [(session, queue, holding) for session, queue, holding in held if session.live_until_ms > state.now_ms]
     if not renewed:
@@ -257,7 +264,7 @@ def decide_renew_all(state: State, meta: Meta, command: RenewAll) -> Decision:
 
 
 def decide_announce_consumers(state: State, meta: Meta, command: AnnounceConsumers) -> Decision:
-    """Record a member's waiting consumers, and drop outdated records."""
+    """Record how many consumers are waiting for a queue on one broker process, and drop expired reports."""
     queue = state.queues.get(command.queue)
     if queue is None:
         return Done(changed=False)
@@ -274,7 +281,7 @@ def decide_announce_consumers(state: State, meta: Meta, command: AnnounceConsume
 def lease_records_of_process(
     state: State, process: bytes, between: tuple[bytes, bytes] | None = None
 ) -> Iterator[tuple[Session, Queue, ConsumerLeases]]:
-    """Yield the leases of one member process's consumers, unordered. `between` limits the consumer ids."""
+    """Yield the leases of one broker process's consumers, unordered. `between` limits the consumer ids."""
     consumers: Iterable[bytes] = state.holders
     if between is not None:  # Comparing SESSIONS_MAX ids takes a few milliseconds.
         first, last = between
@@ -374,7 +381,10 @@ def _take_round_robin(
 def _take_from_next_groups(
     queue: Queue, turns: GroupRoundRobin, priority: int, before: int, capacity: _ResponseCapacity
 ) -> MessageRange | None:
-    """Take messages from the next groups in round-robin order, up to the position `before`, within one range."""
+    """Take one contiguous range of messages from the next groups in round-robin order, or return None.
+
+    Groups whose place in that order is after `before` are not served.
+    """
     tables, line, limit = queue.ensure_attribute_tables(), turns.lines[priority], turns.limit or 1
     rows = iter(line)
     numbers = [next(rows)[2]]
@@ -472,9 +482,9 @@ def ensure_lease_record(state: State, queue: Queue, consumer: bytes, deadline_ms
 
 
 def release_leases(state: State, consumer: bytes, *, counted: bool, budget: int) -> int:
-    """Requeue up to `budget` ranges that a consumer leases in any queue, and return the work done.
+    """Requeue up to `budget` ranges of a consumer's unacked messages, in all queues, and return the work done.
 
-    With `counted`, each lease counts as a failed attempt (S-4); otherwise it does not (S-5).
+    With `counted`, each requeue counts as a failed delivery (S-4); otherwise it does not (S-5).
     """
     used = 0
     for number in sorted(state.holders.get(consumer, ())):
@@ -543,9 +553,9 @@ def _fail_unacked(
 ) -> tuple[int, bool]:
     """End leases, given as (deadline, key), whose messages were neither acked nor nacked.
 
-    Any message of a batch may be the poison message. So a failed attempt counts only for the last unacked message of a
-    response. If there are several, they are requeued uncounted and redelivered in smaller batches, until the failing
-    one is alone (N-5). In version 1, each counts as a failed attempt.
+    Any message of a batch may be the poison message. A failed attempt is therefore counted only if a message is the
+    only unacked one of its batch. If there are several, they are requeued without counting an attempt and redelivered
+    in smaller batches, until the failing one is alone (N-5). In state version 1, each counts as a failed attempt.
 
     `former` is the consumer that may still ack or nack them (L-6). Returns the work done and whether all leases ended.
     """
@@ -571,9 +581,10 @@ def _fail_unacked(
 
 
 def _max_redelivery_batch(state: State, queue: Queue, unacked: int) -> int:
-    """Return the largest redelivery batch for this many messages that expired together, or 0 for no limit.
+    """Return the batch size limit for redelivering `unacked` messages whose leases expired together, or 0 for none.
 
-    A dead-letter queue has no limit, because its messages are inspected rather than processed.
+    Smaller batches isolate a poison message. A dead-letter queue has no limit, because its messages are inspected
+    rather than processed.
     """
     if state.version < versions.SHARED_FAILURES or queue.dead_letter_of:
         return 0
@@ -581,7 +592,7 @@ def _max_redelivery_batch(state: State, queue: Queue, unacked: int) -> int:
 
 
 def _limit_to_budget(state: State, queue: Queue, span: MessageRange, budget: int) -> int:
-    """Shorten a range to this command's remaining budget, and return the cost. The rest stays leased."""
+    """Shorten `span` to what this command's remaining work limit allows, and return the cost. The rest stays leased."""
     limit = requeuing.delivery_limit(state, queue)
     if not queue.has_dead_letter_target or limit is None or span.failures + 1 < limit:
         return 1

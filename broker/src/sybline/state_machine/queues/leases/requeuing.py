@@ -1,7 +1,7 @@
 """Failed attempts and requeues: the attempt limit, delays and backoff (N-3, O-3, F-4, F-5).
 
-These functions mutate the state and cannot fail. The caller must first remove the messages from the list of their
-current state, such as leased.
+These functions mutate the state and cannot fail. The caller must first take the messages out of the list that holds
+them, such as the leased list.
 """
 
 from functools import partial
@@ -27,8 +27,8 @@ _DOUBLINGS_MAX: Final = 64  # With any factor above 1, this many steps exceed ev
 def delivery_limit(state: State, queue: Queue) -> int | None:
     """Return after how many failed attempts a message leaves the queue (N-3, N-4), or None if there is no limit.
 
-    Dead-letter queues have no limit (D-3). Without a dead-letter queue, messages at the limit are dropped. From
-    version 2 on, that needs an explicit limit, because 0 is also how the wire format encodes an omitted field.
+    Dead-letter queues have no limit (D-3). Without a dead-letter queue, messages at the limit are dropped. From state
+    version 2 on, a limit of 0 on such a queue means unlimited, because protobuf also encodes an omitted field as 0.
     """
     limit = queue.config.retry_limit
     if limit < 0 or (
@@ -84,7 +84,10 @@ def requeue_with_backoff(state: State, queue: Queue, span: MessageRange, delay_m
 
 
 def backoff_ms(options: QueueFeatures, failures: int, key: int) -> int:
-    """Return the delay after this many failed attempts. The jitter comes from the key, so all members agree on it."""
+    """Return the backoff after this many failed attempts.
+
+    The jitter is derived from the message's sort key, so all members compute the same delay.
+    """
     delay_ms: int = options.retry_delay_ms * options.retry_factor ** min(max(0, failures - 1), _DOUBLINGS_MAX)
     share = (key + (failures << 40)) * _GOLDEN % (1 << 64)
     return min(delay_ms + (delay_ms * options.retry_jitter_percent * share >> 64) // 100, options.retry_delay_max_ms)

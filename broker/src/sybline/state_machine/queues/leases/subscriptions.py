@@ -26,7 +26,7 @@ _UNNOTED_SHARE: Final = 4  # Empty fetches write to the log at most this often p
 
 
 def decide_subscribe(state: State, meta: Meta, command: Subscribe) -> Decision:
-    """Decide Subscribe. A consumer with the same user and name as an existing subscription takes it over."""
+    """Handle Subscribe. A consumer with the same user and name as an existing subscription takes it over."""
     caller = command.caller
     rejected = decide(state, caller, Consume(command.queue))
     if rejected is not None:
@@ -81,7 +81,7 @@ def decide_unsubscribe(state: State, meta: Meta, command: Unsubscribe) -> Decisi
 
 
 def decide_renew_subscriptions(state: State, meta: Meta, command: RenewSubscriptions) -> Decision:
-    """Decide the renewal of all subscriptions of a member process."""
+    """Handle a broker process's heartbeat, which renews all its subscriptions."""
     if command.process not in state.subscribing:
         return Done(changed=False)
 
@@ -93,7 +93,7 @@ def decide_renew_subscriptions(state: State, meta: Meta, command: RenewSubscript
 
 
 def renew_process_lease(state: State, process: bytes) -> None:
-    """Keep the subscriptions and connections of a member process for another SUBSCRIPTION_MS."""
+    """Keep the subscriptions and connections of a broker process alive for another SUBSCRIPTION_MS."""
     state.subscribing[process] = state.now_ms + limits.SUBSCRIPTION_MS
 
 
@@ -152,7 +152,7 @@ def active_consumer(queue: Queue) -> bytes | None:
 
 
 def check_fetch(queue: Queue, login: bytes = b"") -> Rejected | None:
-    """Return a rejection if the queue serves only subscribed consumers. Its owning connection is exempt."""
+    """Return a rejection if the queue forbids polling without a subscription. An exclusive queue's owner may poll."""
     if queue.subscribers is None:
         return None
     if queue.options.exclusive and not (login and login == queue.subscribers.connection):
@@ -164,7 +164,7 @@ def check_fetch(queue: Queue, login: bytes = b"") -> Rejected | None:
 
 # --- unused queues ---
 def track_consumers(state: State, queue: Queue, caller: Caller, *, grace_ms: int = 0) -> None:
-    """Begin to track the consumers of a queue if its options need that, and restart its idle time."""
+    """Start replicating a queue's subscriptions if its options require that, and restart its idle timer."""
     if queue.subscribers is None and queue.tracks_consumers:
         queue.mark_dirty()
         queue.subscribers = Subscribers(caller.account)
@@ -189,12 +189,15 @@ def restart_idle_timer(state: State, queue: Queue, *, grace_ms: int = 0) -> None
 
 
 def restart_idle_timer_after_fetch(state: State, queue: Queue) -> None:
-    """Restart a queue's idle timer after a fetch, with a grace period for later empty fetches, which are not logged."""
+    """Restart a queue's idle timer after a fetch, with some extra time.
+
+    The extra time covers later fetches that find no message: they skip the Raft log, so they cannot restart the timer.
+    """
     restart_idle_timer(state, queue, grace_ms=queue.options.expires_ms // _UNNOTED_SHARE)
 
 
 def must_log_fetch(queue: Queue, now_ms: int) -> bool:
-    """Return whether even an empty fetch must enter the log now, to keep an expiring queue alive."""
+    """Return whether even a fetch that finds no message must be replicated, to restart the queue's idle timer."""
     if not queue.options.expires_ms or queue.options.paused:
         return False
     subscribers = _subscribers(queue)
@@ -243,7 +246,7 @@ def _is_in_use(state: State, queue: Queue) -> bool:
 
 
 def _end_subscriptions(state: State, consumers: list[bytes], budget: int) -> int:
-    """End subscriptions within the work budget, and return the remaining budget."""
+    """End subscriptions within the work limit, and return the remaining budget."""
     for consumer in consumers[:budget]:
         if consumer in state.subscribed:  # That of a dead-letter queue may have gone with the source queue.
             _end_subscription(state, consumer)

@@ -1,1 +1,1 @@
-"""Which queues a message enters: routing keys, exchanges and bindings."""
+"""Routing of messages to queues: routing keys, exchanges and bindings."""

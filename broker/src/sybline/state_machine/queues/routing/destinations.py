@@ -26,7 +26,7 @@ class Destinations(NamedTuple):
 
 
 def may_route_by_headers(vhost: Vhost, sets: Collection[bytes]) -> bool:
-    """Cheaply return whether routing could depend on any of these header sets."""
+    """Cheaply return whether routing could depend on any of the encoded message headers in `sets`."""
     for stored in sets:  # noqa: SIM110 - every publish would pay for a generator
         if vhost.exchanges.header_readers or has_cc_keys(stored):
             return True
@@ -36,7 +36,8 @@ def may_route_by_headers(vhost: Vhost, sets: Collection[bytes]) -> bool:
 def find_destinations(vhost: Vhost, command: Enqueue) -> Destinations:
     """Return a publish's destinations, with their headers where routing depends on them.
 
-    For such routes, the proposing member gives each header set its own routing key entry.
+    If a route depends on headers, the proposer repeats its routing key in `routing_keys` for each distinct set of
+    headers, so that every item has a single route.
     """
     if not isinstance(command, EnqueueFrame) or not may_route_by_headers(vhost, command.headers.sets):
         return Destinations(command, {})

@@ -1,7 +1,7 @@
-"""Direct routing: which queues a publish with a routing key enters (R-1, R-2).
+"""The default exchange, which routes by exact routing key (R-1, R-2).
 
-A key without queues does not exist. The queues of a key keep the order in which they were bound, so every member names
-the same queue in an error.
+A key is removed with its last binding. A key's queues are kept in binding order, so that all members check them in the
+same order and report the same queue in an error.
 """
 
 from collections.abc import Iterator

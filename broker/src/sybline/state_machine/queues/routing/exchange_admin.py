@@ -46,7 +46,7 @@ def _limit_for_version(state: State, most: int) -> int:
 
 # --- exchanges ---
 def decide_declare_exchange(state: State, _meta: Meta, command: DeclareExchange) -> Decision:
-    """Decide CreateExchange. A redeclaration that names no alternate exchange accepts whichever one is set."""
+    """Handle CreateExchange. A redeclaration that names no alternate exchange accepts whichever one is set."""
     rejected = decide(state, command.caller, DefineExchange(command.name, command.alternate))
     if rejected is not None:
         return rejected
@@ -72,7 +72,7 @@ def decide_declare_exchange(state: State, _meta: Meta, command: DeclareExchange)
 
 
 def decide_configure_exchange(state: State, _meta: Meta, command: ConfigureExchange) -> Decision:
-    """Decide ConfigureExchange, which sets or removes the alternate exchange."""
+    """Handle ConfigureExchange, which sets or removes the alternate exchange."""
     rejected = decide(state, command.caller, DefineExchange(command.name, command.alternate))
     if rejected is not None:
         return rejected
@@ -86,7 +86,7 @@ def decide_configure_exchange(state: State, _meta: Meta, command: ConfigureExcha
 
 
 def decide_keep_exchange(state: State, _meta: Meta, command: KeepExchange) -> Decision:
-    """Decide KeepExchange, which postpones an auto-delete. Like a redeclaration, it needs only a valid session."""
+    """Handle KeepExchange, which postpones an auto-delete. Like a redeclaration, it needs only a valid session."""
     if (rejected := authenticate(state, command.caller)) is not None:
         return rejected
     exchanges = state.vhost_of(command.caller).exchanges
@@ -96,7 +96,7 @@ def decide_keep_exchange(state: State, _meta: Meta, command: KeepExchange) -> De
 
 
 def decide_delete_exchange(state: State, _meta: Meta, command: DeleteExchange) -> Decision:
-    """Decide the deletion of an exchange with its bindings. Queues and their messages stay."""
+    """Handle the deletion of an exchange with its bindings. Queues and their messages stay."""
     rejected = authorise(state, command.caller, Action.DELETE_QUEUE, (command.name,))
     if rejected is not None:
         return rejected
@@ -108,7 +108,7 @@ def decide_delete_exchange(state: State, _meta: Meta, command: DeleteExchange) -
 
 # --- bindings ---
 def _find_binding(state: State, command: AddBinding | RemoveBinding) -> Binding | Rejected:
-    """Return the binding that a command names, if the caller may change it and both its ends exist."""
+    """Return the binding that a command names, if the caller may change it and its source and destination exist."""
     rejected = decide(state, command.caller, ChangeBinding.of(command))
     if rejected is not None:
         return rejected
@@ -123,7 +123,7 @@ def _find_binding(state: State, command: AddBinding | RemoveBinding) -> Binding 
 
 
 def decide_add_binding(state: State, _meta: Meta, command: AddBinding) -> Decision:
-    """Decide a binding. Cycles between exchanges are allowed, because a message visits each exchange once."""
+    """Handle AddBinding. Cycles between exchanges are allowed, because a message visits each exchange once."""
     binding = _find_binding(state, command)
     if isinstance(binding, Rejected):
         return binding
@@ -170,7 +170,7 @@ def _check_limits(state: State, caller: Caller, exchange: Exchange, routing_key:
 
 
 def decide_remove_binding(state: State, _meta: Meta, command: RemoveBinding) -> Decision:
-    """Decide RemoveBinding. With `arguments`, only the binding with those arguments is removed (R-10)."""
+    """Handle RemoveBinding. With `arguments`, only the binding with those arguments is removed (R-10)."""
     binding = _find_binding(state, command)
     if isinstance(binding, Rejected):
         return binding

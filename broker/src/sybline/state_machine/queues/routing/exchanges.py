@@ -1,4 +1,4 @@
-"""The tables of exchanges and their bindings, and which queues a publish to an exchange enters (R-7).
+"""Stores exchanges and bindings, and routes published messages to queues (R-7).
 
 The default exchange is in `direct.py`, and the command handlers are in `exchange_admin.py`. A route depends only on
 which exchanges and bindings exist, never on their order or on the cache.
@@ -118,7 +118,7 @@ class Exchange:
 
     @property
     def reads_headers(self) -> bool:
-        """Return whether its choice of bindings depends on the headers or properties of a message."""
+        """Return whether routing depends on message headers or properties."""
         return self.kind == "headers" or bool(self.hashed)
 
     def index_key(self, routing_key: str) -> str:
@@ -130,7 +130,7 @@ class Exchange:
         return self.kind == "topic" and topics.has_wildcards(routing_key)
 
     def match(self, routing_key: str, headers: bytes = b"", copies: Sequence[str] = ()) -> tuple[list[Binding], int]:
-        """Return the bindings that match a message, possibly with duplicates, and the cost in routing steps."""
+        """Return the bindings that match a message, possibly with duplicates, and the estimated CPU cost."""
         if self.kind == "headers":
             return self._match_headers(headers)
         if self.kind == "consistent_hash":
@@ -218,7 +218,7 @@ class Exchanges:
     )
 
     def __init__(self, queues: Mapping[str, Queue], policies: Policies, caches: RouteCaches, version: int) -> None:
-        """`queues` and `policies` are those of the virtual host, which this only reads."""
+        """`queues` and `policies` belong to the virtual host. This object never modifies them."""
         self._queues, self._policies, self._caches = queues, policies, caches
         self.header_readers = 0  # The number of exchanges that read headers.
         self.named: Table[str, Exchange] = Table(_ROWS_PER_PAGE, _encode_exchanges)
@@ -237,20 +237,20 @@ class Exchanges:
 
     # --- queries ---
     def find(self, name: str) -> Exchange | None:
-        """Return an exchange. A predeclared one that is not stored yet has no bindings (R-9)."""
+        """Return an exchange, or None. A built-in `amq.*` exchange is found even before it is stored (R-9)."""
         kind = self._predeclared.get(name)
         return self.named.get(name) or (None if kind is None else Exchange(name, kind, ""))
 
     def route(self, exchange: str, routing_key: str, headers: bytes = b"") -> tuple[Queue, ...] | None:
         """Return a message's distinct target queues, sorted by queue number, or None if the exchange is unknown.
 
-        A route of more than ROUTE_STEPS_MAX steps has no queues.
+        The result is empty if routing exceeds the cost limit ROUTE_STEPS_MAX.
         """
         route = self._cache.get((exchange, routing_key, headers)) or self._cache_route(exchange, routing_key, headers)
         return None if route is None else route.queues
 
     def routing_cost(self, exchange: str, routing_key: str, headers: bytes = b"") -> int:
-        """Return the cost of a route in routing steps. It ignores the cache, because members' caches differ."""
+        """Estimate the CPU cost of routing a message. Cache hits cost the same, so that all members agree."""
         route = self._cache.get((exchange, routing_key, headers)) or self._cache_route(exchange, routing_key, headers)
         return 0 if route is None else route.steps
 
@@ -298,7 +298,7 @@ class Exchanges:
         return _Route(queues, steps, reads_headers)
 
     def alternate_of(self, exchange: Exchange) -> str:
-        """Return the alternate that an exchange was declared with, or else that of its policy (V-6)."""
+        """Return an exchange's alternate exchange, from its declaration or else from its policy (V-6)."""
         return exchange.alternate or self._policies.find_alternate(exchange.name)
 
     def count_bindings_to(self, queue: str) -> int:
@@ -310,19 +310,22 @@ class Exchanges:
         return sorted(self._incoming.get((destination, to_exchange), ()))
 
     def has_binding_with_arguments(self, binding: Binding, arguments: bytes) -> bool:
-        """Return whether a binding exists with these arguments. Unknown stored arguments are treated as empty."""
+        """Return whether a binding exists with these arguments.
+
+        Bindings from before state version 4 have no recorded arguments, and match empty arguments.
+        """
         known = self.bindings.get(binding) or ()
         return arguments in known or (not arguments and None in known)
 
     # --- mutations ---
     def add(self, exchange: Exchange) -> None:
-        """Store an exchange whose name is free."""
+        """Store an exchange whose name is not in use."""
         self.named.put(exchange.name, exchange)
         self.header_readers += exchange.reads_headers
         self.clear_cache()  # It may be the alternate of another exchange.
 
     def set_alternate(self, name: str, alternate: str) -> None:
-        """Change the alternate of an exchange."""
+        """Change the alternate exchange of the exchange `name`."""
         self.named.get_for_update(name).alternate = alternate
         self.clear_cache()
 
@@ -412,7 +415,7 @@ class Exchanges:
             self.unbind(binding, now_ms if queue.options.is_temporary else None)
 
     def clear_cache(self) -> None:
-        """Forget all routes, after a change of what they depend on."""
+        """Invalidate the route cache."""
         self._cache.clear()
 
     # --- checkpoints ---

@@ -55,9 +55,9 @@ def explain_invalid_weight(routing_key: str) -> str:
 def choose_by_hash(value: str, candidates: Iterable[tuple[str, int, T]]) -> tuple[list[T], int]:
     """Pick one of the (name, weight, item) candidates by hashing `value`, and return it with the routing cost.
 
-    This is rendezvous hashing: each name draws a fraction for the value, and the highest `draw ** (1 / weight)` wins.
-    So the result is independent of the order of binding, and a change of one candidate moves no value between the
-    others. It is computed with integers, because members may round floats differently.
+    This is weighted rendezvous hashing: hashing the value with each name gives a `draw` in [0, 1), and the highest
+    `draw ** (1 / weight)` wins. The result is independent of the binding order, and adding or removing a candidate
+    remaps no value between the other candidates. Integers are used, because members may round floats differently.
     """
     seed, steps = blake2b(value.encode(errors="surrogatepass") + b"\0", digest_size=_DRAW_BYTES), 0
     best: dict[int, tuple[int, str, T]] = {}  # By weight.

@@ -19,7 +19,7 @@ def _words(key: str) -> list[str]:
 
 
 def has_wildcards(pattern: str) -> bool:
-    """Return whether a pattern matches more than itself. `a*` is an ordinary word."""
+    """Return whether a pattern has `*` or `#` as a whole word. `a*` is an ordinary word."""
     return not _WILDCARDS.isdisjoint(_words(pattern))
 
 

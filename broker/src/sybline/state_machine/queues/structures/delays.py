@@ -62,7 +62,7 @@ class _DelayedRangeChunk(RangeChunk):
 
 
 class DelayedRanges(RangeSet):
-    """Ranges that are due at their `deadline_ms`, in timer time."""
+    """Delayed message ranges, each due at its `deadline_ms` on the `State.timer_ms` clock."""
 
     __slots__ = ("_heap",)
     _chunk_type = _DelayedRangeChunk

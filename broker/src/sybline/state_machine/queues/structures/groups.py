@@ -22,7 +22,7 @@ def group_number(name: str) -> int:
 
 
 class MessageGroup(Struct, gc=False):
-    """The messages of one ordering group. The first `slots` may be delivered, and the rest are blocked."""
+    """The messages of one ordering group. `slots` counts the leading messages that may be delivered; the rest wait."""
 
     # Ascending. Unlike an array, a bytearray drops its front in constant time. Until the first change they are bytes,
     # which saves 32 bytes for each group of a single message.
@@ -42,18 +42,18 @@ class MessageGroup(Struct, gc=False):
         return self.keys
 
     def key_at(self, index: int) -> int:
-        """Return the key of one of its messages."""
+        """Return the sort key of the group's message at `index`."""
         key: int = _KEY.unpack_from(self.keys, index * _KEY_BYTES)[0]
         return key
 
     def count_consecutive(self) -> int:
-        """Return how many of the group's leading blocked messages have consecutive order keys."""
+        """Return how many of the group's leading blocked messages have consecutive sort keys."""
         first = self.key_at(self.slots)
         return bisect_left(range(self.blocked), True, key=lambda at: self.key_at(self.slots + at) > first + at)
 
 
 class Groups(dict[int, MessageGroup]):
-    """The groups that have messages, by number. Their order differs between members."""
+    """The non-empty ordering groups, by group id. The iteration order differs between members."""
 
     __slots__ = ()
 

@@ -4,7 +4,7 @@ from sybline.state_machine.queues.structures.ranges import MessageRange
 
 
 class ConsumerLeases:
-    """The messages that one consumer leases in one queue. An empty record stays until a tick checks it at `due_ms`."""
+    """One consumer's unacked messages in one queue. An empty record is removed by the expiry check at `due_ms`."""
 
     __slots__ = ("deadlines", "due_ms", "ends", "messages")
 
@@ -33,7 +33,7 @@ class ConsumerLeases:
         self.messages -= part.count
 
     def sorted_keys(self) -> list[int]:
-        """Return the first order key of each range that the consumer leases, sorted."""
+        """Return the first sort key of each range that the consumer leases, sorted."""
         return sorted(self.deadlines)
 
     def keys_between(self, first: int, end: int) -> list[int]:

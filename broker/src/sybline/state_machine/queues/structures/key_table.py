@@ -1,4 +1,4 @@
-"""A columnar table of values for ranges of order keys, the numbers by which a queue sorts its messages.
+"""A columnar table of values for ranges of sort keys, the numbers by which a queue sorts its messages.
 
 A row is (key, count, *values). Rows are appended in key order and can be removed anywhere. They are never merged, so
 all members have the same rows even if their chunk boundaries differ.
@@ -139,7 +139,7 @@ class KeyTable:
                 chunk.columns, chunk.is_exact = [column[:CHUNK_ROWS] for column in chunk.columns], False
 
     def keep_only(self, kept: Iterable[tuple[int, int]]) -> None:
-        """Remove all messages but those of the ascending (key, end) ranges."""
+        """Remove all messages outside `kept`, an ascending list of [key, end) ranges."""
         rows = [row for key, end in kept for row in self.between(key, end)]
         self.owner.mark_dirty()
         self._chunks, self._firsts, self.messages = [], [], 0
@@ -199,7 +199,7 @@ class KeyTable:
         return list(self)
 
     def digest_rows(self, turn: int) -> list[Part]:
-        """Return the rows to hash in round `turn` of the state comparison between replicas."""
+        """Return the subset of rows to hash in round `turn` of the consistency check between replicas."""
         lengths = (len(each.columns[0]) for each in self._chunks)
         return select_window(self._chunks, lengths, lambda chunk, at: [column[at] for column in chunk.columns], turn)
 
@@ -223,7 +223,7 @@ class DueTimeTable(KeyTable):
     __slots__ = ("_heap",)
 
     def __init__(self, owner: Paged, codes: str = "") -> None:
-        """`codes` has the type code of each value after the time."""
+        """`codes` has the `array` type code of each value column after the due time."""
         super().__init__(owner, KEYS + codes)
         self._heap: list[tuple[int, int]] = []  # `armed` and the first key of a chunk, plus stale entries.
 

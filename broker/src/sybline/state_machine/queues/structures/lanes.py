@@ -81,7 +81,7 @@ class Lanes:
 
     @property
     def is_due(self) -> bool:
-        """Return whether an event has woken lanes that must be retried."""
+        """Return whether any lane must be retried, because an event that it waits for has occurred."""
         return bool(self._sweep_from or self._due)
 
     @property
@@ -114,7 +114,7 @@ class Lanes:
         return None if row is None else self._lanes[row.lane].route
 
     def lanes_not_waiting_behind_others(self) -> Iterator[tuple[LaneRoute, Causes]]:
-        """Yield the lanes that are not queued behind another lane for space in a target."""
+        """Yield each lane that is the oldest waiter for every target queue in which it needs room."""
         for ticket, end in self._firsts.get(ROUTES, ()):
             lane = self._lanes[self._rows[end].lane]
             if all(cause == ROUTES or self._firsts[cause][0][0] == ticket for cause in lane.causes):
@@ -184,7 +184,7 @@ class Lanes:
     def wake(self, cause: int) -> None:
         """Schedule a retry of the lanes that wait for the event `cause`.
 
-        A running retry of all lanes after a routing change finishes first, to avoid starvation.
+        If a routing change has started a pass over all lanes, that pass finishes first, so that no lane starves.
         """
         if cause in self._firsts:
             self._owner.mark_dirty()

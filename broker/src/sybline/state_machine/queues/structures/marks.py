@@ -1,6 +1,6 @@
 """Per-message attributes ("marks"): delay, TTL, priority and group (ADR-0020).
 
-They are indexed by order key, apart from the ready and unacked lists, so they survive requeues. The tables are created
+They are indexed by sort key, apart from the ready and unacked lists, so they survive requeues. The tables are created
 lazily.
 """
 

@@ -1,8 +1,11 @@
 """A queue's messages, in one list per state, and the operations that move them between states.
 
-A message is ready, leased, delayed, parked, scheduled or blocked. Each priority level has two lists of ready messages.
-Messages enter `fresh` at its tail and leave at its head. `returned` takes messages at any place: those that were
-requeued, and the first one of each group. Groups that are served round-robin are leased directly from `blocked`.
+A message is ready, leased, delayed (nacked with a delay), scheduled (published with a delay), parked (waiting to be
+dead-lettered) or blocked (behind earlier messages of its ordering group).
+
+Each priority has two lists of ready messages. `fresh` is a FIFO. `returned` allows inserts anywhere, and holds requeued
+messages and the first message of each ordering group. With `group_max_unacked`, groups are served round-robin, and
+their messages are leased directly from `blocked`.
 """
 
 from array import array
@@ -148,14 +151,14 @@ class QueueMessages(Paged):
     # --- counts ---
     @property
     def ready(self) -> int:
-        """Messages that a consumer may be given."""
+        """The number of messages that are ready for delivery."""
         if not self.max_priority:
             return self.fresh.messages + self.returned.messages
         return sum([fresh.messages + returned.messages for fresh, returned in self.levels])
 
     @property
     def deliverable(self) -> int:
-        """The number of ready messages, plus blocked ones that their group's unacked limit would let through.
+        """The number of ready messages, plus the grouped messages that `group_max_unacked` allows to be delivered.
 
         The value can differ between members, so commands must not depend on it.
         """
@@ -171,7 +174,7 @@ class QueueMessages(Paged):
 
     @property
     def total(self) -> int:
-        """Messages in every state."""
+        """The number of messages in all states."""
         busy = self.leased.messages + self.delayed.messages + self.parked.spans.messages + self.retained
         if self.marked is None:
             return busy + self.fresh.messages + self.returned.messages
@@ -192,7 +195,10 @@ class QueueMessages(Paged):
         )
 
     def body_bytes(self, key: int, messages: int, size_bytes: int) -> int:
-        """Return the total body size of messages within one run, given the run's size field."""
+        """Return the total body size of consecutive messages.
+
+        `size_bytes` is the size of each message, unless its OWN_SIZES bit says that the sizes vary.
+        """
         return sum(self.own_sizes.sizes_of(key, messages)) if size_bytes >= OWN_SIZES else messages * size_bytes
 
     # --- finding messages ---
@@ -258,7 +264,10 @@ class QueueMessages(Paged):
                 yield from level.in_order()
 
     def requeued_part(self, key: int, end: int) -> tuple[int, MessageRange | None]:
-        """Like `RangeSet.range_or_gap_at`, across the `returned` lists of all priority levels."""
+        """Return (stop, range) for the requeued messages that start at `key`, clipped to `end`, at any priority.
+
+        If `key` is in no `returned` list, return (the end of the gap, None).
+        """
         for _, returned in self.levels:
             end, span = returned.range_or_gap_at(key, end)
             if span is not None:
@@ -318,7 +327,7 @@ class QueueMessages(Paged):
             self.update_group_schedule(marks.group, group)
 
     def append_to_groups(self, span: MessageRange, numbers: Sequence[int]) -> None:
-        """Like `append_ready` with round-robin groups. `numbers` gives the group of each message."""
+        """Like `append_ready`, for a queue with `group_max_unacked`. `numbers` has each message's group id."""
         tables, turns, priority = self.ensure_attribute_tables(), self.turns, self.priority_of(span.key)
         assert turns is not None
         tables.blocked.add(span)
@@ -349,9 +358,9 @@ class QueueMessages(Paged):
             self._unblock_first(self.ensure_attribute_tables(), group)
 
     def unblock_and_rotate_groups(self, numbers: Sequence[int], span: MessageRange) -> None:
-        """Unblock the next groups' messages for leasing, and move those groups to the back of the round-robin.
+        """Unblock `span` for delivery, and move the groups in `numbers` to the back of the round-robin order.
 
-        The range has one message of each group, unless there is only one group.
+        `span` has either one message from each group, or any number of messages from a single group.
         """
         tables, each = self.ensure_attribute_tables(), span.count // len(numbers)
         assert self.turns is not None
@@ -400,7 +409,10 @@ class QueueMessages(Paged):
 
     # --- parked ---
     def park(self, span: MessageRange, reason: str) -> None:
-        """Hold detached messages as dead letters that wait to be moved, and remove them from their groups."""
+        """Add messages to the pending dead letters, and remove them from their ordering groups.
+
+        The caller has already taken them out of their previous list.
+        """
         self.parked.add(ParkedRange(span, reason))
         self.parked_bytes += self.body_bytes(span.key, span.count, span.size_bytes)
         self.leave_groups(span.key, span.count)
@@ -423,7 +435,7 @@ class QueueMessages(Paged):
         self.excluded_bytes += sign * self.body_bytes(span.key, span.count, span.size_bytes)
 
     def lease(self, holding: ConsumerLeases, span: MessageRange) -> None:
-        """Add a range that is leased from now on."""
+        """Record `span` as leased to the consumer of `holding`."""
         self.leased.add(span)
         holding.add(span)
         if self.excludes_leased:

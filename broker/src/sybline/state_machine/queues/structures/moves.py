@@ -1,8 +1,8 @@
 """Records of the messages that reached a queue's tail by dead-lettering, redrive, replay or a delay (ADR-0004).
 
-A queue sorts messages by order key, while clients identify them by log position. The two are equal unless the message
+A queue sorts messages by sort key, while clients identify them by log position. The two are equal unless the message
 was moved, in which case a record maps between them. If a message is dead-lettered into a queue that already holds it,
-the new one is a copy: its id is its order key with the COPY bit set, and it shares the body (D-10).
+the new one is a copy: its id is its sort key with the COPY bit set, and it shares the body (D-10).
 """
 
 from array import array
@@ -28,14 +28,17 @@ _NOWHERE: Final = 1 << 64  # subtracted from a number to make a key that no mess
 
 
 class MoveRecord(Struct, frozen=True, gc=False, rename={"dead_letter_info": "facts"}):
-    """A moved message's log position and metadata. The encoded name `facts` keeps digests equal across releases."""
+    """A moved message's log position and dead-letter metadata.
+
+    The metadata is encoded under its former name `facts`, so that state digests match those of older releases.
+    """
 
     position: int
     dead_letter_info: DeadLetterInfo | None  # It is None for a redriven message.
 
 
 class KeyRange(NamedTuple):
-    """Messages with consecutive keys and consecutive positions."""
+    """Messages whose sort keys and log positions are both consecutive."""
 
     key: int
     position: int
@@ -43,7 +46,10 @@ class KeyRange(NamedTuple):
 
 
 class MovesPage(Stored, frozen=True):
-    """Records in key order. `numbers` indexes `dead_letter_info` from 1, with 0 for a record without metadata."""
+    """A checkpoint page of move records, in key order.
+
+    `numbers` has each record's 1-based index into `dead_letter_info`, or 0 if it has no metadata.
+    """
 
     keys: bytes
     positions: bytes
@@ -161,7 +167,7 @@ class MoveRecords:
             yield from chunk.keys
 
     def add(self, key: int, position: int, dead_letter_info: DeadLetterInfo | None, *, is_copy: bool = False) -> None:
-        """Record a message that moves in; `key` is above all others."""
+        """Record a message that is moved into this queue. `key` must be above all existing keys."""
         chunk = self._open_chunk(key)
         if is_copy:
             chunk.copies[key] = position
@@ -204,7 +210,7 @@ class MoveRecords:
             self._copied.add(position, copies + change)
 
     def forget(self, key: int, count: int) -> None:
-        """Drop the records of messages that leave."""
+        """Drop the records of messages that are removed from the queue."""
         if not self._records:
             return
         unindex = self._keys_by_position.remove
@@ -275,7 +281,10 @@ class MoveRecords:
         return None if record is None else record.dead_letter_info
 
     def key_of(self, position: int) -> int:
-        """Return the order key for a message id (log position), or a negative number if the id is impossible here."""
+        """Return the sort key for a message id (log position).
+
+        Return a negative number for an invalid id that equals the sort key of a moved message.
+        """
         key = self._keys_by_position.get(position)
         if key is not None:
             return key
@@ -290,7 +299,7 @@ class MoveRecords:
         yield from _key_ranges((self.key_of(at), at) for at in range(position, position + count))
 
     def ranges_for_keys(self, key: int, count: int) -> Iterator[KeyRange]:
-        """Translate a range of order keys to `KeyRange`s, in key order."""
+        """Translate a range of sort keys to `KeyRange`s, in key order."""
         if not self._records:
             yield KeyRange(key, key, count)
             return
@@ -317,7 +326,7 @@ class MoveRecords:
         return [*spans, (start, end)] if start != end else spans
 
     def message_id_of(self, key: int) -> int:
-        """Return the message id for an order key: the log position, except for an extra dead-letter copy."""
+        """Return the message id for a sort key: the log position, except for an extra dead-letter copy."""
         number, at = self._find(key)
         return key if at < 0 else self._chunks[number].positions[at]
 
@@ -327,7 +336,10 @@ class MoveRecords:
         return position if position < COPY else self._chunks[self._find(key)[0]].copies[key]
 
     def keys_with_bodies(self, start: int, end: int) -> Iterator[int]:
-        """Yield the keys of the moved messages whose bodies are in [start, end). It may search all copies."""
+        """Yield the sort keys of the moved messages whose bodies have a log position in [start, end).
+
+        This may scan all duplicate dead letters of the queue.
+        """
         yield from map(self.key_of, self.positions_between(start, end))
         if next(self.copy_body_positions_between(start, end), None) is not None:
             yield from (
@@ -351,7 +363,7 @@ class MoveRecords:
         return [chunk.row(at) for chunk in self._chunks for at in range(len(chunk.keys))]
 
     def digest_rows(self, turn: int) -> list[Part]:
-        """Return the rows to hash in round `turn` of the state comparison between replicas."""
+        """Return the subset of rows to hash in round `turn` of the consistency check between replicas."""
         return select_window(self._chunks, (len(each.keys) for each in self._chunks), _MoveChunk.row, turn)
 
     def add_to_checkpoint(self, capture: Capture) -> bytes:

@@ -1,4 +1,7 @@
-"""Parked messages: dead letters that wait in their queue for a route, for room or for their turn (D-4, D-5)."""
+"""Parked messages: dead letters that stay in their source queue until they can be moved (D-4, D-5).
+
+They wait for a route, for room in a target queue, or for earlier dead letters to move.
+"""
 
 from collections.abc import Iterator
 from typing import Final
@@ -79,7 +82,7 @@ class ParkedMessages:
         return None if found is None else ParkedRange(self._span(found[0]), found[1])
 
     def route_of(self, key: int) -> LaneRoute | None:
-        """Return the route under which a message was set aside, or None if it is in no lane."""
+        """Return the route of the per-route FIFO that holds a message, or None if no such FIFO holds it."""
         if self.lanes is None or (span := self.spans.at(key)) is None:
             return None
         return self.lanes.route_of(span.end)
@@ -141,7 +144,7 @@ class ParkedMessages:
         return list(self)
 
     def digest_rows(self, turn: int) -> list[Part]:
-        """Return the rows to hash in round `turn` of the state comparison between replicas."""
+        """Return the subset of rows to hash in round `turn` of the consistency check between replicas."""
         return self.spans.digest_rows(turn) + self._order.digest_rows(turn)
 
     def add_to_checkpoint(self, capture: Capture) -> ParkingPages:

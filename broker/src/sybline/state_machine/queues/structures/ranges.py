@@ -1,8 +1,8 @@
 """Ranges of messages with a delivery history: leased ones, and ready ones that were leased before.
 
-A range is a run of messages with consecutive order keys, equal size and equal history. It is split only if a command
+A range is a run of messages with consecutive sort keys, equal size and equal history. It is split only if a command
 treats its messages differently. `RangeSet` stores ranges sorted by key, packed into chunks. A `MessageRange` is a copy,
-so changing it does not change the set. This module knows nothing of queues or rules.
+so changing it does not change the set. This module does not depend on queues or command handlers.
 """
 
 import struct
@@ -60,7 +60,7 @@ class MessageRange(Struct, array_like=True, forbid_unknown_fields=True, gc=False
     def max_redelivery_batch(self) -> int:
         """Return the largest batch in which these ready messages are redelivered (N-5), or 0 for no limit.
 
-        It is stored in `since_ms`, because a ready message has no lease.
+        The value reuses the field `since_ms` (the lease start time), which ready messages do not need.
         """
         return self.since_ms
 
@@ -175,7 +175,7 @@ class RangeChunk(Paged):
         return array(KEYS, [of_history[history] for _, _, history in _ROW.iter_unpack(self.rows)])
 
     def with_deadlines(self, deadlines: Iterable[int]) -> "RangeChunk":
-        """Return the same ranges with another `deadline_ms` each. The result shares the keys and counts."""
+        """Return a copy of the chunk with the given `deadline_ms` per range. It shares the key and count arrays."""
         chunk, numbers = RangeChunk(), dict[bytes, int]()
         for (size_bytes, entered_s, old), deadline_ms in zip(_ROW.iter_unpack(self.rows), deadlines, strict=True):
             history = self.histories[old]
@@ -372,7 +372,7 @@ class RangeSet:
         return list(self)
 
     def digest_rows(self, turn: int) -> list[Part]:
-        """Return the rows to hash in round `turn` of the state comparison between replicas."""
+        """Return the subset of rows to hash in round `turn` of the consistency check between replicas."""
         return select_window(self._chunks, (len(each.keys) for each in self._chunks), self._chunk_type.span, turn)
 
     def add_to_checkpoint(self, capture: Capture) -> bytes:

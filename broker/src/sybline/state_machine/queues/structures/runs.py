@@ -1,8 +1,8 @@
-"""Messages that were never leased, stored as columnar runs of 20 bytes each. They are the bulk of a queue.
+"""Compact storage for messages that were never delivered, which are the bulk of a queue.
 
-A run is a number of messages with consecutive order keys, equal size and the same entry time. Runs enter at the tail
-and leave at the head, both in constant time: the columns are divided into chunks, and an exhausted chunk is dropped.
-This module knows nothing of positions, leases or queues.
+A run is a 20-byte record for messages with consecutive sort keys, equal size and the same enqueue time. Runs are
+appended at the tail and removed at the head, both in constant time: they are stored as columns in chunks, and an
+exhausted chunk is dropped. This module does not depend on log positions, leases or queues.
 """
 
 from array import array
@@ -125,7 +125,10 @@ class Runs:
         chunks.append(_RunChunk(array(KEYS, (key,)), array(NUMBERS, (count,)), sizes, entered))
 
     def _try_extend_last_run(self, chunk: _RunChunk, key: int, count: int, size_bytes: int, entered_s: int) -> bool:
-        """Extend the last run if the new messages are contiguous and alike. A run never crosses log entries."""
+        """Merge the new messages into the last run if they have its size, enqueue time and log entry.
+
+        Return whether they were merged.
+        """
         last = chunk.counts[-1]
         if (
             chunk.sizes[-1] != size_bytes
@@ -254,11 +257,11 @@ class Runs:
         return sum(len(chunk.keys) for chunk in self._chunks) - self._head
 
     def dump(self) -> list[tuple[int, int, int, int]]:
-        """Return the runs as values to compare, in the form that all releases use."""
+        """Return the runs in a canonical form that is the same in all releases, for comparing states."""
         return [(run.key, run.count, run.size_bytes, run.entered_s) for run in self.iterate()]
 
     def digest_rows(self, turn: int) -> list[Part]:
-        """Return the rows to hash in round `turn` of the state comparison between replicas."""
+        """Return the subset of rows to hash in round `turn` of the consistency check between replicas."""
         return select_window(self._chunks, (len(each.keys) for each in self._chunks), self._row, turn, gone=self._head)
 
     def _row(self, chunk: _RunChunk, at: int) -> tuple[int, int, int, int]:

@@ -1,4 +1,4 @@
-"""The subscriptions of a queue that tracks its consumers, and when an unused temporary queue is deleted (T-9)."""
+"""A queue's replicated subscriptions, and the idle timer that deletes an unused temporary queue (T-9)."""
 
 from typing import Final
 
@@ -18,7 +18,7 @@ class Subscriber(Stored, frozen=True):
 
     @property
     def identity(self) -> tuple[str, str] | bytes:
-        """Return the key that identifies the subscription across takeovers by other consumers."""
+        """Return (user, name) for a named subscription, which another consumer can resume, or else the consumer id."""
         return (self.user, self.name) if self.name else self.consumer
 
 

@@ -45,11 +45,14 @@ class Throttle(Stored, frozen=True):
         return self.at_ms + max(linger_ms, -(-missing // rate.limit))
 
     def spend_tokens(self, rate: Rate, messages: int, now_ms: int) -> "Throttle":
-        """Return the throttle after these deliveries."""
+        """Return the flow-control state after taking tokens for these deliveries."""
         return Throttle(self._spent_at(rate, now_ms) + messages * rate.period_ms, now_ms, self.paused_at_ms)
 
     def after_option_change(self, before: QueueFeatures, after: QueueFeatures, now_ms: int) -> "Throttle":
-        """Return the throttle after an option change. Spent tokens stay spent, so there is no second burst."""
+        """Return the flow-control state after an option change.
+
+        The token bucket is not refilled, to prevent a burst.
+        """
         spent, old, new = 0, before.rate, after.rate
         if old is not None and new is not None:
             spent = min(-(-self._spent_at(old, now_ms) * new.period_ms // old.period_ms), new.burst * new.period_ms)

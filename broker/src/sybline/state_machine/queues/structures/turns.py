@@ -18,7 +18,7 @@ _PRIORITIES: Final = limits.QUEUE_PRIORITY_MAX + 1  # A ticket, modulo this, is 
 
 
 class GroupLimitProgress(Stored, frozen=True):
-    """The progress of applying a changed group limit to the existing groups."""
+    """The progress of applying a changed `group_max_unacked` to the existing groups."""
 
     key: int
     due_ms: int
@@ -34,7 +34,10 @@ class RoundRobinPages(Stored, frozen=True):
 
 
 class GroupRoundRobin:
-    """One FIFO of groups (a line) for each priority. A ticket is a position in it; the lowest is served next."""
+    """The round-robin order of message groups, with one FIFO per priority in `lines`.
+
+    Each queued group has an increasing sequence number, its `ticket`. The lowest is served next.
+    """
 
     __slots__ = ("_issued", "_owner", "deliverable", "limit", "lines", "sweep", "ungrouped")
 
@@ -92,7 +95,7 @@ class GroupRoundRobin:
             group.ticket = group.deliverable = 0
 
     def end_ungrouped_turn(self, priority: int) -> None:
-        """Move the ungrouped messages to the back of their priority's round-robin order."""
+        """Move a priority's ungrouped messages, which share one round-robin slot, to the back of the order."""
         self.ungrouped[priority] = self._issue_ticket(priority)
 
     def top_priority(self) -> int:
