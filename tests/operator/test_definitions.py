@@ -83,7 +83,7 @@ def test_invalid_definitions_spec_error_names_the_field(spec: Json, words: str) 
         ("queues: [", "definitions.yaml line 1, column 10: not valid YAML"),
         (
             "users: {ann: {password_file: ann}}",
-            "definitions.yaml line 1: users: ann: the ConfigMap and",
+            "definitions.yaml line 1: users: ann: neither the ConfigMap nor",
         ),
         ('queues: {"a\\tb": {}}', "definitions.yaml: queue name must not contain control"),
         ("roles: {clerk: {Fetch: {allow: ['*']}}}", "definitions.yaml: invalid field found: 'Fetch'"),

@@ -43,7 +43,7 @@ class Resource:
         return EventRecorder(api, self.metrics, body, lambda: "2026-01-01T00:00:00Z")
 
     def reconcile_once(self, *facts: Condition) -> None:
-        self.teller().record_refusals(facts)
+        self.teller().record_blocking_conditions(facts)
         self.conditions = merge_conditions(list(facts), self.conditions, generation=1, now="now")
 
     def events(self) -> list[tuple[str, str, int]]:

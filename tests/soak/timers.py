@@ -107,7 +107,7 @@ _WATCHED: Final[dict[str, tuple[str, Callable[..., object]]]] = {
         ),
     ),
     "_FORGOTTEN_S": (
-        "console.history.History.take",
+        "console.history.History.record_samples",
         lambda self, _, now_s: any(now_s - each.at_s > VALUES["_FORGOTTEN_S"] for each in self._queues.values()),
     ),
     "_DISCOVERY_S": (

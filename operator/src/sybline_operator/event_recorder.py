@@ -39,7 +39,7 @@ class EventRecorder:
         self._metrics.steps.labels(step).inc()
         self._write_event("Normal", step, text)
 
-    def record_refusals(self, facts: Iterable[Condition]) -> None:
+    def record_blocking_conditions(self, facts: Iterable[Condition]) -> None:
         """Emit a warning event, metric and log line for each blocking reason that is new in the conditions."""
         before = self._body.get("status", {}).get("conditions", [])
         reported = {condition["reason"] for condition in before}

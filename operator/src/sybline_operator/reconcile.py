@@ -361,7 +361,7 @@ class _Reconcile:
         if refresh_s and not has_changed(status, before):
             return refresh_s
         self._patch_status({**status, "observedAt": now})
-        self._recorder.record_refusals(facts)
+        self._recorder.record_blocking_conditions(facts)
         return limits.STATUS_REFRESH_S
 
     def _patch_status(self, status: Json) -> None:

@@ -174,7 +174,10 @@ async def test_a_user_without_all_permissions_for_a_file_changes_nothing_but_may
         ("queues: {q: {bytes: '5.5'}}", "'5.5' is not a whole number, or a size such as 10GiB"),
         ('{"roles": {"r": {"Ack":\n{"allow": [5]}}}}', "line 2: roles: r: Ack: allow: must be text; put it in quotes"),
         ("roles:\n r:\n  Ack:\n   deny: [a]\n   deny: [b]", "line 4: the key 'deny' is given twice, again in line 5"),
-        ("queues: {q: {dead_letters: true}, q-dlq: {deliveries: 3}}", "q-dlq is a dead-letter queue, which has"),
+        (
+            "queues: {q: {dead_letters: true}, q-dlq: {deliveries: 3}}",
+            "q-dlq is a dead-letter queue, which cannot have",
+        ),
         ("users: {shop: {roles: [DENY], disabled: no}}", "`disabled: false` contradicts the role DENY"),
         ("roles: {clerk: {Ack: {deny: ['a,allow:*']}}}", "contains a second entry; give each name separately"),
         ("queue: {}", "'queue' is unknown; known are queues, exchanges, policies"),

@@ -137,7 +137,7 @@ async def test_http_import_rejects_unsupported_or_invalid_entries(site: Site) ->
             400,
             "federation",
         ),
-        ("permissions", {"user": "none", "vhost": "/", "configure": "", "write": "", "read": ""}, 400, "no user"),
+        ("permissions", {"user": "none", "vhost": "/", "configure": "", "write": "", "read": ""}, 400, "user 'none'"),
         ("global_parameters", {"name": "mqtt_port_to_vhost_mapping", "value": {"1": "a"}}, 400, "mqtt"),
     ):
         response = await site.ask("/definitions", method="POST", body={section: [entry]})

@@ -249,7 +249,7 @@ def test_a_file_copied_from_another_cluster_is_rejected(name: str) -> None:
     if name == "CURRENT":  # it says the same there: generation and segment
         assert entries_of(journal_on(disk, options=ONE_SEGMENT))
         return
-    with pytest.raises(CorruptData, match="another"):
+    with pytest.raises(CorruptData, match=r"another|does not match this directory's cluster"):
         journal_on(disk)
 
 

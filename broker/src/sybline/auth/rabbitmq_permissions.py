@@ -81,7 +81,7 @@ def build_shared_role(expressions: Expressions) -> SharedRole:
     return SharedRole(SHARED_ROLE_PREFIX + digest[:32], tuple(permissions), tuple(converted.notes))
 
 
-def may_embed_topic_permissions(
+def might_contain_topic_permissions(
     permissions: tuple[Permission, ...], expressions: Expressions, exchanges: Iterable[str], known: Collection[str]
 ) -> bool:
     """Guess whether a role imported from RabbitMQ encodes topic permissions for an exchange outside `known`.

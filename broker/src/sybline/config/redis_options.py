@@ -122,6 +122,6 @@ def _check_key_pair(redis: RedisSection) -> None:
     try:
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_cert_chain(redis.cert_file, redis.key_file)
     except ssl.SSLError as error:
-        raise TlsFileError(f"{named}: {(error.reason or 'no PEM').lower().replace('_', ' ')}") from error
+        raise TlsFileError(f"{named}: {(error.reason or 'invalid PEM').lower().replace('_', ' ')}") from error
     except OSError as error:
         raise TlsFileError(f"{named}: {error.strerror}") from error

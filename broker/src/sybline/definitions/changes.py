@@ -19,7 +19,7 @@ from sybline.definitions.model import (
     format_differences,
     format_names,
 )
-from sybline.definitions.queues import plan_queues, warn_of_arguments
+from sybline.definitions.queues import argument_warnings, plan_queues
 from sybline.definitions.users import (
     plan_user,
     plan_vhost_access,
@@ -179,7 +179,7 @@ def _warn_of_queues(current: Definitions, wanted: Definitions) -> Iterator[str]:
         for side in (side for side in SIDES if queue.get(side) == []):
             yield f"queue {name}: `{side}: []` is no restriction; `{side}: ['{NOBODY}']` admits nobody"
         warnings = find_warnings(QueueOptions.from_keys(queue), has_exchange=has_exchange, has_route=has_route)
-        yield from (f"queue {name}: {warning}" for warning in (*warnings, *warn_of_arguments(queue)))
+        yield from (f"queue {name}: {warning}" for warning in (*warnings, *argument_warnings(queue)))
 
 
 # --- settings and roles ---

@@ -86,7 +86,7 @@ def _desired_definition(name: str, given: Definition, has: Definition, defaults:
     return definition.with_options(dict(wanted.options)).matching(own)
 
 
-def warn_of_arguments(queue: Definition) -> Iterator[str]:
+def argument_warnings(queue: Definition) -> Iterator[str]:
     """Yield warnings for queue arguments that are misspelled, or are overridden by an explicit option.
 
     Also warn if an option was deleted from an exported file, but an argument still sets it.

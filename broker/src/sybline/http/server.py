@@ -294,7 +294,7 @@ class HttpServer:
         connection.opening = opening = asyncio.create_task(self._attach_socket(connection, accepted))
         slots.add(connection)
         self._openings.add(opening)
-        opening.add_done_callback(partial(self._on_opening_done, connection, accepted))
+        opening.add_done_callback(partial(self._on_attach_done, connection, accepted))
 
     async def _attach_socket(self, connection: _Connection, accepted: socket.socket) -> None:
         """Attach an accepted socket to its connection. With TLS, this includes the handshake."""
@@ -312,7 +312,7 @@ class HttpServer:
             self._server.server_state.connections.discard(connection)
             raise
 
-    def _on_opening_done(self, connection: _Connection, accepted: socket.socket, opening: asyncio.Task[None]) -> None:
+    def _on_attach_done(self, connection: _Connection, accepted: socket.socket, opening: asyncio.Task[None]) -> None:
         self._openings.discard(opening)
         connection.opening = None
         if opening.cancelled():  # It may have been cancelled before it started.

@@ -310,7 +310,7 @@ def _permission_denied_error(rejected: Rejected) -> CallError:
     action = str(rejected.values[0]) if rejected.values else ""
     match rejected.values[1:]:
         case (access, name):
-            text = "{} access to {} refused: the user's permission pattern does not match that name"
+            text = "{} access to {} refused: the user's expression does not match that name"
             return call_error(
                 "PERMISSION_DENIED", text, TrustedText(access), name, reason="FORBIDDEN", metadata={"action": action}
             )

@@ -12,7 +12,7 @@ from typing import Final
 import structlog
 from msgspec import structs
 
-from sybline.auth.rabbitmq_permissions import SHARED_ROLE_PREFIX, build_shared_role, may_embed_topic_permissions
+from sybline.auth.rabbitmq_permissions import SHARED_ROLE_PREFIX, build_shared_role, might_contain_topic_permissions
 from sybline.auth.role_documents import write_role_document
 from sybline.service.accounts import AccountOperations
 from sybline.service.call import Call
@@ -121,7 +121,7 @@ class PermissionOperations:
         for role in (each for each in roles if not each.name.startswith(SHARED_ROLE_PREFIX)):
             stored = filter(None, map(vhost.exchange, vhost.exchange_names()))
             exchanges = ["amq.topic", *(each.name for each in stored if each.kind == "topic" and not each.is_internal)]
-            if may_embed_topic_permissions(
+            if might_contain_topic_permissions(
                 role.permissions, Expressions(*role.expressions), exchanges, user.permissions.topics
             ):
                 text = (

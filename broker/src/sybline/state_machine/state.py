@@ -29,7 +29,7 @@ from sybline.state_machine.queues.structures.messages import SharedByteCounter
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
 from sybline.state_machine.queues.timers import QueueTimers
 from sybline.state_machine.settings.common_settings import CommonSettings
-from sybline.state_machine.timing.calendar import Calendar
+from sybline.state_machine.timing.calendar import LogTimeConverter
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST, QueueKey, split_principal
 from sybline.state_machine.vhosts.vhost import Vhost
 
@@ -134,7 +134,7 @@ class State:
         self.index = 0  # of the entry being applied, or applied last
         self.now_ms = 0  # log time, never goes back
         self.version = versions.FIRST  # The state version, which never decreases.
-        self.calendar = Calendar()
+        self.calendar = LogTimeConverter()
         self.settings = CommonSettings()
         self.is_expiry_suspended = False  # See `suspension.py`.
         self.accounts = Accounts()

@@ -72,7 +72,7 @@ def check_sidecars(where: str, found: Sequence[Json], own: Set[str] = OWN_VOLUME
             if mount.get("name") in own:
                 yield f"{here}: the volume {mount['name']} is the operator's"
         for host in _probe_and_hook_hosts([container.get(key) for key in _RUN_BY_KUBELET]):
-            yield f"{here}: its probes and hooks may not name the host {host}, which the node would ask"
+            yield f"{here}: its probes and hooks may not name the host {host}, because the kubelet would connect to it"
         for port in container.get("ports", ()):
             if port["containerPort"] in PORTS.values() or port.get("name") in PORTS:
                 yield f"{here}: the port {port['containerPort']} or its name is the broker's"

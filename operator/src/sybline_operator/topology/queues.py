@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from sybline import limits
 from sybline.definitions.model import SIDES, Change, Definition, Definitions, InvalidDefinitions, read_queue_request
-from sybline.definitions.queues import plan_queues, warn_of_arguments
+from sybline.definitions.queues import argument_warnings, plan_queues
 from sybline.queue_options import Duration, QueueOptions, check_combination, count_messages
 from sybline.queue_options.advice import find_warnings
 from sybline.role_names import ROLE_PREFIX
@@ -162,7 +162,7 @@ def _report_option_warnings(vhost: Vhost, resource: Resource, outcome: Outcome) 
     found = (
         *misread,
         *find_warnings(options, has_exchange=has_exchange, has_route=has_route),
-        *warn_of_arguments(typed | fields.to_keys()),
+        *argument_warnings(typed | fields.to_keys()),
     )
     warnings, known = [*map(with_spec_field_names, found)], resource.status.get("warnings", ())
     outcome.status["warnings"] = warnings or None

@@ -22,7 +22,7 @@ from sybline.auth.rabbitmq_permissions import (
     SHARED_ROLE_PREFIX,
     RoleConverter,
     build_shared_role,
-    may_embed_topic_permissions,
+    might_contain_topic_permissions,
 )
 from sybline.definitions.file import decode_password, read_password_file
 from sybline.definitions.model import EXPRESSIONS, VHOSTS_SINCE, Definition, Definitions, InvalidDefinitions
@@ -241,7 +241,7 @@ class RabbitAccounts:
         if role.startswith(SHARED_ROLE_PREFIX) or (expressions := self._current.expressions.get(role)) is None:
             return False
         permissions = _to_permissions(self._current.roles[role])
-        return may_embed_topic_permissions(
+        return might_contain_topic_permissions(
             permissions, Expressions(**expressions), (), access.get("topic_permissions", ())
         )
 

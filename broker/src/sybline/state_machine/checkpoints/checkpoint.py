@@ -19,7 +19,7 @@ from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.settings.common_settings import CommonSettings
 from sybline.state_machine.state import State
-from sybline.state_machine.timing.calendar import Calendar
+from sybline.state_machine.timing.calendar import LogTimeConverter
 from sybline.state_machine.versions import Stored
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 from sybline.state_machine.vhosts.vhost import VhostPages
@@ -185,7 +185,7 @@ def _load_checkpoint(root: Root, reader: PageReader) -> State:
     state.outside.load(root.outside, reader)
     state.settings = CommonSettings.decode(root.settings)
     state.ownership.load(root.ownership, reader)
-    state.calendar = Calendar.decode(root.calendar)
+    state.calendar = LogTimeConverter.decode(root.calendar)
     state.is_expiry_suspended = root.is_expiry_suspended
     state.subscribing = dict(root.subscribing)
     state.waits.load(root.waits)

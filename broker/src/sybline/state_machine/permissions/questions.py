@@ -58,7 +58,10 @@ class AccessQuery(Struct):
                 yield PerformAction(Action.BATCH_ACK, (name,))
         elif action is Action.CREATE_QUEUE:
             if self.amqp:
-                yield from (_declare_passively(vhost, name), SendAmqpMethod(action, required_permissions(action, name)))
+                yield from (
+                    _passive_declare_check(vhost, name),
+                    SendAmqpMethod(action, required_permissions(action, name)),
+                )
             if name not in vhost.queues and vhost.exchanges.find(name) is None:
                 yield DefineQueue(DeclareQueue(Caller("", b""), name, name, 0, 0, dead_letter=False))
             elif not self.amqp:
@@ -71,7 +74,7 @@ class AccessQuery(Struct):
     def _binding_operations(self, vhost: Vhost, action: Action, exchange: str, key: str) -> Iterator[GuardedOperation]:
         target, queue = self.target, vhost.queues.get(self.target)
         if self.amqp and target and action is Action.ADD_ROUTING_KEY:
-            yield _declare_passively(vhost, target)
+            yield _passive_declare_check(vhost, target)
             yield SendAmqpMethod(action, permissions_to_bind(exchange or key, target), (exchange, key))
             has_key = not exchange and queue is not None and key in queue.keys
             if has_key or Binding(exchange, key, target, queue is None) in vhost.exchanges.bindings:
@@ -88,6 +91,6 @@ class AccessQuery(Struct):
         return None if not splits or self.name in vhost.queues or self.name in vhost.routing.keys else splits[0]
 
 
-def _declare_passively(vhost: Vhost, name: str) -> GuardedOperation:
+def _passive_declare_check(vhost: Vhost, name: str) -> GuardedOperation:
     is_queue = name in vhost.queues or vhost.exchanges.find(name) is None
     return privileges.DeclarePassively("queue" if is_queue else "exchange", name)

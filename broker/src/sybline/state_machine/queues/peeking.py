@@ -11,7 +11,7 @@ from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.key_table import END
 from sybline.state_machine.queues.structures.ranges import MessageRange
-from sybline.state_machine.timing.calendar import Calendar
+from sybline.state_machine.timing.calendar import LogTimeConverter
 
 READY = "ready"
 LEASED = "leased"
@@ -37,7 +37,7 @@ class PeekedMessage(Struct, frozen=True):
     expires_at_ms: int = 0  # The wall time at which it expires, or 0.
 
 
-def peek(queue: Queue, calendar: Calendar, after: int, holder: bytes = b"") -> Iterator[PeekedMessage]:
+def peek(queue: Queue, calendar: LogTimeConverter, after: int, holder: bytes = b"") -> Iterator[PeekedMessage]:
     """Yield the messages with a key above `after`. The queue must not change meanwhile.
 
     With `holder`, only the messages that this consumer leases are yielded.

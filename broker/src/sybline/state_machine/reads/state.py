@@ -35,7 +35,7 @@ from sybline.state_machine.settings.common_settings import CommonSettings
 from sybline.state_machine.state import State
 from sybline.state_machine.streams.history import StreamHistory
 from sybline.state_machine.timing import expiry
-from sybline.state_machine.timing.calendar import Calendar
+from sybline.state_machine.timing.calendar import LogTimeConverter
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST, QueueKey, queue_key
 from sybline.state_machine.vhosts.policies import NO_MATCH, PolicyMatch
 
@@ -123,7 +123,7 @@ class StateReads:
         return self._state.now_ms
 
     @property
-    def log_time_converter(self) -> Calendar:
+    def log_time_converter(self) -> LogTimeConverter:
         """Return the converter from log time to wall-clock time. Callers must not modify it."""
         return self._state.calendar
 

@@ -15,7 +15,7 @@ _STEPS_MAX: Final = 256  # Older corrections matter only for displaying the time
 _decoder = msgpack.Decoder(tuple[int, list[tuple[int, int]]])
 
 
-class Calendar:
+class LogTimeConverter:
     """Converts log time to wall time and to timer time.
 
     Timer time, the clock for delays and TTLs, ignores the first clock correction. That correction includes all downtime
@@ -62,7 +62,7 @@ class Calendar:
         return msgpack.encode((self._first_offset_ms, self._steps)) if self._steps else b""
 
     @classmethod
-    def decode(cls, data: bytes) -> "Calendar":
+    def decode(cls, data: bytes) -> "LogTimeConverter":
         """Return the calendar that `encode` wrote."""
         calendar = cls()
         if data:

@@ -164,10 +164,10 @@ def _plan_move(state: State, queue: Queue, key: int, size_bytes: int, dead_lette
             return _Plan((ROUTES, each.number))
     if skippers and not takers:
         return _Plan((ROUTES, *[each.number for each in skippers[:_AWAITED_TARGETS_MAX]]))
-    return _Plan(_events_to_await_for_order(state, queue, key, takers), tuple(takers), tuple(skippers))
+    return _Plan(_ordering_wait_conditions(state, queue, key, takers), tuple(takers), tuple(skippers))
 
 
-def _events_to_await_for_order(state: State, queue: Queue, key: int, takers: list[Queue]) -> Causes:
+def _ordering_wait_conditions(state: State, queue: Queue, key: int, takers: list[Queue]) -> Causes:
     """Return the events that a dead letter must wait for so that it does not overtake earlier ones (D-11)."""
     lanes = queue.parked.lanes
     if lanes is None or queue.parked.route_of(key) is not None:
