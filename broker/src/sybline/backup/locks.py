@@ -1,5 +1,7 @@
 """Locks that keep pruning from deleting a backup that was just pinned, or the chunks of a backup in progress.
 
+No manifest references those chunks yet, so they look unused.
+
 A backup and a pruning run each write their own lock, and then check for the other's, so at least one sees the conflict.
 On a conflict, a backup waits and pruning is postponed. A lock that is not renewed expires by the store's clock, so a
 killed process blocks nothing for long. Locks are empty objects and are never overwritten, so that they work in a full

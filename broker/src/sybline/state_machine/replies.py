@@ -117,7 +117,7 @@ class Enqueued(Reply, frozen=True, tag=2):
 class KeyRejected(Stored, frozen=True):
     """Why a batch's messages with one routing key were not stored.
 
-    A reply has one such record for each full queue that skipped them.
+    If full queues skipped them, the reply has one such record per queue.
     """
 
     key_number: int  # index into `Enqueue.routing_keys`

@@ -1,4 +1,4 @@
-"""Verifies a single log or checkpoint file, for the background scrubber and for backups."""
+"""Verifies a single log segment, cold file or checkpoint file, for the background scrubber and for backups."""
 
 import contextlib
 from collections import deque

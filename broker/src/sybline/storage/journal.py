@@ -225,7 +225,7 @@ class Journal(CheckpointedLog):
             return None
 
     def _is_usable_incremental_base(self, base: EntryId) -> bool:
-        """Return whether entry `base` is committed on this member, and within the index range of its cold files.
+        """Return whether entry `base` is committed as of the checkpoint, and within the index range of its cold files.
 
         The term is compared too, because after a disk rollback two members may have committed different entries at one
         index (ADR-0014).

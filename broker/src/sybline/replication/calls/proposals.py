@@ -179,7 +179,7 @@ class Proposals:
             self._schedule_poll(waiter)
 
     def on_rejected(self, sequence: int, overload: Overloaded | None) -> None:
-        """Schedule a retry of a command that the leader has rejected.
+        """Schedule a retry of a command that a leader has rejected, and so definitely did not append.
 
         If `overload` is given, fail the command with that error instead, unless another attempt may have been appended.
         """

@@ -1,8 +1,8 @@
 """Linearizable reads with Raft's read index. A read barrier waits until all earlier commits are applied locally.
 
-Concurrent barriers share one read index request, so one heartbeat round confirms them all. A barrier with a `note` (a
-piggybacked request to the leader) gets its own. When the leader or the connection changes, the request is retried. That
-is always safe, because a read changes nothing.
+Barriers share the next read index request to be sent, so one heartbeat round confirms them all. A barrier with a `note`
+(a piggybacked request to the leader) gets its own. When the leader or the connection changes, the request is retried.
+That is always safe, because a read changes nothing.
 """
 
 from typing import Protocol

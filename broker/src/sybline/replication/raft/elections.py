@@ -302,7 +302,9 @@ class Elections:
             self.campaign(now_s, transfer=True)
 
     def _is_log_up_to_date(self, asked: PreVote | RequestVote, now_s: float) -> bool:
-        """Return whether a candidate's log is at least as up to date as the local log was before any damage.
+        """Return whether a candidate's log is at least as up to date as the local log and the vote floor.
+
+        The vote floor is the highest entry that this member may have acknowledged before its log was damaged.
 
         A candidate that is behind the local log also lets a learner campaign; see `_must_campaign_as_learner`.
         """

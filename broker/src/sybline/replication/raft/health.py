@@ -99,7 +99,7 @@ class MemberHealth:
 
     # --- peers ---
     def on_connected(self, peer: int) -> None:
-        """Send a health report to a newly connected peer, which would otherwise assume that this member is healthy."""
+        """Send a health report to a newly connected peer, before any response can make this member look healthy."""
         self._connected.add(peer)
         self._send(peer, self.report_of(self._core.member))
 

@@ -188,7 +188,7 @@ class FlushRequest(Struct, frozen=True):
 
 
 class ProposalRejection(IntEnum):
-    """Why the leader rejected a proposal. Older releases read every nonzero value as TOO_MANY."""
+    """Why the leader definitely did not append a proposal. Older releases read every nonzero value as TOO_MANY."""
 
     NOT_LEADING = 0  # or it accepts no commands right now; retry soon
     TOO_MANY = 1  # too many commands are pending
@@ -369,7 +369,7 @@ def encode(message: Message) -> tuple[int, bytes]:
 
 
 def encode_parts(message: Message) -> tuple[int, *tuple[bytes, ...]]:
-    """Return a frame's kind, and its body as a list of buffers, to avoid copying large entries."""
+    """Return a frame's kind followed by the buffers of its body, to avoid copying large entries."""
     if (fixed := _BY_TYPE.get(type(message))) is not None:
         return fixed[0], fixed[1].pack(*structs.astuple(message))
     if isinstance(message, Append):

@@ -223,7 +223,7 @@ class Accounts:
         user.epoch, user.revision = epoch, 0
 
     def replace_hash(self, user: User, password: PasswordHash, revision: int) -> None:
-        """Replace the password hash, possibly with that of another password, without ending the user's sessions.
+        """Replace the password hash, possibly with that of another password, keeping the user's sessions and leases.
 
         `revision` identifies this change.
         """

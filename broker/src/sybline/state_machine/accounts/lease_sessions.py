@@ -1,7 +1,8 @@
 """Creates a session's row in the session table lazily, with its first lease.
 
-A session that is stored in Redis gets a row in the replicated session table with its first lease, because leases are
-tracked per session row. The row is kept for as long as the leases may last; removing it does not end the session.
+An external session (one kept outside the log, as in Redis) gets a row in the replicated session table with its first
+lease, because leases are tracked per session row. The row is kept for as long as the leases may last; removing it does
+not end the session.
 
 The session of a streaming consumer is also created with its first lease, so an idle consumer causes no log writes
 (T-7).
@@ -22,7 +23,7 @@ from sybline.state_machine.vhosts.names import account_of
 
 
 def decide_lease(state: State, meta: Meta, command: LeaseMessages) -> Decision:
-    """Handle GetMessages. The first lease of a streaming consumer or a Redis-stored session creates a session row."""
+    """Handle GetMessages. The first lease of a streaming consumer or an external session creates a session row."""
     caller = command.caller
     if command.login and state.sessions.get(caller.consumer) is None:
         login = Caller(caller.principal, command.login)
@@ -95,7 +96,7 @@ def _with_new_session(state: State, caller: Caller, login: Caller, decided: Deci
 
 
 def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
-    """Handle a lease renewal. For a Redis-stored session, also postpone the expiry of its row in the session table."""
+    """Handle a lease renewal. For an external session, also postpone the expiry of its row in the session table."""
     return _with_session_row(state, command, leasing.decide_renew(state, meta, command))
 
 

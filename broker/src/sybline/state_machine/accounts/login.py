@@ -217,7 +217,7 @@ def decide_renew_session(state: State, meta: Meta, command: RenewSession) -> Dec
 
 
 def end_user_sessions(state: State, user: str, *, spared: bytes = b"") -> None:
-    """End all sessions of a user, including those stored in Redis, except the session `spared`."""
+    """End all sessions of a user, including those kept outside the log, except the session `spared`."""
     if state.version >= versions.EXTERNAL_SESSIONS:
         state.outside.revoke_user_sessions(user, state.now_ms, spared=spared)
     end_sessions(state, (session for session in state.sessions.of_user(user) if session.consumer != spared))
@@ -286,7 +286,8 @@ def expire_sessions(state: State, now_ms: int, budget: int) -> int:
 def _clean_up_session(state: State, session: Session, budget: int, *, counted: bool) -> int:
     """Delete an ended session's exclusive queues and requeue its unacked messages, then remove the session.
 
-    Return how much of the work limit `budget` was used. With `counted`, each requeue counts as a failed delivery.
+    If work is left, the session stays and a later Tick command continues. Return how much of the work limit `budget`
+    was used. With `counted`, each requeue counts as a failed delivery.
     """
     owned = state.connection_queues.get(session.consumer, {})
     most = (

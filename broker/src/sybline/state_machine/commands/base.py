@@ -18,7 +18,7 @@ class Caller(Stored, frozen=True):
     def account(self) -> str:
         """Return the user name for listings and ownership.
 
-        For a JWT login, it omits the per-session suffix of `user`.
+        For a JWT login, it omits the per-session suffix of `user`, so all sessions of one subject share it.
         """
         return account_of(self.user)
 

@@ -167,8 +167,8 @@ def _build_sequence(nodes: Sequence[Node], *, is_forward: bool) -> Iterator[_Ste
 def _build_repeat(node: Repeat, *, is_forward: bool) -> Iterator[_Step]:
     """Compile a quantifier to match functions.
 
-    The body is compiled anew for each repetition, because a nested `*` or `+` tracks the positions that it has visited,
-    and repetitions must not share that state.
+    A body other than a single byte is compiled anew for each repetition, because a nested `*` or `+` tracks the
+    positions that it has visited, and repetitions must not share that state.
     """
     build = partial(_compile_node, node.body, is_forward=is_forward)
     if isinstance(node.body, Byte):  # It remembers nothing, and thousands of repetitions would be slow to build.

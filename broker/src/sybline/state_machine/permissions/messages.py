@@ -1,6 +1,6 @@
 """Permission checks for role actions, publishing and consuming.
 
-RPC reply queues need no permission for their name (F-12).
+An exclusive RPC reply queue needs no permission for its name, but only its declarer may consume that way (F-12).
 """
 
 from collections.abc import Sequence

@@ -36,7 +36,7 @@ _UNGUESSABLE: Final = (limits.SERVER_NAMED_PREFIX, limits.DIRECT_REPLY_TO + ".")
 class Connect(Struct):
     """The permission check for connecting to a virtual host.
 
-    A user who was never given permissions may connect to the default virtual host.
+    A new, unconfigured user may connect to the default virtual host.
     """
 
     vhost: int

@@ -259,7 +259,7 @@ class Queue(QueueMessages):
 
     @property
     def is_capped_by_low_disk(self) -> bool:
-        """Return whether this is a stream that is capped at its current size because disk space is low."""
+        """Return whether this is a stream that is capped at the size that it had when disk space ran low."""
         return self.history is not None and self.history.held_at is not None
 
     def count_rejected(self, reason: str, messages: int, now_ms: int) -> None:

@@ -9,7 +9,7 @@ _SCALING_MS: Final = 60_000  # A new worker should get a message within about th
 
 
 def find_throttling_option(queue: QueueStats, now_ms: int) -> str:
-    """Return the name of the option, such as `rate_limit`, that is throttling deliveries now, or "" if none is."""
+    """Return the name of the option, such as `rate_limit`, that is throttling deliveries at this log time, or ""."""
     options, deliverable = queue.options, queue.ready - queue.blocked
     if options.paused:
         return "paused"

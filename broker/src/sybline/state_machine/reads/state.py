@@ -152,7 +152,7 @@ class StateReads:
         return self._state.requests.replies_of(origin)
 
     def next_due_ms(self) -> int | None:
-        """Return the log time of the earliest pending timer, or None if there is none."""
+        """Return the log time of the earliest timer or deferred work, or None if there is none."""
         return expiry.next_due_ms(self._state)
 
     def live_bodies(self, start: int, end: int, runs_max: int) -> LiveRuns:

@@ -168,7 +168,7 @@ class StreamHistory:
         self.segments.append(IndexSegment(SegmentSummary(self.next_offset, now_ms, now_ms, run.position, ceiling)))
 
     def trim_due_ms(self, options: QueueFeatures, body_bytes: int) -> int | None:
-        """Return when retention deletes the oldest segment, on the `State.timer_ms` clock, or None for never.
+        """Return when retention deletes the oldest segment, on the `State.timer_ms` clock, or None if not scheduled.
 
         `body_bytes` is the stream's current size.
         """

@@ -113,7 +113,8 @@ def decide_release_reader(state: State, meta: Meta, command: ReleaseReader) -> D
 def is_reader_vacant(state: State, reader: NamedReader, now_ms: int) -> bool:
     """Return whether a standby consumer may take over a named reader.
 
-    It may once the active consumer has released the reader, or that consumer's broker has stopped (T-13).
+    It may once the active consumer has released the reader and its time to resume has passed, or once no broker process
+    renews the reader and it has not been updated for SUBSCRIPTION_MS (T-13).
     """
     vacant_from = reader.holder.removeprefix(lineage.prefix_of(reader.holder))
     if len(vacant_from) == _VACANT_FROM_BYTES:

@@ -74,7 +74,7 @@ def decide_tick(state: State, meta: Meta, command: Tick) -> Decision:
 
 
 def next_due_ms(state: State) -> int | None:
-    """Return the log time of the earliest pending timer, or None if there is none. This is cheap."""
+    """Return the log time of the earliest timer or deferred work, or None if there is none. This is cheap."""
     return min(_due_times(state), default=None)
 
 

@@ -1,4 +1,7 @@
-"""A virtual host, with its queues, exchanges and policies indexed by name (V-1)."""
+"""A virtual host, with its queues, exchanges and policies indexed by name (V-1).
+
+Every lookup of a queue by name goes through these indexes.
+"""
 
 from typing import Final
 

@@ -245,7 +245,8 @@ def files_to_rewrite(uses: Sequence[PageFileUse], *, new_bytes: int, usual_bytes
     """Return the page files whose needed pages should be copied to a new file.
 
     Files are chosen by lowest share of live bytes, until dead bytes exceed live bytes by at most `loose_bytes`. This
-    limits write amplification to about 2. If there are too many small files, the smaller half is merged too.
+    limits write amplification to about 2. If there are too many small files, the smaller half is merged too, so that a
+    page is copied only a few times.
 
     `new_bytes` is the size of the checkpoint's new pages. Files without a live page are not returned, because they are
     simply deleted.

@@ -119,7 +119,7 @@ def _open_damaged_cold_file(
 
 
 def drop_overwritten_entries(cold: Sequence[ColdFile], first_of_log: int) -> None:
-    """Drop each file's trailing entries whose indexes also appear in a later file or in the log.
+    """Drop each file's trailing entries from the first index of the next file, or of the log, on.
 
     Those entries were truncated after the file was closed, so the file itself has no record of the truncation.
     """

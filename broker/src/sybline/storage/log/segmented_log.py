@@ -260,7 +260,7 @@ class SegmentedLog(ABC):
         return entries
 
     def _read_entries_in_segment(self, index: int, last: int) -> Iterator[Entry]:
-        """Read the entries from `index` to `last`, stopping at the end of the segment."""
+        """Read the durable entries from `index` to `last`, stopping at the end of the segment."""
         segment = self._index.locate(index)
         return self._reader.entries(segment, index, min(last, segment.next_index - 1, self.durable))
 

@@ -56,7 +56,7 @@ class OnDamage(Enum):
 def read_salvageable_generation(
     place: DataDirectory, load_state: LoadState | None = None
 ) -> tuple[CurrentGeneration, SalvagedGeneration]:
-    """Return the current log directory's number and its intact contents. See `SalvagedGeneration`."""
+    """Return the current log directory's `CURRENT` record and its intact contents. See `SalvagedGeneration`."""
     current = _find_generation(place)
     path = place.generation(current.generation)
     return current, SalvagedGeneration(

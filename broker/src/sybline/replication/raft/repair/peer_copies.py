@@ -77,7 +77,7 @@ class PeerCopies:
         return self._core.journal.read_stored_entry(index) or next(self._quarantined_copies(index), None)
 
     def _is_in_history(self, entry: Entry, reply: RepairReply) -> bool:
-        """Return whether a peer's entry is the one that was committed at its index.
+        """Return whether a peer's entry is known to be the one that was committed at its index.
 
         A peer may still have an entry that a later leader replaced.
         """

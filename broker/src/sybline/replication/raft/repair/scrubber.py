@@ -1,8 +1,8 @@
 """Verifies the checksums of a running member's files, so that damage is found while peers still have intact copies.
 
-A pass over the cold files (old log segments kept for their message bodies) may take days, so it resumes after a
-restart. During a pass, the files needed at startup are rechecked periodically. The scrubber repairs nothing; it reports
-to `Journal.damage`.
+Reads bypass the page cache. A pass over the cold files (old log segments kept for their message bodies) may take days,
+so it resumes after a restart. During a pass, the files needed at startup are rechecked periodically. The scrubber
+repairs nothing; it reports to `Journal.damage`.
 """
 
 import contextlib

@@ -272,7 +272,7 @@ def _drop_excess(state: State, queue: Queue, over: int, over_bytes: int, budget:
 
 
 def drop_deferred_overflow(state: State) -> None:
-    """Continue the overflow drops that exceeded a publish's work limit, serving queues round-robin.
+    """Continue the overflow drops that exceeded a log entry's work limit, serving queues round-robin.
 
     Messages are kept if consumers have made room since.
     """

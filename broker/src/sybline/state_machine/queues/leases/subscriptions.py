@@ -152,7 +152,10 @@ def active_consumer(queue: Queue) -> bytes | None:
 
 
 def check_fetch(queue: Queue, login: bytes = b"") -> Rejected | None:
-    """Return a rejection if the queue forbids polling without a subscription. An exclusive queue's owner may poll."""
+    """Return a rejection if the queue forbids polling without a subscription.
+
+    The connection that owns an exclusive queue may poll, unless the queue has a single active or exclusive consumer.
+    """
     if queue.subscribers is None:
         return None
     if queue.options.exclusive and not (login and login == queue.subscribers.connection):

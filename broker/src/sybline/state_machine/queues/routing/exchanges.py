@@ -237,7 +237,7 @@ class Exchanges:
 
     # --- queries ---
     def find(self, name: str) -> Exchange | None:
-        """Return an exchange, or None. A built-in `amq.*` exchange is found even before it is stored (R-9)."""
+        """Return an exchange, or None. A built-in `amq.*` exchange that is not stored yet has no bindings (R-9)."""
         kind = self._predeclared.get(name)
         return self.named.get(name) or (None if kind is None else Exchange(name, kind, ""))
 
@@ -415,7 +415,7 @@ class Exchanges:
             self.unbind(binding, now_ms if queue.options.is_temporary else None)
 
     def clear_cache(self) -> None:
-        """Invalidate the route cache."""
+        """Invalidate the route cache. Call this after any change that routes depend on."""
         self._cache.clear()
 
     # --- checkpoints ---

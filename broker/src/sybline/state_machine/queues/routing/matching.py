@@ -56,8 +56,9 @@ def choose_by_hash(value: str, candidates: Iterable[tuple[str, int, T]]) -> tupl
     """Pick one of the (name, weight, item) candidates by hashing `value`, and return it with the routing cost.
 
     This is weighted rendezvous hashing: hashing the value with each name gives a `draw` in [0, 1), and the highest
-    `draw ** (1 / weight)` wins. The result is independent of the binding order, and adding or removing a candidate
-    remaps no value between the other candidates. Integers are used, because members may round floats differently.
+    `draw ** (1 / weight)` wins. The result is independent of the binding order, and adding, removing or reweighting a
+    candidate remaps no value between the other candidates. Integers are used, because members may round floats
+    differently.
     """
     seed, steps = blake2b(value.encode(errors="surrogatepass") + b"\0", digest_size=_DRAW_BYTES), 0
     best: dict[int, tuple[int, str, T]] = {}  # By weight.

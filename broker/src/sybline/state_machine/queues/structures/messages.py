@@ -1,7 +1,7 @@
 """A queue's messages, in one list per state, and the operations that move them between states.
 
-A message is ready, leased, delayed (nacked with a delay), scheduled (published with a delay), parked (waiting to be
-dead-lettered) or blocked (behind earlier messages of its ordering group).
+A message is ready, leased, delayed (by a nack's delay or a retry backoff), scheduled (published with a delay), parked
+(waiting to be dead-lettered) or blocked (behind earlier messages of its ordering group).
 
 Each priority has two lists of ready messages. `fresh` is a FIFO. `returned` allows inserts anywhere, and holds requeued
 messages and the first message of each ordering group. With `group_max_unacked`, groups are served round-robin, and

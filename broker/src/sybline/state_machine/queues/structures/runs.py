@@ -127,7 +127,7 @@ class Runs:
     def _try_extend_last_run(self, chunk: _RunChunk, key: int, count: int, size_bytes: int, entered_s: int) -> bool:
         """Merge the new messages into the last run if they have its size, enqueue time and log entry.
 
-        Return whether they were merged.
+        Their keys must directly follow the run's. Return whether they were merged; a run's length is limited.
         """
         last = chunk.counts[-1]
         if (

@@ -51,7 +51,7 @@ class Throttle(Stored, frozen=True):
     def after_option_change(self, before: QueueFeatures, after: QueueFeatures, now_ms: int) -> "Throttle":
         """Return the flow-control state after an option change.
 
-        The token bucket is not refilled, to prevent a burst.
+        Changing the rate does not refill the token bucket, to prevent a second burst.
         """
         spent, old, new = 0, before.rate, after.rate
         if old is not None and new is not None:
