@@ -127,7 +127,9 @@ async def test_exchange_rates_are_summed_over_members_and_fall_to_zero_when_idle
     assert await cluster.rates() == (0, 0)
 
 
-async def test_a_message_for_a_full_queue_counts_as_routed(amqp: Amqp, cluster: Cluster) -> None:
+async def test_message_rejected_by_a_full_queue_counts_as_routed_in_exchange_rates(
+    amqp: Amqp, cluster: Cluster
+) -> None:
     await publish(await amqp.channel(), *["order"] * 7, **{"x-max-length": 2, "x-overflow": "reject-publish"})
     await cluster.report()
     assert await cluster.rates() == (3.5, 0)

@@ -93,7 +93,9 @@ async def test_broken_connection_commits_its_publishes_and_counts_a_failed_attem
     assert sum(each.count for ack in proposed(member, Ack) for each in ack.ranges) == 1
 
 
-async def test_a_blocked_connection_that_breaks_requeues_its_messages_at_once(member: Amqp) -> None:
+async def test_dropped_connection_requeues_its_unacked_messages_even_while_blocked_by_a_resource_alarm(
+    member: Amqp,
+) -> None:
     channel = await holding(member, b"1")
     member.api.log.short = ResourceAlarm(1, Resource.DISK)
     channel.publish("q", b"2")

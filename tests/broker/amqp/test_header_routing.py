@@ -67,7 +67,7 @@ async def test_batched_publishes_with_1200_distinct_header_values_are_each_route
         assert (await broker.queue_info("even")).ready == 600
 
 
-async def test_publish_batched_before_its_headers_exchange_existed_is_rejected_with_routes_changed(amqp):
+async def test_publish_batch_not_grouped_by_header_values_is_rejected_by_a_headers_exchange(amqp):
     channel = await confirming(amqp, "q")
     await bind_headers(channel, "q", to="q")
     headers = join_headers((1, Headers(texts={"to": to}).SerializeToString()) for to in "q?")

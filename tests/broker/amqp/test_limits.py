@@ -171,7 +171,7 @@ async def test_half_closed_client_that_does_not_read_is_disconnected(amqp: Amqp)
     await wait_for(lambda: ready(amqp) == 30, what="its messages are requeued", deadline_s=10)
 
 
-async def test_a_close_does_not_wait_for_a_client_that_reads_nothing(
+async def test_server_closes_the_socket_after_a_protocol_error_even_if_the_client_reads_nothing(
     amqp: Amqp, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(connection, "CLOSE_S", 0.02)

@@ -72,7 +72,9 @@ async def held_until(member: Amqp, channel: Channel, event) -> Method:
 
 
 @pytest.mark.parametrize("lock", LOCKS)
-async def test_exclusive_lock_held_at_a_live_member_closes_the_channel(member: Amqp, lock: str) -> None:
+async def test_declare_or_consume_closes_the_channel_if_a_client_of_a_live_member_has_exclusive_use_of_the_queue(
+    member: Amqp, lock: str
+) -> None:
     member.api.log.heard_ages_s[2] = 0.0
     assert ending(await (await send_conflicting_method(member, lock)).receive()) == ("channel", LOCKS[lock][2])
 
@@ -113,7 +115,7 @@ def refuse_peer_connections(member: Amqp, monkeypatch: pytest.MonkeyPatch) -> No
 
 
 @pytest.mark.parametrize("lock", ["queue", "sole", "two soles"])
-async def test_lock_of_a_dead_member_is_released_once_the_leader_detects_the_disconnect(
+async def test_exclusive_lock_of_a_dead_member_is_released_once_the_leader_detects_the_disconnect(
     member: Amqp, lock, monkeypatch
 ) -> None:
     async def disconnect() -> None:
@@ -170,7 +172,7 @@ async def test_redeclared_auto_delete_exchange_survives_the_cleanup_of_a_dead_me
     assert not names()
 
 
-async def test_redeclaring_an_auto_delete_exchange_needs_no_raft_command_to_retain_it_if_all_members_are_alive(
+async def test_redeclaring_an_auto_delete_exchange_proposes_no_keep_exchange_command_if_all_members_are_alive(
     member: Amqp,
 ) -> None:
     await redeclare_exchanges(member)

@@ -127,7 +127,9 @@ async def test_role_is_created_replaced_and_deleted(api: Api, call: Call) -> Non
         (pb.Right(action="GetMessages", allow=["a#b", "orders.#"]), "is not a supported pattern"),
     ],
 )
-async def test_permissions_are_validated_like_role_documents(call: Call, right: pb.Right, text: str) -> None:
+async def test_put_role_rejects_unknown_actions_and_invalid_resource_patterns(
+    call: Call, right: pb.Right, text: str
+) -> None:
     with refused("INVALID_ARGUMENT", text):
         await call("PutRole", name="clerk", rights=[right])
 
@@ -222,7 +224,7 @@ async def test_every_denial_names_the_missing_permission(
             await call_as(ann, method, **fields)
 
 
-async def test_audit_log_has_user_change_and_address_but_no_secret(api: Api, call: Call) -> None:
+async def test_audit_log_records_actor_action_and_source_address_but_no_password(api: Api, call: Call) -> None:
     await api.add_user("ann", "CONSUMER")
     with capture_logs() as lines:
         await call("CreateUser", username="bob", password="very secret", roles=["PRODUCER"])

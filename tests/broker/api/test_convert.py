@@ -69,13 +69,13 @@ def test_requested_ids_round_trip_through_valid_position_ranges(known: Sequence[
     assert sorted(found) == sorted(set(given_ids))
 
 
-def test_invalid_message_ids_round_trip_through_unused_log_positions() -> None:
+def test_invalid_message_ids_get_placeholder_positions_that_map_back_to_the_original_ids() -> None:
     named = RequestedIds([IDS.encode(PER_ENTRY + 1), b"\xff" * 16, b"\x00" * 16], IDS)
     assert named.ranges == (PositionRange(0, 2), PositionRange(PER_ENTRY + 1, 1))
     assert named.id_at(0) == b"\xff" * 16
 
 
-def test_consecutive_positions_merge_only_within_one_log_entry() -> None:
+def test_consecutive_message_positions_merge_into_a_range_only_within_one_log_entry() -> None:
     last = 2 * PER_ENTRY - 1
     assert list(merge_positions([])) == []
     assert list(merge_positions([7, 8, 10, last, last + 1])) == [
@@ -182,7 +182,9 @@ contents = st.lists(
 
 
 @given(contents, contents)
-def test_digests_are_equal_for_equal_content_only(one: list[tuple[str, bytes]], two: list[tuple[str, bytes]]) -> None:
+def test_publish_batches_have_the_same_digest_only_if_their_content_is_equal(
+    one: list[tuple[str, bytes]], two: list[tuple[str, bytes]]
+) -> None:
     digests = [content_digest(read_batch(batch(*messages))) for messages in (one, two)]
     assert (digests[0] == digests[1]) == (one == two)
 

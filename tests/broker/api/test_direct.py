@@ -83,7 +83,7 @@ async def consuming(api: Api, client: Client) -> AsyncIterator[DirectCall]:
 
 
 @pytest.mark.parametrize(("is_backed_up", "expected"), [(False, "callback"), (True, "task")])
-async def test_single_message_takes_the_fast_path_unless_the_rpc_has_write_backpressure(
+async def test_single_message_is_confirmed_and_delivered_inline_unless_the_rpc_has_write_backpressure(
     api: Api, client: Client, is_backed_up: bool, expected: str
 ) -> None:
     async with consuming(api, client) as consume, opened(api, client, PublishStream) as publish:
@@ -106,7 +106,9 @@ async def test_publish_confirm_lists_invalid_messages_and_is_cumulative_over_pip
         assert (await publish.receive(pb.PublishResponse))[1].confirmed == 4
 
 
-async def test_body_on_disk_is_delivered_on_the_slow_path(api: Api, client: Client) -> None:
+async def test_message_whose_body_needs_a_disk_read_is_delivered_by_the_rpc_task_instead_of_inline(
+    api: Api, client: Client
+) -> None:
     api.log.disk_answers.clear()
     async with consuming(api, client) as consume:
         await client.publish("q", b"cold")

@@ -57,7 +57,7 @@ def raw(client: Client, method: str) -> RawCall:
 
 
 # --- sessions ---
-def test_sample_requests_cover_every_rpc_of_the_original_api() -> None:
+def test_request_fixtures_cover_every_rpc_of_the_legacy_api() -> None:
     [service] = mq_pb2.DESCRIPTOR.services_by_name.values()
     assert sorted(METHODS) == sorted(method.name for method in service.methods)
 
@@ -208,7 +208,7 @@ async def test_every_call_returns_the_legacy_no_leader_error(api: Api, client: C
         (Overloaded("pending proposals of this member"), "UNAVAILABLE", "pending proposals"),
     ],
 )
-async def test_status_code_reflects_the_command_outcome(
+async def test_failed_raft_proposal_maps_to_the_matching_grpc_status(
     api: Api, client: Client, raised: Any, code: str, text: str
 ) -> None:
     await client.create_queue("q")

@@ -178,7 +178,9 @@ async def test_denied_fetch_does_not_reveal_whether_the_queue_exists(api: Api, q
 
 
 @pytest.mark.parametrize("bodies", [[], [b"a"]])
-async def test_access_list_applies_to_an_empty_queue(api: Api, client: Client, queue: str, bodies: list[bytes]) -> None:
+async def test_fetch_enforces_the_queue_access_list_even_if_the_queue_is_empty(
+    api: Api, client: Client, queue: str, bodies: list[bytes]
+) -> None:
     await api.add_user("ann", "CONSUMER")
     for body in bodies:
         await client.publish(queue, body)
@@ -191,7 +193,7 @@ async def test_access_list_applies_to_an_empty_queue(api: Api, client: Client, q
 
 
 # --- who polls ---
-async def test_leader_records_its_own_polling_consumers_without_sending_a_report(
+async def test_fetch_at_the_leader_records_the_polling_consumer_locally_without_a_peer_message(
     api: Api, client: Client, queue: str
 ) -> None:
     await client.fetch(queue)
@@ -248,7 +250,9 @@ async def test_polling_after_nacking_all_messages_writes_no_log_entries(
     assert await client.fetch(queue) == [(message_id, b"a")]
 
 
-async def test_follower_queries_the_leader_for_other_pollers(api: Api, client: Client, queue: str) -> None:
+async def test_nack_at_a_follower_asks_the_leader_whether_other_consumers_poll_the_queue(
+    api: Api, client: Client, queue: str
+) -> None:
     await client.publish(queue, b"a")
     [(message_id, _)] = await client.fetch(queue)
     consumer = api.log.proposed[-1].caller.consumer
@@ -334,7 +338,9 @@ async def test_fetch_times_out_when_the_disk_hangs(
     assert [body for _, body in await client.fetch(queue)] == [b"a"], "it was given back"
 
 
-async def test_unread_responses_of_a_session_are_bounded(api: Api, client: Client, other: Client, queue: str) -> None:
+async def test_session_with_too_many_unread_large_responses_blocks_only_its_own_large_fetches(
+    api: Api, client: Client, other: Client, queue: str
+) -> None:
     large = bytes(limits.LARGE_ANSWER_BYTES)
     places = limits.LARGE_ANSWERS_PER_SESSION_MAX
     await client.publish_batch([(queue, large)] * (2 * places + 3))
@@ -392,7 +398,9 @@ async def test_long_poll_returns_as_soon_as_a_message_is_published(
     assert api.log.barriers == barriers
 
 
-async def test_long_poll_of_a_paused_queue_leases_only_once_it_is_resumed(api: Api, client: Client, queue: str) -> None:
+async def test_long_poll_of_a_paused_queue_gets_no_message_until_the_queue_is_resumed(
+    api: Api, client: Client, queue: str
+) -> None:
     put_policy(api, {"paused": True})
     await client.publish(queue, b"1")
     fetch = fetch_later(client, queue)

@@ -80,7 +80,7 @@ async def test_rehashing_an_imported_hash_adds_the_cluster_pepper() -> None:
         assert renewed.pepper_check == hasher.pepper_check != b""
 
 
-async def test_wrong_password_for_an_imported_hash_has_the_scrypt_cost_of_an_unknown_user(
+async def test_wrong_password_for_an_imported_hash_takes_as_much_scrypt_work_as_a_login_of_an_unknown_user(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     costs: list[int] = []

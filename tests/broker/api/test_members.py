@@ -74,7 +74,7 @@ def reason_of(error: grpc.aio.AioRpcError) -> str:
 
 
 # --- who may ---
-def test_sample_requests_cover_every_cluster_management_rpc() -> None:
+def test_request_fixtures_cover_every_cluster_management_rpc() -> None:
     [service] = pb.DESCRIPTOR.services_by_name.values()
     # The first has rights of its own, see test_accounts.py, and any session may see the settings.
     others = {"SetPassword", "ListSettings"}
@@ -152,13 +152,17 @@ async def test_error_names_the_invalid_field(
     assert api.log.changes == api.log.transfers == []
 
 
-async def test_expected_version_0_is_compared_and_not_treated_as_missing(api: Api, call: Call) -> None:
+async def test_member_removal_with_expected_version_0_is_aborted_instead_of_skipping_the_version_check(
+    api: Api, call: Call
+) -> None:
     with refused("ABORTED"):
         await call("RemoveMember", pb.RemoveMemberRequest(id=3, expected_version=0))
 
 
 # --- looking ---
-async def test_the_leaders_view_shows_every_member(api: Api, call: Call) -> None:
+async def test_list_members_on_the_leader_reports_the_health_and_replication_lag_of_every_member(
+    api: Api, call: Call
+) -> None:
     api.log.lags = {2: 7, 3: limits.CAUGHT_UP_LAG_ENTRIES_MAX + 1}
     api.log.heard_ages_s = {2: 0.25, 3: math.inf}
     view = (await call("ListMembers", pb.ListMembersRequest())).membership
@@ -184,7 +188,9 @@ async def test_followers_local_view_omits_leader_only_fields(api: Api, call: Cal
     assert not any(each.healthy or each.caught_up for each in view.members)
 
 
-async def test_only_the_local_view_is_available_without_a_leader(api: Api, call: Call) -> None:
+async def test_without_a_leader_list_members_succeeds_only_for_the_local_view_of_the_member(
+    api: Api, call: Call
+) -> None:
     api.log.leading = None
     with refused("UNAVAILABLE", NO_LEADER):
         await call("ListMembers", pb.ListMembersRequest())
@@ -252,7 +258,7 @@ async def test_safe_to_stop_check_returns_false_without_a_leader(api: Api, call:
     assert len(verdict.evidence.membership.members) == 3
 
 
-def test_every_stop_reason_has_a_proto_value() -> None:
+def test_every_reason_of_the_safe_to_stop_check_has_a_protobuf_enum_value() -> None:
     names = {f"STOP_REASON_{reason.name}" for reason in StopReason}
     assert names == set(pb.StopReason.keys()) - {"STOP_REASON_UNSPECIFIED"}
 
@@ -278,7 +284,7 @@ async def test_unreachable_member_is_not_added(api: Api, call: Call) -> None:
     assert api.log.changes == []
 
 
-async def test_identify_member_works_for_a_member_of_another_cluster(api: Api, call: Call) -> None:
+async def test_identify_member_rpc_returns_the_id_and_name_of_a_member_of_another_cluster(api: Api, call: Call) -> None:
     api.log.listeners[NEW] = MemberIdentity(JOINER, "nine", cluster_uid=78)
     found = await call("IdentifyMember", pb.IdentifyMemberRequest(address=NEW))
     assert (found.id, found.name, found.cluster_uid) == (JOINER, "nine", 78)

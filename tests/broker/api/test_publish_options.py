@@ -41,7 +41,7 @@ def with_unknown_field(message: Any) -> Any:
     return message
 
 
-async def test_consecutive_messages_are_grouped_by_equal_options_with_empty_bodies_apart(
+async def test_consecutive_messages_with_equal_options_are_encoded_together_but_empty_bodies_separately(
     api: Api, client: Client
 ) -> None:
     bodies = (b"a", b"bb", b"", b"", b"ccc", b"ddd", b"eee")
@@ -132,7 +132,7 @@ async def test_message_rejected_for_too_long_a_delay_is_rejected_again_when_rese
     assert [body for _, body in await client.fetch("q")] == [b"1"]
 
 
-async def test_inconsistent_frame_fails_the_publish_rpc(client: Client) -> None:
+async def test_publish_frame_with_conflicting_invalid_or_unknown_fields_fails_the_rpc(client: Client) -> None:
     rows = limits.MARKED_ROWS_MAX + 1
     nested = routed_frame(1, b"x")
     with_unknown_field(nested.destinations[0])

@@ -195,7 +195,7 @@ async def test_a_resource_alarm_blocks_only_publishes(
     await client.publish(queue, b"b")
 
 
-async def test_during_a_resource_alarm_a_duplicate_succeeds_and_writes_nothing(
+async def test_retried_idempotent_publish_succeeds_during_a_resource_alarm_without_a_log_entry(
     api: Api, client: Client, queue: str
 ) -> None:
     await client.publish(queue, b"a", idempotency_key="one")

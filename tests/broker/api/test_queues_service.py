@@ -35,7 +35,7 @@ async def fail_all(client: Client, queue: str) -> None:
 
 
 # --- queues ---
-async def test_a_queue_is_shown_with_limits_keys_counts_and_totals(client: Client, call: Call) -> None:
+async def test_get_queue_returns_limits_routing_keys_and_message_statistics(client: Client, call: Call) -> None:
     limits = pb.QueueLimits(messages=7, bytes=900, deliveries=2)
     created = await call("CreateQueue", name="q", routing_keys=["b", "a"], limits=limits, dead_letters=True)
     assert created.queue.limits == limits

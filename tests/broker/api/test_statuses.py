@@ -99,6 +99,6 @@ def test_the_error_for_a_full_disk_names_the_member() -> None:
     assert (error.text, error.metadata) == ("disk is full on member 3, nothing was done", {"member": "3"})
 
 
-def test_an_overload_names_the_limit() -> None:
+def test_overload_error_names_the_exceeded_limit_and_the_retry_delay() -> None:
     error = to_call_error(Overloaded("pending proposals of this member", retry_after_s=2.0), 1.0)
     assert error.text == "limit reached: pending proposals of this member, retry in 2 s"

@@ -82,7 +82,9 @@ async def test_redis_does_not_store_the_plain_token_and_its_key_expires_when_the
     assert 0 <= TOKEN_S + limits.RESUME_WINDOW_MS / 1000 - left_s < 60
 
 
-async def test_login_with_an_expired_token_resumes_its_leases(api: Api, client: Client) -> None:
+async def test_login_that_presents_an_expired_token_resumes_the_session_with_its_unacked_messages(
+    api: Api, client: Client
+) -> None:
     await client.create_queue("q", retry_limit=9)
     await client.publish("q", b"a")
     api.log.advance(TOKEN_S - 10)

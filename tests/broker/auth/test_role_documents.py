@@ -36,7 +36,7 @@ def test_queue_scoped_action_takes_a_list_of_allow_and_deny_entries() -> None:
     )
 
 
-def test_an_admin_action_is_allowed_or_denied_as_a_whole() -> None:
+def test_plain_allow_or_deny_of_an_admin_action_applies_to_all_resources() -> None:
     parsed = parse_role_document(document({"CreateQueue": "allow", "DeleteUser": "deny"}))
     assert parsed.permissions == (Permission("CreateQueue", ("*",), ()), Permission("DeleteUser", (), ("*",)))
 

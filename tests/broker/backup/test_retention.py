@@ -46,7 +46,7 @@ def indexes(repository: Repository) -> list[int]:
     return sorted(each.index for each in repository.backups())
 
 
-def test_pruning_keeps_shared_chunks_other_clusters_and_the_newest_backup_despite_a_wrong_clock(
+def test_pruning_spares_shared_chunks_backups_of_other_clusters_and_the_newest_backup_despite_clock_skew(
     repository: Repository,
 ) -> None:
     add(repository, 1, b"old", uid=OTHER_UID)
@@ -180,7 +180,7 @@ def test_invalid_arguments_are_reported(line: str, text: str, capsys: pytest.Cap
     assert text in capsys.readouterr().err
 
 
-def test_older_backups_are_thinned_to_hourly_and_daily_ones(repository: Repository, tmp_path: Path) -> None:
+def test_pruning_keeps_the_requested_number_of_hourly_and_daily_backups(repository: Repository, tmp_path: Path) -> None:
     times = [
         "0 23:00",
         "1 08:00",

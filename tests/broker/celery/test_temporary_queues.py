@@ -161,6 +161,6 @@ async def test_a_process_that_still_consumes_results_exits_without_a_warning(
     assert [record.message for record in caplog.records if record.levelname == "WARNING"] == []
 
 
-async def test_persistent_result_does_not_recreate_a_missing_result_queue(api: Api) -> None:
+async def test_publishing_a_persistent_task_result_does_not_create_a_missing_result_queue(api: Api) -> None:
     await use(api, lambda connection: Producer(connection).publish(1, routing_key=OID, delivery_mode="persistent"))
     assert api.log.machine.vhost(0).queue_names() == []

@@ -328,7 +328,9 @@ async def test_an_empty_access_list_gets_a_warning(typed: Typed, file: Path, ent
 
 
 # --- time ---
-async def test_each_change_has_its_own_timeout(typed: Typed, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_definitions_apply_restarts_the_timeout_for_each_change(
+    typed: Typed, file: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     call, left_s = MemberClient.call_with_retries, []
 
     async def slow_call(client: MemberClient, *arguments: Any, **options: Any) -> Any:

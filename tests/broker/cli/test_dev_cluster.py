@@ -135,7 +135,9 @@ def test_secrets_are_created_once_with_owner_only_permissions(options: DevOption
     assert contents[0] != contents[1]
 
 
-def test_password_variable_applies_to_new_data_and_warns_for_existing_data(options: DevOptions) -> None:
+def test_admin_password_variable_applies_to_a_new_cluster_and_only_warns_for_an_existing_one(
+    options: DevOptions,
+) -> None:
     chosen = {"SYBLINE_ADMIN_PASSWORD": "sybline\n"}
     plan_cluster(options, chosen)
     assert options.password_file.read_text() == "sybline\n"

@@ -27,19 +27,19 @@ def rows(service: str) -> list[Row]:
 
 
 @pytest.mark.parametrize("service", SERVICES)
-def test_methods_page_lists_each_method_once(service: str) -> None:
+def test_api_reference_lists_each_rpc_once(service: str) -> None:
     named = sorted(name for methods, *_ in rows(service) for name in methods)
     assert named == sorted(method.name for method in SERVICES[service].methods)
     assert f"[`{SERVICES[service].full_name}`]" in PAGE
     assert f"`/api/v1/{service}/`" in PAGE
 
 
-def test_methods_page_lists_the_streaming_methods() -> None:
+def test_api_reference_lists_the_streaming_rpcs() -> None:
     for method in streams_pb2.DESCRIPTOR.services_by_name["Streams"].methods:
         assert f"`{method.name}`" in PAGE
 
 
-def test_page_lists_each_legacy_route_with_its_method() -> None:
+def test_api_reference_lists_each_legacy_rest_route_with_its_rpc() -> None:
     beside = {name: routes for methods, routes in rows("Messages") for name in methods}
     for change in CHANGES:
         assert f"`{change.method} {change.path}`" in beside[change.call]

@@ -87,7 +87,7 @@ def create_as_the_old_client(api: Api, name: str, *, dead_letters: bool = False)
 
 
 @pytest.mark.parametrize("options", [{}, {"max_messages": 7}, {"max_attempts": 0}, {"max_attempts": 2, "max_bytes": 0}])
-async def test_all_entry_points_create_the_same_queue(
+async def test_cli_definitions_rest_console_and_client_create_queues_with_the_same_options(
     api: Api, site: Site, typed: Typed, tmp_path: Path, options: dict[str, Any]
 ) -> None:
     assert (await typed(SET_DEFAULTS))[0] == 0

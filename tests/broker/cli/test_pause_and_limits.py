@@ -37,7 +37,7 @@ async def test_resuming_fails_while_a_policy_pauses_the_queue(typed: Typed) -> N
 
 
 @pytest.mark.parametrize("typing", [{}, {"type": "quorum", "arguments": {"x-max-unacked": 3}}])
-async def test_definitions_file_changes_the_pause_only_if_it_sets_the_field(
+async def test_definitions_apply_pauses_or_resumes_a_queue_only_if_the_file_sets_paused(
     api: Api, typed: Typed, tmp_path: Path, typing: dict
 ) -> None:
     async def apply(**entry: object) -> list[bool]:

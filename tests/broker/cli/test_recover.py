@@ -29,7 +29,9 @@ def store(directory: Path, member: int, *, entries: int, term: int = 3) -> str:
     return str(directory)
 
 
-def test_dry_run_shows_survivors_data_loss_and_next_step(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_dry_run_shows_the_surviving_members_the_possible_data_loss_and_the_recovery_command(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     one = store(tmp_path / "one", 1, entries=1_200)
     two = store(tmp_path / "two", 2, entries=1_100)
     assert main(["recover", one, two]) == 0

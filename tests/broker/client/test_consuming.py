@@ -196,7 +196,7 @@ async def test_busy_consumer_leaves_further_messages_to_others(broker: sybline.B
         long.ack()
 
 
-async def test_default_prefetch_allows_many_messages_in_progress(api: Api) -> None:
+async def test_default_prefetch_grows_to_the_adaptive_maximum_without_acks(api: Api) -> None:
     def work() -> int:
         with connect(api).blocking() as broker, broker.consume("q") as messages:
             return len({next(messages).id for _ in range(ADAPTIVE_PREFETCH_MAX)})
@@ -220,7 +220,7 @@ async def test_garbage_collected_consumer_requeues_its_messages(broker: sybline.
     assert (await anext(broker.consume("q"))).body == b"3"
 
 
-async def test_leaving_a_blocking_loop_releases_its_messages(api: Api) -> None:
+async def test_breaking_out_of_a_blocking_consumer_iterator_requeues_prefetched_messages(api: Api) -> None:
     def work() -> list[bytes]:
         with connect(api).blocking() as broker:
             broker.create_queue("q")
@@ -307,9 +307,7 @@ async def test_committed_ack_survives_a_consume_rpc_failure(
         assert not done.is_lost
 
 
-async def test_message_acked_after_redelivery_to_another_consumer_is_flagged_as_lost(
-    api: Api, broker: sybline.Broker
-) -> None:
+async def test_ack_after_redelivery_to_another_consumer_reports_a_lost_lease(api: Api, broker: sybline.Broker) -> None:
     for _ in range(2):
         await broker.publish("q", b"x")
     async with broker.consume("q", prefetch=1) as consumer:
@@ -362,7 +360,9 @@ async def test_reconnect_backoff_resets_after_a_working_consume_rpc(monkeypatch:
                 call.cancel()
 
 
-async def test_session_expiry_loses_no_message_in_progress(api: Api, broker: sybline.Broker) -> None:
+async def test_unacked_message_can_still_be_acked_after_the_login_session_ends(
+    api: Api, broker: sybline.Broker
+) -> None:
     for body in (b"1", b"2"):
         await broker.publish("q", body)
     async with broker.consume("q", prefetch=1) as consumer:

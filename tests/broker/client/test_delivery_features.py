@@ -122,7 +122,7 @@ async def test_deleting_a_queue_ends_its_consumer_with_an_error(broker: sybline.
     assert raised.value.reason == "QUEUE_NOT_FOUND"
 
 
-def test_run_uses_the_queue_backoff_instead_of_its_own_delay() -> None:
+def test_consumer_run_uses_the_retry_backoff_of_the_queue_instead_of_its_own_nack_delay() -> None:
     with sybline.testing.broker().blocking() as broker:
         broker.create_queue("q", retry_delay_ms=1, max_attempts=3, dead_letters=True)
         broker.publish("q", b"x")
@@ -132,7 +132,7 @@ def test_run_uses_the_queue_backoff_instead_of_its_own_delay() -> None:
         assert broker.consume("q").receive(timeout=4) is not None  # The client's own backoff takes 5 s.
 
 
-async def test_in_memory_broker_advances_time_while_idle() -> None:
+async def test_in_memory_broker_applies_message_delay_and_ttl_without_further_client_calls() -> None:
     async with asyncio.timeout(HANG_S), sybline.testing.broker() as broker:
         await broker.create_queue("q", dead_letters=True)
         began_s = time.monotonic()

@@ -48,7 +48,7 @@ async def test_messages_of_all_sizes_round_trip_and_errors_keep_their_reasons(ap
     assert refused.value.reason == "INVALID_LOGIN"
 
 
-async def test_message_in_progress_survives_max_connection_age(api: Api) -> None:
+async def test_unacked_message_can_still_be_acked_after_the_connection_reaches_its_maximum_age(api: Api) -> None:
     aging = ApiServer(api.api_context, host="127.0.0.1", port=0, reflection=False, engine=ENGINE, connection_age_s=0.3)
     await aging.start()
     async with asyncio.timeout(2 * WAIT_S), connect(f"127.0.0.1:{aging.port}") as broker:

@@ -111,7 +111,7 @@ async def test_unsendable_headers_fail_only_their_own_message(
     assert outcomes[1] is None
 
 
-async def test_producer_continues_after_a_day_of_inactivity(api: Api, broker: sybline.Broker) -> None:
+async def test_publish_succeeds_after_the_client_was_idle_for_a_day(api: Api, broker: sybline.Broker) -> None:
     await broker.publish("q", b"1")
     api.log.advance(DAY_S + 1)
     await asyncio.gather(broker.publish("q", b"2"), broker.publish("q", b"3"))
@@ -214,7 +214,7 @@ async def test_use_from_another_event_loop_raises_instead_of_hanging(broker: syb
             await asyncio.to_thread(lambda use=use: asyncio.run(use()))
 
 
-async def test_rejected_password_is_tried_once_per_publish(api: Api) -> None:
+async def test_client_with_a_wrong_password_attempts_one_login_per_publish(api: Api) -> None:
     broker = sybline.connect(api.address, username=ADMIN, password="wrong", patience_s=WAIT_S)
     for _ in range(2):
         with pytest.raises(sybline.LoginRefused):

@@ -123,7 +123,7 @@ async def test_ack_lost_at_an_unresponsive_member_is_resent(
 
 
 @pytest.mark.parametrize("can_resume", [True, False])
-async def test_crash_counts_a_failed_attempt_regardless_of_rpc_age(
+async def test_consumer_crash_counts_a_failed_attempt_even_after_its_consume_rpc_reached_the_maximum_age(
     api: Api, broker: sybline.Broker, relay: Relay, monkeypatch: pytest.MonkeyPatch, can_resume: bool
 ) -> None:
     if not can_resume:

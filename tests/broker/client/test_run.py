@@ -50,7 +50,7 @@ NEVER_RUN = [generator, async_generator, lambda message: generator(message), "no
 @pytest.mark.parametrize(
     "handle", [coroutine, partial(coroutine, 1), AsyncCallable(), lambda message: coroutine(message), *NEVER_RUN]
 )
-def test_blocking_run_does_not_ack_if_the_handler_never_ran(
+def test_blocking_consumer_run_raises_type_error_for_an_unusable_handler_and_requeues_the_message(
     blocking: sybline.BlockingBroker, handle: Callable[[Any], object]
 ) -> None:
     blocking.create_queue("q", max_attempts=1)  # a nack would delete the message
@@ -61,7 +61,9 @@ def test_blocking_run_does_not_ack_if_the_handler_never_ran(
 
 
 @pytest.mark.parametrize("handle", [forgets_await, *NEVER_RUN])
-async def test_async_run_does_not_ack_if_the_handler_never_ran(handle: Callable[[Any], object]) -> None:
+async def test_async_consumer_run_raises_type_error_for_an_unusable_handler_and_requeues_the_message(
+    handle: Callable[[Any], object],
+) -> None:
     async with sybline.testing.broker() as broker:
         await broker.create_queue("q", max_attempts=1)
         await broker.publish("q", b"x")
@@ -70,7 +72,9 @@ async def test_async_run_does_not_ack_if_the_handler_never_ran(handle: Callable[
         assert (await anext(broker.consume("q"))).failures == 0
 
 
-def test_a_blocking_run_reports_errors_and_continues_until_it_is_stopped(blocking: sybline.BlockingBroker) -> None:
+def test_blocking_consumer_run_reports_handler_errors_and_continues_until_it_is_stopped(
+    blocking: sybline.BlockingBroker,
+) -> None:
     blocking.create_queue("q")
     blocking.publish_many("q", [b"poison", b"last"])
     consumer, errors = blocking.consume("q", prefetch=1), []
@@ -85,7 +89,7 @@ def test_a_blocking_run_reports_errors_and_continues_until_it_is_stopped(blockin
     assert info.ready + info.delayed == 1
 
 
-async def test_on_error_can_reject_and_stop_waits_for_handlers() -> None:
+async def test_on_error_callback_can_reject_the_message_and_stopping_waits_for_running_handlers() -> None:
     async with sybline.testing.broker() as broker:
         await broker.create_queue("q", max_attempts=9, dead_letters=True)
         await broker.publish_many("q", [b"slow", b"poison"])

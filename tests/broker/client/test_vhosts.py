@@ -97,7 +97,7 @@ async def unopened(api: Api) -> AsyncIterator[sybline.Broker]:
     await tenant.close()
 
 
-async def test_vhost_calls_fail_with_members_too_old_on_a_member_without_vhost_support(
+async def test_calls_to_a_virtual_host_fail_with_an_upgrade_hint_if_the_member_lacks_vhost_support(
     broker: sybline.Broker, unopened: sybline.Broker
 ) -> None:
     for work in (unopened.delete_queue("q"), unopened.publish("q", b""), unopened.consume("q").receive()):

@@ -70,7 +70,7 @@ def test_member_reports_local_settings_overridden_by_the_cluster_and_suggests_a_
     assert "`sybline settings reset queues.lease_s`" in text
 
 
-async def test_overridden_settings_are_logged_at_startup_and_after_changes_that_last_two_polls(
+async def test_local_settings_overridden_by_the_cluster_are_logged_at_startup_and_after_each_lasting_change(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     looks = [("a",), ("a",), (), ("b",), ("b",), (), ()]

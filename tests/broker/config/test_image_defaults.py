@@ -77,7 +77,7 @@ def use(directory: Path) -> None:
     assert {*MEMBER_FILES} <= {each.name for each in directory.iterdir()}
 
 
-def test_misspelled_default_variable_is_rejected_with_a_suggestion() -> None:
+def test_misspelled_variable_with_the_sybline_default_prefix_is_rejected_with_a_suggestion() -> None:
     with pytest.raises(ConfigError, match="did you mean SYBLINE_MEMBER__DATA_DIR"):
         load_settings(None, {**ENOUGH, "SYBLINE_DEFAULT__MEMBER__DATADIR": "/data"})
 

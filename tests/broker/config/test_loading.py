@@ -473,7 +473,7 @@ def told(path: Path | None, environment: Mapping[str, str]) -> tuple[str, ...]:
 
 @pytest.mark.slow
 @given(environment=st.dictionaries(st.sampled_from(VARIABLES), TEXTS, max_size=12))
-def test_arbitrary_variables_give_settings_or_printable_errors(environment: dict[str, str]) -> None:
+def test_fuzzed_environment_variables_either_load_or_produce_printable_errors(environment: dict[str, str]) -> None:
     assert all(line.isprintable() for line in told(None, environment))
 
 
@@ -485,7 +485,7 @@ def test_arbitrary_variables_give_settings_or_printable_errors(environment: dict
         st.binary(max_size=60),
     )
 )
-def test_arbitrary_files_give_settings_or_printable_errors(
+def test_fuzzed_settings_files_either_load_or_produce_printable_errors(
     tmp_path_factory: pytest.TempPathFactory, document: bytes
 ) -> None:
     path = tmp_path_factory.getbasetemp() / "any.yaml"

@@ -20,7 +20,7 @@ def queue(*, keys: str = "k", most: int = 100, most_bytes: int = 0, overflow: st
     )
 
 
-def test_queue_fullness_uses_the_policys_limit_and_overflow() -> None:
+def test_full_queue_warning_uses_the_effective_length_limit_and_overflow_behaviour() -> None:
     governed = queue(ready=10)
     governed.effective_options.max_messages = 10
     assert [each.text for each in find_troubles(governed)] == ["It holds 10 of 10 messages."]

@@ -8,7 +8,7 @@ from sybline.definitions.administrator import FirstAdministrator
 from sybline.errors import NotProposed
 
 
-def test_first_administrator_gets_the_current_password_from_the_file(tmp_path: Path) -> None:
+def test_bootstrap_admin_password_is_reread_from_its_file_and_falls_back_to_the_startup_value(tmp_path: Path) -> None:
     file = tmp_path / "password"
     file.write_text("first\n")
     environment = {"SYBLINE_DEVELOPMENT": "true", "SYBLINE_ADMIN__PASSWORD_FILE": str(file)}

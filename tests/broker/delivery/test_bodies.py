@@ -85,7 +85,7 @@ def test_any_subset_of_a_log_entrys_messages_is_read_with_the_right_ids_and_bodi
     assert got == [(IDS.encode(3 * PER_ENTRY + n), bodies[n]) for n in numbers]
 
 
-def test_cached_entry_keeps_message_groups_but_not_per_message_delivery_times() -> None:
+def test_body_cache_keeps_the_group_of_each_message_but_not_its_scheduled_delivery_time() -> None:
     marks = tuple(DeliveryOptions(deliver_at_ms=1 + number, group="ab"[number // 500]) for number in range(1_000))
     runs, bodies = (EnqueueRun(0, 1, 8),) * 1_000, memoryview(bytes(8_000))
     entry = EntryBodies(EnqueueFrame(Caller("u", bytes(16)), ("k",), runs, bodies, delivery_options=marks))

@@ -40,7 +40,9 @@ def count_by_entry(scene: Scene, monkeypatch: pytest.MonkeyPatch, method: str) -
     return calls
 
 
-async def test_lease_renewals_cover_each_range_once_in_bounded_commands(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_lease_renewal_is_split_into_bounded_commands_that_renew_each_unacked_message_once(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     scene, held = Scene(), (4, 101, 6, 3, 10, 11)
     for ranges in held:
         await holding(scene, ranges)

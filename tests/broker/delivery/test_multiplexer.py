@@ -256,7 +256,7 @@ async def test_lease_command_that_returns_no_messages_is_not_retried() -> None:
     assert (scene.kinds(), worker.received) == (["Enqueue", "LeaseMessages", "Enqueue", "Enqueue"], [])
 
 
-async def test_leaders_consumers_get_only_forwarded_messages_not_leased_to_the_followers_consumers() -> None:
+async def test_leader_leases_for_its_consumers_only_the_forwarded_messages_that_the_follower_did_not_lease() -> None:
     scene = Scene()
     await scene.consume(10)
     multiplexer, proposed = scene.multiplexers[0], []
@@ -272,7 +272,9 @@ async def test_leaders_consumers_get_only_forwarded_messages_not_leased_to_the_f
     assert [each.amount for each in proposed] == [3]
 
 
-async def test_fast_consumer_gets_batches_and_a_slow_one_a_fair_share() -> None:
+async def test_deliveries_are_batched_to_one_consumer_if_consumers_are_fast_and_spread_evenly_if_they_are_slow() -> (
+    None
+):
     for work_s, expected in ((0.001, [5, 1]), (1.0, [3, 3])):
         scene = Scene()
         workers = [await scene.consume(10), await scene.consume(10)]
@@ -333,7 +335,7 @@ async def test_idle_consumers_write_no_log_entries_and_busy_ones_share_one_lease
 
 
 @pytest.mark.usefixtures("quick_timers")
-async def test_messages_are_requeued_although_the_close_of_their_consumer_failed() -> None:
+async def test_unacked_messages_are_requeued_even_if_closing_their_consumer_first_fails_without_a_leader() -> None:
     scene = Scene()
     await asyncio.gather(scene.publish(), scene.publish())
     closed, staying = await scene.consume(1), await scene.consume(1)

@@ -20,14 +20,16 @@ def polls(clock: ManualClock) -> RecentPolls:
     return RecentPolls(clock)
 
 
-def test_only_polling_consumer_of_a_queue_is_not_counted_as_its_own_competitor(polls: RecentPolls) -> None:
+def test_repeated_polls_by_one_consumer_do_not_count_as_another_polling_consumer(polls: RecentPolls) -> None:
     for _ in range(3):
         polls.record_poll("q", ONE)
     assert not polls.has_other_recent_poller("q", ONE)
     assert not polls.has_other_recent_poller("another", ONE)
 
 
-def test_two_pollers_see_each_other_in_either_order(polls: RecentPolls) -> None:
+def test_each_of_two_consumers_polling_a_queue_counts_as_another_recent_poller_for_the_other(
+    polls: RecentPolls,
+) -> None:
     polls.record_poll("q", ONE)
     polls.record_poll("q", TWO)
     assert polls.has_other_recent_poller("q", ONE)

@@ -44,7 +44,7 @@ async def test_amqp_connection_closes_at_token_expiry_which_update_secret_extend
     assert (closed["reply_code"], "has expired" in closed["reply_text"]) == (320, True)
 
 
-async def test_new_scopes_apply_to_the_open_channels_of_only_that_connection(site: Site) -> None:
+async def test_scopes_from_update_secret_apply_to_the_open_channels_of_only_that_connection(site: Site) -> None:
     channels = [await site.amqp.channel("", password=site.provider.token()) for _ in range(2)]
     for each in channels:
         await each.call("confirm.select")

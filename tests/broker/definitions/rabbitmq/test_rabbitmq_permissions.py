@@ -206,7 +206,7 @@ async def test_stored_policy_with_a_now_invalid_regex_does_not_block_user_creati
     await dry_run_changes(current, list(plan_user("u", None, {"password": "given"})), caller=None)
 
 
-def test_applying_an_export_does_not_grant_user_tags_stored_before_tag_enforcement() -> None:
+def test_applying_an_export_does_not_activate_inactive_user_tags() -> None:
     has = {"roles": [], "tags": ["administrator", "monitoring"]}
     current = replace(EMPTY, users={"u": has}, inactive_tags={"u": frozenset({"administrator"})})
     exported = parse_text("export", json.dumps(current.as_content()).encode(), str.encode).users["u"]

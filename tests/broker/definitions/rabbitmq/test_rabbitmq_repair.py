@@ -15,7 +15,7 @@ from tests.support.rabbitmq_exports import EMPTY, imported
     "options",
     [{"messages": 100_000, "defaults": {"max_messages": 100_000}}, {"messages": 2**32 - 1, "overflow": "reject"}],
 )
-def test_import_repair_keeps_overflow_reject_and_unlimited_delivery_attempts(kind, options):
+def test_reimport_keeps_the_reject_on_overflow_and_unlimited_attempts_settings_of_an_existing_queue(kind, options):
     has, policy = {"routing_keys": ["q"], "bytes": 0, "deliveries": 0, **options}, {"max-length": 100_000}
     export = {
         "rabbit_version": "4.2.5",
