@@ -66,7 +66,9 @@ def test_durations_parse_identically_at_all_entry_points(text: str, ms: int) -> 
         ("retention_bytes", "1.5 kB", 1_500),
     ],
 )
-def test_retention_parses_identically_at_all_entry_points(option: str, text: str, value: int) -> None:
+def test_retention_values_parse_identically_in_cli_definitions_file_rest_and_python_client(
+    option: str, text: str, value: int
+) -> None:
     flag = "--" + option.removesuffix("_ms").replace("_", "-")
     assert getattr(from_flags("queues", "create", "q", flag, text), option) == value
     assert from_file(f"queues: {{q: {{type: stream, {option}: {text}}}}}").queues["q"][option] == value
@@ -75,7 +77,7 @@ def test_retention_parses_identically_at_all_entry_points(option: str, text: str
     assert option != "retention_ms" or parse_start(text) == ("age", value)
 
 
-def test_capital_m_outside_retention_means_minutes_and_warns() -> None:
+def test_uppercase_m_suffix_in_a_delay_or_ttl_is_read_as_minutes_with_a_warning() -> None:
     warnings: list[str] = []
     assert from_rest(messaging_pb2.PublishMessageRequest, warnings, delayMs="17M").delay_ms == 1_020_000
     with pytest.warns(UserWarning, match="17M is read as 17m"):
@@ -132,7 +134,7 @@ def test_definitions_file_warns_about_an_unroutable_dead_letter_key() -> None:
     assert warning.startswith("queue b: the dead-letter routing key typo reaches no queue")
 
 
-async def test_ineffective_options_warn_and_retry_delay_max_grows_to_retry_delay(
+async def test_ineffective_queue_options_warn_and_a_longer_retry_delay_raises_the_maximum_retry_delay(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async with serving_api() as api, sybline.connect(api.address, username=ADMIN, password=ADMIN_PASSWORD) as broker:

@@ -382,7 +382,7 @@ async def test_http_uploads_wait_when_their_vhost_has_used_its_memory_quota(amqp
 
 
 # --- admission ---
-async def test_flooding_tenant_keeps_its_order_and_delays_others_by_a_bounded_amount(
+async def test_flooding_tenants_messages_stay_in_order_and_delay_other_tenants_by_a_bounded_amount(
     amqp: Amqp, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sybline.delivery.vhost_turns._STALL_S", HANG_S)

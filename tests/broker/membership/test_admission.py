@@ -84,7 +84,7 @@ def test_member_with_an_empty_disk_is_accepted_only_as_a_learner() -> None:
         assert kind(seen, Introduction(3, is_blank=True)) is RejectionKind.REMOVED
 
 
-def test_removed_member_is_rejected_unless_not_yet_notified_or_its_configuration_is_newer() -> None:
+def test_removed_member_may_connect_only_until_notified_of_its_removal_or_with_a_newer_configuration() -> None:
     shrunk = apply_change(FORMED, Remove(3))  # version 2
     gone = Introduction(3, cluster_uid=77, version=1)
     assert kind(view(shrunk), gone) is RejectionKind.REMOVED

@@ -52,7 +52,7 @@ def majorities(voters: frozenset[int]) -> list[set[int]]:
 
 
 @given(st.lists(CHANGES, max_size=25))
-def test_majorities_before_and_after_any_change_overlap(changes: list[MemberChange]) -> None:
+def test_majorities_before_and_after_any_membership_change_overlap(changes: list[MemberChange]) -> None:
     before = static_configuration((1, 2, 3))
     for change in changes:
         try:
@@ -106,7 +106,7 @@ def test_promotion_needs_a_reachable_and_caught_up_learner() -> None:
         assert caught.value.reason is ChangeReason.NOT_CAUGHT_UP
 
 
-def test_change_must_leave_a_quorum_of_healthy_voters() -> None:
+def test_membership_change_must_leave_a_quorum_of_healthy_voters() -> None:
     after = static_configuration((1, 2, 3))
     check_quorum(after, {1, 3, 9})
     with pytest.raises(ChangeRejected, match="1 of the 3 resulting voters") as caught:

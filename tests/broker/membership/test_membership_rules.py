@@ -130,7 +130,7 @@ def test_change_waits_for_the_previous_change_and_the_first_commit_of_the_term()
         change(other, Remove(1))
 
 
-def test_change_with_a_stale_version_is_rejected() -> None:
+def test_membership_change_with_the_wrong_expected_configuration_version_is_rejected() -> None:
     table = formed(1, 2, 3)
     node = table.nodes[1]
     for version in (0, 2):
@@ -188,7 +188,7 @@ def test_checkpoint_stores_the_configuration_as_of_its_index() -> None:
     assert restarted.configuration == before
 
 
-def test_truncated_change_is_reverted() -> None:
+def test_membership_change_is_reverted_when_its_log_entry_is_truncated() -> None:
     table = formed(1, 2, 3, 4, 5)
     leader = table.nodes[1]
     before = leader.configuration
@@ -360,7 +360,7 @@ def test_voter_with_an_uncommitted_removal_still_campaigns() -> None:
     assert other.is_configuration_committed
 
 
-def test_new_leader_assesses_a_members_health_only_after_contact() -> None:
+def test_new_leader_promotes_a_learner_only_after_hearing_from_it() -> None:
     table = formed(1, 2, 3)
     table.start(JOINER)
     change(table.nodes[1], AddLearner(JOINER, "", ""))

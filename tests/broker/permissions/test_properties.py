@@ -90,7 +90,7 @@ CORRECTIONS = (
 
 
 @pytest.mark.parametrize("version", [5, 6])
-async def test_each_permission_fix_starts_with_state_version_6(tmp_path: Path, version: int) -> None:
+async def test_adding_a_restriction_no_longer_grants_access_from_state_version_6(tmp_path: Path, version: int) -> None:
     async with serving_trials(tmp_path, version) as trials:
         for identity, restriction, attempt, is_allowed in CORRECTIONS:
             await trials.begin(identity)

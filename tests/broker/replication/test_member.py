@@ -111,7 +111,9 @@ class Leaser:
             self.leases.append((self._member.status().last_index, add(checkout, deadline_s=DEADLINE_S)))
 
 
-async def test_delivery_is_proposed_before_the_publish_of_its_message_is_appended_to_the_log(tmp_path: Path) -> None:
+async def test_lease_for_a_waiting_consumer_is_proposed_before_the_publish_is_appended_to_the_log(
+    tmp_path: Path,
+) -> None:
     async with running(Group(tmp_path)) as group:
         leader = await group.leader()
         root = await Root.create(leader)

@@ -82,7 +82,7 @@ async def test_removed_member_fails_its_batched_commands_immediately(tmp_path: P
             replies[0].result()
 
 
-async def test_every_member_can_fetch_the_leaders_membership_view(tmp_path: Path) -> None:
+async def test_every_member_can_fetch_the_member_list_and_replication_progress_from_the_leader(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         leader = await group.leader()
         formed = await group.formed()

@@ -72,7 +72,7 @@ def test_alarms_of_non_members_are_ignored() -> None:
 
 
 # --- headroom ---
-def test_cluster_disk_headroom_is_the_most_that_a_majority_including_the_leader_has() -> None:
+def test_cluster_disk_headroom_is_the_lower_of_the_leaders_and_the_level_that_a_majority_reaches() -> None:
     pressure = three()
     assert pressure.disk_headroom(1) == float("inf")
     for member, headroom in ((1, 9.0), (2, 2.0), (3, 5.0), (4, 1.0)):

@@ -26,7 +26,9 @@ def is_on_time(group: Group, leader: Member) -> bool:
 
 
 @pytest.mark.parametrize("size", [1, 3])
-async def test_after_a_full_restart_the_clock_is_corrected_before_the_first_command(tmp_path: Path, size: int) -> None:
+async def test_after_a_cluster_restart_the_replicated_clock_catches_up_with_wall_time_before_the_first_command(
+    tmp_path: Path, size: int
+) -> None:
     async with running(Group(tmp_path, size=size)) as group:
         root = await Root.create(await group.leader())
         await group.stop()

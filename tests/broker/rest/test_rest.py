@@ -236,7 +236,7 @@ async def test_form_data_is_rejected_and_json_is_accepted_with_any_content_type(
     assert (await site.ask("POST", "/Queues/CreateQueue", b' {"name": "q"}', **form)).status == 200
 
 
-async def test_amount_with_thousands_of_digits_is_rejected(site: Site) -> None:
+async def test_fetch_rejects_an_amount_parameter_with_thousands_of_digits(site: Site) -> None:
     refused = await site.ask("GET", f"/queue/fetch?queue=orders&amount={'1' * 5_000}")
     assert (refused.status, refused.data["field"]) == (400, "amount")
 

@@ -37,7 +37,7 @@ async def test_fetch_resumes_from_a_response_cursor_or_a_message_cursor(site: Si
     assert offsets(await fetch(site, first.data["messages"][0]["cursor"])) == [1, 2]
 
 
-async def test_named_reader_acks_only_by_sending_its_cursor(site: Site) -> None:
+async def test_named_readers_offset_is_committed_only_when_its_next_fetch_sends_the_cursor(site: Site) -> None:
     await fetch(site, reader="billing")
     repeated = await fetch(site, reader="billing")
     assert offsets(repeated) == [0, 1]

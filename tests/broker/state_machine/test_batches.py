@@ -223,7 +223,7 @@ def test_batched_ack_in_a_full_dead_letter_queue_frees_space_for_a_blocked_dead_
     assert (replicas.stats("small").parked, replicas.stats(letters).ready) == (0, 1)
 
 
-def test_broken_consume_rpc_counts_a_failed_attempt_only_for_its_own_message(replicas: Replicas) -> None:
+def test_disconnected_grpc_consumer_adds_a_failed_attempt_only_to_its_own_unacked_message(replicas: Replicas) -> None:
     root = replicas.root
     replicas.publish("q", 2)
     poisoned, healthy = stream_of(root, "one"), stream_of(root, "other")
@@ -232,7 +232,7 @@ def test_broken_consume_rpc_counts_a_failed_attempt_only_for_its_own_message(rep
     assert [each.failures for each in replicas.machine.peek("q", 0)] == [1, 0]
 
 
-def test_renew_all_extends_only_leases_of_the_given_process_and_consumer_id_range(replicas: Replicas) -> None:
+def test_bulk_lease_renewal_covers_only_the_given_process_and_consumer_id_range(replicas: Replicas) -> None:
     root = replicas.root
     replicas.publish("q", 4)
     streams = [stream_of(root, "a"), stream_of(root, "b"), stream_of(root, "b", b"process2"), stream_of(root, "c")]
@@ -259,7 +259,7 @@ def test_leases_renewed_in_time_trigger_no_expiry_timer(replicas: Replicas) -> N
 
 @pytest.mark.parametrize(("version", "evicted"), [(2, 1), (3, 2)])
 @pytest.mark.slow
-def test_login_at_the_limit_evicts_one_percent_of_the_sessions(
+def test_login_at_the_per_user_session_limit_evicts_one_percent_of_the_sessions(
     monkeypatch: pytest.MonkeyPatch, version: int, evicted: int
 ) -> None:
     monkeypatch.setattr(limits, "SESSIONS_PER_USER_MAX", 200)

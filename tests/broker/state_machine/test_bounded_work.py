@@ -58,7 +58,7 @@ def test_atomic_command_does_constant_work_per_item(load):
 
 
 @pytest.mark.slow
-def test_function_call_counter_detects_the_unbounded_publish_cost_of_state_version_3():
+def test_cost_measurement_detects_that_publish_cost_grows_with_state_size_at_state_version_3():
     assert set(grown(heavy_loads.large_message_replaces_small_ones, version=3)) == {"Enqueue"}
 
 

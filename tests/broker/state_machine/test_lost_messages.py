@@ -19,7 +19,7 @@ def live(machine):
     return [first + at for first, count in zip(runs.positions, runs.counts, strict=True) for at in range(count)]
 
 
-def test_a_stream_keeps_the_offsets_of_discarded_messages_and_counts_them_once():
+def test_discarding_lost_stream_messages_is_idempotent_and_does_not_change_offsets():
     log = Replicas()
     log.apply(stream_declaration(log.root, "s"))
     sent, number = log.publish("s", 5), log.machine.queue_number("s")

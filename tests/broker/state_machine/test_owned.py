@@ -192,7 +192,7 @@ def test_a_rotation_keeps_sessions_and_the_previous_password_for_the_grace_perio
     assert passwords(replicas) == (THIRD, None), "a shorter grace period applies at once"
 
 
-def test_two_rotations_with_an_empty_password_version_keep_the_original_password_for_the_grace_period(
+def test_two_unversioned_password_rotations_keep_the_original_password_for_the_grace_period(
     replicas: Replicas,
 ) -> None:
     apply_user(replicas)
@@ -213,7 +213,7 @@ def test_controller_rotates_an_existing_users_password_with_a_grace_period_and_r
     assert passwords(replicas) == (SECOND, None)
 
 
-def test_release_user_clears_ownership_or_deletes_the_user_and_its_role(replicas: Replicas) -> None:
+def test_owning_controller_can_orphan_a_user_or_delete_it_with_its_role(replicas: Replicas) -> None:
     root, machine = replicas.root, replicas.machine
     apply_user(replicas)
     assert replicas.apply(ReleaseUser(root, "ann", "two", True)) == Rejected(Reason.OTHER_OWNER, "ann", ("one",))

@@ -148,7 +148,7 @@ def test_reader_lag_is_reported_as_a_fraction_of_the_retention_bytes() -> None:
     assert view(log.machine).retention_used_by_readers([*view(log.machine).readers()], log.now_ms) == [0.75, 0.25, 0]
 
 
-def test_low_disk_guard_rejects_only_publishes_that_would_grow_a_stream() -> None:
+def test_low_disk_space_blocks_only_publishes_that_would_grow_a_stream() -> None:
     log = with_stream()
     log.apply(stream_declaration(log.root, "bounded", retention_bytes=1))
     log.declare("q")

@@ -272,7 +272,7 @@ def test_checkpoint_page_batch_is_bounded_by_bytes_and_page_count() -> None:
     assert len(capture.collect(40_960)) == 3
 
 
-def test_descending_inserts_fill_chunks_as_densely_as_ascending_ones() -> None:
+def test_range_set_needs_a_bounded_number_of_chunks_when_ranges_are_inserted_in_descending_order() -> None:
     """This happens when a client nacks its messages in reverse order."""
     held = RangeSet(Paged())
     for key in (*range(4), *reversed(range(4, 100))):

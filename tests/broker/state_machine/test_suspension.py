@@ -7,7 +7,7 @@ from tests.support.queue_definitions import stream_declaration
 from tests.support.replicas import Replicas, reason_of
 
 
-def test_nothing_expires_while_expiry_is_suspended() -> None:
+def test_suspending_expiry_pauses_message_ttl_queue_expiry_and_stream_retention_until_resumed() -> None:
     log = Replicas()
     log.apply(stream_declaration(log.root, "s", "k", retention_ms=1_000, retention_bytes=1))
     for name, options in (("timed", QueueFeatures(message_ttl_ms=1_000)), ("unused", QueueFeatures(expires_ms=1_000))):

@@ -62,7 +62,9 @@ def test_retry_of_an_internal_error_gets_the_stored_reply(replicas: Replicas, mo
     assert replicas.machine.vhost(0).queues_of("poison") is None
 
 
-def test_exception_during_mutation_propagates(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_exception_while_a_command_modifies_the_state_propagates(
+    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setitem(module._HANDLERS, Bind, failing_change(Defect()))
     with pytest.raises(Defect):
         replicas.apply(Bind(replicas.root, "q", "poison"))

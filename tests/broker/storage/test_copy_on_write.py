@@ -22,7 +22,9 @@ async def warned_file_systems(directory: Path) -> list[str]:
 
 
 @pytest.mark.slow
-async def test_btrfs_directory_disables_copy_on_write_and_a_copied_one_warns(tmp_path: Path) -> None:
+async def test_copy_on_write_is_disabled_on_btrfs_and_startup_warns_about_copied_files_that_still_use_it(
+    tmp_path: Path,
+) -> None:
     with SmallDisks(tmp_path, 1, disk_bytes=128 * MIB, file_system="btrfs") as disks:
         directory = disks.data_dir(1)
         assert await warned_file_systems(directory) == []

@@ -20,7 +20,7 @@ def test_directory_with_foreign_files_is_rejected_and_unchanged(name: str, tmp_p
     assert {path.name for path in tmp_path.iterdir()} == {name, "LOCK"}
 
 
-def test_lost_and_found_snapshot_and_temporary_files_do_not_prevent_startup(tmp_path: Path) -> None:
+def test_file_system_housekeeping_entries_and_temporary_files_do_not_prevent_startup(tmp_path: Path) -> None:
     for name in ("lost+found", ".snapshot", "IDENTITY.tmp"):
         (tmp_path / name).touch()
     begin(tmp_path)

@@ -55,7 +55,7 @@ def test_snapshot_is_rejected_if_one_of_its_first_files_has_a_corrupt_message_bo
     assert pair.follower.last == 0
 
 
-def test_a_sync_that_fails_on_a_full_disk_ends_the_transfer_and_not_the_member(pair: JournalPair) -> None:
+def test_enospc_from_fsync_fails_the_snapshot_transfer_without_stopping_the_member(pair: JournalPair) -> None:
     installation = receive(pair, share=0.5, runs_jobs=False)
     with mock.patch.object(SimulatedFile, "sync", side_effect=OSError(errno.ENOSPC, "no space")):
         installation.next_work().run()

@@ -119,7 +119,9 @@ def test_crash_while_deleting_obsolete_files_keeps_the_installed_snapshot_and_lo
     assert finish_install(send_image(newer(source), target, 100)) == b"sixty"
 
 
-def test_cleanup_tolerates_a_missed_completion_callback(source: Journal, target: Journal, disk: SimulatedDisk) -> None:
+def test_obsolete_files_are_still_deleted_if_the_completion_callback_of_a_deletion_job_is_skipped(
+    source: Journal, target: Journal, disk: SimulatedDisk
+) -> None:
     """`removed` is not called when another generation takes over in between."""
     send_image(source, target, 100).abandon()
     while len(generations(disk)) > 1:

@@ -71,7 +71,7 @@ async def test_worker_keeps_no_reference_to_a_finished_job() -> None:
     worker.close()
 
 
-async def test_failed_work_stops_the_member_and_is_not_marked_done() -> None:
+async def test_exception_in_a_worker_job_stops_the_member_and_skips_the_completion_callbacks() -> None:
     reasons: list[str] = []
     worker = Worker("test", edge=FailStopEdge(reasons.append), clock=SystemClock(), then=lambda: pytest.fail("done"))
     worker.start(lambda: 1 // 0, lambda: pytest.fail("done"))

@@ -50,7 +50,7 @@ def log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Log]:
     log.journal.close()
 
 
-def test_small_write_zero_fills_the_segment_ahead_only_when_the_zeroed_space_is_used_up(log: Log) -> None:
+def test_small_write_prefills_more_of_the_segment_with_zeros_only_when_the_prefilled_space_is_used_up(log: Log) -> None:
     assert log.store(SMALL) == [ZEROS_AHEAD_BYTES]
     assert log.store(*[SMALL] * (ZEROS_AHEAD_BYTES // len(SMALL))) == []
     assert log.store(SMALL) == [ZEROS_AHEAD_BYTES]

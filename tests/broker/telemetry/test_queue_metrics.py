@@ -77,7 +77,7 @@ def removals(page):
     return {name.partition("{")[2]: value for name, value in page.items() if "removed_total" in name and value}
 
 
-def test_the_messages_of_a_deleted_queue_are_counted_under_its_name_for_ten_minutes() -> None:
+def test_removal_counter_of_a_deleted_queue_is_exported_for_ten_more_minutes() -> None:
     table = QueueMetrics()
     scrape(queue("q", number=1), table=table)
     deleted = {1: QueueCounters(removed={"queue_deleted": 5})}
@@ -126,7 +126,7 @@ def test_vhost_label_distinguishes_queues_and_is_omitted_for_the_default() -> No
     assert own == [name for name in scrape(default) if 'queue="q"' in name]
 
 
-def test_removals_of_a_deleted_queue_are_not_merged_with_a_same_named_queue() -> None:
+def test_removal_counter_of_a_deleted_queue_is_not_merged_with_a_same_named_queue_of_another_vhost() -> None:
     default, shop, table = replace(queue("q"), number=1), replace(queue("q"), number=2, vhost=1), QueueMetrics()
     scrape(default, shop, table=table)
     page = scrape(default, table=table, deleted={2: QueueCounters(removed={"queue_deleted": 4})})
@@ -158,7 +158,7 @@ def test_a_virtual_host_has_series_for_its_usage_and_for_the_limits_that_are_set
     }
 
 
-def test_vhost_at_the_cardinality_limit_leaves_per_queue_series_for_other_vhosts() -> None:
+def test_vhost_with_too_many_queues_does_not_use_up_the_per_queue_metric_series_of_other_vhosts() -> None:
     leaked = [queue(f"leak-{number}", number=number) for number in range(2, limits.QUEUE_METRIC_SERIES_MAX + 2)]
     page = scrape(*leaked, queue("orders", number=1, vhost=1, ready=3))
     assert page['sybline_queue_backlog{queue="orders",vhost="shop"}'] == 3

@@ -59,7 +59,7 @@ async def test_in_memory_brokers_are_isolated_and_close_their_consumers() -> Non
             await waiting
 
 
-async def test_in_memory_broker_supports_idempotency_acks_and_probes_and_leaks_no_task() -> None:
+async def test_in_memory_broker_supports_idempotency_keys_acks_and_ping_and_leaks_no_task() -> None:
     before = asyncio.all_tasks()
     broker = await sybline.testing.broker()
     await broker.create_queue("orders")

@@ -51,7 +51,9 @@ def load(directory: Path, cluster_id: str) -> MemberTls:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("cluster_id", ODD_IDS)
-def test_unusual_cluster_id_accepts_new_and_release_0_1_certificates(tmp_path: Path, cluster_id: str) -> None:
+def test_current_and_release_0_1_certificates_interoperate_if_the_cluster_id_has_special_characters(
+    tmp_path: Path, cluster_id: str
+) -> None:
     assert main(["tls", "init", str(tmp_path), "--members=1", f"--cluster-id={cluster_id}"]) == 0
     ca = Authority()
     write_material(tmp_path / "old", ca.issue(identity=f"sybline://{cluster_id}/peer"), ca)

@@ -31,7 +31,7 @@ def test_command_accepts_any_pem_formatting(tmp_path: Path, spelling: str) -> No
 
 
 @pytest.mark.parametrize("name", ["ca-cert.pem", "cert.pem", "key.pem"])
-def test_a_command_names_the_file_that_it_cannot_use(tmp_path: Path, name: str) -> None:
+def test_cli_error_names_the_invalid_certificate_or_key_file(tmp_path: Path, name: str) -> None:
     ca = Authority()
     for each, content in material(ca.issue(identity=""), ca).items():
         (tmp_path / each).write_bytes(b"rubbish" if each == name else content)

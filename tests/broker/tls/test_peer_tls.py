@@ -141,7 +141,7 @@ async def test_peers_connect_over_tls_1_3_without_a_secret(pairing: Pairing, ca:
         assert raw.get_extra_info("ssl_object").version() == "TLSv1.3"
 
 
-async def test_a_member_can_be_identified_over_tls(pairing: Pairing, ca: Authority) -> None:
+async def test_id_and_name_of_the_member_at_an_address_can_be_queried_over_tls(pairing: Pairing, ca: Authority) -> None:
     async with pairing.member(1, ca.issue(), ca) as one:
         async with pairing.member(2, ca.issue(), ca), asyncio.timeout(DEADLINE_S):
             introduction = await one.transport.identify(f"127.0.0.1:{pairing.ports[2]}")

@@ -186,7 +186,7 @@ def test_oversized_request_is_rejected_as_a_bad_frame() -> None:
 @pytest.mark.parametrize(
     "change", [AddLearner(0, "", ""), Promote(1 << 48), AddLearner(5, "x" * 300, ""), UpdateAddress(5, "y" * 300)]
 )
-async def test_change_with_out_of_range_fields_is_rejected(change: object) -> None:
+async def test_membership_change_request_with_out_of_range_fields_is_rejected(change: object) -> None:
     bench = Bench()
     call = ChangeCall(change, 1, False)
     with pytest.raises(BadFrame):

@@ -82,7 +82,7 @@ def test_duplicate_forwarded_command_counts_as_one_in_flight(bench: Bench) -> No
     assert bench.intake.in_flight(2) == 0
 
 
-def test_leader_change_resets_the_in_flight_accounting(bench: Bench) -> None:
+def test_leader_change_resets_the_count_of_forwarded_commands_in_flight(bench: Bench) -> None:
     bench.intake.on_forwarded(2, encode_request(7, 3, 2, Tick()))
     bench.intake.reset()
     bench.intake.on_applied(7, 3)
@@ -98,7 +98,7 @@ def test_undecodable_command_never_enters_the_log(bench: Bench, payload: bytes) 
     assert bench.appended == []
 
 
-def test_a_command_of_a_later_version_is_rejected_and_its_member_stays_connected(bench: Bench) -> None:
+def test_unknown_forwarded_command_is_rejected_without_disconnecting_the_sender(bench: Bench) -> None:
     header = encode_request(7, 3, 2, Tick())[:33]
     bench.intake.on_forwarded(2, header + msgspec.msgpack.encode([9_999, "news"]))
     assert bench.told == [(2, 7, 3, ProposalRejection.UNKNOWN_COMMAND)]

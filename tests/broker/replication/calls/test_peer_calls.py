@@ -220,7 +220,7 @@ def test_malformed_frame_is_rejected_and_changes_nothing(bench: Bench, kind: int
     assert bench.deaths == []
 
 
-def test_entries_with_decreasing_terms_never_reach_the_node(bench: Bench) -> None:
+def test_malformed_append_entries_frames_never_reach_the_raft_node(bench: Bench) -> None:
     entries = (Entry(1, 3, COMMAND, b""), Entry(2, 2, COMMAND, b""))
     with pytest.raises(BadFrame):
         bench.frame(Append(3, 0, 0, 0, 1, entries))
@@ -279,7 +279,7 @@ def test_follower_forwards_a_command_and_receives_its_rejection(bench: Bench) ->
     assert answer.done()
 
 
-def test_follower_buffers_proposals_until_the_previous_batch_size_or_the_linger_timeout_is_reached(
+def test_follower_forwards_proposals_once_it_has_as_many_as_in_its_last_batch_or_after_the_linger_timeout(
     bench: Bench,
 ) -> None:
     bench.lead(PEER)

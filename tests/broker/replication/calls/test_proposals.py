@@ -95,7 +95,7 @@ def test_proposal_fails_after_five_seconds_without_a_leader(bench: Bench) -> Non
 
 
 @pytest.mark.parametrize("deadline_s", [0.5, 1, 5])
-def test_no_leader_error_arrives_before_the_deadline(bench: Bench, deadline_s: float) -> None:
+def test_proposal_without_a_leader_fails_shortly_before_its_deadline(bench: Bench, deadline_s: float) -> None:
     _, answer = bench.add(deadline_s=deadline_s)
     bench.pass_time(deadline_s * 0.89)
     assert answer.outcome is None
@@ -103,7 +103,7 @@ def test_no_leader_error_arrives_before_the_deadline(bench: Bench, deadline_s: f
     assert isinstance(answer.outcome, NoLeader)
 
 
-def test_rejected_command_fails_before_the_deadline(bench: Bench) -> None:
+def test_rejected_proposal_fails_before_its_deadline_if_there_is_no_leader_for_a_retry(bench: Bench) -> None:
     bench.open_route()
     sequence, answer = bench.add(deadline_s=4)
     bench.pass_time(2)
@@ -216,7 +216,7 @@ def test_cancelled_caller_leaks_no_state(bench: Bench) -> None:
     assert (len(bench.proposals), bench.proposals.pending_bytes) == (0, 0)
 
 
-def test_replies_in_a_snapshot_reach_their_callers(bench: Bench) -> None:
+def test_installing_a_snapshot_completes_the_pending_proposals_whose_replies_it_contains(bench: Bench) -> None:
     bench.open_route()
     (applied, answered), (other, waiting) = bench.add(), bench.add()
     replies: dict[int, dict[int, AnyReply]] = {ORIGIN: {applied: Enqueued(9)}}
@@ -227,7 +227,7 @@ def test_replies_in_a_snapshot_reach_their_callers(bench: Bench) -> None:
     assert waiting.outcome == Done()
 
 
-def test_replies_in_a_snapshot_are_delivered_in_log_order(bench: Bench) -> None:
+def test_installing_a_snapshot_completes_pending_proposals_in_log_order(bench: Bench) -> None:
     bench.open_route()
     (retried, late), (overtaking, early) = bench.add(), bench.add()
     bench.proposals.on_snapshot_installed(lambda _origin: {overtaking: Enqueued(8), retried: Enqueued(9)})

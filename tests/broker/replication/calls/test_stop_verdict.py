@@ -110,7 +110,7 @@ CASES = {
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_each_cluster_state_gets_the_expected_stop_verdict(name: str) -> None:
+def test_safe_to_stop_check_gives_the_expected_result_for_each_cluster_state(name: str) -> None:
     member, members, reason = CASES[name]
     verdict = judge(member, seen_by_leader(1, *members))
     assert verdict.reason is reason, verdict.text

@@ -133,7 +133,7 @@ def test_rejection_before_authentication_is_not_trusted() -> None:
     assert not isinstance(refused.value, RejectedByPeer)
 
 
-def test_welcome_before_authentication_is_a_protocol_error() -> None:
+def test_welcome_frame_before_authentication_is_a_protocol_error() -> None:
     dialer, acceptor = side(3, dials=1), side(1)
     (hello,) = dialer.first_frames()
     (answer,) = acceptor.on_frame(*hello)
@@ -143,7 +143,7 @@ def test_welcome_before_authentication_is_a_protocol_error() -> None:
 
 
 @pytest.mark.parametrize("number", [9, 1], ids=["another member", "a copy of its own disk"])
-def test_probe_identifies_a_member_without_an_admission_check(number: int) -> None:
+def test_probe_handshake_returns_the_peers_identity_without_checking_cluster_membership(number: int) -> None:
     prober, acceptor = side(number, is_probe=True, judge=nobody), side(1, judge=nobody)
     hello, proof = HandshakeKind.HELLO, HandshakeKind.PROOF
     assert talk(prober, acceptor) == [hello, hello, proof, proof]
@@ -185,7 +185,7 @@ def test_member_with_a_wrong_cluster_group_id_or_secret_is_rejected_with_a_reaso
     assert not acceptor.is_done
 
 
-def test_listener_sends_no_proof_to_an_unauthenticated_peer() -> None:
+def test_listener_sends_no_proof_of_the_shared_secret_to_an_unauthenticated_peer() -> None:
     acceptor = side(1)
     stranger = side(3, dials=1, secret=b"guess")
     (hello,) = stranger.first_frames()
@@ -206,7 +206,7 @@ def test_a_dialer_accepts_no_peer_without_the_secret() -> None:
     assert not dialer.is_done
 
 
-def test_replayed_proof_is_rejected() -> None:
+def test_replayed_proof_of_the_shared_secret_is_rejected() -> None:
     recorded, acceptor = side(3, dials=1), side(1)
     (hello,) = recorded.first_frames()
     (answer,) = acceptor.on_frame(*hello)
@@ -217,7 +217,7 @@ def test_replayed_proof_is_rejected() -> None:
         again.on_frame(*proof)
 
 
-def test_dialer_rejects_its_own_proof_if_it_is_echoed_back() -> None:
+def test_dialer_rejects_its_own_proof_of_the_shared_secret_if_it_is_echoed_back() -> None:
     dialer, acceptor = side(3, dials=1), side(1)
     (hello,) = dialer.first_frames()
     (answer,) = acceptor.on_frame(*hello)

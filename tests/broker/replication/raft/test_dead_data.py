@@ -74,6 +74,8 @@ def test_follower_with_a_full_disk_keeps_its_data_if_any_safety_condition_for_de
         ),
     ],
 )
-def test_mutation_test_catches_removal_of_each_deletion_guard(function: str, condition: str, doubt: str) -> None:
+def test_mutation_test_catches_removal_of_each_safety_check_before_a_follower_deletes_its_data(
+    function: str, condition: str, doubt: str
+) -> None:
     with Edit(FullDiskRecovery, function, condition, "").applied(), pytest.raises(FailStop):
         test_follower_with_a_full_disk_keeps_its_data_if_any_safety_condition_for_deletion_fails(doubt)

@@ -163,7 +163,7 @@ def test_truncated_or_missing_file_is_detected_at_startup_and_repaired(kind, has
         scene.require_everything()
 
 
-def test_repair_after_losing_all_archived_log_files_keeps_each_new_file_under_three_segment_sizes(monkeypatch):
+def test_repair_of_deleted_archived_log_files_writes_files_smaller_than_three_log_segments(monkeypatch):
     monkeypatch.setattr("sybline.replication.raft.repair.peer_copies.ENTRIES_PER_REQUEST", 2)
     scene = Scene()
     member = scene.followers[0]
@@ -183,7 +183,7 @@ def cut_between_records(member, position):
     harm(member, file.sidecar_path, 0, "delete")
 
 
-def test_missing_body_is_found_by_log_verify_and_not_spread_by_a_snapshot():
+def test_missing_message_body_is_detected_and_the_leader_does_not_replicate_the_loss_by_snapshot():
     scene = Scene()
     leader, (holder, lagging) = scene.leader, scene.followers
     lagging.stop()
@@ -338,7 +338,7 @@ def test_unrecoverable_messages_are_counted_until_they_are_acked(size):
 
 
 @pytest.mark.parametrize("size", [1, 3])
-def test_lost_stream_index_page_allows_checkpoints_and_restarts_and_can_be_discarded(size):
+def test_members_checkpoint_and_restart_with_a_lost_stream_index_page_and_can_discard_its_messages(size):
     scene = Scene(size)
     for member in scene.members:
         harm(member, *scene.place(member, "index", 1))

@@ -34,12 +34,14 @@ def test_members_that_can_repair_each_other_need_no_recovery() -> None:
     assert damaged((3,), (4,))[1].can_start_without_recovery
 
 
-def test_damaged_majority_cannot_start_if_one_member_lost_its_last_entry() -> None:
+def test_forced_recovery_is_needed_if_a_majority_has_damaged_logs_and_one_lacks_its_last_entry() -> None:
     assert not damaged((3,), (10,))[1].can_start_without_recovery
 
 
 @pytest.mark.parametrize(("lost", "everywhere"), [([(3, 7), (4, 7, 8), (7, 9)], [7]), ([(3, 5, 6, 9)], [3, 5, 6, 9])])
-def test_only_entries_without_any_good_copy_become_no_ops(lost: list[tuple[int, ...]], everywhere: list[int]) -> None:
+def test_forced_recovery_replaces_only_entries_without_an_intact_copy_with_no_ops(
+    lost: list[tuple[int, ...]], everywhere: list[int]
+) -> None:
     disk, outlook = damaged(*lost, voters=len(lost))
     assert not outlook.can_start_without_recovery
     assert [index for gap in outlook.joined_log.gaps for index in range(gap.first, gap.last + 1)] == everywhere
@@ -52,7 +54,7 @@ def test_only_entries_without_any_good_copy_become_no_ops(lost: list[tuple[int, 
     assert journal.cluster_uid != outlook.best.cluster_uid
 
 
-def test_a_directory_without_any_state_is_not_recovered() -> None:
+def test_forced_recovery_advises_restoring_a_backup_if_the_start_of_the_log_is_missing() -> None:
     disk = stored_log(voters=1)
     disk.remove(min(files_of(disk)))
     with pytest.raises(RecoveryRefused, match="restore a backup"):

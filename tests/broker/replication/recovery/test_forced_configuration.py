@@ -101,7 +101,7 @@ def test_inspection_reports_term_log_cluster_and_configuration(disk: Disk) -> No
     )
 
 
-def test_inspection_of_an_unused_member_reports_its_initial_configuration(disk: Disk) -> None:
+def test_inspection_of_a_member_with_an_empty_log_reports_its_initial_configuration(disk: Disk) -> None:
     disk.journal(1).close()
     found = disk.read_survivor(1)
     assert (found.term, found.position, found.cluster_uid) == (0, (0, 0), 0)
@@ -134,7 +134,7 @@ def test_running_member_is_not_inspected(disk: Disk) -> None:
     disk.read_survivor(1)
 
 
-def test_a_directory_that_no_member_used_is_rejected(disk: Disk) -> None:
+def test_inspection_rejects_an_empty_data_directory(disk: Disk) -> None:
     disk.files.make_directory(directory(1))
     with pytest.raises(CorruptData, match="no member has used this directory"):
         disk.read_survivor(1)
@@ -161,14 +161,14 @@ def test_directory_that_would_fail_startup_is_rejected(
 
 
 # --- which survivor goes on ---
-def test_survivors_are_ranked_by_term_before_log_length(disk: Disk) -> None:
+def test_surviving_members_are_ranked_by_term_before_log_length(disk: Disk) -> None:
     short, long = disk.member(1, term=5, entries=4), disk.member(2, term=4, entries=90)
     assert compare_survivors([long, short]).best == short
     longer = disk.member(3, term=5, entries=6)
     assert compare_survivors([short, longer, long]).best == longer
 
 
-def test_survivors_are_counted_against_the_configuration_of_the_newest_log(disk: Disk) -> None:
+def test_quorum_of_surviving_members_is_computed_from_the_configuration_in_the_newest_log(disk: Disk) -> None:
     grown = Configuration(9, UID, (*FORMED.members, *static_configuration((4, 5)).members))
     learner = with_learner(grown, 6, "", "")
     survivors = [disk.member(1, configuration=learner), disk.member(6, configuration=learner)]
@@ -200,7 +200,7 @@ def test_interrupted_recovery_can_be_rerun_with_the_same_survivor(disk: Disk) ->
     assert disk.recover(outlook.best).ids == (1,)
 
 
-def test_duplicate_survivor_is_detected(disk: Disk) -> None:
+def test_recovery_rejects_two_data_directories_of_the_same_member(disk: Disk) -> None:
     found = disk.member(1)
     with pytest.raises(RecoveryRefused, match="must be a copy"):
         compare_survivors([found, found])
@@ -213,7 +213,7 @@ def test_recovery_is_rejected_while_a_majority_survives(disk: Disk) -> None:
         check_chosen_survivor(compare_survivors(survivors), survivors[0], confirmation_token(survivors[0]))
 
 
-def test_a_survivor_with_a_shorter_log_is_rejected(disk: Disk) -> None:
+def test_recovery_from_a_member_is_rejected_if_another_surviving_member_has_a_longer_log(disk: Disk) -> None:
     five = static_configuration(range(1, 6))
     less = disk.member(1, entries=5, configuration=five)
     more = disk.member(2, entries=6, configuration=five)
@@ -228,7 +228,7 @@ def test_forced_recovery_from_a_removed_member_is_rejected(disk: Disk) -> None:
         check_chosen_survivor(compare_survivors([found]), found, confirmation_token(found))
 
 
-def test_dry_run_token_is_valid_until_the_directory_changes(disk: Disk) -> None:
+def test_confirmation_token_from_a_dry_run_is_valid_until_the_data_directory_changes(disk: Disk) -> None:
     found = disk.member(1)
     token = confirmation_token(found)
     check_chosen_survivor(compare_survivors([found]), found, token)

@@ -65,7 +65,7 @@ def reasons(files: SimulatedDisk, order: RecoveryOrder) -> list[str]:
     return [each["reason"] for each in logs]
 
 
-def test_recovery_file_makes_its_target_the_sole_voter_and_keeps_its_data() -> None:
+def test_recovery_request_file_makes_the_named_member_the_sole_voter_and_keeps_its_data() -> None:
     files = stored()
     after = follow(files)
     assert after.configuration.voters == {2}
@@ -117,7 +117,7 @@ def test_recovery_file_is_ignored_by_a_removed_member() -> None:
     assert reasons(stored(configuration=left), order) == ["this member was removed from its cluster"]
 
 
-def test_recovery_file_is_ignored_if_the_member_is_already_the_only_one() -> None:
+def test_recovery_request_file_is_ignored_in_a_single_member_cluster() -> None:
     alone = with_cluster_uid(static_configuration((2,)), UID)
     order = structs.replace(ORDER, configuration_version=alone.version)
     [reason] = reasons(stored(configuration=alone), order)

@@ -236,7 +236,7 @@ def test_access_list_entry_does_not_override_a_denying_role(replicas: Replicas) 
     assert replicas.apply(fetch) == denied(Action.GET_MESSAGES, "q")
 
 
-def test_one_restricted_queue_denies_a_fanout_publish(replicas: Replicas) -> None:
+def test_fanout_publish_is_denied_if_the_access_list_of_one_target_queue_excludes_the_user(replicas: Replicas) -> None:
     replicas.declare("open", key="k")
     replicas.declare("closed", key="k")
     caller = replicas.user("ann", "PRODUCER")
@@ -246,7 +246,7 @@ def test_one_restricted_queue_denies_a_fanout_publish(replicas: Replicas) -> Non
     assert replicas.counts("open") == (0, 0, 0)
 
 
-def test_access_lists_stay_restrictive_after_their_user_is_deleted(replicas: Replicas) -> None:
+def test_deleting_the_only_user_on_an_access_list_does_not_open_the_queue_to_everyone(replicas: Replicas) -> None:
     replicas.declare("q")
     replicas.user("ann", "CONSUMER")
     replicas.apply(SetQueueAccess(replicas.root, "q", ("ann",), ("ann",)))

@@ -204,7 +204,7 @@ def test_only_one_of_two_concurrent_password_changes_succeeds(replicas: Replicas
     assert credential.epoch > checked
 
 
-def test_password_rehash_keeps_the_credential_epoch_and_sessions(replicas: Replicas) -> None:
+def test_password_rehash_is_not_treated_as_a_password_change_and_keeps_sessions(replicas: Replicas) -> None:
     ann, checked = replicas.user("ann"), epoch(replicas, "ann")
     assert replicas.apply(RenewPasswordHash("ann", checked, OTHER_PASSWORD)) == Done()
     credential = replicas.machine.credential("ann")
@@ -318,7 +318,9 @@ def _fields(command: UnassignRole | DeleteUser | DeleteRole) -> tuple[object, ..
     return tuple(getattr(command, name) for name in command.__struct_fields__)
 
 
-def test_command_repeated_after_its_effect_was_undone_is_applied_again(replicas: Replicas) -> None:
+def test_deleting_a_recreated_user_or_unassigning_a_reassigned_role_is_not_treated_as_a_retry(
+    replicas: Replicas,
+) -> None:
     unassign = UnassignRole(replicas.root, "ann", "CONSUMER")
     for _ in range(2):
         assert replicas.apply(CreateUser(replicas.root, "ann", PASSWORD)) == Done()

@@ -80,7 +80,7 @@ def test_recreated_user_inherits_no_sessions(replicas: Replicas) -> None:
     assert is_admitted(replicas, external_caller(replicas, "ann"))
 
 
-def test_logout_requeues_messages_and_its_revocation_is_stored_until_the_session_cannot_be_resumed(
+def test_logout_requeues_messages_and_keeps_a_revocation_record_until_the_resume_window_ends(
     replicas: Replicas,
 ) -> None:
     caller = external_caller(replicas)

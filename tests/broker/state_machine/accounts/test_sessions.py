@@ -86,7 +86,7 @@ def test_logout_ends_only_its_own_session_on_all_replicas(replicas: Replicas) ->
     assert reason_of(replicas.apply(again)) is Reason.UNAUTHENTICATED
 
 
-def test_logout_requeues_immediately_without_counting_a_failure(replicas: Replicas) -> None:
+def test_logout_requeues_unacked_messages_immediately_without_counting_a_failed_attempt(replicas: Replicas) -> None:
     caller = replicas.session("consumer")
     sent = replicas.publish("q", 2)
     replicas.fetch(caller, "q")
@@ -96,7 +96,9 @@ def test_logout_requeues_immediately_without_counting_a_failure(replicas: Replic
     assert replicas.fetch(replicas.root, "q") == sent
 
 
-def test_deleting_a_user_ends_its_sessions_without_counting_a_failure(replicas: Replicas) -> None:
+def test_deleting_a_user_ends_its_sessions_and_requeues_messages_without_counting_a_failed_attempt(
+    replicas: Replicas,
+) -> None:
     callers = replicas.user("ann", "CONSUMER"), replicas.login("ann", "ann-2")
     replicas.publish("q", 2)
     for caller in callers:

@@ -42,7 +42,7 @@ def test_duplicate_fetch_leases_no_further_messages(replicas: Replicas) -> None:
     assert replicas.counts("q") == (5, 0, 0)
 
 
-def test_a_duplicate_gets_the_first_rejection_even_if_it_would_succeed_now(replicas: Replicas) -> None:
+def test_duplicate_of_a_rejected_request_is_rejected_again_even_if_it_would_succeed_now(replicas: Replicas) -> None:
     late = batch(replicas.root, ("later", b"x"))
     first = replicas.apply(late, origin=ORIGIN, sequence=1, answered_below=1)
     assert reason_of(first) is Reason.KEY_NOT_FOUND

@@ -70,7 +70,9 @@ def test_publish_by_queue_name_ignores_routing_key_bindings(replicas: Replicas) 
     assert (replicas.stats("a").ready, replicas.stats("b").ready) == (0, 2)
 
 
-def test_a_batch_distinguishes_equal_keys_of_different_exchanges(replicas: Replicas) -> None:
+def test_batched_publishes_with_the_same_routing_key_to_different_exchanges_are_routed_separately(
+    replicas: Replicas,
+) -> None:
     replicas.declare("a", key="b")
     replicas.declare("b", key="other")
     frames = (frame(replicas.root, ("b", b"x"), exchanges=(each,)) for each in ("", BY_QUEUE_NAME, BY_QUEUE_NAME))
@@ -123,7 +125,7 @@ def test_predeclared_exchange_exists_implicitly_and_is_stored_on_first_bind(repl
     assert publish(replicas, name, "k") is Reason.UNROUTABLE
 
 
-def test_the_first_binding_to_a_predeclared_fanout_needs_the_permission_on_all_its_keys(replicas: Replicas) -> None:
+def test_first_binding_to_amq_fanout_needs_permission_on_all_routing_keys_of_the_exchange(replicas: Replicas) -> None:
     replicas.declare("q")
     user = user_with(replicas, "ann", Permission("AddRoutingKey", ("q", "amq.fanout/k"), ()))
     assert reason_of(replicas.apply(AddBinding(user, "amq.fanout", "k", "q"))) is Reason.FORBIDDEN

@@ -141,7 +141,7 @@ def test_lease_expiry_dead_letters_a_message_at_max_attempts_if_the_rest_of_its_
     assert replicas.fetch(replicas.root, "q-dlq") == [sent[1]]
 
 
-def test_messages_fetched_together_are_not_dead_lettered_when_their_lease_expiry_is_processed_in_batches(
+def test_expiry_of_a_multi_message_lease_over_several_ticks_dead_letters_none_of_the_messages(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "EXPIRIES_PER_TICK_MAX", 4)
@@ -340,7 +340,7 @@ def test_dead_letter_queue_shrunk_by_recreating_its_source_accepts_messages_once
     assert replicas.fetch(replicas.root, "q-dlq") == new
 
 
-def test_recreated_queue_without_dead_lettering_does_not_own_old_dead_letters(replicas: Replicas) -> None:
+def test_queue_recreated_without_dead_lettering_is_not_linked_to_its_old_dead_letter_queue(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1, dead_letter=True)
     publish_dead_letters(replicas)
     replicas.apply(DeleteQueue(replicas.root, "q"))

@@ -97,7 +97,9 @@ def backlog_of_dead_letters(replicas, name, messages, after_ms):
 @pytest.mark.parametrize(
     "backlog", [backlog_of_delays, backlog_of_expiries, backlog_of_retries, backlog_of_leases, backlog_of_dead_letters]
 )
-def test_timer_backlog_of_one_queue_delays_another_queue_by_at_most_two_ticks(replicas, backlog, monkeypatch):
+def test_many_due_timers_in_one_queue_delay_the_timers_of_another_queue_by_at_most_two_ticks(
+    replicas, backlog, monkeypatch
+):
     monkeypatch.setattr(requeuing, "DELAYS_PER_TICK_MAX", 4)
     monkeypatch.setattr(limits, "EXPIRIES_PER_TICK_MAX", 4)
     declare(replicas, "busy")
@@ -110,7 +112,7 @@ def test_timer_backlog_of_one_queue_delays_another_queue_by_at_most_two_ticks(re
     assert (other(), busy() > 10) == (0, True)
 
 
-def test_delayed_messages_are_delivered_in_due_order_with_correct_sizes_across_acks(replicas, monkeypatch):
+def test_delayed_messages_are_delivered_by_due_time_and_acks_subtract_the_right_byte_counts(replicas, monkeypatch):
     monkeypatch.setattr(storing, "RELEASED_PER_TICK_MAX", 100)
     monkeypatch.setattr(moves, "CHUNK_RECORDS", 4)
     declare(replicas, "q")
@@ -177,7 +179,7 @@ def test_drop_oldest_queue_accepts_large_bursts_while_its_dead_letter_target_has
 
 
 @pytest.mark.parametrize(("acked", "dropped"), [(0, 10), (5, 5)])
-def test_overflow_beyond_the_per_entry_drop_limit_is_dropped_later_unless_acks_free_space_first(
+def test_drop_oldest_defers_part_of_a_large_overflow_and_keeps_those_messages_if_acks_free_space_first(
     replicas, monkeypatch, acked, dropped
 ):
     monkeypatch.setattr(overflow, "DROPPED_PER_ENTRY_MAX", 2)

@@ -22,7 +22,7 @@ def publish(replicas: Replicas, key: str, marks: DeliveryOptions) -> int:
     return reply.index * limits.BATCH_MESSAGES_MAX
 
 
-def test_dead_letter_dropped_on_arrival_by_target_overflow_leaks_no_state() -> None:
+def test_dead_letter_dropped_by_its_full_target_queue_leaves_no_reference_to_its_body() -> None:
     replicas = Replicas()
     declare(replicas, "target", 1, QueueFeatures(overflow="drop_oldest", max_priority=1))
     declare(replicas, "source", 9, QueueFeatures(dead_letter_routing_key="target"))
@@ -44,7 +44,7 @@ def test_dead_letter_keeps_its_priority_through_a_non_priority_queue() -> None:
     assert replicas.fetch(replicas.root, "work") == [urgent, ordinary]
 
 
-def test_self_dead_lettering_queue_does_not_drop_messages_being_rejected() -> None:
+def test_rejecting_two_messages_in_a_full_queue_that_dead_letters_to_itself_drops_only_one_as_a_cycle() -> None:
     replicas = Replicas()
     features = QueueFeatures(overflow="drop_oldest", dead_letter_routing_key="q", limits_exclude_unacked=True)
     declare(replicas, "q", 1, features)
@@ -97,7 +97,7 @@ def test_blocked_dead_letter_reaches_other_targets_once_the_full_target_has_over
     assert replicas.fetch(replicas.root, "free") == letters
 
 
-def test_orphaned_exclusive_queue_has_no_owner_until_background_cleanup_deletes_it() -> None:
+def test_exclusive_queue_reports_its_owner_as_disconnected_until_background_cleanup_deletes_it() -> None:
     log = PlainLog()
     connection = heavy_loads.connect(log, "client")
     last = heavy_loads.declare_many(log, RETIRED_PER_ENTRY_MAX + 1, by=connection, exclusive=True)[-1]

@@ -72,7 +72,7 @@ def test_paused_queue_does_not_expire_and_its_expiry_timer_restarts_on_resume() 
 
 
 @pytest.mark.parametrize(("limit", "unacked"), [(0, 6), (1, 6), (3, 18)])
-def test_changed_group_max_unacked_is_enforced_before_the_background_update_reaches_every_group(
+def test_new_unacked_limit_per_message_group_is_enforced_before_all_groups_are_updated_in_the_background(
     monkeypatch, limit: int, unacked: int
 ) -> None:
     monkeypatch.setattr(flow_control, "SWEPT_PER_TICK_MAX", 1)

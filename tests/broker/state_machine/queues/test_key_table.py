@@ -68,9 +68,7 @@ def test_due_time_table_matches_a_dict_model_and_finds_the_earliest_due_message_
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_delayed_message_set_finds_the_earliest_deadline_and_has_the_checkpoint_format_of_a_range_set(
-    seed, monkeypatch
-):
+def test_delayed_ranges_match_a_dict_model_after_random_changes_and_checkpoint_round_trips(seed, monkeypatch):
     monkeypatch.setattr(ranges, "CHUNK_RANGES", 4)
     monkeypatch.setattr("sybline.state_machine.queues.structures.delays._STALE_ENTRIES", 2)
     rng = random.Random(seed)

@@ -89,7 +89,9 @@ def test_renewal_never_shortens_a_lease(replicas: Replicas) -> None:
     assert replicas.counts("q") == (0, 1, 0)
 
 
-def test_expired_lease_requeues_in_place_and_counts_a_failure(replicas: Replicas) -> None:
+def test_expired_lease_requeues_the_message_at_its_original_position_and_counts_a_failed_attempt(
+    replicas: Replicas,
+) -> None:
     first, second = replicas.publish("q", 2)
     deliveries(replicas, 1)
     replicas.tick(LEASE_MS - 1)

@@ -93,7 +93,7 @@ def test_dead_lettered_messages_keep_their_original_bodies_live() -> None:
 
 
 @pytest.mark.parametrize("streams", [1, 2, 10])
-def test_live_body_scan_of_interleaved_streams_returns_nearly_full_batches_and_reads_few_index_pages(
+def test_scan_for_referenced_bodies_in_interleaved_streams_fills_its_batches_and_reads_few_index_pages(
     streams: int,
 ) -> None:
     def read_page(number: int) -> bytes:

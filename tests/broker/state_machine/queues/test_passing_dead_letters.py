@@ -67,7 +67,7 @@ class DelayQueue(Replicas):
 
 
 @pytest.mark.parametrize("by", ["key", "header", "cc"])
-def test_unroutable_dead_letter_blocks_only_its_own_route(by: str) -> None:
+def test_unroutable_dead_letter_blocks_only_dead_letters_with_the_same_routing_keys_and_headers(by: str) -> None:
     delays = DelayQueue(by)
     delays.declare("mail")
     ids = delays.send("report", "mail", "report", "mail")
@@ -145,7 +145,7 @@ def test_temporary_queue_is_deleted_only_after_its_routable_dead_letters_move(mo
 
 
 @pytest.mark.slow
-def test_each_tick_retries_a_bounded_number_of_blocked_routes_and_none_starves(monkeypatch) -> None:
+def test_each_tick_retries_a_bounded_number_of_blocked_dead_letters_and_none_starves(monkeypatch) -> None:
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 10)
     delays = DelayQueue()
     ids = delays.send(*map(str, range(100)))
@@ -163,7 +163,9 @@ def test_each_tick_retries_a_bounded_number_of_blocked_routes_and_none_starves(m
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
-def test_each_route_keeps_its_order_while_bindings_and_capacity_change(seed: int, monkeypatch) -> None:
+def test_dead_letters_with_the_same_routing_stay_in_order_while_bindings_and_capacity_change(
+    seed: int, monkeypatch
+) -> None:
     rng = random.Random(seed)
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", rng.choice((2, 5, 1_000)))
     delays = DelayQueue(("key", "header", "cc")[seed % 3])

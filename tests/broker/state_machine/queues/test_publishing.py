@@ -54,7 +54,7 @@ def test_batch_with_different_body_sizes_is_checked_against_queue_limits_as_a_wh
     assert replicas.apply(batch(replicas.root, *heavy)) == Rejected(Reason.QUEUE_BYTES_FULL, "small", (9, 4, 6))
 
 
-def test_batch_is_rejected_if_its_body_sizes_vary_too_often_for_its_number_of_target_queues(
+def test_batch_is_rejected_if_runs_of_equal_body_size_times_target_queues_exceed_the_limit(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "PUBLISHED_RUNS_MAX", 6)

@@ -218,7 +218,7 @@ def test_routing_key_is_unknown_once_its_last_queue_is_unbound(replicas: Replica
     assert reason_of(replicas.apply(Unbind(replicas.root, "q", "k2"))) is Reason.LAST_BINDING
 
 
-def test_a_batch_with_one_unknown_key_stores_nothing(replicas: Replicas) -> None:
+def test_batch_publish_with_one_unknown_routing_key_stores_nothing(replicas: Replicas) -> None:
     replicas.declare("a")
     replicas.declare("b")
     reply = replicas.apply(batch(replicas.root, ("a", b"1"), ("nowhere", b"2"), ("b", b"3")))

@@ -109,7 +109,7 @@ def test_a_cycle_is_not_counted_as_unroutable(replicas: Replicas) -> None:
 
 
 @pytest.mark.parametrize("drops", [True, False])
-def test_drop_oldest_with_unroutable_dead_letters_rejects_publishes_unless_dropping_is_enabled(
+def test_full_drop_oldest_queue_rejects_publishes_unless_it_may_drop_its_unroutable_dead_letters(
     replicas: Replicas, drops: bool
 ) -> None:
     declare(replicas, "q", 1, drops=drops, overflow="drop_oldest", dead_letter_exchange="missing")

@@ -95,7 +95,7 @@ def test_checkpoint_round_trips() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
-def test_page_files_are_bounded_in_number_and_to_twice_the_live_size(seed: int) -> None:
+def test_checkpoint_page_files_stay_few_and_use_at_most_twice_the_size_of_the_referenced_pages(seed: int) -> None:
     member = Member(seed)
     for _ in range(150):
         member.change(member.rng.choice([1, 1, 2, 10]))
@@ -145,7 +145,7 @@ def test_pinned_files_stay_until_they_are_unpinned() -> None:
 
 
 @pytest.mark.parametrize("power", [True, False])
-def test_a_crash_at_any_file_operation_leaves_this_checkpoint_or_the_one_before(power: bool) -> None:
+def test_crash_at_any_file_operation_leaves_the_new_or_the_previous_checkpoint(power: bool) -> None:
     from tests.simulation.disk import Crashed
 
     at = 0
@@ -222,7 +222,7 @@ def test_files_of_another_cluster_or_a_newer_format_are_rejected() -> None:
         newest_checkpoint(member.disk, ROOT, OWNER, member.disk.names(ROOT))
 
 
-def test_swapped_page_file_is_rejected() -> None:
+def test_page_file_overwritten_with_the_content_of_another_is_rejected() -> None:
     member = Member()
     member.change(100)
     member.save()

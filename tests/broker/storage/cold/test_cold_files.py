@@ -182,7 +182,7 @@ def test_corruption_is_detected_in_archived_log_files_and_harmless_in_their_inde
                 assert {index: opened.read_stored_entry(index) for index in expected} == expected
 
 
-def test_the_check_of_a_single_file_notices_a_flipped_byte_in_every_kind_of_file() -> None:
+def test_file_verification_detects_a_flipped_byte_in_checkpoint_page_log_and_archived_log_files() -> None:
     broker = broker_on()
     publish_and_ack_most(broker, 30, count=6)
     finish_compaction(broker)
@@ -269,7 +269,9 @@ def test_with_many_queues_one_file_is_scanned_for_live_messages_per_loop_iterati
     assert len(set(looks)) == len(looks)
 
 
-def test_liveness_scan_during_compaction_of_the_same_file_loses_no_message(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_scan_for_live_messages_during_compaction_of_the_same_file_loses_no_message(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """The liveness scan continues during the rewrite. For a mostly live file, it keeps only a count."""
     write, rewritten = Rewrite.run, 0
 

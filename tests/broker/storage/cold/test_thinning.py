@@ -167,7 +167,7 @@ def test_compaction_keeps_message_metadata_and_distinguishes_empty_from_removed_
 
 
 @pytest.mark.parametrize(("by_stream", "version"), [(False, 1), (True, 2)])
-def test_compacted_entry_needs_no_newer_version_than_the_original(by_stream: bool, version: int) -> None:
+def test_compacted_entry_needs_no_newer_state_version_than_the_original(by_stream: bool, version: int) -> None:
     thinned = codec.compact_payload(published([("a", b"1"), ("b", b"2"), ("c", b"3")], by_stream=by_stream), [(1, 2)])
     assert versions.required_state_version(codec.decode_command(thinned)) <= version
 
@@ -177,7 +177,7 @@ def test_compaction_leaves_an_entry_unchanged_if_all_its_messages_are_live() -> 
     assert codec.compact_payload(whole, [(0, 2)]) == whole
 
 
-def test_batch_with_one_live_message_shrinks_to_about_its_body() -> None:
+def test_compacted_batch_with_one_live_message_is_little_larger_than_that_message() -> None:
     keys = [f"key-{n}" for n in range(2_000)]
     whole = published([(key, b"x" * (n % 50)) for n, key in enumerate(keys)])
     thinned = codec.compact_payload(whole, [(1_777, 1)])

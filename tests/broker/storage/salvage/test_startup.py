@@ -36,7 +36,7 @@ def position(journal: Journal) -> EntryId:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("checkpoint", "is_closed"), [(0, False), (7, True)])
-def test_log_corruption_never_lowers_the_last_term_and_index_that_a_candidate_must_match(
+def test_log_corruption_never_lowers_the_last_log_term_and_index_used_for_voting(
     checkpoint: int, is_closed: bool
 ) -> None:
     original = stored_log(checkpoint=checkpoint, is_closed=is_closed)
@@ -89,7 +89,7 @@ def test_missing_or_damaged_log_directory_pointer_or_membership_file_loses_no_en
     assert (journal.salvage.floor, kept(journal)) == (LAST, list(range(1, 11)))
 
 
-def test_single_member_with_a_lost_entry_changes_nothing_and_advises_recovery() -> None:
+def test_single_member_with_a_corrupt_entry_fails_startup_with_files_unchanged_and_advises_recovery() -> None:
     disk = stored_log(voters=1, checkpoint=5)
     flip_entry(disk, 8)
     before = files_of(disk), disk.names(GROUP)
@@ -110,7 +110,9 @@ def test_saved_membership_survives_log_loss_on_the_member_that_bootstrapped_the_
     ("name", "cluster", "reason"),
     [("VOTE", "test", "older than the log"), ("gen-0000000001/log-0000000001", "other", "another cluster")],
 )
-def test_damaged_member_does_not_start_with_a_lost_vote_or_foreign_files(name: str, cluster: str, reason: str) -> None:
+def test_member_with_a_corrupt_log_does_not_start_with_a_reset_vote_file_or_another_clusters_files(
+    name: str, cluster: str, reason: str
+) -> None:
     disk, other = stored_log(), SimulatedDisk(random.Random(1))
     Journal.open(ROOT, cluster_id=cluster, member=1, first=static_configuration([1], 9), files=other).close()
     flip_entry(disk, 8)
