@@ -16,7 +16,7 @@ def sample(at_s: float, live_mib: int, disk_mib: int) -> Sample:
 CURVE = [sample(10, 0, 128), sample(20, 100, 320), sample(30, 200, 500)]
 
 
-def test_disk_usage_check_reports_the_peak_usage_above_twice_the_live_data_size() -> None:
+def test_disk_usage_check_reports_by_how_much_usage_exceeded_twice_the_live_data_size() -> None:
     verdict = judge(CURVE, constant_bytes=128 * MIB)
     assert verdict.holds
     assert verdict.worst_excess_bytes == 128 * MIB

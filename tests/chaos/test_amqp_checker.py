@@ -68,7 +68,7 @@ CASES: dict[str, tuple[list[Event], list[str]]] = {
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_checker_reports_only_definite_violations(case: str) -> None:
+def test_checker_reports_exactly_the_expected_violations_for_each_sample_history(case: str) -> None:
     events, kinds = CASES[case]
     assert [finding.kind for finding in report_of(events).findings] == kinds
 
@@ -96,7 +96,7 @@ def test_leaked_client_resources_fail_the_run(leftovers: Leftovers, text: str) -
     assert text in outcome.summary()
 
 
-def test_message_loss_unexpected_close_incomplete_drain_or_missing_activity_fails_the_run() -> None:
+def test_chaos_run_fails_on_lost_messages_or_unexpected_closes_or_undrained_queues_or_unexercised_features() -> None:
     lost, closed, stuck, idle = (clean_outcome() for _ in range(4))
     lost.report = report_of([published(A)])
     closed.load.unexpected_ends.append("541 by the broker: INTERNAL_ERROR")

@@ -65,7 +65,7 @@ CASES: dict[str, tuple[dict[str, Sent], list[Receipt], str | None]] = {
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_checker_reports_only_definite_violations(case: str) -> None:
+def test_checker_reports_exactly_the_expected_violation_for_each_sample_history(case: str) -> None:
     messages, receipts, kind = CASES[case]
     assert [found for found, _ in check(Ledger(messages, receipts))] == ([kind] if kind else [])
 

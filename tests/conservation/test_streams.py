@@ -47,7 +47,7 @@ def test_checker_detects_a_named_reader_that_resumes_past_an_unacked_message():
 @pytest.mark.parametrize(
     ("retention_bytes", "deliveries"), [(math.inf, "1b 2c"), (20, "2c"), (20, "0a 2c"), (20, "1b")]
 )
-def test_only_messages_beyond_the_retention_may_be_missing(retention_bytes, deliveries):
+def test_checker_accepts_missing_stream_messages_only_if_retention_could_have_deleted_them(retention_bytes, deliveries):
     ledger = StreamLedger("s", retention_bytes)
     ledger.check_whole(read(ledger, "1b 2c" if retention_bytes == 20 else "0a 1b 2c"), STORED)
     with pytest.raises(Finding):

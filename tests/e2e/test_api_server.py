@@ -196,7 +196,7 @@ def test_volume_retention_policy_can_be_changed(api: KubernetesApi, names: Names
     assert owners() == []
 
 
-def test_volumes_outlive_the_statefulset_and_are_deleted_before_the_cluster_is_recreated(
+def test_delete_retention_policy_deletes_pvcs_with_the_cluster_but_not_with_the_statefulset(
     api: KubernetesApi, names: Names
 ) -> None:
     def disk() -> str:
@@ -289,7 +289,7 @@ def test_drift_in_children_is_repaired(api: KubernetesApi, names: Names) -> None
     ],
     ids=["another field", "another entry"],
 )
-def test_drift_that_conflicts_with_the_desired_state_is_repaired(
+def test_conflicting_manual_patch_of_a_child_object_is_reverted_in_one_reconcile(
     api: KubernetesApi, names: Names, version: str, kind: str, change: Json
 ) -> None:
     api.apply(cluster(names, image=IMAGE))

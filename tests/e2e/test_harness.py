@@ -151,7 +151,9 @@ def test_leftover_cluster_is_stopped_even_if_another_provider_is_selected(
     assert (tmp_path / "started").read_text() == ""
 
 
-def test_build_only_container_engine_is_not_used_for_kind(bare: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_kind_is_not_selected_if_the_container_engine_only_builds_images(
+    bare: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     for name in KIND_NEEDS:
         program(tmp_path, name, 0)
     bare.setenv("SYBLINE_ENGINE_STATE", str(tmp_path))
@@ -253,7 +255,7 @@ def test_crash_test_workflows_cover_every_operator_crash_point() -> None:
 
 
 # --- figures ---
-def test_write_count_excludes_reads_other_users_and_lease_renewals(tmp_path: Path) -> None:
+def test_audit_log_count_of_operator_writes_ignores_reads_and_other_users_and_lease_renewals(tmp_path: Path) -> None:
     log, operator = tmp_path / "audit.log", account("here", "sybline-operator")
 
     def add(verb: str, resource: str, *, user: str = operator, stage: str = "ResponseComplete") -> None:
@@ -348,7 +350,7 @@ def test_a_metric_is_read_with_and_without_labels() -> None:
     assert metric(page, "nothing") is None
 
 
-def test_result_table_shows_each_finding_kind_and_dashes_for_unknown_values() -> None:
+def test_result_table_shows_violation_counts_and_a_dash_for_an_unmeasured_value() -> None:
     table = Table("title")
     assert "ended before" in table.markdown()
     table.rows.append(Row("scale", 1.24, 0.345, 100, 2, elections=1, writes=None))

@@ -87,7 +87,7 @@ def record_of(place: Place, victim: FenceTarget) -> RecoveryRecord:
     return RecoveryRecord("r", place.names.pod(0), "pod uid", 1 << 60, 5, (1 << 63) - 1, 4, 100, (victim,))
 
 
-def test_recovery_steps_are_idempotent_and_the_record_round_trips(place: Place) -> None:
+def test_recovery_steps_are_idempotent_and_their_progress_can_be_read_back_from_kubernetes(place: Place) -> None:
     victim = FenceTarget(place.pod, place.pod_uid, place.claim, place.claim_uid)
     record = record_of(place, victim)
     for _ in range(2):

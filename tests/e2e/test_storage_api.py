@@ -297,7 +297,7 @@ def no_new_statefulsets(site: Site) -> Iterator[None]:
             site.api.delete("admissionregistration.k8s.io/v1", kind, "", name)
 
 
-def test_quota_of_one_statefulset_allows_recreating_it(site: Site) -> None:
+def test_volume_expansion_succeeds_under_a_resource_quota_of_one_statefulset(site: Site) -> None:
     about = {"name": "one", "namespace": site.names.namespace}
     quota = {"hard": {"count/statefulsets.apps": "1"}}
     site.api.create({"apiVersion": "v1", "kind": "ResourceQuota", "metadata": about, "spec": quota})

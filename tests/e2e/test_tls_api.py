@@ -175,7 +175,7 @@ def test_recreated_cluster_reuses_its_ca(world: World) -> None:
     assert world.published() == before
 
 
-def test_update_based_on_a_stale_secret_is_not_written(world: World) -> None:
+def test_tls_secret_write_based_on_a_stale_read_fails_with_a_conflict(world: World) -> None:
     world.apply()
     world.settle()
     old = world.secret(world.names.tls_secret)

@@ -4,7 +4,7 @@ from sybline import Broker
 from tests.support.examples import receive, take
 
 
-async def test_a_nack_requeues_at_the_original_position_and_counts_a_failure(broker: Broker) -> None:
+async def test_nack_requeues_at_the_original_position_and_increments_the_failure_count(broker: Broker) -> None:
     await broker.create_queue("q")
     await broker.publish_many("q", [b"1", b"2"])
     async with broker.consume("q", prefetch=1) as consumer:
@@ -13,7 +13,9 @@ async def test_a_nack_requeues_at_the_original_position_and_counts_a_failure(bro
         assert (again.body, again.failures) == (b"1", 1)
 
 
-async def test_a_closing_consumer_requeues_without_counting_a_failure(broker: Broker) -> None:
+async def test_closing_a_consumer_requeues_its_unacked_message_without_incrementing_the_failure_count(
+    broker: Broker,
+) -> None:
     await broker.create_queue("q")
     await broker.publish("q", b"1")
     async with broker.consume("q") as consumer:

@@ -70,7 +70,7 @@ async def test_stream_rejects_flow_control_options(broker: Broker) -> None:
         await broker.create_queue("s", queue_type="stream", arguments={"x-paused": True})
 
 
-async def test_consumers_of_a_paused_queue_write_nothing_to_the_log(amqp) -> None:
+async def test_consuming_from_a_paused_queue_appends_no_raft_log_entries(amqp) -> None:
     channel = await confirming(amqp, "q")
     put_policy(amqp.api, {"paused": True})
     await channel.call("basic.consume", queue="q")
@@ -81,7 +81,7 @@ async def test_consumers_of_a_paused_queue_write_nothing_to_the_log(amqp) -> Non
 
 
 @pytest.mark.parametrize(("header", "group"), [("ann", "ann"), (bytearray(b"ann"), "ann"), (42, "42")])
-async def test_group_from_a_header_survives_dead_lettering_and_redrive(amqp, header, group) -> None:
+async def test_message_group_set_by_an_amqp_header_survives_dead_lettering_and_redrive(amqp, header, group) -> None:
     async with connect(amqp.api) as broker:
         await broker.create_queue("q", dead_letters=True, max_attempts=1)
         channel = await confirming(amqp)

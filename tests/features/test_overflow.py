@@ -15,7 +15,9 @@ async def test_overflow_reject_fails_the_publish_for_all_bound_queues(broker: Br
     assert await drain(broker, "large") == [b"1"]
 
 
-async def test_overflow_skip_omits_and_reports_only_the_full_queue(broker: Broker) -> None:
+async def test_publish_with_overflow_skip_reaches_the_other_queues_and_returns_the_name_of_the_full_queue(
+    broker: Broker,
+) -> None:
     await broker.create_queue("small", key="k", max_messages=1, overflow="skip")
     await broker.create_queue("large", key="k")
     await broker.publish("k", b"1")
@@ -40,7 +42,9 @@ async def test_drop_oldest_never_drops_a_leased_message(broker: Broker) -> None:
             await broker.publish("q", b"2")
 
 
-async def test_limits_exclude_unacked_option_frees_capacity_on_delivery(broker: Broker) -> None:
+async def test_unacked_messages_do_not_count_toward_max_messages_if_limits_exclude_unacked_is_set(
+    broker: Broker,
+) -> None:
     await broker.create_queue("q", max_messages=1, limits_exclude_unacked=True)
     await broker.publish("q", b"1")
     async with broker.consume("q", prefetch=1) as consumer:

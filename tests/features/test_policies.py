@@ -53,7 +53,7 @@ async def test_only_the_policy_with_the_highest_priority_applies(amqp):
     assert (shown.policy, dict(shown.option_sources)) == ("high", {"message_ttl_ms": "policy"})
 
 
-async def test_lowest_of_queue_policy_and_operator_policy_limits_applies(amqp):
+async def test_lowest_limit_wins_among_queue_arguments_and_policy_and_operator_policy(amqp):
     channel = await confirming(amqp)
     await channel.call("queue.declare", queue="q", arguments={"x-max-length": 1, "x-message-ttl": 9_000})
     put_policy(amqp.api, {"max-length": 2, "message-ttl": 8_000, "expires": 60_000})
@@ -225,7 +225,9 @@ async def test_higher_priority_policy_overrides_the_alternate_exchange(amqp):
         ({"max_messages": 10, "overflow": "reject"}, {"overflow": "drop-head"}, (10, "")),
     ],
 )
-async def test_a_policy_replaces_defaults_but_not_explicit_values(amqp, options, definition, expected):
+async def test_policy_overrides_default_queue_options_but_not_explicitly_set_options(
+    amqp, options, definition, expected
+):
     async with amqp.api.client() as client:
         await call(client, "", "DeclareQueue", name="q", options=options)
         await call(client, "", "DeclareQueue", name="changed")

@@ -95,7 +95,7 @@ async def test_stream_consumer_is_on_standby_while_a_newer_consumer_with_the_sam
 
 
 @pytest.mark.parametrize(("unfiltered", "offsets"), [(False, [1, 4]), (True, [1, 2, 4])])
-async def test_stream_filter_is_exact_and_the_offset_advances_past_skipped_messages(
+async def test_stream_filter_delivers_only_matches_and_the_stored_offset_advances_past_skipped_messages(
     broker: Broker, unfiltered: bool, offsets: list[int]
 ) -> None:
     await fill(broker, 0)

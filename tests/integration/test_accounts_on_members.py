@@ -67,7 +67,9 @@ async def test_a_token_is_valid_after_the_leader_was_killed_right_after_the_logi
     await client.close()
 
 
-async def test_logout_requeues_immediately_without_counting_a_failure(cluster: Cluster, client: Client) -> None:
+async def test_logout_requeues_unacked_messages_immediately_without_using_up_a_delivery_attempt(
+    cluster: Cluster, client: Client
+) -> None:
     await client.create_queue("a6", retry_limit=1)
     await client.publish("a6", b"a")
     for address in cluster.addresses:

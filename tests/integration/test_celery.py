@@ -387,7 +387,7 @@ async def test_warm_shutdown_loses_no_task_while_pool_processes_are_recycled(loc
     assert len(local.effects()) + sum(counts(api)) >= TASKS
 
 
-async def test_result_polling_works_after_get_and_publishing_works_after_fork_without_at_fork_hooks(
+async def test_result_can_be_polled_after_a_blocking_get_and_tasks_can_be_sent_after_a_uwsgi_style_fork(
     local: Application,
 ) -> None:
     local.configure(result_backend="rpc://", task_queues={"celery": {"no_ack": True}})

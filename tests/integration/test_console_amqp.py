@@ -328,7 +328,9 @@ async def test_the_overview_shows_the_last_successful_backup(page: Page, api: Ap
     await expect(page.locator(".backup")).to_have_text(f"Last successful backup: 10 min ago ({HOSTILE})")
 
 
-async def test_a_stream_is_created_and_browsed_and_its_reader_is_reset(page: Page, api: Api) -> None:
+async def test_console_creates_and_browses_a_stream_and_resets_the_offset_of_a_named_consumer(
+    page: Page, api: Api
+) -> None:
     await log_in(page)
     await move_to(page, "queues")
     await page.get_by_role("button", name="New stream").click()

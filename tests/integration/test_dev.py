@@ -324,7 +324,7 @@ async def test_dev_starts_without_the_demo_after_manual_membership_changes(
     assert "no demo: the cluster has members that were not started by this `sybline dev`" in running.err
 
 
-async def test_demo_loses_no_message_and_finds_the_message_from_its_previous_run_after_a_restart_with_tls(
+async def test_demo_succeeds_and_its_data_survives_a_restart_with_tls_enabled(
     dev: Callable[..., Dev], tmp_path: Path
 ) -> None:
     running = dev("--members=3", "--demo")

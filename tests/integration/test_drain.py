@@ -18,7 +18,7 @@ DRAIN_S = 8.0  # more than the default
 NOTICED_S = 3.0  # when a balancer has noticed it, and a client has left
 
 
-async def test_stopping_leader_fails_no_call_and_accepts_clients_during_the_drain(tmp_path: Path) -> None:
+async def test_leader_keeps_serving_clients_during_the_drain_period_after_sigterm(tmp_path: Path) -> None:
     with Cluster(tmp_path, settings={"SYBLINE_GRPC__DRAIN_S": str(DRAIN_S)}) as cluster:
         leader = await cluster.start_and_wait()
         others = set(cluster.members) - {leader}

@@ -108,7 +108,7 @@ async def test_replacing_all_three_members_under_load_loses_no_message(tmp_path:
             await finish(growing)
 
 
-async def test_minimum_voter_count_for_publishes_applies_only_until_it_is_first_reached(tmp_path: Path) -> None:
+async def test_new_cluster_rejects_publishes_until_it_first_reaches_the_minimum_voter_count(tmp_path: Path) -> None:
     seed = tmp_path / "seed"
     seed.mkdir()
     (seed / "member").write_text("member-1")

@@ -167,7 +167,7 @@ def test_move_batch_is_cut_off_at_the_byte_limit(source: Side, target: Side, mon
     assert 50 <= target.depth("heavy") <= 50 + 32
 
 
-def test_preventing_expiry_of_a_source_quorum_queue_leaves_its_messages_available(
+def test_move_keeps_an_expiring_source_quorum_queue_alive_without_holding_its_messages(
     source: Side, target: Side, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(BrokerConnection, "is_rabbitmq", True)
@@ -249,7 +249,7 @@ async def test_follow_mode_moves_only_queues_with_consumers_on_the_target_and_su
     assert source.bodies("abandoned") == [b"waits"]
 
 
-async def test_publish_with_the_origin_header_needs_the_impersonator_tag_and_is_nacked_by_a_full_queue(
+async def test_x_sybline_origin_header_is_validated_and_needs_the_impersonator_tag_and_respects_max_length(
     clusters: tuple[Cluster, Cluster], target: Side
 ) -> None:
     def publish(side: Side, origin: object, exchange: str = "") -> None:
@@ -307,7 +307,7 @@ async def test_a_moved_message_keeps_its_group(clusters: tuple[Cluster, Cluster]
     assert [each.headers for _, each, _ in target.drain("tenants")] == [{"x-sybline-group": "ann"}] * 2
 
 
-def test_celery_tasks_are_not_moved_until_workers_may_publish_retries_to_the_new_exchange(
+def test_celery_tasks_are_not_moved_until_workers_have_write_permission_on_the_exchange_used_for_the_move(
     source: Side, target: Side, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr("sybline.migration.publisher.ORIGIN_HEADER", "a capability that the target lacks")

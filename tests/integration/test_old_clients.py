@@ -134,7 +134,9 @@ async def test_a_client_on_a_follower_does_not_notice_a_killed_leader(cluster: C
     assert not any(NON_LEADER in text for text in old_client.seen_texts)
 
 
-async def test_nacked_message_prefers_another_consumer_but_returns_to_a_sole_one(cluster: Cluster) -> None:
+async def test_nacked_message_goes_to_another_consumer_if_there_is_one_and_otherwise_to_the_same_consumer(
+    cluster: Cluster,
+) -> None:
     one, two = build_client(cluster), build_client(cluster)
     await one.connect()
     await two.connect(prefer=1)

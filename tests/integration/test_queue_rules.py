@@ -92,7 +92,7 @@ async def test_only_the_message_at_its_retry_limit_is_dead_lettered(client: Clie
     assert await client.drain("q6a") == [b"1", b"2", b"3", b"5", b"6"]
 
 
-async def test_session_cannot_nack_messages_that_it_does_not_hold(client: Client, other: Client) -> None:
+async def test_session_cannot_nack_a_message_delivered_to_another_session(client: Client, other: Client) -> None:
     await filled(client, "q6b", b"a", retry_limit=1)
     [(message_id, _)] = await client.fetch("q6b")
     with refused("FAILED_PRECONDITION"):

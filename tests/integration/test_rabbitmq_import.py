@@ -94,7 +94,7 @@ def build_export(*vhosts: str) -> dict[str, Any]:
     }
 
 
-async def test_importing_again_repairs_the_queues_of_release_0_4_and_keeps_their_messages(
+async def test_reimporting_definitions_repairs_queues_imported_by_release_0_4_and_keeps_their_messages(
     own_cluster: Callable[..., Cluster],
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,

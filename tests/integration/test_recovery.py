@@ -42,7 +42,7 @@ async def publish(member: Member) -> None:
     assert await asyncio.to_thread(member.stop) == 0
 
 
-async def test_quorum_recovery_requested_by_file_runs_at_startup_and_only_once(tmp_path: Path) -> None:
+async def test_recovery_request_file_forces_quorum_recovery_at_the_next_startup_only(tmp_path: Path) -> None:
     order = tmp_path / "order"
     settings = {"SNAPSHOT_THRESHOLD": "100", "SYBLINE_MEMBER__RECOVERY_FILE": str(order)}
     with Cluster(tmp_path, settings=settings) as cluster:

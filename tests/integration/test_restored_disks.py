@@ -50,7 +50,7 @@ def sybline(*arguments: str) -> str:
     return subprocess.run([SYBLINE, *arguments], capture_output=True, text=True, timeout=HANG_S, check=True).stdout
 
 
-async def test_member_with_a_diverged_log_stops_and_stays_recoverable(tmp_path: Path) -> None:
+async def test_member_with_a_diverged_log_exits_and_its_data_remains_usable_for_forced_recovery(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         await cluster.start_and_wait()
         await publish(cluster[2], bodies("before", 5))

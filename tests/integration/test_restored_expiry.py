@@ -14,7 +14,7 @@ from tests.support.moves import Side, move, numbered
 pytestmark = pytest.mark.integration
 
 
-async def test_restore_with_suspend_expiry_keeps_expiring_messages_so_they_can_be_moved_to_production(
+async def test_messages_restored_with_the_suspend_expiry_flag_can_be_moved_back_to_the_original_cluster(
     own_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     (tmp_path / "store").mkdir()

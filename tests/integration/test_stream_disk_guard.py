@@ -14,7 +14,9 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.mark.parametrize("members", [1, 3], ids=["the leader's disk", "the disks of both followers"])
-async def test_a_stream_rejects_publishes_before_the_disk_alarm(tmp_path: Path, members: int) -> None:
+async def test_low_disk_space_blocks_publishes_to_streams_earlier_than_publishes_to_queues(
+    tmp_path: Path, members: int
+) -> None:
     mark = shutil.disk_usage(tmp_path).free // 2
     settings = {"SYBLINE_LIMITS__DISK_LOW_MARK_BYTES": str(mark), "SYBLINE_LIMITS__DISK_LOW_MARK_RATIO": "0.5"}
     with Cluster(tmp_path, members=members, settings=STEADY) as cluster:

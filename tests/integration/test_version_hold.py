@@ -12,7 +12,7 @@ from tests.support.released_output import wait_for_version
 pytestmark = pytest.mark.integration
 
 
-async def test_removing_max_state_version_finishes_the_upgrade_without_a_restart(
+async def test_unsetting_max_state_version_upgrades_the_state_version_without_a_restart(
     own_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     (file := tmp_path / "member.yaml").write_text("{}")

@@ -92,7 +92,7 @@ async def test_calls_without_a_session_are_unauthenticated(cluster: Cluster) -> 
             await client.login("nobody", ADMIN_PASSWORD)
 
 
-async def test_the_client_port_has_no_peer_endpoint(cluster: Cluster) -> None:
+async def test_client_port_does_not_serve_raft_or_session_replication_rpcs(cluster: Cluster) -> None:
     async with Client(cluster.addresses[0]) as client:
         for path in (
             "/auth.Session/PropagateSession",

@@ -34,7 +34,7 @@ def peers(body: Json, port: int) -> list[Json] | None:
 
 # --- containers beside the broker ---
 @pytest.mark.parametrize("case", FORBIDDEN, ids=lambda case: str(case.name))
-def test_unsafe_pod_additions_are_rejected(case: Any) -> None:
+def test_unsafe_pod_template_settings_and_reserved_names_are_rejected(case: Any) -> None:
     with pytest.raises(SpecError, match=case.words):
         parse_spec(case.spec)
 
@@ -126,7 +126,7 @@ def test_reserved_volume_names_match_the_member_pod_volumes() -> None:
     assert {volume["name"] for volume in pod["volumes"]} | claims == pod_rules.OWN_VOLUMES
 
 
-def test_pod_state_ignores_sidecars() -> None:
+def test_running_sidecar_does_not_hide_a_broker_container_that_cannot_start() -> None:
     statuses = [
         {"name": "audit", "state": {"running": {}}},  # the kubelet sorts them by name
         {"name": "broker", "state": {"waiting": {"reason": "ImagePullBackOff"}}},
@@ -148,7 +148,7 @@ def test_client_and_metrics_ports_are_open_without_an_allow_list() -> None:
     assert peers(policy, HTTP) is None
 
 
-def test_allow_list_admits_only_its_peers_members_and_the_operator() -> None:
+def test_network_policy_admits_only_listed_sources_plus_members_and_the_operator() -> None:
     policy = network.network_policy(wanted(networkPolicy={"clients": [SHOP], "metrics": []}))
     operator = {
         "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "sybline-system"}},

@@ -70,7 +70,7 @@ def begin_restore(kube: Kube) -> None:
     assert {CLAIM, RESTORE} <= kube.objects.keys()
 
 
-def test_backup_pods_pass_the_network_policy_without_member_labels_and_enabling_backups_causes_no_restart() -> None:
+def test_backup_pods_are_allowed_by_the_network_policy_and_do_not_affect_member_pods() -> None:
     desired = wanted(backup=BACKUP, bootstrap={"from": {}})
     assert pod_template(desired) == pod_template(wanted())
     scheduled = backup.cron_job(desired, desired.spec.backup)["spec"]["jobTemplate"]
@@ -96,7 +96,7 @@ def test_the_longest_cluster_names_give_valid_and_distinct_job_names() -> None:
         ({"backup": BACKUP, "tls": {"clientAuth": "Required"}}, "certificateSecretName"),
     ],
 )
-def test_an_invalid_spec_is_rejected(spec: Json, text: str) -> None:
+def test_invalid_backup_or_restore_spec_is_rejected(spec: Json, text: str) -> None:
     with pytest.raises(SpecError, match=text):
         parse_spec(spec)
 
@@ -284,7 +284,7 @@ def test_jobs_get_service_mesh_quota_and_proxy_settings() -> None:
         assert (arguments.addressing_style, arguments.encryption_key_file.name) == ("virtual", "key")
 
 
-def test_restore_job_gets_max_state_version_in_the_optional_config_file() -> None:
+def test_restore_job_is_configured_with_the_max_state_version_from_the_spec() -> None:
     desired = wanted(backup=BACKUP, bootstrap={"from": {}}, maxStateVersion=5)
     pod = backup.restore_job(desired, desired.spec.bootstrap.source, voters=1)["spec"]["template"]
     [container] = pod["spec"]["containers"]

@@ -85,7 +85,7 @@ def test_patching_pods_and_pvcs_keeps_labels_set_by_others(kube: Kube) -> None:
 
 
 @pytest.mark.parametrize("edited", ["", "[]", '{"labels": 3}'])
-def test_edited_managed_keys_annotation_is_restored(edited: str) -> None:
+def test_annotation_listing_operator_managed_labels_is_restored_after_a_manual_edit(edited: str) -> None:
     about = {"uid": "u", "labels": {"team": "shop"}, "annotations": {KEYS_ANNOTATION: edited}}
     patch = user_metadata_patch(about, Metadata(labels={"team": "shop"}))
     assert patch == {"metadata": {"uid": "u", "annotations": {KEYS_ANNOTATION: '{"labels":["team"]}'}}}
@@ -104,7 +104,9 @@ def test_edited_managed_keys_annotation_is_restored(edited: str) -> None:
         ("annotations", "volume.kubernetes.io/selected-node", "a", "managed by Kubernetes"),
     ],
 )
-def test_invalid_and_reserved_entries_are_rejected(section: str, key: str, value: str, why: str) -> None:
+def test_invalid_or_reserved_common_labels_and_annotations_are_rejected(
+    section: str, key: str, value: str, why: str
+) -> None:
     with pytest.raises(SpecError, match=rf"spec\.commonMetadata\.{section}.*{why}"):
         wanted(commonMetadata={section: {key: value}})
 

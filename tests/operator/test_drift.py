@@ -69,7 +69,7 @@ def test_nothing_is_written_without_drift(stub: ApiStub) -> None:
     assert stub.asked == []
 
 
-def test_concurrent_change_is_not_overwritten(stub: ApiStub) -> None:
+def test_drift_repair_fails_with_a_conflict_if_the_object_changed_concurrently(stub: ApiStub) -> None:
     found = store(stub, generation=2)
     stub.objects[PATH] = {**found, "metadata": {**found["metadata"], "generation": 3}}
     with pytest.raises(ApiError) as refused:

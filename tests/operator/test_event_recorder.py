@@ -72,13 +72,13 @@ def test_repeatedly_blocked_operation_increments_the_existing_event_count(resour
     assert resource.events() == [("NoQuorum", "nobody leads", 2)]
 
 
-def test_different_block_reason_emits_a_separate_event(resource: Resource) -> None:
+def test_rejections_of_different_operations_emit_separate_events(resource: Resource) -> None:
     resource.reconcile_once(waits(rejected_step_reason("AddMember"), "FAILED_PRECONDITION"))
     resource.reconcile_once(waits(rejected_step_reason("PromoteMember"), "FAILED_PRECONDITION"))
     assert [reason for reason, *_ in resource.events()] == ["AddMemberRefused", "PromoteMemberRefused"]
 
 
-def test_normal_waiting_emits_no_event(resource: Resource) -> None:
+def test_waiting_for_a_member_to_catch_up_emits_no_event(resource: Resource) -> None:
     resource.reconcile_once(waits("Waiting", "orders-1 catches up"), Condition("Available", True, "Serving"))
     assert resource.events() == []
 

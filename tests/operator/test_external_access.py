@@ -34,7 +34,7 @@ def test_http_apis_are_not_exposed_externally(kube: Kube, field: str, exposed: s
 
 
 @pytest.mark.slow
-def test_obsolete_service_is_deleted_only_after_its_replacement_is_accepted(kube: Kube) -> None:
+def test_external_service_is_deleted_only_after_the_client_service_becomes_a_load_balancer(kube: Kube) -> None:
     kube.objects[CLUSTER]["spec"] = {"externalService": {}}
     settle(kube)
     kube.objects[CLUSTER]["spec"] = {"service": {"type": "LoadBalancer"}}

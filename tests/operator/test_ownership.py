@@ -19,7 +19,7 @@ def owners(kube: Kube, path: str) -> list[tuple[str, str]]:
     return [(owner["kind"], owner["uid"]) for owner in found]
 
 
-def test_on_delete_policy_sets_the_cluster_as_pvc_owner_and_never_the_statefulset(kube: Kube) -> None:
+def test_retention_policy_delete_makes_the_cluster_resource_own_the_pvcs_instead_of_the_statefulset(kube: Kube) -> None:
     kube.objects[CLUSTER]["spec"] = {"storage": {"retention": {"onDelete": "Delete"}}}
     settle(kube)
     policy = kube.objects[WORKLOAD]["spec"]["persistentVolumeClaimRetentionPolicy"]

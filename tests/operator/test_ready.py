@@ -60,7 +60,7 @@ def test_restart_awaiting_approval_is_reported_although_all_members_are_ready() 
     assert ready(Progressing="RestartWaits") == (True, "RestartWaits")
 
 
-def test_last_update_of_a_condition_wins() -> None:
+def test_ready_condition_uses_the_last_value_of_a_condition_that_is_set_twice() -> None:
     facts = [Condition(kind, is_true, "x") for kind, is_true in WELL.items()]
     assert not ready_condition([*facts, Condition("SpecValid", False, "SpecRefused")]).is_true
 

@@ -253,7 +253,7 @@ def test_webhook_outage_for_a_pvc_is_reported_and_does_not_block_service_updates
     assert kube.objects[SERVICE]["spec"]["type"] == "NodePort"
 
 
-def test_statefulset_is_not_deleted_for_expansion_if_it_cannot_be_recreated(kube: Kube) -> None:
+def test_volume_expansion_does_not_delete_a_statefulset_that_cannot_be_recreated(kube: Kube) -> None:
     """This happens if a policy is newer than the StatefulSet. Pods that are lost later would stay away."""
     grow(kube)
     kube.objects[CLAIM]["spec"]["resources"]["requests"]["storage"] = "20Gi"
@@ -284,7 +284,7 @@ def test_statefulset_is_kept_if_the_quota_would_block_recreating_it(kube: Kube, 
     assert (WORKLOAD in kube.objects) == stays
 
 
-def test_api_server_overload_is_not_treated_as_a_denied_expansion(kube: Kube) -> None:
+def test_http_429_on_pvc_resize_is_not_reported_as_a_permanent_resize_failure(kube: Kube) -> None:
     grow(kube)
     fail(kube, "PATCH", CLAIM, 429)
     with pytest.raises(ApiError):
@@ -292,7 +292,7 @@ def test_api_server_overload_is_not_treated_as_a_denied_expansion(kube: Kube) ->
     assert "DiskCannotGrow" not in str(kube.objects)
 
 
-def test_failed_read_aborts_the_reconcile(kube: Kube) -> None:
+def test_failed_kubernetes_get_request_aborts_the_reconcile(kube: Kube) -> None:
     settle(kube)
     before = copy.deepcopy(kube.objects)
     kube.objects[CLUSTER]["spec"] = {"replicas": 5}
@@ -304,7 +304,7 @@ def test_failed_read_aborts_the_reconcile(kube: Kube) -> None:
 
 @pytest.mark.parametrize("is_down", [False, True])
 @pytest.mark.parametrize("step", [RestartPod("orders-0", "p", "its template changed"), PromoteMember(4, "orders-3", 7)])
-def test_no_member_restarts_or_joins_while_an_object_cannot_be_written(
+def test_no_member_restarts_or_joins_while_the_config_map_update_fails(
     kube: Kube, monkeypatch: pytest.MonkeyPatch, step: Step, is_down: bool
 ) -> None:
     """Otherwise a member would start with old settings, or the disruption budget would not count it."""

@@ -76,7 +76,7 @@ def test_amqp_port_matches_across_pods_services_and_network_policy(
     assert [rule.get("from") for rule in rules if {"protocol": "TCP", "port": port} in rule["ports"]] == [[SHOP]]
 
 
-def test_amqp_settings_go_in_the_file_that_older_releases_ignore(tmp_path: Path) -> None:
+def test_amqp_settings_reach_the_member_without_changing_the_main_config_file(tmp_path: Path) -> None:
     desired = wanted(amqp={**ON, "virtualHost": "0123", "maxConnections": 70})
     amqp = member_settings(desired, tmp_path).amqp
     assert (amqp.enabled, amqp.virtual_host, amqp.max_connections) == (True, "0123", 70)

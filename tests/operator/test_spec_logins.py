@@ -72,6 +72,6 @@ def test_oidc_settings_with_two_issuers_and_a_client_ca_are_passed_to_the_pods()
         ({"tls": CLIENT_CA}, "spec.tls.clientCASecretRef needs"),
     ],
 )
-def test_an_invalid_spec_is_rejected(spec: Json, text: str) -> None:
+def test_invalid_login_settings_in_the_spec_are_rejected(spec: Json, text: str) -> None:
     with pytest.raises(SpecError, match=text):
         parse_spec(spec)

@@ -35,7 +35,7 @@ def test_load_balancer_exposes_the_management_port_only_if_it_exposes_the_rest_a
     assert ("management" in [port["name"] for port in clients["spec"]["ports"]]) == bool(rest)
 
 
-def test_enabling_management_restarts_members_and_leaves_the_main_config_file_unchanged() -> None:
+def test_enabling_the_management_api_restarts_members_and_leaves_the_main_config_file_unchanged() -> None:
     assert objects(wanted(management={"enabled": False})) == objects(wanted())
     pending = assess_restart(wish(wanted(management=ON)), running(wanted()), Restarts(), approved_with="", now=NOON)
     assert pending is not None

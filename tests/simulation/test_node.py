@@ -48,7 +48,7 @@ def test_checkpoint_backs_off_on_a_full_disk() -> None:
     assert stage.journal(1).checkpoint_index == node.applied_index
 
 
-def test_accumulated_apply_time_triggers_a_checkpoint() -> None:
+def test_checkpoint_is_taken_once_the_total_time_spent_applying_entries_reaches_the_threshold() -> None:
     stage = Stage()
     stage.lead(1, 2, 3)
     node = stage.nodes[1]

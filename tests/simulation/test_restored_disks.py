@@ -36,7 +36,7 @@ def led_by_1(entries: int = 10, **options) -> Stage:
 
 
 @pytest.mark.slow
-def test_rollback_simulation_covers_restores_with_and_without_divergence() -> None:
+def test_disk_rollback_simulation_produces_runs_with_and_without_log_divergence() -> None:
     totals = [simulate("rollback", seed).totals for seed in range(10)]
     restored = [each for each in totals if each["restores"]]
     assert any(each["diverged"] for each in restored)
@@ -124,7 +124,7 @@ def test_leader_survives_random_follower_replies(seed: int) -> None:
     assert leader.commit_index == last + 1
 
 
-def test_term_jumps_to_wall_clock_ms_only_if_the_candidate_saw_no_leader_since_restart() -> None:
+def test_candidate_uses_wall_clock_ms_as_its_term_only_if_it_saw_no_leader_since_its_restart() -> None:
     stage = led_by_1()
     stage.start(2)
     stage.remind(1, 2)

@@ -214,7 +214,7 @@ def test_io_error_during_snapshot_install_stops_the_member(stage: Stage) -> None
         pass_heartbeats(stage, 1)
 
 
-def test_paused_transfer_restarts_from_the_newest_snapshot(stage: Stage) -> None:
+def test_snapshot_transfer_paused_by_a_full_follower_disk_switches_to_the_newest_snapshot(stage: Stage) -> None:
     fill(stage.disks[BEHIND])
     pass_heartbeats(stage, 2)
     before = stage.journal(LEADER).checkpoint_index

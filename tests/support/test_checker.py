@@ -78,7 +78,7 @@ def test_message_with_an_ack_of_unknown_outcome_is_not_reported_as_lost() -> Non
     assert checked(history).is_clean
 
 
-def test_message_missing_from_an_undrained_queue_is_reported_as_stuck() -> None:
+def test_undelivered_message_is_reported_as_stuck_not_lost_if_the_queue_was_not_drained() -> None:
     history = clean_history()
     history.publishes.append(Publish("there still", "q", "p", 30, 30.1, OK))
     assert_only(checked(history, drained=False), "stuck")
@@ -180,7 +180,7 @@ def test_reordering_within_a_response_is_reported() -> None:
 
 
 @pytest.mark.parametrize("is_in_order", [True, False])
-def test_order_of_concurrent_publishes_is_checked_only_if_guaranteed(is_in_order: bool) -> None:
+def test_reordering_of_concurrent_publishes_is_reported_only_if_they_are_marked_as_ordered(is_in_order: bool) -> None:
     history = clean_history(2)
     for number in range(2):
         history.publishes[number] = replace(history.publishes[number], end=1.15, is_in_order=is_in_order)
@@ -197,7 +197,7 @@ def test_reordering_is_not_reported_after_a_lost_fetch_response() -> None:
     assert checked(history).is_clean
 
 
-def test_reordering_by_a_delayed_fetch_is_tolerated_until_the_fault_is_healed() -> None:
+def test_reordering_is_not_reported_if_a_timed_out_fetch_could_have_run_when_a_partition_healed() -> None:
     """A partitioned member forwarded the fetch after the partition healed, long after the client timed out."""
     history = clean_history()
     history.deliveries[10] = replace(history.deliveries[10], start=20.0, end=20.1)
@@ -221,17 +221,17 @@ def test_damaged_body_is_reported_as_corrupted() -> None:
     assert_only(checked(history), "corrupted")
 
 
-def test_unequal_states_are_reported_as_diverged() -> None:
+def test_different_member_state_digests_are_reported_as_diverged() -> None:
     report = check(clean_history(), drained=True, lease_s=LEASE_S, digests={1: "a", 2: "a", 3: "b"})
     assert_only(report, "diverged")
 
 
-def test_equal_states_are_not_reported() -> None:
+def test_equal_member_state_digests_are_not_a_violation() -> None:
     report = check(clean_history(), drained=True, lease_s=LEASE_S, digests={1: "a", 2: "a"})
     assert report.is_clean
 
 
-def test_bodies_carry_a_tag_and_detect_any_flipped_bit() -> None:
+def test_generated_message_body_round_trips_its_id_and_reveals_a_flipped_bit() -> None:
     for size in (0, 30, 100, 1024):
         body = build_body("w3-17", size)
         assert len(body) >= size
@@ -246,7 +246,7 @@ def test_bodies_carry_a_tag_and_detect_any_flipped_bit() -> None:
         body = bytearray(build_body("w3-17", 200))
 
 
-def test_longest_gap_is_measured_within_the_given_interval() -> None:
+def test_longest_time_without_a_confirmed_publish_is_measured_within_the_interval() -> None:
     history = clean_history(10)
     assert history.longest_gap_s(2.0, 5.5) == pytest.approx(1.0)
     assert history.longest_gap_s(2.0, 14.0) == pytest.approx(14.0 - 9.1)

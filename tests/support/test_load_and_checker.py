@@ -47,7 +47,7 @@ async def test_correct_broker_has_no_findings() -> None:
 
 
 @pytest.mark.parametrize("defect", DEFECTS)
-async def test_each_injected_defect_gives_its_own_finding(defect: str) -> None:
+async def test_checker_reports_the_matching_violation_for_each_injected_broker_defect(defect: str) -> None:
     assert defect in KINDS
     for seed in range(5, 15):  # some defects show only if two consumers meet, which the machine's speed decides
         report = await run_load(defect, seed)

@@ -116,7 +116,9 @@ async def test_other_errors_reach_the_application_immediately(script: Script, cl
     assert len(script.calls) == 1
 
 
-async def test_false_status_is_retried_until_attempts_run_out(script: Script, client: OldClient) -> None:
+async def test_publish_is_retried_up_to_the_attempt_limit_while_the_response_has_status_false(
+    script: Script, client: OldClient
+) -> None:
     script.false_answers = 2
     await client.submit_message("k", b"a")
     assert len(script.calls) == 3
@@ -138,9 +140,7 @@ async def connect_and_fetch(client: OldClient) -> list[tuple[bytes, bytes]]:
 
 
 @pytest.mark.parametrize("compression", [grpc.Compression.Gzip, grpc.Compression.NoCompression])
-async def test_compressed_response_fails_the_old_client_and_sets_the_compressed_flag(
-    script: Script, compression: grpc.Compression
-) -> None:
+async def test_old_client_fails_on_a_compressed_grpc_response(script: Script, compression: grpc.Compression) -> None:
     flagged = compression is not grpc.Compression.NoCompression
     add = partial(mq_pb2_grpc.add_MQEndpointsServicer_to_server, script)
     async with serving(add, compression=compression) as address:

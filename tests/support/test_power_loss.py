@@ -140,7 +140,7 @@ def test_unsynced_data_of_an_earlier_process_can_be_lost(shim: DiskShim) -> None
     assert contents(shim)["file"] == b"old" * 2000
 
 
-def test_faults_affect_only_their_target_files(shim: DiskShim) -> None:
+def test_injected_io_errors_affect_only_the_selected_files(shim: DiskShim) -> None:
     shim.fail(only="wanted", sync_error=errno.EIO, open_error=errno.EMFILE)
     result = run(
         shim,

@@ -137,7 +137,7 @@ def test_resource_costs_are_computed_per_delivered_message() -> None:
         flow_figures(counted | {"received": 0.0}, first, last)
 
 
-def test_paired_cpu_cost_ratios_compare_only_clusters_that_ran_concurrently() -> None:
+def test_cpu_cost_ratios_are_computed_within_each_run_not_across_runs() -> None:
     def run(*costs: float) -> paired.Figures:
         return {side: {"members_us": cost, "per_s": 1_000} for side, cost in zip(paired.SIDES, costs, strict=True)}
 
@@ -149,7 +149,7 @@ def test_paired_cpu_cost_ratios_compare_only_clusters_that_ran_concurrently() ->
     )
 
 
-def test_plans_refer_only_to_existing_scenarios_and_brokers() -> None:
+def test_benchmark_plans_refer_only_to_existing_scenarios_and_brokers() -> None:
     for part in (part for plan in plans.PLANS.values() for part in plan):
         assert set(part.brokers) <= set(plans.BROKERS)
         assert set(part.scenarios) <= {scenario.name for scenario in plans.SCENARIOS}
@@ -200,7 +200,7 @@ def test_updating_the_docs_inserts_every_table_and_keeps_the_prose(tmp_path: Pat
 
 
 @pytest.mark.usefixtures("pages")
-def test_docs_update_writes_the_worst_result_and_the_cores_rabbitmq_needs_to_match_sybline(tmp_path: Path) -> None:
+def test_generated_docs_state_the_worst_benchmark_result_and_a_cores_per_node_estimate(tmp_path: Path) -> None:
     rabbitmq, rows = Column("RabbitMQ 4", "peer"), flow_rows("20 queues")
     results = {(column, row): [6_000.0] for column in (OURS, OVER_AMQP, rabbitmq) for row in ROWS}
     page.update_docs(tmp_path, "a test.", ROWS, results | {(rabbitmq, rows["members_us"]): [4_500.0]})

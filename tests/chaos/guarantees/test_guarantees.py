@@ -54,7 +54,7 @@ def test_each_readme_guarantee_has_an_assertion_and_an_injected_violation() -> N
     assert set(rows) == set(GUARANTEES) == {name for name, _ in FORGED}
 
 
-def test_redeliveries_and_missing_unconfirmed_messages_violate_nothing() -> None:
+def test_redeliveries_and_loss_of_unconfirmed_messages_are_not_guarantee_violations() -> None:
     assert find_violations(CLEAN) == {}
 
 

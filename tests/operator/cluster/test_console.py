@@ -90,7 +90,7 @@ def test_a_deployment_with_the_selector_of_release_0_2_0_is_replaced() -> None:
     assert server.objects["Deployment"]["spec"]["selector"] == {"matchLabels": NAMES.console_selector}
 
 
-def test_api_rejection_sets_a_condition_only_if_the_console_is_enabled() -> None:
+def test_kubernetes_403_is_reported_as_a_console_failure_only_if_the_console_is_enabled() -> None:
     refused = keep(Server(403), enabled=True)
     assert refused.reason in REFUSALS
     assert [shown["type"] for shown in merge_conditions([refused], [], generation=1, now="now")] == ["Console"]

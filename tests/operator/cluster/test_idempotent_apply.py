@@ -43,7 +43,7 @@ def keep(server: Any, peer: Json) -> Json:
 
 @pytest.mark.parametrize("kind", ["podSelector", "namespaceSelector"])
 @pytest.mark.parametrize("selector", [{}, {"matchLabels": {}}, {"matchExpressions": []}])
-def test_match_all_selector_is_written_only_when_it_changes(kind: str, selector: Json) -> None:
+def test_network_policy_with_an_empty_selector_is_rewritten_only_after_drift(kind: str, selector: Json) -> None:
     server = Server()
     for _ in range(3):
         peer = keep(server, {kind: selector})

@@ -150,7 +150,7 @@ def test_config_map_contains_the_config_file() -> None:
     assert config_map(wanted(queues={"lease_s": 5}), "text")["data"][CONFIG_KEY] == "text"
 
 
-def test_max_state_version_causes_no_restart_and_works_with_older_members() -> None:
+def test_setting_max_state_version_changes_neither_the_pod_template_nor_the_main_config_file() -> None:
     held = desired.wanted(maxStateVersion=5)
     assert (workload.pod_template(held), written(held)) == (workload.pod_template(wanted()), written(wanted()))
     assert yaml.safe_load(config_map(held, "")["data"][f"{CONFIG_KEY}.optional"])["member"] == {"max_state_version": 5}

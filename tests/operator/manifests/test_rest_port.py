@@ -52,7 +52,7 @@ def test_only_clients_reach_the_rest_port() -> None:
     assert [rule.get("from") for rule in rules if {"protocol": "TCP", "port": REST_PORT} in rule["ports"]] == [[SHOP]]
 
 
-def test_network_policy_causes_no_restart_and_works_with_older_releases() -> None:
+def test_client_allow_list_changes_neither_the_pod_template_nor_listeners_in_the_main_config_file() -> None:
     closed = wanted(networkPolicy={"clients": [SHOP]})
     assert workload.pod_template(closed) == workload.pod_template(wanted())
     assert not {"listen", "rest"} & yaml.safe_load(settings_file(closed, starting_with=None, present="")).keys()

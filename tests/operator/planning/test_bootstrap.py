@@ -33,7 +33,7 @@ def test_bootstrapped_cluster_is_recorded_in_the_status(made_again: ObservedClus
     assert make_plan(GOAL, made_again).step == RecordFounding(77)
 
 
-def test_volume_of_a_removed_member_does_not_set_the_cluster_uid(made_again: ObservedCluster) -> None:
+def test_cluster_uid_is_not_adopted_from_the_leftover_volume_of_a_removed_member(made_again: ObservedCluster) -> None:
     """After scaling down, disks stay. The other disks may be deleted before the resource is made again."""
     no_leader = replace(made_again, membership=None)
     assert make_plan(GOAL, no_leader).step == RecordFounding(77)

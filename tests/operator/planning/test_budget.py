@@ -126,7 +126,7 @@ def test_two_member_cluster_allows_one_eviction() -> None:
     assert evictable(one_is_away, pdb_min_available(2, one_is_away) or 0) == 0
 
 
-def test_single_member_awaiting_peers_has_no_disruption_budget() -> None:
+def test_no_pdb_is_created_while_only_one_of_three_members_has_joined() -> None:
     assert pdb_min_available(3, members(1)) is None
 
 

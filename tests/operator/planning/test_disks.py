@@ -145,7 +145,7 @@ def test_blocked_volume_expansion_is_reported_and_does_not_block_scaling_or_roll
     assert {each.asked_gib for each in world.claims.values()} == {10}
 
 
-def test_failed_expansion_can_be_reverted() -> None:
+def test_failed_volume_expansion_can_be_reverted_to_the_previous_size() -> None:
     """The CRD allows shrinking the request to the size in the status."""
     world, before, mistyped = World("a"), Goal(3, "a"), Goal(3, "a", storage_size="100Gi")
     settle(world, before)

@@ -73,7 +73,7 @@ def test_clients_are_admitted_once_a_majority_of_the_replicas_are_voters() -> No
     assert may_accept_clients(3, replace(world.observe(), was_open=False))
 
 
-def test_new_cluster_that_is_scaled_down_accepts_messages_with_fewer_voters() -> None:
+def test_scaling_a_new_cluster_down_to_one_lifts_the_minimum_voter_count_for_publishes() -> None:
     seen = replace(founded_alone().observe(), was_open=False)
     assert seen.membership is not None
     waits = replace(seen, membership=replace(seen.membership, voters_awaited=2))
@@ -103,7 +103,9 @@ def test_client_service_selects_pods_only_once_a_majority_have_become_voters(
     assert kube.objects[SERVICE]["spec"]["selector"] == NAMES.selector
 
 
-def test_cluster_stays_reachable_during_an_operator_upgrade(kube: Kube, see: Callable[[ObservedCluster], None]) -> None:
+def test_client_service_keeps_its_selector_if_an_earlier_operator_reported_the_cluster_as_available(
+    kube: Kube, see: Callable[[ObservedCluster], None]
+) -> None:
     told = {"type": "Available", "status": "True", "reason": "Serving", "lastTransitionTime": "2026-01-01T00:00:00Z"}
     kube.objects[CLUSTER]["status"] = {"clusterUid": "77", "conditions": [told]}
     see(replace(founded_alone().observe(), membership=None))
@@ -157,7 +159,7 @@ def test_status_reports_tolerated_node_and_disk_failures(seen: ObservedCluster, 
     st.integers(0, 7),
     st.sets(st.integers(0, 6)),
 )
-def test_reported_failure_tolerance_always_leaves_a_quorum(
+def test_losing_as_many_nodes_or_disks_as_the_reported_fault_tolerance_leaves_a_quorum(
     nodes: list[int], down: int, lagging: int, lost: set[int]
 ) -> None:
     down = min(down, len(nodes))

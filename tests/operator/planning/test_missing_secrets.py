@@ -45,7 +45,7 @@ def test_quorum_recovery_does_not_start_while_the_peer_secret_is_missing(settled
     assert await_secrets(begins, [], settled) == begins
 
 
-def test_missing_peer_secret_message_advises_pod_deletion_only_for_a_sole_pod_with_an_intact_pvc(
+def test_pod_deletion_is_advised_for_a_missing_peer_secret_only_with_a_single_pod_and_an_intact_pvc(
     settled: ObservedCluster,
 ) -> None:
     alone = replace(settled, pods=settled.pods[:1])

@@ -24,7 +24,7 @@ def test_a_member_that_lost_its_disk_is_replaced_by_a_new_one() -> None:
     assert lost not in {member.id for member in world.members}
 
 
-def test_changed_member_address_is_restored() -> None:
+def test_wrong_member_address_in_the_raft_membership_is_corrected() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.lead_astray(1)
@@ -32,7 +32,7 @@ def test_changed_member_address_is_restored() -> None:
     assert step == UpdateMember(world.disks[1], NAMES.pod(1), world.version - 1)
 
 
-def test_member_address_is_restored_only_after_another_member_stops_using_it() -> None:
+def test_wrong_member_address_is_corrected_only_once_no_other_member_has_the_correct_address() -> None:
     world, goal = World("a"), Goal(5, "a")
     settle(world, goal)
     world.lead_astray(1)
@@ -97,7 +97,7 @@ def test_member_on_a_restored_volume_is_not_replaced_until_the_previously_remove
     assert f"{last} starts" in plan.waiting
 
 
-def test_single_member_keeps_its_restored_volume() -> None:
+def test_only_member_of_a_cluster_is_not_replaced_when_its_volume_is_restored_from_a_copy() -> None:
     world = World("a")
     settle(world, Goal(1, "a"))
     world.copy_disk(0)

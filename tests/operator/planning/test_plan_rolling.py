@@ -301,7 +301,7 @@ def test_unreachable_pod_left_by_a_scale_down_does_not_block_the_rollout() -> No
 
 
 @pytest.mark.parametrize("template", ["bad", "ends", "mute"])
-def test_last_running_member_of_two_does_not_get_a_broken_template(template: str) -> None:
+def test_rollout_of_a_broken_pod_template_stops_after_the_first_of_two_members(template: str) -> None:
     """The running member may be needed as the sole survivor."""
     world = World("a")
     settle(world, Goal(2, "a"))
@@ -342,7 +342,7 @@ def test_scale_down_to_one_updates_the_lagging_remaining_member_first() -> None:
     settle(world, Goal(1, "b"))
 
 
-def test_leadership_is_not_transferred_while_no_member_may_stop() -> None:
+def test_leadership_is_not_transferred_while_the_member_removal_of_a_scale_down_is_blocked() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.starved = {(1, "b")}

@@ -39,7 +39,7 @@ def test_first_pod_bootstraps_and_the_others_join() -> None:
 
 
 @pytest.mark.parametrize("replicas", [3, 5])
-def test_single_member_promotes_learners_only_when_two_have_caught_up(replicas: int) -> None:
+def test_scale_up_from_one_member_promotes_no_learner_until_two_learners_have_caught_up(replicas: int) -> None:
     world = World("a")
     settle(world, Goal(1, "a"))
     while len(world.voters()) < 3:

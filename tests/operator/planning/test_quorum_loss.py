@@ -91,7 +91,7 @@ def test_deleted_pods_are_recreated_even_if_no_leader_was_ever_seen(replicas: in
     assert len(world.voters()) == 3
 
 
-def test_tie_between_survivors_prefers_a_volume_that_is_not_terminating() -> None:
+def test_recovery_suggestion_prefers_the_survivor_whose_pvc_is_not_terminating_if_logs_are_equal() -> None:
     world = lost(2, 3, 4, replicas=5)
     world.delete_claim(1)
     assert request_of(world).startswith("orders-0/")
@@ -207,7 +207,7 @@ def test_recovery_is_not_suggested_if_members_belong_to_different_clusters() -> 
     assert "different clusters" in loss.text
 
 
-def test_status_is_stable_while_nothing_changes() -> None:
+def test_quorum_loss_status_does_not_change_merely_because_time_passes() -> None:
     world = lost(1, 2)
     before = (facts(world), recovery.recovery_status(world.observe()))
     world.wait(1_000.0)

@@ -249,7 +249,7 @@ def test_recovery_is_not_suggested_while_a_member_with_a_possibly_newer_log_is_s
 
 
 @pytest.mark.parametrize("make", [lambda: lost(2, 3, 4, replicas=5), _with_more_on_a_silent_node])
-def test_recovery_is_cancelled_if_survivor_pvc_is_deleted_and_an_equally_current_member_returns(
+def test_recovery_is_cancelled_if_the_survivors_pvc_is_deleted_and_an_equally_up_to_date_member_returns(
     make: Callable[[], LostWorld],
 ) -> None:
     world = make()

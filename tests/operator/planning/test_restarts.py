@@ -235,7 +235,7 @@ def test_second_operator_upgrade_needs_approval_despite_a_no_op_spec_change(monk
     assert (found.cause, found.may_restart) == (RestartCause.OPERATOR, False)
 
 
-def test_new_cluster_picks_up_a_corrected_default_image() -> None:
+def test_corrected_default_image_may_be_applied_without_approval_before_the_cluster_has_bootstrapped() -> None:
     unfounded = replace(running(wanted("sybline:mistyped")), bootstrapped_uid=0)
     found = assess_restart(wish(wanted("sybline:1")), unfounded, Restarts(), approved_with="", now=NOON)
     assert found is not None
@@ -330,7 +330,7 @@ def test_started_rollout_pauses_outside_the_maintenance_window() -> None:
     assert not waiting.may_restart
 
 
-def test_restart_is_attributed_to_the_spec_if_the_template_lacks_the_annotation_listing_its_inputs() -> None:
+def test_pending_restart_is_attributed_to_a_spec_change_if_the_pod_template_has_no_summary_annotation() -> None:
     seen = running(wanted())
     assert seen.workload is not None
     silent = replace(seen, workload=replace(seen.workload, made_of=""))
@@ -387,7 +387,7 @@ def test_every_template_change_caused_by_the_spec_is_listed_in_the_pending_resta
     assert pending(before, after).changes not in ((), ("the operator's own part of the pod template",))
 
 
-def test_annotation_listing_the_template_inputs_round_trips_and_does_not_affect_the_template_hash() -> None:
+def test_pod_template_summary_annotation_round_trips_and_does_not_affect_the_template_hash() -> None:
     template = workload.pod_template(wanted())
     text = template["metadata"]["annotations"][MADE_OF_ANNOTATION]
     assert read_template_summary(text) == wish(wanted()).made_of

@@ -211,7 +211,7 @@ def test_kopf_failure_exits_the_process_even_if_shutdown_hangs(stub: WatchedStub
     assert done.returncode == handlers.STUCK
 
 
-async def test_child_event_for_an_unknown_cluster_causes_no_reconcile() -> None:
+async def test_watch_event_for_a_child_object_of_an_unknown_cluster_causes_no_reconcile() -> None:
     reconciled: list[str] = []
     rounds = ReconcileQueue(lambda _, name: reconciled.append(name), Metrics())
     for name in ("", "orders"):

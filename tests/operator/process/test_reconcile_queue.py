@@ -143,7 +143,7 @@ async def test_nonexistent_cluster_leaves_the_reconcile_queue_until_it_is_added_
     assert ("here", "ghost") in queue.ages_s()
 
 
-async def test_empty_reconcile_queue_reports_zero_age(queue: ReconcileQueue) -> None:
+async def test_time_since_the_last_successful_reconcile_is_zero_for_an_empty_queue(queue: ReconcileQueue) -> None:
     assert queue.age_s() == 0.0
 
 

@@ -83,7 +83,7 @@ def test_pepper_secret_may_be_added_after_creation() -> None:
     assert not [rule for rule in rules if "pepper" in rule["rule"]]
 
 
-def test_minimum_certificate_renewal_lead_time_exceeds_reconcile_interval_plus_client_grace_period() -> None:
+def test_minimum_renew_before_exceeds_the_reconcile_interval_plus_the_time_clients_get_to_trust_a_new_ca() -> None:
     rules = SCHEMA["properties"]["spec"]["properties"]["tls"]["x-kubernetes-validations"]
     floor = re.compile(r"duration\(self\.renewBefore\) >= duration\('(\d+)m'\)")
     [minutes] = [int(m[1]) for rule in rules if (m := floor.fullmatch(rule["rule"]))]

@@ -85,7 +85,9 @@ async def test_scaler_is_active_above_the_activation_target(
 
 
 @pytest.mark.parametrize("method", ["IsActive", "GetMetrics"])
-async def test_unreachable_cluster_fails_the_metric_but_still_reports_the_target(scaler: Scaler, method: str) -> None:
+async def test_scaler_returns_unavailable_for_an_unreachable_cluster_but_still_serves_the_metric_spec(
+    scaler: Scaler, method: str
+) -> None:
     scaler.backlog = None
     with pytest.raises(grpc.aio.AioRpcError) as raised:
         await scaler.call(method, reference())

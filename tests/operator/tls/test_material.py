@@ -229,7 +229,7 @@ def test_user_ca_may_have_a_key_type_that_members_do_not_support() -> None:
         (terms(), 1_000, False, False, (True, True)),  # the CA ended
     ],
 )
-def test_renewal_is_due_by_age_changed_settings_or_request(
+def test_certificate_renewal_is_triggered_by_age_or_by_changed_settings_or_on_request(
     changed: CertificateParameters, hours: int, asked: bool, settled: bool, due: tuple[bool, bool]
 ) -> None:
     authority = make_authority(terms(), NOW)

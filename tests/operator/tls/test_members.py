@@ -175,7 +175,7 @@ def test_queue_name_cannot_inject_metric_lines() -> None:
     assert seen.shown == {serves.leaf}
 
 
-def test_metrics_without_certificates_give_no_trusted_ca() -> None:
+def test_probe_reports_no_trusted_ca_if_the_member_exports_no_certificate_metrics() -> None:
     serves = material(OLD)
     with member(serves, "sybline_raft_term 3\n") as address:
         seen = probe(serves).probe_all({"orders-0": address})["orders-0"]

@@ -21,7 +21,7 @@ def time_out(monkeypatch: pytest.MonkeyPatch, *methods: str) -> set[str]:
     return slow
 
 
-async def test_user_secret_is_not_created_while_bindings_are_pending_but_rejected_bindings_do_not_block_it(
+async def test_credentials_secret_waits_for_pending_bindings_but_not_for_rejected_bindings(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     slow = time_out(monkeypatch, "Exchanges.Bind")

@@ -63,7 +63,9 @@ async def test_existing_queue_is_adopted_with_its_messages_unless_its_options_co
     assert (world.reason(path), world.status(path)["backlog"], "Adopted" in world.events()) == ("Applied", 1, True)
 
 
-async def test_duplicate_resource_never_deletes_the_queue_and_adopts_it_once_the_owner_is_deleted(world: World) -> None:
+async def test_second_resource_for_the_same_queue_cannot_delete_it_and_adopts_it_once_the_first_is_deleted(
+    world: World,
+) -> None:
     first = world.queue("orders", onDelete="Delete")
     second = world.queue("a-rival", name=QUEUE, onDelete="Delete")
     await world.settle()
@@ -89,7 +91,7 @@ async def test_duplicate_resource_never_deletes_the_queue_and_adopts_it_once_the
         ("Retain", "Delete", True, False, False),
     ],
 )
-async def test_delete_policy_removes_a_nonempty_queue_only_if_the_operator_saw_the_resource_deletion(
+async def test_on_delete_setting_removes_a_nonempty_queue_only_if_the_operator_received_the_deletion_event(
     world: World, recorded: str, final: str, *, is_seen: bool, full_stays: bool, empty_stays: bool
 ) -> None:
     for name in ("full", "empty"):
@@ -109,7 +111,9 @@ async def test_delete_policy_removes_a_nonempty_queue_only_if_the_operator_saw_t
     assert await world.settle() is None, "nothing is left to manage"
 
 
-async def test_restored_queue_and_user_without_resources_are_not_deleted(world: World) -> None:
+async def test_queue_and_user_restored_from_backup_are_kept_although_their_custom_resources_are_gone(
+    world: World,
+) -> None:
     paths = world.queue("orders", onDelete="Delete"), world.user("app")
     await world.settle()
     for path in paths:

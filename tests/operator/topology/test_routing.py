@@ -79,7 +79,7 @@ async def test_existing_exchange_is_adopted_only_if_its_type_matches(world: Worl
     )
 
 
-async def test_duplicate_resource_never_deletes_the_exchange_and_adopts_it_once_the_owner_is_deleted(
+async def test_second_resource_for_the_same_exchange_cannot_delete_it_and_adopts_it_once_the_first_is_deleted(
     world: World,
 ) -> None:
     first = world.exchange("events", onDelete="Delete")
@@ -104,7 +104,7 @@ async def test_duplicate_resource_never_deletes_the_exchange_and_adopts_it_once_
         ("Delete", False, True, False),
     ],
 )
-async def test_exchange_with_bindings_is_deleted_only_if_the_operator_saw_the_resource_deletion(
+async def test_exchange_with_bindings_is_kept_if_the_operator_missed_the_deletion_event_of_its_custom_resource(
     world: World, policy: str, *, is_seen: bool, stays: bool, stays_if_empty: bool
 ) -> None:
     world.queue("orders")
@@ -229,7 +229,9 @@ async def test_narrowed_tenant_prefix_is_enforced_even_while_the_spec_is_invalid
     assert (world.reason(path), (await exchange(world)).alternate) == ("InvalidSpec", "")
 
 
-async def test_only_a_permanent_rejection_is_marked_stalled(world: World) -> None:
+async def test_stalled_condition_is_set_for_an_invalid_spec_but_not_for_a_binding_whose_exchange_is_missing(
+    world: World,
+) -> None:
     world.set_cluster(tenants=WHOLE)
     world.queue("orders")
     paths = [

@@ -29,7 +29,9 @@ def declare(world: World, state: dict[str, Any]) -> set[str]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
-async def test_reconcile_loses_no_message_that_both_old_and_new_specs_would_keep(world: World, seed: int) -> None:
+async def test_no_intermediate_step_of_a_topology_change_drops_messages_that_both_old_and_new_topology_keep(
+    world: World, seed: int
+) -> None:
     rng = random.Random(seed)
     world.set_cluster(tenants=[{"namespace": "shop", "prefix": ""}])
     old = declare(world, random_state(rng))

@@ -66,7 +66,7 @@ async def test_user_is_deleted_despite_manual_changes(world: World, case: str) -
     assert await find(world) is not None, "a later user of this name is another one"
 
 
-async def test_a_resource_that_was_never_applied_deletes_no_user(world: World) -> None:
+async def test_deleting_a_user_resource_that_was_never_applied_keeps_the_existing_broker_user(world: World) -> None:
     await world.api.add_user(USER, "ROOT")
     path = world.user("app")
     await world.settle()

@@ -220,7 +220,9 @@ async def test_backup_restore_does_not_reenable_revoked_credentials(world: World
     assert await accepts(world, current), "later rotations have their grace period"
 
 
-async def test_user_resource_applies_after_the_user_was_manually_enabled_between_two_restores(world: World) -> None:
+async def test_user_resource_is_applied_if_the_deny_role_was_removed_manually_between_two_backup_restores(
+    world: World,
+) -> None:
     tenants = [{"namespace": "shop", "prefix": "shop."}]
     path = world.user("app")
     await world.settle()

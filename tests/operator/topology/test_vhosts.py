@@ -86,7 +86,9 @@ async def test_scaler_reads_a_queue_backlog_only_in_a_vhost_granted_to_the_tenan
         await asyncio.to_thread(backlogs.close)
 
 
-async def test_a_resource_declares_a_stream_and_the_scaler_reads_the_lag_of_its_reader(tenant: World) -> None:
+async def test_queue_resource_declares_a_stream_and_the_scaler_reports_the_lag_of_each_named_consumer(
+    tenant: World,
+) -> None:
     tenant.queue("events", name="events", vhost=SHOP, type="stream", retention="7d", retentionBytes="1Gi")
     await tenant.settle()
     await tenant.assert_at_rest()
@@ -163,7 +165,7 @@ async def test_a_tenant_cannot_adopt_a_user_of_another_vhost(tenant: World) -> N
     assert await roles(tenant, name="billing") == ["CONSUMER"]
 
 
-async def test_role_assigned_manually_in_another_vhost_is_removed_unless_it_is_deny(tenant: World) -> None:
+async def test_manually_assigned_role_in_another_vhost_is_removed_except_for_the_deny_role(tenant: World) -> None:
     path = tenant.user("app", vhost=SHOP)
     await tenant.settle()
     await tenant.call("Accounts.AssignRole", accounts_pb2.AssignRoleRequest(username=USER, role="ADMIN"))
@@ -200,7 +202,7 @@ async def test_user_has_vhost_roles_only_while_its_tenant_is_granted_that_vhost(
 
 
 @pytest.mark.parametrize("is_held_by_broker", [True, False], ids=["restore", "recovery"])
-async def test_restored_user_without_a_resource_is_disabled_and_gains_no_access_to_other_vhosts(
+async def test_user_restored_from_backup_is_disabled_in_its_vhost_until_its_custom_resource_is_recreated(
     tenant: World, *, is_held_by_broker: bool
 ) -> None:
     path = tenant.user("app", vhost=SHOP, publish=["*"])
@@ -225,7 +227,7 @@ async def test_restored_user_without_a_resource_is_disabled_and_gains_no_access_
         ("Delete", False, True, True),
     ],
 )
-async def test_delete_policy_removes_a_nonempty_vhost_only_if_the_operator_saw_the_resource_deletion(
+async def test_on_delete_setting_removes_a_nonempty_vhost_only_if_the_operator_received_the_deletion_event(
     world: World, policy: str, *, is_seen: bool, stays: bool, stays_if_empty: bool
 ) -> None:
     path = world.vhost("shop", onDelete=policy)
