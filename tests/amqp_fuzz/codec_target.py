@@ -7,7 +7,7 @@ from sybline.amqp_codec.fields import MalformedData, decode_table, split_table
 from sybline.amqp_codec.frames import CONTENT_HEAD
 from sybline.amqp_codec.method_codec import decode_method, encode_method
 from sybline.amqp_codec.properties import join_properties, split_properties
-from sybline.service.amqp_model.messages import amend_properties
+from sybline.service.amqp_model.messages import add_delivery_metadata
 from sybline.service.header_sets import amqp_header_set, read_header_set, read_properties
 from sybline.state_machine.declared import arguments
 from sybline.state_machine.queues.dead_lettering.deaths import EXPIRED, DeadLetterInfo
@@ -74,7 +74,7 @@ def _refuse_constant(name: str) -> None:
 
 
 def _check_amended(properties: bytes, own: dict[str, bytes]) -> None:
-    amended = amend_properties(properties, 3, 2, DEATH, ("x", "key"), lambda log_ms: log_ms)
+    amended = add_delivery_metadata(properties, 3, 2, DEATH, ("x", "key"), lambda log_ms: log_ms)
     encoded = split_properties(amended)["headers"]
     table, entries = decode_table(encoded), split_table(encoded)
     assert (table["x-death"][0]["queue"], table["x-delivery-count"]) == ("q", 2)

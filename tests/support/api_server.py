@@ -17,10 +17,10 @@ from sybline.auth.throttle import LoginThrottle
 from sybline.config import validate_settings_tree
 from sybline.config.common import EffectiveSettings
 from sybline.config.login_settings import load_token_verifier
-from sybline.delivery.in_flight import InFlight
+from sybline.delivery.in_flight import InFlightMemory
 from sybline.delivery.polls import RecentPolls
 from sybline.service.context import ApiContext, MemberHealthInfo
-from sybline.service.stored_sessions import StoredSessions
+from sybline.service.stored_sessions import ExternalStoreSessions
 from sybline.state_machine import versions
 from sybline.state_machine.commands import AssignRole, BootstrapAdmin, Caller, CreateUser, OpenSession, RaiseVersion
 from sybline.state_machine.replies import Done, SessionOpened
@@ -121,7 +121,7 @@ class Api:
             stored_sessions=self.stored,
             tokens=load_token_verifier(self.settings, self.clock),
             body_bytes_max=body_bytes_max,
-            in_flight=InFlight(budget or MemoryBudget()),
+            in_flight=InFlightMemory(budget or MemoryBudget()),
         )
         self.admin = Caller(ADMIN, consumer_named("admin of the test"))
         self.ended_because: list[str] = []  # a member would have ended its process
@@ -136,8 +136,8 @@ class Api:
             die=self.ended_because.append,
         )
 
-    def _keep_sessions(self, options: StoreOptions, cluster_id: str) -> StoredSessions:
-        return StoredSessions(
+    def _keep_sessions(self, options: StoreOptions, cluster_id: str) -> ExternalStoreSessions:
+        return ExternalStoreSessions(
             SessionStore(options),
             log=self.log,
             machine=lambda: self.log.machine,

@@ -73,7 +73,7 @@ class Worker:
         self.received: list[int] = []
 
     def on_change(self) -> None:
-        while deliveries := self.consumer.take_lease():
+        while deliveries := self.consumer.take_pending_deliveries():
             positions = [each.position + number for each in deliveries for number in range(each.count)]
             self.received += positions
             self.consumer.sent(0, 0)

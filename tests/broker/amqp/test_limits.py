@@ -138,7 +138,7 @@ async def test_reading_pauses_when_too_many_requests_wait_for_a_slow_commit(amqp
     amqp.api.log.released.clear()
     channel.send("queue.declare", queue="new")
     channel.client.write(method_frame(1, "basic.cancel", consumer_tag="t" * 255) * 40_000)
-    await wait_for(lambda: served.wire.is_paused_by_member, what="reading stops")
+    await wait_for(lambda: served.wire.is_reading_paused_by_broker, what="reading stops")
     assert served.intake.waiting_bytes < SHARE // 2 + 2 * READ
     served.client.fail(connection.no_leader_error())  # Answering them all would only take time.
 
@@ -202,7 +202,7 @@ async def test_incomplete_large_message_loses_its_memory_reservation_at_the_dead
     await wait_for(lambda: all(member_side(amqp, each).intake.incomplete_bytes == MIB for each in stalled), what="read")
     waiting, small = await amqp.channel(), await amqp.channel()
     waiting.publish("q", bytes(2 * MIB))
-    await wait_for(lambda: member_side(amqp, waiting).wire.is_paused_by_member, what="the third has no share")
+    await wait_for(lambda: member_side(amqp, waiting).wire.is_reading_paused_by_broker, what="the third has no share")
     small.publish("q", b"small")
     assert (await small.call("basic.get", queue="q", no_ack=True)).body == b"small"
     assert member_side(amqp, waiting).intake.incomplete_bytes <= limits.LARGE_ANSWER_BYTES + READ
@@ -236,7 +236,7 @@ async def test_client_with_continuous_partial_uploads_does_not_starve_others(amq
     beside = [await each.client.channel() for each in holders]
     waiting = await amqp.channel()
     waiting.publish("q", bytes(2 * MIB))
-    await wait_for(lambda: member_side(amqp, waiting).wire.is_paused_by_member, what="the third has no share")
+    await wait_for(lambda: member_side(amqp, waiting).wire.is_reading_paused_by_broker, what="the third has no share")
     amqp.api.clock.now_s += limits.AMQP_UPLOAD_S_MAX - 1
     beside[0].publish("q", b"small")
     await wait_for(lambda: ready(amqp) == 2, what="the third has had its turn", deadline_s=10)

@@ -9,7 +9,7 @@ from sybline import limits
 from sybline.api.messaging import publish_options
 from sybline.api.messaging.publish_frame import RejectedMessages
 from sybline.api.messaging.publish_outcome import find_rejected_and_skipped
-from sybline.delivery.scheduler import ready_runs
+from sybline.delivery.scheduler import ready_counts_by_destination
 from sybline.service.validation import invalid
 from sybline.state_machine import versions
 from sybline.state_machine.commands import (
@@ -197,4 +197,4 @@ def test_ready_messages_of_a_publish_are_counted_by_routing_key_and_exchange_exc
     command = EnqueueFrame(
         Caller("u", b""), ("k", "k"), runs, memoryview(b""), exchanges=("", "e"), delivery_options=marks
     )
-    assert ready_runs(command) == [(("k", ""), 2), (("k", "e"), 3), (("k", "e"), 0), (("k", ""), 0)]
+    assert ready_counts_by_destination(command) == [(("k", ""), 2), (("k", "e"), 3), (("k", "e"), 0), (("k", ""), 0)]

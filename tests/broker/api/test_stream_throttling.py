@@ -18,7 +18,7 @@ async def test_throttled_reader_advances_at_least_as_fast_as_its_stream_grows(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     turns = api.server.services.streams.turns
-    monkeypatch.setattr(turns, "_has_contention", lambda: True)
+    monkeypatch.setattr(turns, "_are_other_clients_committing", lambda: True)
     monkeypatch.setattr(module, "_SHARE", 1e-9)  # A rest lasts until the test ends it.
     monkeypatch.setattr(module, "_WINDOW_S", 600)
 

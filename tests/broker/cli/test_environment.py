@@ -8,7 +8,7 @@ import pytest
 import sybline
 from sybline.cli.connection import find_local_member
 from sybline.cli.main import main
-from sybline.config.settings import KEYS, variable_of
+from sybline.config.settings import KEYS, environment_variable_of
 from tests.support.api_server import Api, serving_api
 from tests.support.certificates import Authority, server_credentials
 
@@ -68,5 +68,5 @@ def test_invalid_sybline_url_or_syb_ca_is_named_in_the_error(
 def test_local_member_detection_ignores_unrelated_environment_variables() -> None:
     unrelated = ("SYBLINE_AMQP", "SYBLINE_VERSION", "SYBLINE_SERVICE_HOST", "SERVER_PORTAL")
     assert find_local_member(dict.fromkeys(unrelated, "1")) == (None, "")
-    for name in {key.name.partition(".")[0]: variable_of(key.name) for key in KEYS.values()}.values():
+    for name in {key.name.partition(".")[0]: environment_variable_of(key.name) for key in KEYS.values()}.values():
         assert any(find_local_member({name: "1"})), name

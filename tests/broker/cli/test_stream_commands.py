@@ -81,12 +81,12 @@ async def test_shortened_retention_deletes_messages_only_after_a_grace_period_or
     await typed("queues update s --retention 1d")
     assert "deletes 2 messages within 10 min" in (await typed("queues update s --retention 15s"))[1]
     api.log.advance(599)
-    await api.server.services.streams.end_grace_periods(is_disk_low=False)
+    await api.server.services.streams.end_retention_grace_periods(is_disk_low=False)
     assert scrape(api)['sybline_stream_pending_deletion_messages{queue="s"}'] == 3
     if ending == "administrator":
         assert await typed("queues trim s --yes") == (0, "3 messages deleted")
     api.log.advance(ending == "time")
-    await api.server.services.streams.end_grace_periods(is_disk_low=ending == "disk")
+    await api.server.services.streams.end_retention_grace_periods(is_disk_low=ending == "disk")
     api.log.advance(0)
     assert scrape(api)['sybline_stream_messages{queue="s"}'] == 0
 

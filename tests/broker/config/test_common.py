@@ -36,8 +36,8 @@ def test_leaders_config_values_apply_cluster_wide_unless_an_administrator_overri
     assert (leader.settings.lease_ms(), follower.settings.lease_ms()) == (60_000, 7_000), "nothing is adopted yet"
 
     def lead(member: Member) -> None:
-        replicas.apply(AdoptSettings(member.settings.values_to_adopt()))
-        assert member.settings.values_to_adopt() == ()
+        replicas.apply(AdoptSettings(member.settings.local_values_to_replicate()))
+        assert member.settings.local_values_to_replicate() == ()
 
     def leases() -> set[int]:
         return {leader.settings.lease_ms(), follower.settings.lease_ms()}
@@ -59,7 +59,7 @@ def test_member_reports_local_settings_overridden_by_the_cluster_and_suggests_a_
     replicas = Replicas()
     leader, follower = Member(replicas, lease_s=60), Member(replicas, lease_s=7)
     assert follower.settings.differences(leads=False) == ()
-    replicas.apply(AdoptSettings(leader.settings.values_to_adopt()))
+    replicas.apply(AdoptSettings(leader.settings.local_values_to_replicate()))
     (text,) = follower.settings.differences(leads=False)
     assert text.startswith("queues.lease_s: 7 here, 60 in the cluster")
     assert "`sybline settings set queues.lease_s=7`" in text

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from sybline.client.environment import URL_VARIABLE
 from sybline.config import ConfigError, LoadedSettings, load_settings
 from sybline.config.compat.original_names import NAMES
-from sybline.config.settings import KEYS, show_setting, value_of
+from sybline.config.settings import KEYS, format_setting_value, value_of
 
 ENOUGH = {"SYBLINE_MEMBER__BOOTSTRAP": "true", "RAFT_NODE_ID": "3", "SYBLINE_ADMIN_PASSWORD": "password"}
 WITH_PEERS = {**ENOUGH, "NODES": "1,2", "ADDRESSES": "one:1111,two", "CLUSTER_SECRET": "s"}
@@ -217,7 +217,7 @@ def test_every_setting_loads_from_environment_and_file_and_non_secrets_from_flag
     loads = [load_settings(None, {**needed, KEYS[key].environment_name: value}), load_settings(path, needed)]
     if not KEYS[key].is_secret:
         loads.append(load_settings(None, needed, {key: value}))
-    assert [show_setting(value_of(each.settings, key)) for each in loads] == [shown] * len(loads)
+    assert [format_setting_value(value_of(each.settings, key)) for each in loads] == [shown] * len(loads)
 
 
 def test_all_errors_are_reported_together_with_key_value_and_allowed_range(tmp_path: Path) -> None:

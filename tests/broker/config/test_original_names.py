@@ -10,7 +10,7 @@ from sybline.config import ConfigError, LoadedSettings, load_settings
 from sybline.config.compat.original_names import ALIASES, NAMES, NEVER_READ, REDIS_ALIASES, WITHOUT_EFFECT
 from sybline.config.loader import PLAIN_TEXT_WARNING
 from sybline.config.redis_options import store_options
-from sybline.config.settings import show_setting, value_of
+from sybline.config.settings import format_setting_value, value_of
 
 ENOUGH = {"RAFT_NODE_ID": "1", "SYBLINE_ADMIN_PASSWORD": "password"}
 POD = {
@@ -76,7 +76,7 @@ def test_supported_legacy_variable_sets_its_key(name: str, key: str, tmp_path: P
     if name == "SYBLINE_ADMIN_PASSWORD_FILE":
         del environment["SYBLINE_ADMIN_PASSWORD"]
     loaded = load(environment)
-    assert show_setting(value_of(loaded.settings, key)) == shown
+    assert format_setting_value(value_of(loaded.settings, key)) == shown
     assert loaded.names[key] == name
     assert loaded.warnings == (() if name == "TLS_ENABLED" else (PLAIN_TEXT_WARNING,))
 

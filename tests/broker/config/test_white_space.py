@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from sybline.config import KEYS, ConfigError, LoadedSettings, load_settings
-from sybline.config.settings import show_setting, value_of
+from sybline.config.settings import format_setting_value, value_of
 from sybline.util.text import trim_path
 
 ENOUGH = {"RAFT_NODE_ID": "1", "SYBLINE_ADMIN_PASSWORD": "password"}
@@ -29,7 +29,7 @@ def test_every_source_drops_whitespace_around_a_value(key: str, tmp_path: Path) 
         load_settings(None, {**needed, KEYS[key].environment_name: text}),
         load_settings(None, needed, {key: text}),
     ]
-    assert [show_setting(value_of(each.settings, key)) for each in loads] == [value] * 3
+    assert [format_setting_value(value_of(each.settings, key)) for each in loads] == [value] * 3
 
 
 def test_secret_is_read_identically_from_every_source(tmp_path: Path) -> None:

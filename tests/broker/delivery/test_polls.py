@@ -3,7 +3,13 @@
 import pytest
 
 from sybline import limits
-from sybline.delivery.polls import PollReports, RecentPolls, encode_poll_note, encode_poll_query_note, has_other_poller
+from sybline.delivery.polls import (
+    PollReportThrottle,
+    RecentPolls,
+    encode_poll_note,
+    encode_poll_query_note,
+    has_other_poller,
+)
 from tests.support.manual_clock import ManualClock
 
 ONE, TWO, THREE = (name.ljust(16, b".") for name in (b"one", b"two", b"three"))
@@ -70,7 +76,7 @@ def test_poll_records_are_bounded(polls: RecentPolls) -> None:
 
 
 def test_poller_is_reported_immediately_and_then_periodically(clock: ManualClock) -> None:
-    reports = PollReports(clock)
+    reports = PollReportThrottle(clock)
     assert reports.is_due("q", ONE, 1)
     assert not reports.is_due("q", ONE, 1)
     assert reports.is_due("q", TWO, 1)
@@ -80,7 +86,7 @@ def test_poller_is_reported_immediately_and_then_periodically(clock: ManualClock
 
 
 def test_pollers_are_reported_again_to_a_new_leader(clock: ManualClock) -> None:
-    reports = PollReports(clock)
+    reports = PollReportThrottle(clock)
     assert reports.is_due("q", ONE, 1)
     assert reports.is_due("q", ONE, 2)
     assert not reports.is_due("q", ONE, 2)
@@ -90,7 +96,7 @@ def test_poll_report_cache_evicts_its_oldest_entry_at_the_limit(
     clock: ManualClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "POLL_REPORTS_MAX", 2)
-    reports = PollReports(clock)
+    reports = PollReportThrottle(clock)
     for queue in ("a", "b", "c"):
         assert reports.is_due(queue, ONE, 1)
     assert not reports.is_due("c", ONE, 1)

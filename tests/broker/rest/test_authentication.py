@@ -9,7 +9,7 @@ import pytest
 from sybline import limits
 from sybline.auth.tokens import new_token
 from sybline.errors import NoLeader
-from sybline.service.password_callers import PasswordCallers
+from sybline.service.password_callers import PasswordAuthenticator
 from sybline.state_machine.commands import OpenSession
 from tests.broker.rest.rest_site import RestAnswer, Site
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
@@ -56,7 +56,7 @@ async def test_basic_auth_user_can_ack_at_any_member_but_another_user_cannot(sit
     [message] = (await site.ask("GET", "/queue/fetch?queue=orders", None, **basic())).data
     ack = {"queue": "orders", "id": message["id"]}
     assert (await site.ask("PUT", "/queue/ack", ack, **basic("ann", "ann"))).status == 409
-    site.api.server.services.gate.passwords = PasswordCallers(
+    site.api.server.services.gate.passwords = PasswordAuthenticator(
         site.api.api_context
     )  # as a member that has not seen the user
     site.api.log.advance(1)

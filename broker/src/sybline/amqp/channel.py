@@ -16,9 +16,9 @@ from sybline.amqp.consumer import Verdict
 from sybline.amqp.consuming import ChannelConsumers
 from sybline.amqp.content import ContentReader
 from sybline.amqp.context import Client, wait_for_commit_result
-from sybline.amqp.intake import ITEM_OVERHEAD_BYTES, AmqpIntake
+from sybline.amqp.intake import ITEM_OVERHEAD_BYTES, InputBackpressure
 from sybline.amqp.publisher import AmqpPublisher
-from sybline.amqp.receiving import ReceivingMethods
+from sybline.amqp.receiving import ConsumeMethods
 from sybline.amqp.sender import Sender
 from sybline.amqp.transaction import Transaction
 from sybline.amqp_codec import methods
@@ -45,7 +45,7 @@ class ChannelOwner(Protocol):
     """The interface through which a channel calls its connection."""
 
     client: Client
-    intake: AmqpIntake
+    intake: InputBackpressure
     publisher: AmqpPublisher
     sender: Sender
     channels: dict[int, "AmqpChannel"]
@@ -136,7 +136,7 @@ class AmqpChannel:
     @cached_property
     def _handlers(self) -> dict[type[methods.AmqpMethod], _Handler]:
         client, queues = self._client, QueueMethods(self._client)
-        receiving = ReceivingMethods(client, self.number, self.consumers, queues, self._content)
+        receiving = ConsumeMethods(client, self.number, self.consumers, queues, self._content)
         return {
             methods.QueueDeclare: queues.declare,
             methods.QueueBind: queues.bind,

@@ -12,7 +12,7 @@ from sybline import limits
 from sybline.amqp import handshake
 from sybline.amqp.channel import NO_METHOD, AmqpChannel, class_and_method_ids
 from sybline.amqp.context import AmqpContext, Client
-from sybline.amqp.intake import AmqpIntake
+from sybline.amqp.intake import InputBackpressure
 from sybline.amqp.locks import wait_for_stale_exclusive_lock
 from sybline.amqp.publisher import AmqpPublisher
 from sybline.amqp.sender import Sender
@@ -61,7 +61,7 @@ class AmqpConnection:
         self.client = Client(
             context, self.wire, partial(self.fail, method_ids=NO_METHOD), wait_for_stale_exclusive_lock
         )
-        self.intake = AmqpIntake(self.client)
+        self.intake = InputBackpressure(self.client)
         self.publisher = AmqpPublisher(self.client, self.intake)
         self.sender = Sender(self.client)
         self.channels: dict[int, AmqpChannel] = {}
@@ -82,7 +82,7 @@ class AmqpConnection:
     # --- frames ---
     def on_protocol_header(self) -> None:
         self._expected = methods.ConnectionStartOk
-        self.client.send(0, handshake.build_start(self._context, has_certificate=self.wire.has_certificate))
+        self.client.send(0, handshake.build_connection_start(self._context, has_certificate=self.wire.has_certificate))
 
     def on_frame(self, kind: int, number: int, payload: bytes) -> None:
         if self._is_open and (channel := self.channels.get(number)) is not None and kind in CHANNEL_FRAMES:
@@ -165,7 +165,7 @@ class AmqpConnection:
             )
         self._expected = None
         if isinstance(method, methods.ConnectionTuneOk):
-            self._tuning = handshake.read_tuning(method)
+            self._tuning = handshake.read_negotiated_limits(method)
             self._expected = methods.ConnectionOpen
         else:
             self.client.spawn(self._handshake(method))
@@ -233,7 +233,7 @@ class AmqpConnection:
         """Check heartbeats. Idle time is counted in ticks, so a stalled event loop does not time out the client."""
         self._schedule_tick()
         wire, timeout_s = self.wire, self._tuning.heartbeat
-        self._silent_s = 0.0 if wire.has_read or wire.is_paused_by_member else self._silent_s + self._tick_s
+        self._silent_s = 0.0 if wire.has_read or wire.is_reading_paused_by_broker else self._silent_s + self._tick_s
         self._idle_s = 0.0 if wire.has_written else self._idle_s + self._tick_s
         if timeout_s and self._idle_s + self._tick_s >= timeout_s / 2:
             wire.reply(HEARTBEAT)

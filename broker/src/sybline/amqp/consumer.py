@@ -50,7 +50,7 @@ class AmqpConsumer:
 
     @property
     def has_unsent(self) -> bool:
-        return bool(self._unsent) or self.consumer.has_lease
+        return bool(self._unsent) or self.consumer.has_pending_deliveries
 
     def set_prefetch(self, messages: int) -> None:
         """Set the prefetch count for the next `refill_credit`. With 0, or in no-ack mode, the maximum applies."""
@@ -66,7 +66,7 @@ class AmqpConsumer:
         """Remove and return the next bounded batch of unsent messages, which is empty only if none are unsent."""
         unsent, room = self._unsent, _SLICE_BYTES
         if not unsent:
-            unsent += self.consumer.take_lease()
+            unsent += self.consumer.take_pending_deliveries()
         taken: list[Delivery] = []
         while unsent:
             first = unsent[0]
@@ -82,7 +82,7 @@ class AmqpConsumer:
             room -= count * size
         return taken
 
-    def put_back(self, taken: Sequence[Delivery], *, after: int | None) -> Sequence[Delivery]:
+    def mark_unsent(self, taken: Sequence[Delivery], *, after: int | None) -> Sequence[Delivery]:
         """Mark the messages in `taken` that follow the id `after` as unsent again, and return the earlier ones.
 
         If `after` is None, all of them are marked unsent.
@@ -110,8 +110,8 @@ class AmqpConsumer:
 
     def requeue_unsent(self, taken: Iterable[Delivery] = ()) -> None:
         """Requeue a cancelled consumer's unsent messages, and the batch `taken` from `take_unsent_batch`."""
-        while self.consumer.has_lease:
-            self._unsent += self.consumer.take_lease()
+        while self.consumer.has_pending_deliveries:
+            self._unsent += self.consumer.take_pending_deliveries()
         for each in (*taken, *self._unsent):
             self.buffer_settlement("unsent", each.position, each.count)
         self._unsent.clear()

@@ -61,7 +61,7 @@ class ChannelConsumers:
         """Register a newly opened consumer. It gets no message before `refill_credit`."""
         consumer, owner.settling = owner.consumer, self._settling
         self._shortest_timeout_s = min(self._shortest_timeout_s, owner.ack_timeout_s)
-        self._open[owner] = watcher = partial(self._check_consumer, owner)
+        self._open[owner] = watcher = partial(self._handle_consumer_failure_or_cancel, owner)
         self._context.queue_watchers.setdefault((consumer.key, owner.queue_number), set()).add(watcher)
         if self._client.machine().queue_number(consumer.key) != owner.queue_number:  # It was deleted meanwhile.
             consumer.drain()
@@ -90,8 +90,8 @@ class ChannelConsumers:
             return
         consumer = owner.consumer
         if owner.is_cancelled or consumer.is_draining or consumer.failure or consumer.too_late:
-            asyncio.get_running_loop().call_soon(self._check_consumer, owner)
-        elif consumer.has_lease:
+            asyncio.get_running_loop().call_soon(self._handle_consumer_failure_or_cancel, owner)
+        elif consumer.has_pending_deliveries:
             self._sender.schedule_send(owner, self._send_next_batch)
         self._wake_waiters()
 
@@ -127,14 +127,14 @@ class ChannelConsumers:
             except DataDamaged:
                 if repair_s or owner.repair_waits * REPAIR_POLL_S >= owner.ack_timeout_s:
                     raise
-                deliveries = self._postpone_until_repaired(owner, deliveries, read)
+                deliveries = self._postpone_damaged_deliveries(owner, deliveries, read)
             sent = self._write_deliveries(owner, deliveries, read)
             del read, rows
             if body_bytes_of(deliveries) > LARGE_BYTES:
                 await writable.wait()
         return sent
 
-    def _postpone_until_repaired(
+    def _postpone_damaged_deliveries(
         self, owner: AmqpConsumer, deliveries: Sequence[Delivery], read: list[Rows]
     ) -> Sequence[Delivery]:
         """Postpone the deliveries from the first damaged one on, and return those that were read before it.
@@ -150,7 +150,7 @@ class ChannelConsumers:
         owner.is_waiting_for_repair, owner.repair_waits = True, owner.repair_waits + 1
         asyncio.get_running_loop().call_later(REPAIR_POLL_S, resume)
         ids = [row.position + row.count - 1 for rows in read for row in rows.rows]
-        return owner.put_back(deliveries, after=ids[-1] if ids else None)
+        return owner.mark_unsent(deliveries, after=ids[-1] if ids else None)
 
     def _write_deliveries(self, owner: AmqpConsumer, deliveries: Sequence[Delivery], read: Sequence[Rows]) -> int:
         client = self._client
@@ -226,7 +226,7 @@ class ChannelConsumers:
                 return
 
     # --- the end ---
-    def _check_consumer(self, owner: AmqpConsumer) -> None:
+    def _handle_consumer_failure_or_cancel(self, owner: AmqpConsumer) -> None:
         """Handle a consumer that has failed, has lost its queue, or was cancelled."""
         if owner.is_closed:
             return
@@ -280,7 +280,7 @@ class ChannelConsumers:
         ended: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         self._context.gate.consumers.unsubscribe(owner.consumer, partial(set_outcome, ended))
         await wait_for_commit_result(ended)
-        self._check_consumer(owner)
+        self._handle_consumer_failure_or_cancel(owner)
 
     def close_idle_pollers(self) -> None:
         """Close the basic.get pollers without unacked messages, to avoid keeping a session per polled queue."""

@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from sybline import limits
 from sybline.amqp.context import Client
-from sybline.amqp.intake import ITEM_OVERHEAD_BYTES, AmqpIntake
+from sybline.amqp.intake import ITEM_OVERHEAD_BYTES, InputBackpressure
 from sybline.amqp_codec.fields import FieldTable, MalformedData, decode_table
 from sybline.amqp_codec.frames import BASIC_CLASS, BODY_FRAME, CONTENT_HEAD, HEADER_FRAME
 from sybline.amqp_codec.method_codec import decode_method
@@ -46,7 +46,7 @@ class PublishingChannel(Protocol):
         """Close the channel because a publish was rejected."""
 
 
-class Target(Struct, frozen=True, gc=False):
+class PublishDestination(Struct, frozen=True, gc=False):
     """The destination of a published message."""
 
     method: BasicPublish
@@ -59,7 +59,7 @@ class PendingPublish(Struct, gc=False):
 
     origin: PublishingChannel
     tag: int  # Its confirm tag, or 0 if the channel has no confirms.
-    target: Target
+    target: PublishDestination
     headers: bytes  # See `service.header_sets`.
     delivery_options: DeliveryOptions
     body: bytes
@@ -69,9 +69,9 @@ class PendingPublish(Struct, gc=False):
 class ContentReader:
     """Assembles a channel's incoming message from frames. It caches the last parsed method and properties."""
 
-    target: Target  # It exists after the first `begin_message`.
+    target: PublishDestination  # It exists after the first `begin_message`.
 
-    def __init__(self, client: Client, intake: AmqpIntake) -> None:
+    def __init__(self, client: Client, intake: InputBackpressure) -> None:
         self._client = client
         self._intake = intake
         self._message_bytes_max = client.context.api_context.body_bytes_max
@@ -92,7 +92,7 @@ class ContentReader:
             if method.immediate:  # Clients compare this text with RabbitMQ's.
                 raise AmqpError(ReplyCode.NOT_IMPLEMENTED, "immediate=true")
             check_utf8(method.exchange, method.routing_key)
-            self.target = Target(method, (method.routing_key, to_stored_exchange_name(method.exchange)))
+            self.target = PublishDestination(method, (method.routing_key, to_stored_exchange_name(method.exchange)))
             self._last_method = payload
         self.expected = HEADER_FRAME
         return is_new
@@ -173,7 +173,10 @@ class ContentReader:
             )
         moved_from, properties = split_migration_header(values, headers[ORIGIN_HEADER])
         has_copies = ("CC" in headers or "BCC" in headers) and check_cc_headers(machine.version, headers)
-        self.target, self._last_method = Target(self.target.method, self.target.destination, moved_from), b""
+        self.target, self._last_method = (
+            PublishDestination(self.target.method, self.target.destination, moved_from),
+            b"",
+        )
         self._headers, self._delivery_options = (
             amqp_header_set(properties, has_copies=has_copies),
             read_delivery_options(values, {GROUP_HEADER: headers[GROUP_HEADER]} if GROUP_HEADER in headers else {}),

@@ -12,7 +12,7 @@ from sybline import limits
 from sybline.amqp.wire import AmqpWire
 from sybline.amqp_codec.method_codec import method_frame
 from sybline.amqp_codec.methods import AmqpMethod
-from sybline.delivery.vhost_counts import VhostCounts
+from sybline.delivery.vhost_counts import VhostResourceCounts
 from sybline.errors import DeadlinePassed
 from sybline.service.amqp_model.actor import Actor
 from sybline.service.amqp_model.errors import AmqpError, Failure, ReplyCode
@@ -43,7 +43,7 @@ class AmqpContext:
         self.streams = services.streams
         self.version = version
         self.lane = Lane()
-        self.channels = VhostCounts("channels", self.machine)
+        self.channels = VhostResourceCounts("channels", self.machine)
         self.needs_certificate = needs_certificate
         self.ack_timeout_s = ack_timeout_s or math.inf
         self.is_draining = False  # This member stops, and delivers nothing new that needs an ack.

@@ -24,13 +24,13 @@ _RELEASED_AT_ONCE: Final = 50
 _PROBE_S: Final = 1.0
 
 
-def is_renewal_overdue(api_context: ApiContext, process: bytes) -> bool:
+def is_session_renewal_overdue(api_context: ApiContext, process: bytes) -> bool:
     """Return whether a member process is late with the periodic command that keeps its connections' sessions alive."""
     renewed_ms = api_context.machine().last_renewal_ms(process)
     return renewed_ms is not None and api_context.log.now_ms() - renewed_ms > _OVERDUE_MS
 
 
-def release_if_exited(context: AmqpContext, process: bytes) -> None:
+def release_locks_if_process_exited(context: AmqpContext, process: bytes) -> None:
     """Start a background task that releases a process's locks if it has exited, unless such a task is running."""
 
     async def release() -> None:
@@ -117,4 +117,6 @@ def _may_be_auto_deleted(client: Client, exchange: str) -> bool:
     view = api_context.log.membership()
     peers = {each.info.id for each in view.members if each.connected} - {view.member}
     others = _other_processes(client.context)
-    return any(member not in peers or is_renewal_overdue(api_context, process) for process, member in others.items())
+    return any(
+        member not in peers or is_session_renewal_overdue(api_context, process) for process, member in others.items()
+    )

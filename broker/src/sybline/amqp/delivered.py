@@ -12,7 +12,12 @@ from sybline.amqp_codec.fields import encode_short_string
 from sybline.amqp_codec.frames import append_deliveries, append_message
 from sybline.amqp_codec.method_codec import IDS
 from sybline.delivery.rows import Rows
-from sybline.service.amqp_model.messages import add_group, amend_properties, amqp_exchange_name, delivered_properties
+from sybline.service.amqp_model.messages import (
+    add_delivery_metadata,
+    add_group_header,
+    amqp_exchange_name,
+    delivered_properties,
+)
 from sybline.service.wall_time import wall_time
 from sybline.state_machine.metadata.header_values import is_amqp_header_set
 from sybline.state_machine.queues.dead_lettering.deaths import Route
@@ -34,11 +39,11 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
         first, count, label, earlier = row.position, row.count, row.label, row.delivery.acquired_count - 1
         route, properties = (label.exchange, label.routing_key), sets[read.headers[row.headers]]
         if label.group and not is_amqp_header_set(row.headers):
-            properties = add_group(properties, label.group)
+            properties = add_group_header(properties, label.group)
         dead_letter_info = read.dead_letter_info.get(row.delivery.position)
         if dead_letter_info is not None or label.priority or (earlier and owner.counts_deliveries):
             counted = earlier if owner.counts_deliveries else 0
-            properties = amend_properties(
+            properties = add_delivery_metadata(
                 properties, label.priority, counted, dead_letter_info, route, wall_time(client.context.api_context)
             )
         rest = (

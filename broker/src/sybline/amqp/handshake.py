@@ -37,7 +37,7 @@ _PROPERTY_BYTES_MAX: Final = 150
 TUNE: Final = methods.ConnectionTune(limits.AMQP_CHANNELS_MAX, limits.AMQP_FRAME_BYTES_MAX, limits.AMQP_HEARTBEAT_S)
 
 
-def build_start(context: AmqpContext, *, has_certificate: bool) -> methods.ConnectionStart:
+def build_connection_start(context: AmqpContext, *, has_certificate: bool) -> methods.ConnectionStart:
     """Return connection.start, which lists this member's capabilities."""
     properties = {
         "product": "Sybline",
@@ -64,7 +64,7 @@ async def log_in(client: Client, method: methods.ConnectionStartOk) -> Credentia
         if method.mechanism == "EXTERNAL" and client.context.api_context.certificates is not None:
             return await gate.identities.verify_certificate(call, client.wire.read_certificate())
         username, password = _read_password(method)
-        if gate.identities.is_token(password):
+        if gate.identities.should_treat_as_jwt(password):
             return await gate.identities.verify_token(call, password)
         try:
             return await gate.passwords.authenticate(call, username, password)
@@ -82,7 +82,7 @@ async def update_secret(client: Client, method: methods.ConnectionUpdateSecret) 
     """Handle connection.update-secret: extend the connection's lifetime with a new JWT (J-4)."""
     try:
         token = method.new_secret.decode(errors="replace")
-        return await client.context.gate.identities.renew_connection(client.new_call(), token)
+        return await client.context.gate.identities.renew_connection_token(client.new_call(), token)
     except CallError as error:
         if error.code == "UNAVAILABLE":
             raise
@@ -114,7 +114,7 @@ def describe_client(client: Client) -> ClientDetails:
     return ClientDetails(client.context.api_context.clock.wall_ms(), properties)
 
 
-def read_tuning(method: methods.ConnectionTuneOk) -> methods.ConnectionTune:
+def read_negotiated_limits(method: methods.ConnectionTuneOk) -> methods.ConnectionTune:
     """Return the limits that the client has chosen. For channels and frames, 0 selects the server's limit."""
     channels, frame_bytes = method.channel_max or TUNE.channel_max, method.frame_max or TUNE.frame_max
     if channels > TUNE.channel_max:

@@ -22,7 +22,7 @@ ITEM_OVERHEAD_BYTES: Final = 200  # The memory of a frame or a message that wait
 _READ_BYTES: Final = 256 * limits.KIB + limits.AMQP_FRAME_BYTES_MAX  # The most that one read of a socket adds.
 
 
-class AmqpIntake:
+class InputBackpressure:
     """Counts a connection's buffered input bytes for backpressure. Call `update` after changing the counts."""
 
     def __init__(self, client: Client) -> None:

@@ -78,7 +78,7 @@ async def _wait_for_release(
                 if any(client.machine().last_renewal_ms(each) not in (None, last) for each, last in renewals.items()):
                     return
                 if holder := client.machine().lock_holder(queue):
-                    dead_members.release_if_exited(client.context, holder[-PROCESS_BYTES:])
+                    dead_members.release_locks_if_process_exited(client.context, holder[-PROCESS_BYTES:])
                 await asyncio.sleep(_POLL_S)
 
 
@@ -90,7 +90,9 @@ async def _leader_reaches_any_holder(client: Client, holders: Collection[_LockHo
     """
     log, now_s = client.context.api_context.log, client.context.api_context.clock.monotonic_s
     members = {
-        each.member for each in holders if not dead_members.is_renewal_overdue(client.context.api_context, each.process)
+        each.member
+        for each in holders
+        if not dead_members.is_session_renewal_overdue(client.context.api_context, each.process)
     } - {
         None,
         log.status().member,

@@ -16,14 +16,14 @@ from msgspec import structs
 from sybline import limits
 from sybline.amqp.content import PendingPublish
 from sybline.amqp.context import Client
-from sybline.amqp.intake import AmqpIntake
+from sybline.amqp.intake import InputBackpressure
 from sybline.amqp_codec import methods
 from sybline.amqp_codec.frames import append_message
 from sybline.amqp_codec.method_codec import encode_method
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.consumer import RETRY_S
 from sybline.delivery.in_flight import LARGE_BYTES, MemoryHolder, Reservation
-from sybline.delivery.publish_batch import EntryBudget, build_batch
+from sybline.delivery.publish_batch import ApplyCostBudget, build_batch
 from sybline.delivery.vhost_turns import WINDOW_BYTES, WINDOW_MESSAGES
 from sybline.errors import NotApplied, PublishBlocked, SyblineError
 from sybline.service.header_sets import read_properties
@@ -51,7 +51,7 @@ class _Batch:
         self.key_numbers: list[int]  # Of each message.
         self.memory: Reservation | None = None  # A large batch holds it during its first attempt.
         if waiting[0].target.moved_from:
-            self._batch_migrated(client, waiting)
+            self._batch_migrated_messages(client, waiting)
         elif len(waiting) == 1:
             self._batch_single_message(client, waiting.pop())
         else:
@@ -77,7 +77,7 @@ class _Batch:
         bytes_max, count_max = (WINDOW_BYTES, WINDOW_MESSAGES) if takes_turns else (_BATCH_BYTES, _BATCH_MESSAGES_MAX)
         has_options = any(each.delivery_options is not NO_DELIVERY_OPTIONS for each in islice(waiting, count_max))
         vhost = client.vhost()
-        budget, has_header_routes = EntryBudget(vhost, client.login, is_marked=has_options), vhost.has_header_routes
+        budget, has_header_routes = ApplyCostBudget(vhost, client.login, is_marked=has_options), vhost.has_header_routes
         numbers: dict[tuple[str, str, bytes], int] = {}
         target, stored, options, size = None, b"", None, 0
         for taken in range(min(len(waiting), count_max)):
@@ -104,7 +104,7 @@ class _Batch:
         exchanges, keys, _ = zip(*numbers, strict=True)
         self._build_command(client, keys, exchanges, starts, has_options=has_options)
 
-    def _batch_migrated(self, client: Client, waiting: deque[PendingPublish]) -> None:
+    def _batch_migrated_messages(self, client: Client, waiting: deque[PendingPublish]) -> None:
         """Batch messages that are being migrated from another broker into one queue.
 
         To preserve message order, only consecutive messages share an entry in the command's routing key table.
@@ -153,7 +153,7 @@ class _Batch:
 class AmqpPublisher:
     """Batches, stores and confirms the publishes of all channels of a connection, in arrival order."""
 
-    def __init__(self, client: Client, intake: AmqpIntake) -> None:
+    def __init__(self, client: Client, intake: InputBackpressure) -> None:
         self._client = client
         self._intake = intake
         self._context = client.context

@@ -28,7 +28,7 @@ _LISTED_ARGUMENTS: Final = ("x-priority", "x-consumer-timeout")
 _POLLERS_KEPT: Final = 16  # Per channel, besides those with unacked messages.
 
 
-class ReceivingMethods:
+class ConsumeMethods:
     """Handles basic.qos, basic.consume, basic.cancel and basic.get for one channel."""
 
     def __init__(

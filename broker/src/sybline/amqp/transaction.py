@@ -7,15 +7,15 @@ can cause duplicates, but no loss.
 from sybline.amqp.consumer import Verdict
 from sybline.amqp.consuming import ChannelConsumers
 from sybline.amqp.content import PendingPublish
-from sybline.amqp.intake import AmqpIntake
+from sybline.amqp.intake import InputBackpressure
 from sybline.amqp.publisher import AmqpPublisher
 from sybline.amqp.tags import Unsettled
 
 
 class Transaction:
-    """The open transaction of a channel. `AmqpIntake` limits its publishes, and the prefetch limits its acks."""
+    """The open transaction of a channel. `InputBackpressure` limits its publishes, and the prefetch limits its acks."""
 
-    def __init__(self, intake: AmqpIntake, publisher: AmqpPublisher, consumers: ChannelConsumers) -> None:
+    def __init__(self, intake: InputBackpressure, publisher: AmqpPublisher, consumers: ChannelConsumers) -> None:
         self._intake = intake
         self._publisher = publisher
         self._consumers = consumers

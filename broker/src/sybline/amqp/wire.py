@@ -108,7 +108,7 @@ class AmqpWire(asyncio.Protocol):
         if self._is_out_of_step:
             return
         if not self.is_admitted:
-            self._read_login(data)
+            self._read_handshake_bytes(data)
         elif len(data) > _TURN_BYTES_MIN and self._listener.defer_read_for_vhost_fairness(self._read_when_scheduled):
             self._unread = data
             self.set_paused("turn", is_paused=True)
@@ -130,7 +130,7 @@ class AmqpWire(asyncio.Protocol):
                 self._process_received_bytes(data)
                 on_error.pop_all()
 
-    def _read_login(self, data: bytes) -> None:
+    def _read_handshake_bytes(self, data: bytes) -> None:
         room = limits.AMQP_LOGIN_BYTES_MAX - self._login_bytes
         self._login_bytes += len(data)
         self._process_received_bytes(data[:room])
@@ -199,7 +199,7 @@ class AmqpWire(asyncio.Protocol):
             self._transport.resume_reading()
 
     @property
-    def is_paused_by_member(self) -> bool:
+    def is_reading_paused_by_broker(self) -> bool:
         """Return whether this member has paused reading, so that missed heartbeats are not the client's fault."""
         return bool(self._pauses - {self})
 

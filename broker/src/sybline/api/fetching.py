@@ -16,7 +16,7 @@ from sybline import limits
 from sybline.delivery.bodies import MemoryRequest
 from sybline.delivery.fetch import Fetch
 from sybline.delivery.in_flight import LARGE_BYTES, ByteSemaphore, MemoryHolder, body_bytes_of
-from sybline.delivery.polls import PollReports, encode_poll_note
+from sybline.delivery.polls import PollReportThrottle, encode_poll_note
 from sybline.delivery.rows import Rows
 from sybline.errors import DeadlinePassed, NotApplied, Overloaded, SyblineError
 from sybline.service.call import REPEATED_KEY, WAIT_KEY, Call, HttpContext
@@ -46,7 +46,7 @@ class Fetcher:
         self._lease_ms = api_context.settings.lease_ms
         self._gate = gate
         self._multiplexer = gate.multiplexer
-        self._reports = PollReports(api_context.clock)
+        self._reports = PollReportThrottle(api_context.clock)
         self._bodies = services.bodies
         self._encode = encode
         self._lease_bytes = lease_bytes
@@ -96,7 +96,7 @@ class Fetcher:
                     await asyncio.sleep(_WITHHELD_S)  # They are withheld from this consumer (N-6).
                 else:
                     wake.clear()
-                    within_s = min(left_s, self._report_interval_s(call.caller.queue_key(queue)))
+                    within_s = min(left_s, self._poll_report_interval_s(call.caller.queue_key(queue)))
                     if response := await self._wait_for_message(call, queue, amount, wake, within_s):
                         return response
                     if not wake.is_set() and (note := self._record_poll(queue, call.caller)):
@@ -108,7 +108,7 @@ class Fetcher:
         """Return whether the queue's flow control allows a delivery now."""
         return self._machine().allowed_deliveries(queue, self._log.now_ms())[0] > 0
 
-    def _report_interval_s(self, queue: QueueKey) -> float:
+    def _poll_report_interval_s(self, queue: QueueKey) -> float:
         """Return how often a long poll reports to the leader, so that a queue in use does not expire (F-10)."""
         expires_s = self._machine().queue_options(queue).expires_ms / 1000
         return min(expires_s / 2, _POLL_REPORT_S) if expires_s else _POLL_REPORT_S
@@ -156,7 +156,7 @@ class Fetcher:
             rows = self._bodies.read_now(call.caller.queue_key(queue), deliveries)
             response = await self._reserve_and_read(call, queue, deliveries) if rows is None else self._encode(rows)
             if len(response) > limits.MESSAGE_BYTES_MAX:
-                response, left_out = await self._fit_response(call, queue, deliveries, response)
+                response, left_out = await self._shrink_response_to_limit(call, queue, deliveries, response)
                 fetch.requeue(left_out if requeues else ())
         except (asyncio.CancelledError, SyblineError):
             if requeues:
@@ -192,7 +192,7 @@ class Fetcher:
         read = self._bodies.read(call.caller.queue_key(queue), deliveries, memory, within_s=call.remaining_s())
         return b"".join([self._encode(rows) async for rows in read])
 
-    async def _fit_response(
+    async def _shrink_response_to_limit(
         self, call: Call, queue: str, deliveries: Sequence[Delivery], response: bytes
     ) -> tuple[bytes, list[Delivery]]:
         """Return a response within the size limit, and the messages left out.

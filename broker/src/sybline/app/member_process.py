@@ -29,7 +29,7 @@ from sybline.config.tls_settings import load_tls
 from sybline.definitions.administrator import FirstAdministrator
 from sybline.definitions.password_drift import PasswordDriftCheck
 from sybline.definitions.startup import ConfigurationApplier, load_definitions
-from sybline.delivery.in_flight import InFlight
+from sybline.delivery.in_flight import InFlightMemory
 from sybline.delivery.polls import RecentPolls
 from sybline.replication.member import Member
 from sybline.replication.recovery.recovery_order import apply_recovery_file
@@ -44,7 +44,7 @@ from sybline.util.fail_stop import end_process, supervise
 
 if TYPE_CHECKING:
     from sybline.config.redis_options import ReloadingSessionStore
-    from sybline.service.stored_sessions import StoredSessions
+    from sybline.service.stored_sessions import ExternalStoreSessions
 
 log = structlog.get_logger(__name__)
 
@@ -328,17 +328,17 @@ class MemberProcess:
         )
         return applier, drift_check
 
-    def _build_stored_sessions(self) -> "StoredSessions | None":
+    def _build_stored_sessions(self) -> "ExternalStoreSessions | None":
         """Return the Redis-backed sessions, or None if sessions are stored in the log."""
         settings = self._settings
         if settings.sessions.store != "redis":
             return None
         from sybline.config.redis_options import ReloadingSessionStore
-        from sybline.service.stored_sessions import StoredSessions  # Imported lazily to save memory.
+        from sybline.service.stored_sessions import ExternalStoreSessions  # Imported lazily to save memory.
 
         self._redis = redis = ReloadingSessionStore(settings)
         self._metrics.watch_session_store(lambda: not redis.store.trouble)
-        return StoredSessions(
+        return ExternalStoreSessions(
             self._redis.store,
             log=self._member,
             machine=self._member.current_machine,
@@ -386,7 +386,7 @@ class MemberProcess:
             open_snapshot=self._member.open_snapshot,
             body_bytes_max=settings.limits.body_bytes_max,
             disk_headroom=self._member.disk_headroom,
-            in_flight=InFlight(memory_budget(settings.limits)),
+            in_flight=InFlightMemory(memory_budget(settings.limits)),
             # Cap this at the largest `limits.body_bytes_max` that this machine's memory allows.
             refused_request_bytes_max=min(
                 limits.REFUSED_REQUEST_BYTES_MAX,

@@ -13,10 +13,10 @@ import structlog
 from pydantic import ValidationError
 
 from sybline.config.problems import format_invalid_value
-from sybline.config.settings import KEYS, Settings, show_setting, value_of, with_values
+from sybline.config.settings import KEYS, Settings, format_setting_value, value_of, with_values
 from sybline.queue_options import LIMITS, QueueOptions
 from sybline.queue_options.setting_names import documented_setting_name
-from sybline.service.context import CommonSetting, InvalidSetting, SettingSource
+from sybline.service.context import ClusterWideSetting, InvalidSetting, SettingSource
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.settings.common_settings import CommonSettings
 
@@ -62,11 +62,13 @@ class EffectiveSettings:
         settings = self._merged_settings()
         return QueueOptions.from_settings({each.setting: value_of(settings, each.setting) for each in LIMITS})
 
-    def list_settings(self) -> list[CommonSetting]:
+    def list_settings(self) -> list[ClusterWideSetting]:
         """Return all cluster-wide settings, sorted by name."""
         common, effective, own = self._machine().settings, self._merged_settings(), self._own()
         return [
-            CommonSetting(name, _setting_text(effective, name), _setting_text(own, name), _find_source(common, name))
+            ClusterWideSetting(
+                name, _setting_text(effective, name), _setting_text(own, name), _find_source(common, name)
+            )
             for name in sorted(COMMON_KEYS)
         ]
 
@@ -75,7 +77,7 @@ class EffectiveSettings:
         return check_value(name, text)
 
     # --- for the member ---
-    def values_to_adopt(self) -> tuple[tuple[str, str], ...]:
+    def local_values_to_replicate(self) -> tuple[tuple[str, str], ...]:
         """Return the (name, value) pairs in this member's configuration that differ from the replicated values.
 
         If this member is the leader, they are proposed as the new cluster-wide values.
@@ -123,7 +125,7 @@ def check_value(name: str, text: str) -> str:
     Raises:
         InvalidSetting: the value is not allowed.
     """
-    return show_setting(_parse_setting(name, text))
+    return format_setting_value(_parse_setting(name, text))
 
 
 def _find_source(common: CommonSettings, name: str) -> SettingSource:
@@ -157,10 +159,10 @@ def _parse_setting(name: str, text: str) -> object:
 
 
 def _setting_text(settings: Settings, name: str) -> str:
-    return show_setting(value_of(settings, name))
+    return format_setting_value(value_of(settings, name))
 
 
-def _describe_override(setting: CommonSetting) -> str:
+def _describe_override(setting: ClusterWideSetting) -> str:
     name, here, there = documented_setting_name(setting.name), setting.own or "none", setting.value or "none"
     if setting.source is SettingSource.ADMINISTRATOR:
         return (

@@ -36,7 +36,7 @@ def member_settings(settings: Settings, tls: "PeerTls | None", *, earlier_secret
         ConfigError: the `voters` file does not contain a number.
     """
     name = settings.member.name or socket.gethostname()
-    is_seed = _is_seed(settings.member.bootstrap_seed_file, name)
+    is_seed = _is_bootstrap_member(settings.member.bootstrap_seed_file, name)
     return MemberSettings(
         cluster_id=settings.member.cluster_id,
         member=SEED_ID if is_seed else settings.member.id,
@@ -60,7 +60,7 @@ def member_settings(settings: Settings, tls: "PeerTls | None", *, earlier_secret
     )
 
 
-def _is_seed(path: Path | None, name: str) -> bool:
+def _is_bootstrap_member(path: Path | None, name: str) -> bool:
     """Return whether the seed file exists and names this member, which may then bootstrap a new cluster.
 
     Raises:

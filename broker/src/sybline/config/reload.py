@@ -14,7 +14,7 @@ import structlog
 from sybline import limits
 from sybline.config.loader import LoadedSettings
 from sybline.config.problems import ConfigError
-from sybline.config.settings import KEYS, Settings, show_setting, value_of, with_values
+from sybline.config.settings import KEYS, Settings, format_setting_value, value_of, with_values
 from sybline.config.sources import ALTERNATIVES
 from sybline.config.validation import find_conflicts
 from sybline.util.tasks import Pause
@@ -124,7 +124,7 @@ class LiveSettings:
 
 
 def _describe_change(path: str, before: Settings, after: Settings) -> str:
-    old, new = (show_setting(value_of(settings, path)) for settings in (before, after))
+    old, new = (format_setting_value(value_of(settings, path)) for settings in (before, after))
     return f"{path}: {old or 'none'} -> {new or 'none'}"
 
 

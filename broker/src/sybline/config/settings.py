@@ -542,15 +542,15 @@ class Key:
     @property
     def environment_name(self) -> str:
         """Return the name of this setting's environment variable."""
-        return variable_of(self.name)
+        return environment_variable_of(self.name)
 
 
-def variable_of(name: str) -> str:
+def environment_variable_of(name: str) -> str:
     """Return the environment variable for a name of a setting."""
     return PREFIX + name.upper().replace(".", "__")
 
 
-def show_setting(value: object) -> str:
+def format_setting_value(value: object) -> str:
     """Return a value as users write it, "" for no value. Secrets stay hidden."""
     match value:
         case SecretStr():
@@ -586,9 +586,9 @@ def with_values(settings: Settings, chosen: Mapping[str, object]) -> Settings:
 def _build_key(path: str, field: FieldInfo) -> Key:
     return Key(
         path=path,
-        allowed=next(each.text for each in field.metadata if isinstance(each, values.Allowed)),
+        allowed=next(each.text for each in field.metadata if isinstance(each, values.AllowedValues)),
         purpose=field.description or "",
-        default="" if field.is_required() else show_setting(field.default),
+        default="" if field.is_required() else format_setting_value(field.default),
         is_required=field.is_required(),
         is_secret=isinstance(field.default, SecretStr),
         is_path=Path in (field.annotation, *get_args(field.annotation)),

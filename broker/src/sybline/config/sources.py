@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from sybline import limits
 from sybline.config.problems import ConfigError, format_unknown_key, quote_value
-from sybline.config.settings import KEYS, PREFIX, SECTIONS, variable_of
+from sybline.config.settings import KEYS, PREFIX, SECTIONS, environment_variable_of
 from sybline.documents.document import DocumentError, KeyPath, redact_value_in_key
 from sybline.documents.yaml_reader import read_json_or_yaml
 from sybline.queue_options.setting_names import STORED_SETTINGS, stored_setting_name
@@ -33,7 +33,7 @@ ALTERNATIVES: Final[Mapping[str, str]] = {
 _IN_POD: Final = "KUBERNETES_SERVICE_HOST"  # Kubernetes sets it in every pod, where clients use a Service.
 _SHOWN_KEY_CHARACTERS_MAX: Final = 80
 _NAMES: Final = tuple(key.name for key in KEYS.values())
-_BY_VARIABLE: Final = {variable_of(name): path for path, key in KEYS.items() for name in (key.name, path)}
+_BY_VARIABLE: Final = {environment_variable_of(name): path for path, key in KEYS.items() for name in (key.name, path)}
 # Variables that Kubernetes adds to every pod for each Service of its namespace, and Docker for each linked container.
 _LINKED_ADDRESS: Final = re.compile(r"(?:tcp|udp|sctp)://.*")
 _SERVICE_LINK: Final = re.compile(
@@ -102,7 +102,7 @@ def read_environment(environment: Mapping[str, str], also_known: frozenset[str])
         is_read_elsewhere = (
             name in also_known or name in (CONFIG_VARIABLE, _CLIENT_VARIABLE) or name.startswith(DEFAULT_PREFIX)
         )
-        if not name.startswith(PREFIX) or is_read_elsewhere or is_service_link(name, value):
+        if not name.startswith(PREFIX) or is_read_elsewhere or is_kubernetes_service_link(name, value):
             continue
         if name in _BY_VARIABLE:
             reading.record_value(_BY_VARIABLE[name], name, value)
@@ -142,7 +142,7 @@ def read_overrides(overrides: Mapping[str, str]) -> SourceValues:
     return reading
 
 
-def is_service_link(name: str, value: str) -> bool:
+def is_kubernetes_service_link(name: str, value: str) -> bool:
     """Return whether a variable is a service link, such as SERVER_PORT=tcp://10.96.14.3:80 for a Service `server`."""
     is_port_address = name.endswith("_PORT") and _LINKED_ADDRESS.fullmatch(value) is not None
     return is_port_address or ("__" not in name and _SERVICE_LINK.fullmatch(name) is not None)

@@ -8,7 +8,7 @@ from sybline import limits
 from sybline.addresses import split_address
 from sybline.config.compat.original_names import legacy_variable_for
 from sybline.config.problems import Problem, quote_value
-from sybline.config.settings import KEYS, Settings, show_setting, value_of
+from sybline.config.settings import KEYS, Settings, format_setting_value, value_of
 from sybline.config.values import split_redis_address
 from sybline.identities import CERTIFICATES, KUBERNETES
 
@@ -164,7 +164,7 @@ def _check_login_methods(settings: Settings, name_of: Names) -> Iterator[Problem
     oidc, issuer, audience, login = settings.oidc, "oidc.issuer", "service_accounts.audience", "tls.client_login"
     for section, switch in (("oidc.", issuer), ("service_accounts.", audience)):
         keys = (key for key in KEYS if key.startswith(section) and not value_of(settings, switch))
-        if given := [key for key in keys if show_setting(value_of(settings, key)) != KEYS[key].default]:
+        if given := [key for key in keys if format_setting_value(value_of(settings, key)) != KEYS[key].default]:
             yield Problem(
                 format_missing_key(switch, f"{name_of(given[0])} has no effect without it"), frozenset({switch, *given})
             )

@@ -32,7 +32,7 @@ _BYTE_UNITS: Final = {"KiB": limits.KIB, "MiB": limits.MIB, "GiB": 1024 * limits
 
 
 @dataclass(frozen=True, slots=True)
-class Allowed:
+class AllowedValues:
     """The allowed values of a key, in words for error lines and the documentation."""
 
     text: str
@@ -195,46 +195,54 @@ def _choice_validator(*choices: str) -> BeforeValidator:
 
 
 Seconds: TypeAlias = Annotated[float, BeforeValidator(to_seconds)]
-Flag: TypeAlias = Annotated[bool, Allowed("true or false")]
-Port: TypeAlias = Annotated[int, Field(ge=1, le=limits.PORT_MAX), Allowed(f"a port from 1 to {limits.PORT_MAX}")]
+Flag: TypeAlias = Annotated[bool, AllowedValues("true or false")]
+Port: TypeAlias = Annotated[int, Field(ge=1, le=limits.PORT_MAX), AllowedValues(f"a port from 1 to {limits.PORT_MAX}")]
 OptionalPort: TypeAlias = Annotated[
-    int | None, Field(ge=1, le=limits.PORT_MAX), Allowed(f"a port from 1 to {limits.PORT_MAX}")
+    int | None, Field(ge=1, le=limits.PORT_MAX), AllowedValues(f"a port from 1 to {limits.PORT_MAX}")
 ]
 RestConnections: TypeAlias = Annotated[
-    int, Field(ge=1, le=limits.REST_CONNECTIONS_MAX), Allowed(f"a whole number from 1 to {limits.REST_CONNECTIONS_MAX}")
+    int,
+    Field(ge=1, le=limits.REST_CONNECTIONS_MAX),
+    AllowedValues(f"a whole number from 1 to {limits.REST_CONNECTIONS_MAX}"),
 ]
 AmqpConnections: TypeAlias = Annotated[
-    int, Field(ge=1, le=limits.AMQP_CONNECTIONS_MAX), Allowed(f"a whole number from 1 to {limits.AMQP_CONNECTIONS_MAX}")
+    int,
+    Field(ge=1, le=limits.AMQP_CONNECTIONS_MAX),
+    AllowedValues(f"a whole number from 1 to {limits.AMQP_CONNECTIONS_MAX}"),
 ]
 AckTimeout: TypeAlias = Annotated[
     Seconds,
     Field(ge=0, le=limits.TTL_MS_MAX / 1000),
-    Allowed(f"seconds up to {limits.TTL_MS_MAX // 1000}, or 0 for no timeout"),
+    AllowedValues(f"seconds up to {limits.TTL_MS_MAX // 1000}, or 0 for no timeout"),
 ]
 ServerVersion: TypeAlias = Annotated[
-    str, StringConstraints(pattern=r"^([0-9]{1,4}(\.[0-9]{1,4}){2})?$"), Allowed("three numbers, such as 3.13.0")
+    str, StringConstraints(pattern=r"^([0-9]{1,4}(\.[0-9]{1,4}){2})?$"), AllowedValues("three numbers, such as 3.13.0")
 ]
 VirtualHost: TypeAlias = Annotated[
-    str, StringConstraints(pattern=r"^[!-~]{1,255}$"), Allowed("1 to 255 printable ASCII characters without spaces")
+    str,
+    StringConstraints(pattern=r"^[!-~]{1,255}$"),
+    AllowedValues("1 to 255 printable ASCII characters without spaces"),
 ]
 Origins: TypeAlias = Annotated[
-    str, AfterValidator(_check_origins), Allowed("*, or origins such as https://host:port, separated by commas")
+    str, AfterValidator(_check_origins), AllowedValues("*, or origins such as https://host:port, separated by commas")
 ]
-ListenHost: TypeAlias = Annotated[str, AfterValidator(_check_listen_host), Allowed("a host name or an IP address")]
+ListenHost: TypeAlias = Annotated[
+    str, AfterValidator(_check_listen_host), AllowedValues("a host name or an IP address")
+]
 OwnMemberId: TypeAlias = Annotated[
-    int | None, Field(ge=1, le=limits.MEMBER_ID_MAX), Allowed(f"a whole number from 1 to {limits.MEMBER_ID_MAX}")
+    int | None, Field(ge=1, le=limits.MEMBER_ID_MAX), AllowedValues(f"a whole number from 1 to {limits.MEMBER_ID_MAX}")
 ]
-MemberName: TypeAlias = Annotated[str, AfterValidator(_check_optional_host_name), Allowed("a host name")]
-OwnAddress: TypeAlias = Annotated[str, AfterValidator(_check_optional_address), Allowed("host[:peer port]")]
+MemberName: TypeAlias = Annotated[str, AfterValidator(_check_optional_host_name), AllowedValues("a host name")]
+OwnAddress: TypeAlias = Annotated[str, AfterValidator(_check_optional_address), AllowedValues("host[:peer port]")]
 MemberId: TypeAlias = Annotated[
-    int, Field(ge=1, le=limits.MEMBER_ID_MAX), Allowed(f"a whole number from 1 to {limits.MEMBER_ID_MAX}")
+    int, Field(ge=1, le=limits.MEMBER_ID_MAX), AllowedValues(f"a whole number from 1 to {limits.MEMBER_ID_MAX}")
 ]
 PeerAddress: TypeAlias = Annotated[str, AfterValidator(_check_peer_address)]
 Peers: TypeAlias = Annotated[
     Mapping[MemberId, PeerAddress],
     BeforeValidator(_parse_peers),
     Field(max_length=limits.MEMBERS_MAX - 1),
-    Allowed(
+    AllowedValues(
         f"up to {limits.MEMBERS_MAX - 1} other members, each an id (1 to {limits.MEMBER_ID_MAX}) and "
         "host[:peer port]; as a string, 2=host:1111,3=host:1111"
     ),
@@ -242,28 +250,28 @@ Peers: TypeAlias = Annotated[
 ClusterId: TypeAlias = Annotated[
     str,
     StringConstraints(min_length=1, max_length=limits.CLUSTER_ID_BYTES_MAX, pattern=r"^[A-Za-z0-9._-]+$"),
-    Allowed(f"1 to {limits.CLUSTER_ID_BYTES_MAX} letters, digits, '.', '_' and '-'"),
+    AllowedValues(f"1 to {limits.CLUSTER_ID_BYTES_MAX} letters, digits, '.', '_' and '-'"),
 ]
-DirectoryPath: TypeAlias = Annotated[Path, AfterValidator(_check_path), Allowed("the path of a directory")]
-OptionalFile: TypeAlias = Annotated[Path | None, AfterValidator(_check_path), Allowed("the path of a file")]
+DirectoryPath: TypeAlias = Annotated[Path, AfterValidator(_check_path), AllowedValues("the path of a directory")]
+OptionalFile: TypeAlias = Annotated[Path | None, AfterValidator(_check_path), AllowedValues("the path of a file")]
 Secret: TypeAlias = Annotated[
-    SecretStr, AfterValidator(_check_secret), Allowed(f"1 to {limits.SECRET_BYTES_MAX} bytes of UTF-8")
+    SecretStr, AfterValidator(_check_secret), AllowedValues(f"1 to {limits.SECRET_BYTES_MAX} bytes of UTF-8")
 ]
 UserName: TypeAlias = Annotated[
     str,
     Field(max_length=limits.USER_NAME_BYTES_MAX),
     AfterValidator(_check_user_name),
-    Allowed(f"1 to {limits.USER_NAME_BYTES_MAX} printable ASCII characters without space, ':', '/', '%' and ','"),
+    AllowedValues(f"1 to {limits.USER_NAME_BYTES_MAX} printable ASCII characters without space, ':', '/', '%' and ','"),
 ]
 ElectionTimeout: TypeAlias = Annotated[
     Seconds,
     Field(ge=limits.ELECTION_TIMEOUT_S_MIN, le=limits.ELECTION_TIMEOUT_S_MAX),
-    Allowed(f"seconds from {limits.ELECTION_TIMEOUT_S_MIN:g} to {limits.ELECTION_TIMEOUT_S_MAX:g}"),
+    AllowedValues(f"seconds from {limits.ELECTION_TIMEOUT_S_MIN:g} to {limits.ELECTION_TIMEOUT_S_MAX:g}"),
 ]
 Heartbeat: TypeAlias = Annotated[
     Seconds,
     Field(ge=limits.HEARTBEAT_S_MIN, le=limits.ELECTION_TIMEOUT_S_MAX),
-    Allowed(
+    AllowedValues(
         f"seconds from {limits.HEARTBEAT_S_MIN:g}, "
         f"at most 1/{limits.HEARTBEATS_PER_ELECTION_MIN} of raft.election_timeout_s"
     ),
@@ -271,105 +279,109 @@ Heartbeat: TypeAlias = Annotated[
 CheckpointEntries: TypeAlias = Annotated[
     int,
     Field(ge=limits.CHECKPOINT_ENTRIES_MIN, le=limits.CHECKPOINT_ENTRIES_MAX),
-    Allowed(f"a whole number from {limits.CHECKPOINT_ENTRIES_MIN} to {limits.CHECKPOINT_ENTRIES_MAX}"),
+    AllowedValues(f"a whole number from {limits.CHECKPOINT_ENTRIES_MIN} to {limits.CHECKPOINT_ENTRIES_MAX}"),
 ]
 ConnectionAge: TypeAlias = Annotated[
     Seconds,
     Field(ge=1, le=limits.CONNECTION_AGE_S_MAX),
-    Allowed(f"seconds from 1 to {limits.CONNECTION_AGE_S_MAX:.0f}"),
+    AllowedValues(f"seconds from 1 to {limits.CONNECTION_AGE_S_MAX:.0f}"),
 ]
 AmqpDrainTime: TypeAlias = Annotated[
-    Seconds, Field(ge=0, le=limits.AMQP_DRAIN_S_MAX), Allowed(f"seconds from 0 to {limits.AMQP_DRAIN_S_MAX:g}")
+    Seconds, Field(ge=0, le=limits.AMQP_DRAIN_S_MAX), AllowedValues(f"seconds from 0 to {limits.AMQP_DRAIN_S_MAX:g}")
 ]
 DrainTime: TypeAlias = Annotated[
-    Seconds, Field(ge=0, le=limits.DRAIN_S_MAX), Allowed(f"seconds from 0 to {limits.DRAIN_S_MAX:g}")
+    Seconds, Field(ge=0, le=limits.DRAIN_S_MAX), AllowedValues(f"seconds from 0 to {limits.DRAIN_S_MAX:g}")
 ]
 TokenDuration: TypeAlias = Annotated[
     Seconds,
     Field(ge=1, le=limits.TOKEN_DURATION_S_MAX),
-    Allowed(f"seconds from 1 to {limits.TOKEN_DURATION_S_MAX:.0f}"),
+    AllowedValues(f"seconds from 1 to {limits.TOKEN_DURATION_S_MAX:.0f}"),
 ]
 GrpcEngine: TypeAlias = Annotated[
     Literal["auto", "nghttp2", "grpcio"],
     _choice_validator("auto", "nghttp2", "grpcio"),
-    Allowed("auto, nghttp2 or grpcio"),
+    AllowedValues("auto, nghttp2 or grpcio"),
 ]
-SessionStore: TypeAlias = Annotated[Literal["log", "redis"], _choice_validator("log", "redis"), Allowed("log or redis")]
+SessionStore: TypeAlias = Annotated[
+    Literal["log", "redis"], _choice_validator("log", "redis"), AllowedValues("log or redis")
+]
 Realm: TypeAlias = Annotated[
     str,
     StringConstraints(max_length=limits.CLUSTER_ID_BYTES_MAX, pattern=r"^[A-Za-z0-9._:-]*$"),
-    Allowed(f"1 to {limits.CLUSTER_ID_BYTES_MAX} letters, digits, '.', '_', ':' and '-'"),
+    AllowedValues(f"1 to {limits.CLUSTER_ID_BYTES_MAX} letters, digits, '.', '_', ':' and '-'"),
 ]
 ScrubInterval: TypeAlias = Annotated[
     float,
     Field(ge=1, le=limits.SCRUB_INTERVAL_S_MAX),
-    Allowed(f"seconds from 1 to {limits.SCRUB_INTERVAL_S_MAX:g}"),
+    AllowedValues(f"seconds from 1 to {limits.SCRUB_INTERVAL_S_MAX:g}"),
 ]
 Outage: TypeAlias = Annotated[
     Seconds,
     Field(ge=0, le=limits.STORE_OUTAGE_S_MAX),
-    Allowed(f"seconds from 0 to {limits.STORE_OUTAGE_S_MAX:g}"),
+    AllowedValues(f"seconds from 0 to {limits.STORE_OUTAGE_S_MAX:g}"),
 ]
 RedisMode: TypeAlias = Annotated[
     Literal["single", "sentinel", "cluster"],
     _choice_validator("single", "sentinel", "cluster"),
-    Allowed("single, sentinel or cluster"),
+    AllowedValues("single, sentinel or cluster"),
 ]
 RedisAddresses: TypeAlias = Annotated[
     str,
     AfterValidator(_check_redis_addresses),
-    Allowed(
+    AllowedValues(
         "host[:port], redis://host[:port][/database] or rediss://… for TLS, separated by commas, "
         "without user and password"
     ),
 ]
-RedisDatabase: TypeAlias = Annotated[int, Field(ge=0, le=65_535), Allowed("a whole number from 0 to 65535")]
+RedisDatabase: TypeAlias = Annotated[int, Field(ge=0, le=65_535), AllowedValues("a whole number from 0 to 65535")]
 RedisName: TypeAlias = Annotated[
-    str, StringConstraints(max_length=limits.USER_NAME_BYTES_MAX, pattern=r"^[!-~]*$"), Allowed("printable ASCII")
+    str, StringConstraints(max_length=limits.USER_NAME_BYTES_MAX, pattern=r"^[!-~]*$"), AllowedValues("printable ASCII")
 ]
 Lease: TypeAlias = Annotated[
     Seconds,
     Field(ge=limits.LEASE_S_MIN, le=limits.LEASE_S_MAX),
-    Allowed(f"seconds from {limits.LEASE_S_MIN:g} to {limits.LEASE_S_MAX:g}"),
+    AllowedValues(f"seconds from {limits.LEASE_S_MIN:g} to {limits.LEASE_S_MAX:g}"),
 ]
-RetentionGrace: TypeAlias = Annotated[Seconds, Field(ge=0, le=604_800), Allowed("seconds from 0 to 604800")]
+RetentionGrace: TypeAlias = Annotated[Seconds, Field(ge=0, le=604_800), AllowedValues("seconds from 0 to 604800")]
 QueueMessages: TypeAlias = Annotated[
-    int, Field(ge=1, le=limits.QUEUE_NUMBER_MAX), Allowed(f"a whole number from 1 to {limits.QUEUE_NUMBER_MAX}")
+    int, Field(ge=1, le=limits.QUEUE_NUMBER_MAX), AllowedValues(f"a whole number from 1 to {limits.QUEUE_NUMBER_MAX}")
 ]
 QueueBytes: TypeAlias = Annotated[
     int | None,
     BeforeValidator(_parse_bytes),
     Field(ge=1, le=limits.QUEUE_BYTES_MAX),
-    Allowed("bytes from 1, as in 1073741824 or 1GiB"),
+    AllowedValues("bytes from 1, as in 1073741824 or 1GiB"),
 ]
 QueueDeliveries: TypeAlias = Annotated[
-    int | None, Field(ge=1, le=limits.QUEUE_NUMBER_MAX), Allowed(f"a whole number from 1 to {limits.QUEUE_NUMBER_MAX}")
+    int | None,
+    Field(ge=1, le=limits.QUEUE_NUMBER_MAX),
+    AllowedValues(f"a whole number from 1 to {limits.QUEUE_NUMBER_MAX}"),
 ]
-StateVersion: TypeAlias = Annotated[int | None, Field(ge=5, le=1_000), Allowed("a state version from 5 to 1000")]
+StateVersion: TypeAlias = Annotated[int | None, Field(ge=5, le=1_000), AllowedValues("a state version from 5 to 1000")]
 BodyBytes: TypeAlias = Annotated[
     int,
     BeforeValidator(_parse_bytes),
     Field(ge=limits.BODY_BYTES_MIN, le=limits.BODY_BYTES_MAX),
-    Allowed(f"bytes from {limits.BODY_BYTES_MIN} to {limits.BODY_BYTES_MAX}, as in 16777216 or 16MiB"),
+    AllowedValues(f"bytes from {limits.BODY_BYTES_MIN} to {limits.BODY_BYTES_MAX}, as in 16777216 or 16MiB"),
 ]
 DiskMark: TypeAlias = Annotated[
     int,
     BeforeValidator(_parse_bytes),
     Field(ge=limits.DISK_LOW_MARK_BYTES_MIN, le=limits.DISK_LOW_MARK_BYTES_MAX),
-    Allowed(
+    AllowedValues(
         f"bytes from {limits.DISK_LOW_MARK_BYTES_MIN} to {limits.DISK_LOW_MARK_BYTES_MAX}, as in 1073741824 or 1GiB"
     ),
 ]
 DiskRatio: TypeAlias = Annotated[
     float,
     Field(ge=limits.DISK_LOW_MARK_RATIO_MIN, le=limits.DISK_LOW_MARK_RATIO_MAX),
-    Allowed(f"from {limits.DISK_LOW_MARK_RATIO_MIN:g} to {limits.DISK_LOW_MARK_RATIO_MAX:g}"),
+    AllowedValues(f"from {limits.DISK_LOW_MARK_RATIO_MIN:g} to {limits.DISK_LOW_MARK_RATIO_MAX:g}"),
 ]
 MemoryMark: TypeAlias = Annotated[
     int | None,
     BeforeValidator(_parse_bytes),
     Field(ge=limits.MEMORY_HIGH_MARK_BYTES_MIN, le=limits.MEMORY_HIGH_MARK_BYTES_MAX),
-    Allowed(
+    AllowedValues(
         f"bytes from {limits.MEMORY_HIGH_MARK_BYTES_MIN} to {limits.MEMORY_HIGH_MARK_BYTES_MAX}, "
         "as in 2147483648 or 2GiB"
     ),
@@ -377,44 +389,44 @@ MemoryMark: TypeAlias = Annotated[
 MemoryRatio: TypeAlias = Annotated[
     float,
     Field(ge=limits.MEMORY_HIGH_MARK_RATIO_MIN, le=limits.MEMORY_HIGH_MARK_RATIO_MAX),
-    Allowed(f"from {limits.MEMORY_HIGH_MARK_RATIO_MIN:g} to {limits.MEMORY_HIGH_MARK_RATIO_MAX:g}"),
+    AllowedValues(f"from {limits.MEMORY_HIGH_MARK_RATIO_MIN:g} to {limits.MEMORY_HIGH_MARK_RATIO_MAX:g}"),
 ]
 ClientAuth: TypeAlias = Annotated[
     Literal["required", "optional", "none"],
     _choice_validator("required", "optional", "none"),
-    Allowed("required, optional or none"),
+    AllowedValues("required, optional or none"),
 ]
 ClientLogin: TypeAlias = Annotated[
     Literal["none", "common_name", "distinguished_name", "dns", "email", "uri"],
     _choice_validator("none", "common_name", "distinguished_name", "dns", "email", "uri"),
-    Allowed("none, common_name, distinguished_name, dns, email or uri"),
+    AllowedValues("none, common_name, distinguished_name, dns, email or uri"),
 ]
 ClaimText: TypeAlias = Annotated[
     str,
     StringConstraints(max_length=limits.SUBJECT_BYTES_MAX, pattern=r"^[!-~]*$"),
-    Allowed(f"up to {limits.SUBJECT_BYTES_MAX} printable ASCII characters without spaces"),
+    AllowedValues(f"up to {limits.SUBJECT_BYTES_MAX} printable ASCII characters without spaces"),
 ]
 ClaimTexts: TypeAlias = Annotated[
     str,
     StringConstraints(pattern=r"^([!-+\--~]+( *, *[!-+\--~]+)*)?$"),
-    Allowed("values of printable ASCII without spaces, separated by commas"),
+    AllowedValues("values of printable ASCII without spaces, separated by commas"),
 ]
-HttpsUrl: TypeAlias = Annotated[str, StringConstraints(pattern=r"^https://[!-~]+$"), Allowed("an https URL")]
+HttpsUrl: TypeAlias = Annotated[str, StringConstraints(pattern=r"^https://[!-~]+$"), AllowedValues("an https URL")]
 RoleMappings: TypeAlias = Annotated[
-    str, AfterValidator(_check_role_mappings), Allowed("VALUE=ROLE or VALUE=ROLE@VHOST, separated by commas")
+    str, AfterValidator(_check_role_mappings), AllowedValues("VALUE=ROLE or VALUE=ROLE@VHOST, separated by commas")
 ]
 PeerIdentity: TypeAlias = Annotated[
     str,
     StringConstraints(max_length=limits.TLS_IDENTITY_BYTES_MAX, pattern=r"^[A-Za-z][A-Za-z0-9+.-]*:[!-~]+$"),
-    Allowed(f"a URI of up to {limits.TLS_IDENTITY_BYTES_MAX} printable ASCII characters"),
+    AllowedValues(f"a URI of up to {limits.TLS_IDENTITY_BYTES_MAX} printable ASCII characters"),
 ]
 TlsCheck: TypeAlias = Annotated[
     Seconds,
     Field(ge=limits.TLS_CHECK_S_MIN, le=limits.TLS_CHECK_S_MAX),
-    Allowed(f"seconds from {limits.TLS_CHECK_S_MIN:g} to {limits.TLS_CHECK_S_MAX:g}"),
+    AllowedValues(f"seconds from {limits.TLS_CHECK_S_MIN:g} to {limits.TLS_CHECK_S_MAX:g}"),
 ]
 LogLevel: TypeAlias = Annotated[
     Literal["debug", "info", "warning", "error"],
     _choice_validator("debug", "info", "warning", "error"),
-    Allowed("debug, info, warning or error"),
+    AllowedValues("debug, info, warning or error"),
 ]

@@ -235,7 +235,7 @@ class Console:
             else [await list_queues_in_selected_vhost(session)]
         )
 
-    async def _list_rows(self, request: Request) -> list[ShownQueue]:
+    async def _list_queue_rows(self, request: Request) -> list[ShownQueue]:
         return [
             row
             for each in await self._list_queues_by_vhost(request)
@@ -243,7 +243,7 @@ class Console:
         ]
 
     async def _get_queues(self, request: Request) -> Response:
-        rows = await self._list_rows(request)
+        rows = await self._list_queue_rows(request)
         return JSONResponse({"queues": rows, "total": len(rows)})
 
     async def _first_queue_page(self, request: Request) -> Response:
@@ -262,7 +262,7 @@ class Console:
 
     async def _get_dead_letter_queues(self, request: Request) -> Response:
         """Return the queues that hold dead letters."""
-        shown = await self._list_rows(request)
+        shown = await self._list_queue_rows(request)
         holding = [each for each in shown if each["ready"] and (each["origin"] is not None or each["dead_letters"])]
         return JSONResponse({"queues": holding, "total": len(shown)})
 

@@ -14,7 +14,7 @@ from sybline.console.troubles import (
     Trend,
     Trouble,
     count_rejected,
-    describe_active_limit,
+    describe_delivery_throttle,
     find_troubles,
 )
 from sybline.v1 import queues_pb2 as pb
@@ -108,7 +108,7 @@ class History:
             "delayed": counts.delayed + counts.waiting,
             "scheduled": counts.scheduled,
             "blocked": counts.blocked,
-            **({"held_by": describe_active_limit(queue)} if queue.flow.held_by else {}),
+            **({"held_by": describe_delivery_throttle(queue)} if queue.flow.held_by else {}),
             "dead_letters": counts.dead_letters,
             "in": known.rates_in[-1] if known.rates_in else None,
             "out": known.rates_out[-1] if known.rates_out and not queue.HasField("stream") else None,

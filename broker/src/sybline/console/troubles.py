@@ -70,7 +70,7 @@ def find_troubles(queue: pb.Queue, trend: Trend | None = None) -> list[Trouble]:
     return sorted(found, key=lambda each: _RANKS[each.kind])
 
 
-def describe_active_limit(queue: pb.Queue) -> str:
+def describe_delivery_throttle(queue: pb.Queue) -> str:
     """Return the limit that currently throttles deliveries, such as `rate-limit 100/m`, or ""."""
     name = queue.flow.held_by
     if name in ("", "paused"):

@@ -23,7 +23,7 @@ from sybline.definitions.model import POLICY_SECTIONS, Change, Definition, Defin
 from sybline.errors import MembersTooOld
 from sybline.queue_options import QueueOptions
 from sybline.replication.lone_log import InMemoryLog
-from sybline.service.context import CommonSetting, SettingSource
+from sybline.service.context import ClusterWideSetting, SettingSource
 from sybline.service.errors import CallError
 from sybline.service.in_memory import FixedSettings, build_in_memory_context
 from sybline.service.member import MemberServices
@@ -212,9 +212,11 @@ class _Settings(FixedSettings):
     """A settings stub that lists the real cluster's values. New values were validated when the file was read."""
 
     def __init__(self, values: Mapping[str, str]) -> None:
-        self._listed = tuple(CommonSetting(name, value, value, SettingSource.LEADER) for name, value in values.items())
+        self._listed = tuple(
+            ClusterWideSetting(name, value, value, SettingSource.LEADER) for name, value in values.items()
+        )
 
-    def list_settings(self) -> tuple[CommonSetting, ...]:
+    def list_settings(self) -> tuple[ClusterWideSetting, ...]:
         return self._listed
 
 

@@ -109,7 +109,7 @@ class ConfigurationApplier:
             if status.role != "leader" or not status.ready or self._machine().version < AdoptSettings.since:
                 continue
             try:
-                await self._propose_settings(self._settings.values_to_adopt())
+                await self._propose_settings(self._settings.local_values_to_replicate())
                 if self._definitions is not None:
                     await self._apply_file_if_changed(self._definitions)
             except SyblineError as error:  # such as a change of leader

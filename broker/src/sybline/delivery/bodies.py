@@ -14,7 +14,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from sybline import limits
 from sybline.delivery.consumer import LEASE_MS
-from sybline.delivery.in_flight import LARGE_BYTES, InFlight, MemoryHolder, body_bytes_of
+from sybline.delivery.in_flight import LARGE_BYTES, InFlightMemory, MemoryHolder, body_bytes_of
 from sybline.delivery.rows import Row, Rows
 from sybline.errors import DataDamaged, DeadlinePassed
 from sybline.replication.calls.codec import compact_payload, decode_command, decode_header
@@ -150,7 +150,7 @@ class BodyReader:
         *,
         is_in_memory: Callable[[int], bool] = lambda _index: False,
         report_missing_body: Callable[[int], None] = lambda _index: None,
-        in_flight: InFlight | None = None,
+        in_flight: InFlightMemory | None = None,
         cache_bytes_max: int = limits.BODY_CACHE_BYTES_MAX,
     ) -> None:
         """`payload`, `read_ahead`, `is_in_memory` and `report_missing_body` are those of `ReplicatedLog`."""
@@ -159,7 +159,7 @@ class BodyReader:
         self._read_ahead = read_ahead
         self._is_in_memory = is_in_memory
         self._report_missing = report_missing_body
-        self._memory = (in_flight or InFlight()).sending
+        self._memory = (in_flight or InFlightMemory()).sending
         self._cache: OrderedDict[_CacheKey, EntryBodies] = OrderedDict()
         self._missed: OrderedDict[tuple[str, int], None] = OrderedDict()  # By queue and index.
         self._decoded_runs = 0  # Since the event loop was last given a turn for it.

@@ -64,7 +64,7 @@ class _Settlement:
         self.retry_until_s = 0.0
 
 
-class _RateEstimate:
+class _ProcessingRateEstimate:
     """Estimates how many messages a consumer processes during the round trip of one lease command.
 
     An idle consumer may lease that many at once, even if this exceeds an equal split among the idle consumers. It
@@ -129,7 +129,7 @@ class Consumer:
         self.unacked = 0
         self._shared: SharedCredit | None = None
         self._reserved = 0
-        self._pace = _RateEstimate(clock)
+        self._pace = _ProcessingRateEstimate(clock)
         self._has_asked = False
         self._is_paused = False  # Its last lease command was not applied.
         self._leases: deque[Sequence[Delivery]] = deque()  # Granted, and not yet taken by the adapter.
@@ -168,8 +168,8 @@ class Consumer:
             self._shared.on_credit_freed()
 
     @property
-    def has_lease(self) -> bool:
-        """Return whether `take_lease` would return messages."""
+    def has_pending_deliveries(self) -> bool:
+        """Return whether `take_pending_deliveries` would return messages."""
         return bool(self._leases)
 
     async def fetch(self) -> Sequence[Delivery] | Rejected:
@@ -194,7 +194,7 @@ class Consumer:
         self.unacked = sum([each.count for each in leases])
         self._has_session = bool(leases)
 
-    def take_lease(self) -> Sequence[Delivery]:
+    def take_pending_deliveries(self) -> Sequence[Delivery]:
         """Return the next messages to deliver, or () if there are none. Call `sent` after delivering them.
 
         The consumer leases nothing more while messages wait to be taken here, so a client that stops reading does not

@@ -55,7 +55,7 @@ class ConsumerInfo(Struct, array_like=True):
     reader: str = ""  # The name of a named reader.
 
     @property
-    def is_counted(self) -> bool:
+    def adds_to_consumer_count(self) -> bool:
         """Return whether this report counts toward the queue's number of consumers."""
         return self.is_stream and not self.is_subscribed
 
@@ -132,7 +132,7 @@ class ReportedConsumers:
             elif kind == _COUNT:
                 return self._count_on_other_members(*_counts.decode(body)).to_bytes(4)
             elif kind == _COUNT_ALL:
-                return self._count_all(*_counts.decode(body))
+                return self._encode_consumer_counts_page(*_counts.decode(body))
         except (DecodeError, UnicodeDecodeError):
             pass  # An exception in this hook would stop the leader.
         return b""
@@ -153,9 +153,11 @@ class ReportedConsumers:
 
     def _count_on_other_members(self, queue: str, member: int) -> int:
         self._expire()
-        return sum([each.is_counted and each.member != member for each in self._by_queue.get(queue, {}).values()])
+        return sum(
+            [each.adds_to_consumer_count and each.member != member for each in self._by_queue.get(queue, {}).values()]
+        )
 
-    def _count_all(self, after: str, member: int) -> bytes:
+    def _encode_consumer_counts_page(self, after: str, member: int) -> bytes:
         counts = (
             (queue, self._count_on_other_members(queue, member)) for queue in sorted(self._by_queue) if queue > after
         )

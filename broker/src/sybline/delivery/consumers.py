@@ -17,8 +17,8 @@ from sybline.delivery.batcher import BATCH_WEIGHT_MAX, OnOutcome, Outcome
 from sybline.delivery.consumer import LEASE_MS, Consumer, ConsumerIdentity
 from sybline.delivery.cutting import split_by_consumers, split_by_keys
 from sybline.delivery.multiplexer import Multiplexer, reply_or_raise, set_outcome
-from sybline.delivery.resumption import Resumption
-from sybline.delivery.vhost_counts import VhostCounts
+from sybline.delivery.resumption import ConsumerResumeState
+from sybline.delivery.vhost_counts import VhostResourceCounts
 from sybline.replication.interface import ReplicatedLog
 from sybline.state_machine.commands import (
     Caller,
@@ -52,7 +52,7 @@ class Consumers:
         self._clock = clock
         self._process = multiplexer.scheduler.process
         self._open: dict[bytes, Consumer] = {}
-        self.counts = VhostCounts("consumers", machine)  # Without the pollers.
+        self.counts = VhostResourceCounts("consumers", machine)  # Without the pollers.
         self._subscribing: set[bytes] = set()  # Open consumers whose Subscribe has no outcome yet.
         self._connected: set[bytes] = set()  # The sessions of connections, those being opened included.
         self._suspended: dict[bytes, float] = {}  # When each consumer closed whose leases wait for its client (T-12).
@@ -99,7 +99,7 @@ class Consumers:
             return await self._subscribe(consumer, is_sole=is_sole) or consumer
         return consumer
 
-    async def resume(self, consumer: Consumer, resumption: Resumption) -> Rejected | None:
+    async def resume(self, consumer: Consumer, resumption: ConsumerResumeState) -> Rejected | None:
         """Transfer an earlier RPC's leases to a newly opened consumer, and close the consumer on failure.
 
         Raises:
@@ -215,10 +215,12 @@ class Consumers:
             return
         # The same entry first commits its acks, because the end of the subscription may delete the queue.
         consumer.close(_ignore_outcome, is_broken=is_broken)
-        command = Unsubscribe(consumer.key, consumer.holder.consumer, self._linger_ms(consumer, is_broken=is_broken))
+        command = Unsubscribe(
+            consumer.key, consumer.holder.consumer, self._reconnect_grace_ms(consumer, is_broken=is_broken)
+        )
         self._multiplexer.submit(command, on_closed)
 
-    def _linger_ms(self, consumer: Consumer, *, is_broken: bool) -> int:
+    def _reconnect_grace_ms(self, consumer: Consumer, *, is_broken: bool) -> int:
         """Return how long a closed consumer's subscription is kept for its client to reconnect.
 
         After a broken connection, the subscription is normally kept only on exclusive and auto-delete queues. On other
@@ -329,9 +331,9 @@ class Consumers:
             else:
                 held.append((holder.consumer, ranges))
         renewals += [RenewAll(self._process, first, last, LEASE_MS) for first, last in split_by_consumers(sorted(held))]
-        self._spread_renewals(renewals)
+        self._submit_staggered_renewals(renewals)
 
-    def _spread_renewals(self, renewals: list[RenewAll]) -> None:
+    def _submit_staggered_renewals(self, renewals: list[RenewAll]) -> None:
         """Spread the renewal commands over half of RENEW_S, so that client commands are applied between them."""
         for number, command in enumerate(renewals):
             begin = partial(self._multiplexer.submit_unbatched, command, _ignore_outcome, RENEW_S)

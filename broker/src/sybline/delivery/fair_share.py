@@ -45,7 +45,7 @@ class FairShare:
         self._priority = 0  # That of the last announcement.
         self._ignored_until_ms = -1
 
-    def should_announce(self, delivered: int, now_ms: int, priority: int = 0) -> bool:
+    def should_announce_consumers(self, delivered: int, now_ms: int, priority: int = 0) -> bool:
         """Return whether to announce this member's waiting consumers in the log now. If so, record the announcement.
 
         An announcement is due if other members have leased messages since the previous announcement, if the consumer

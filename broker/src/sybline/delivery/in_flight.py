@@ -140,7 +140,7 @@ class ByteSemaphore:
         own = self._held_by_vhost.get(session.vhost)
         return not (own and session.max_share) or own + size <= shares.percent_of(self._capacity, session.max_share)
 
-    def _fits_reserve(self, vhost: int, size: int) -> bool:
+    def _fits_vhost_headroom(self, vhost: int, size: int) -> bool:
         own, total = self._held_by_vhost.get(vhost, 0), self._total + size
         if not own:  # Stalled clients of a second virtual host may have filled the reserve.
             return total <= self._capacity + self._per_session
@@ -167,7 +167,7 @@ class ByteSemaphore:
                 if not self._is_within_share(session, size):
                     continue
                 if (is_first and self._total + size <= self._capacity) or (
-                    self._has_reserve and self._fits_reserve(vhost, size)
+                    self._has_reserve and self._fits_vhost_headroom(vhost, size)
                 ):
                     return session, granted, size
                 is_first = False
@@ -188,7 +188,7 @@ def _adjust_count(counts: dict[_Key, int], key: _Key, change: int) -> None:
         counts[key] = count
 
 
-class InFlight:
+class InFlightMemory:
     """A member's memory semaphores for receiving, replicating and sending messages."""
 
     def __init__(self, budget: MemoryBudget = MemoryBudget()) -> None:  # noqa: B008 - it is immutable

@@ -13,7 +13,7 @@ from sybline import limits
 from sybline.clock import Clock
 from sybline.delivery.batcher import BATCH_BYTES_MAX, Batcher, OnOutcome, Outcome, forward_outcome
 from sybline.delivery.exchange_traffic import ExchangeTraffic
-from sybline.delivery.scheduler import LeaseScheduler, ready_runs
+from sybline.delivery.scheduler import LeaseScheduler, ready_counts_by_destination
 from sybline.errors import SyblineError
 from sybline.replication.interface import AddProposal, ReplicatedLog
 from sybline.state_machine import versions
@@ -83,12 +83,12 @@ class Multiplexer:
     def publish(self, command: Enqueue, on_outcome: OnOutcome, deadline_s: float = _DEADLINE_S) -> None:
         """Replicate a publish that `MemberPublisher` has admitted."""
         machine = self._machine()
-        if self._submit_if_version_unsupported(machine.version, command, on_outcome, deadline_s):
+        if self._submit_unbatched_if_upgrade_needed(machine.version, command, on_outcome, deadline_s):
             return
         weight = 1 + len(command.runs)
         size = len(command.bodies) + _PUBLISH_OVERHEAD_BYTES * len(command.routing_keys)
         steps, vhost = 0, command.caller.vhost
-        runs: Sequence[tuple[_Destination, int]] = ready_runs(command)
+        runs: Sequence[tuple[_Destination, int]] = ready_counts_by_destination(command)
         if isinstance(command, EnqueueFrame):
             if type(command) in UNBATCHED_PUBLISHES:
                 size += BATCH_BYTES_MAX  # It gets an entry of its own.
@@ -120,7 +120,7 @@ class Multiplexer:
             queues, cost = route
             weight += cost
             if messages:
-                self.scheduler.expect_messages(queues, messages)
+                self.scheduler.adjust_expected_messages(queues, messages)
         self._publishes.add(command, on_outcome, deadline_s, (weight + steps // _STEPS_PER_WEIGHT) // 2, size)
         self.request_flush()
 
@@ -141,7 +141,7 @@ class Multiplexer:
         `weight` is extra apply cost that the command's fields do not show, such as the message ranges that CloseSession
         requeues.
         """
-        if self._submit_if_version_unsupported(self._machine().version, command, on_outcome, deadline_s):
+        if self._submit_unbatched_if_upgrade_needed(self._machine().version, command, on_outcome, deadline_s):
             return
         if type(command) is LeaseMessages:
             weight += command.amount
@@ -168,7 +168,7 @@ class Multiplexer:
         self.submit(command, partial(set_outcome, reply), deadline_s)
         return reply_or_raise(await reply)
 
-    def _submit_if_version_unsupported(
+    def _submit_unbatched_if_upgrade_needed(
         self, version: int, command: AnyCommand, on_outcome: OnOutcome, deadline_s: float
     ) -> bool:
         """Submit a command unbatched and return True if it needs a newer state version than the cluster has.

@@ -22,19 +22,19 @@ _NO: Final = b"\x00"
 _NEVER_S: Final = float("-inf")
 
 
-def _pad_consumer(consumer: bytes) -> bytes:
+def _pad_consumer_id(consumer: bytes) -> bytes:
     """Pad a consumer id to its fixed length in poll reports. Non-replicated sessions, as in Redis, have shorter ids."""
     return consumer.ljust(CONSUMER_BYTES, b"\0")
 
 
 def encode_poll_note(queue: QueueKey, consumer: bytes) -> bytes:
     """Return the note that reports a poll to the leader."""
-    return _POLLED + _pad_consumer(consumer) + queue.encode()
+    return _POLLED + _pad_consumer_id(consumer) + queue.encode()
 
 
 def encode_poll_query_note(queue: QueueKey, consumer: bytes) -> bytes:
     """Return the note that asks the leader whether another consumer polls. `has_other_poller` parses the reply."""
-    return _ASKED + _pad_consumer(consumer) + queue.encode()
+    return _ASKED + _pad_consumer_id(consumer) + queue.encode()
 
 
 def has_other_poller(reply: bytes) -> bool:
@@ -82,14 +82,14 @@ class RecentPolls:
                 self._queues.popitem(last=False)
         else:
             self._queues.move_to_end(queue)
-        recent.record_poll(_pad_consumer(consumer), self._clock.monotonic_s())
+        recent.record_poll(_pad_consumer_id(consumer), self._clock.monotonic_s())
 
     def has_other_recent_poller(self, queue: QueueKey, consumer: bytes) -> bool:
         """Return whether another consumer polled within POLL_MEMORY_MS. Reports may be POLL_REPORT_MS late."""
         recent = self._queues.get(queue)
         if recent is None:
             return False
-        age_s = self._clock.monotonic_s() - recent.last_other_poll_s(_pad_consumer(consumer))
+        age_s = self._clock.monotonic_s() - recent.last_other_poll_s(_pad_consumer_id(consumer))
         return age_s * 1000 <= limits.POLL_MEMORY_MS + limits.POLL_REPORT_MS
 
     def on_note(self, note: bytes) -> bytes:
@@ -107,7 +107,7 @@ class RecentPolls:
         return _YES if self.has_other_recent_poller(queue, consumer) else _NO
 
 
-class PollReports:
+class PollReportThrottle:
     """Rate-limits poll reports to the leader: the first is sent immediately, then at most one per POLL_REPORT_MS."""
 
     def __init__(self, clock: Clock) -> None:

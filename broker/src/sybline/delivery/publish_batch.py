@@ -19,7 +19,7 @@ _count = attrgetter("count")
 _size_bytes = attrgetter("size_bytes")
 
 
-class EntryBudget:
+class ApplyCostBudget:
     """Tracks the estimated cost of applying a publish log entry while it is built, against the per-entry limit."""
 
     __slots__ = ("_caller", "_costs", "_is_marked", "_steps", "_vhost", "cost")

@@ -7,7 +7,7 @@ from functools import partial
 from sybline import limits
 from sybline.clock import Clock
 from sybline.delivery.batcher import OnOutcome, Outcome
-from sybline.delivery.in_flight import InFlight
+from sybline.delivery.in_flight import InFlightMemory
 from sybline.delivery.multiplexer import Multiplexer, reply_or_raise, set_outcome
 from sybline.delivery.vhost_turns import VhostScheduler
 from sybline.errors import PublishBlocked
@@ -25,7 +25,7 @@ class MemberPublisher:
         multiplexer: Multiplexer,
         log: ReplicatedLog,
         machine: Callable[[], StateMachine],
-        in_flight: InFlight,
+        in_flight: InFlightMemory,
         clock: Clock,
     ) -> None:
         self._log = log

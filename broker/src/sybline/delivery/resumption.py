@@ -13,7 +13,7 @@ class NackedStreamMessage(NamedTuple):
     delay_ms: int  # Until its redelivery, unless the client holds it.
 
 
-class Resumption(NamedTuple):
+class ConsumerResumeState(NamedTuple):
     """The state with which a client resumes its consumer. On the first RPC, only `id_prefix` is set."""
 
     id_prefix: bytes  # The id of its new session begins with this; see `lineage`.
@@ -22,10 +22,10 @@ class Resumption(NamedTuple):
     next_offset: int = 0  # A named reader has acked the messages before this, except the held and the failed ones.
     failed: tuple[NackedStreamMessage, ...] = ()
 
-    def pending_offsets(self) -> set[int]:
+    def unacked_offsets(self) -> set[int]:
         """Return the offsets that a named stream reader has received but not acked, including nacked ones."""
-        return self.held_offsets() | {each.offset for each in self.failed}
+        return self.in_flight_offsets() | {each.offset for each in self.failed}
 
-    def held_offsets(self) -> set[int]:
+    def in_flight_offsets(self) -> set[int]:
         """Return the offsets of the messages that the client is still processing."""
         return {offset for each in self.held for offset in range(each.position, each.position + each.count)}

@@ -41,7 +41,7 @@ _REFILL_SLACK_S: Final = 0.005  # Estimates of log time differ by about this muc
 _SCAN_PAUSE_FACTOR: Final = 20  # The pause after such a scan, as a multiple of the time that it took.
 
 
-def ready_runs(command: Enqueue) -> list[tuple[tuple[str, str], int]]:
+def ready_counts_by_destination(command: Enqueue) -> list[tuple[tuple[str, str], int]]:
     """Return ((routing key, exchange), message count) for each run of a publish. Delayed runs have the count 0.
 
     Raises:
@@ -239,7 +239,7 @@ class LeaseScheduler:
             self._request_flush()
         if supply is None or demand.in_flight or machine.version < AnnounceConsumers.since:
             return  # With lease commands in flight, it is not yet known whose leases the queue has counted.
-        self._announce_if_due(demand, supply[1], machine)
+        self._announce_consumers_if_due(demand, supply[1], machine)
 
     def _flow_control_allowance(self, demand: _QueueConsumers, machine: StateMachine) -> int:
         """Return how many more messages flow control lets this member ask for.
@@ -261,15 +261,15 @@ class LeaseScheduler:
         if demand.takers:
             self._schedule_if_messages_ready(demand, self._machine())
 
-    def _announce_if_due(self, demand: _QueueConsumers, delivered: int, machine: StateMachine) -> None:
+    def _announce_consumers_if_due(self, demand: _QueueConsumers, delivered: int, machine: StateMachine) -> None:
         priority = demand.top_priority() if machine.version >= AnnouncePriority.since else 0
-        if demand.fair_share.should_announce(delivered, machine.now_ms, priority):
+        if demand.fair_share.should_announce_consumers(delivered, machine.now_ms, priority):
             fields = self.process, demand.queue, max(demand.consumers, len(demand.takers))
             command = AnnouncePriority(*fields, priority) if priority else AnnounceConsumers(*fields)
             self._submit(command, lambda _outcome: None)  # If it fails, another one follows within ANNOUNCE_MS.
 
     # --- messages that are about to enter the log ---
-    def expect_messages(self, queues: Iterable[QueueKey], messages: int) -> None:
+    def adjust_expected_messages(self, queues: Iterable[QueueKey], messages: int) -> None:
         """Adjust the number of messages that these queues are expected to have by the next flush.
 
         `messages` may be negative.
@@ -286,20 +286,20 @@ class LeaseScheduler:
         for each in command.commands if isinstance(command, EnqueueBatch | ConsumerBatch) else (command,):
             if isinstance(each, Enqueue):
                 try:
-                    runs = ready_runs(each)
+                    runs = ready_counts_by_destination(each)
                 except IndexError:  # A peer's command is not validated yet. Apply rejects a malformed one.
                     continue
                 vhost = each.caller.vhost
                 for destination, messages in runs:
                     published[vhost, destination] = published.get((vhost, destination), 0) + messages
             elif type(each) is LeaseMessages:
-                self.expect_messages((each.caller.queue_key(each.queue),), -each.amount)
+                self.adjust_expected_messages((each.caller.queue_key(each.queue),), -each.amount)
         machine, steps = self._machine(), 0
         for (vhost, destination), messages in published.items():
             if messages and steps <= limits.FRAME_ROUTE_STEPS_MAX:  # Apply routes no further keys either (R-7).
                 routes = machine.vhost(vhost)
                 steps += routes.routing_cost(*destination) if destination[1] else 0
-                self.expect_messages(routes.queues_of(*destination) or (), messages)
+                self.adjust_expected_messages(routes.queues_of(*destination) or (), messages)
 
     # --- leasing ---
     def distribute_leases(self) -> None:

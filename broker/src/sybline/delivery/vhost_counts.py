@@ -8,7 +8,7 @@ from sybline.state_machine.replies import Rejected
 from sybline.state_machine.vhosts import shares
 
 
-class VhostCounts:
+class VhostResourceCounts:
     """The count of one kind of resource, such as consumers, for each virtual host."""
 
     def __init__(self, what: str, machine: Callable[[], StateMachine]) -> None:

@@ -8,7 +8,7 @@ from starlette.requests import Request
 from starlette.types import Message, Send
 
 from sybline import limits
-from sybline.http.server import take_slot
+from sybline.http.server import claim_connection_slot
 from sybline.service.errors import CallError, TrustedText, call_error
 
 _RETRY_S: Final = 1.0
@@ -40,7 +40,7 @@ class RequestsInFlight:
             return call_error(
                 "UNAVAILABLE", "this member is {}", TrustedText(reason), reason="NOT_APPLIED", retry_after_s=_RETRY_S
             )
-        if not take_slot(request):
+        if not claim_connection_slot(request):
             text = "this member has reached its limit of REST connections (rest.max_connections)"
             return call_error("UNAVAILABLE", text, reason="OVERLOADED", retry_after_s=_RETRY_S)
         return None

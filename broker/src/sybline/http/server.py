@@ -47,7 +47,7 @@ def has_certificate(request: Request) -> bool:
     return getattr(request.state, _HAS_CERTIFICATE, False)
 
 
-def take_slot(request: Request) -> bool:
+def claim_connection_slot(request: Request) -> bool:
     """Return whether a request's connection is within the connection limit, claiming a slot for it if possible."""
     return bool(getattr(request.state, _TAKE_SLOT)())
 
@@ -63,7 +63,7 @@ class _Connection(H11Protocol):
     opening: "asyncio.Task[None] | None" = None  # Attaches the socket and performs the TLS handshake.
 
     def __init__(self, config: uvicorn.Config, state: ServerState, slots: "_ConnectionSlots") -> None:
-        super().__init__(config, state, {_TAKE_SLOT: partial(_take_slot, slots, weakref.ref(self))})
+        super().__init__(config, state, {_TAKE_SLOT: partial(_claim_connection_slot, slots, weakref.ref(self))})
         self._slots = slots
         self.port_slot = self.app_state[_PORT_SLOT] = PortSlot(slots.usage, self._close_after_response)
         self._idle_timer: asyncio.TimerHandle | None = None  # The keep-alive timer at the last check.
@@ -178,7 +178,7 @@ class _ConnectionSlots:
         self._overflow.pop(connection, None)
 
 
-def _take_slot(slots: _ConnectionSlots, reference: "weakref.ref[_Connection]") -> bool:
+def _claim_connection_slot(slots: _ConnectionSlots, reference: "weakref.ref[_Connection]") -> bool:
     """Claim a slot for a connection. The reference is weak to avoid a cycle through the request's state."""
     connection = reference()
     return connection is not None and slots.take(connection)
@@ -205,7 +205,7 @@ class HttpServer:
             host: The address to listen on.
             port: 0 lets the system choose a port; the attribute `port` has it after the start.
             purpose: Names the listener in errors.
-            capacity: The number of client slots; see `take_slot`.
+            capacity: The number of client slots; see `claim_connection_slot`.
             tls: Returns the context for the next connection. None means plain text.
             die: Called if a background task fails.
         """

@@ -9,7 +9,7 @@ from sybline.addresses import host_and_port
 from sybline.delivery.consumer_reports import ConsumeOptions, ConsumerInfo
 from sybline.management.context import Json, ManagementRequest, collect_from_vhosts
 from sybline.management.errors import not_found
-from sybline.management.nodes import list_node_names, node_of
+from sybline.management.nodes import list_node_names, node_name_of
 from sybline.management.queues import list_queue_names
 from sybline.management.responses import respond, respond_to_change, respond_with_list
 from sybline.service.activity import ConnectionChannels
@@ -91,7 +91,7 @@ def _connection_name(request: ManagementRequest, nodes: dict[int, str], session:
 
 
 def _format_endpoints(nodes: dict[int, str], address: str, member: int) -> str:
-    return f"{address} -> {node_of(nodes, member)}"
+    return f"{address} -> {node_name_of(nodes, member)}"
 
 
 def connection_to_json(request: ManagementRequest, nodes: dict[int, str], session: bytes) -> Json | None:
@@ -104,7 +104,7 @@ def connection_to_json(request: ManagementRequest, nodes: dict[int, str], sessio
         "name": _connection_name(request, nodes, session),
         "vhost": request.api_context.vhost_name(connection.vhost),
         "user": connection.user,
-        "node": node_of(nodes, info.member),
+        "node": node_name_of(nodes, info.member),
         "type": "network",
         "protocol": _PROTOCOLS.get(info.protocol, info.protocol),
         "state": "running" if request.log.resource_alarm() is None else "blocking",
@@ -160,7 +160,7 @@ def _consumer_channel_to_json(nodes: dict[int, str], info: ConsumerInfo, *, is_v
         "name": f"{connection} ({number})" if number else "",
         "number": number,
         "connection_name": connection,
-        "node": node_of(nodes, info.member),
+        "node": node_name_of(nodes, info.member),
         "user": account_of(info.user) if is_visible else "",
         "peer_host": host,
         "peer_port": port,

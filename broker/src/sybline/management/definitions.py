@@ -61,7 +61,9 @@ async def export_definitions(request: ManagementRequest) -> Response:
     if "vhost" in request.path:
         head |= {"rabbitmq_definition_format": "single_virtual_host", "original_vhost_name": request.vhost}
         head |= {"metadata": vhosts.vhost_to_json(request)["metadata"], "limits": vhosts.limits_to_json(request)}
-        return respond_with_sections(request, head, {name: map(_drop_vhost, items) for name, items in lists.items()})
+        return respond_with_sections(
+            request, head, {name: map(_without_vhost_field, items) for name, items in lists.items()}
+        )
     await request.authorize(Action.LIST_ACCOUNTS)
     names = request.machine.user_names()
     omitted |= {"passwords", "roles", "settings"}
@@ -81,7 +83,7 @@ def _find_unexportable_settings(scope: ManagementRequest) -> Iterator[str]:
         yield "alternates of built-in exchanges"
 
 
-def _drop_vhost(item: Json) -> Json:
+def _without_vhost_field(item: Json) -> Json:
     return {name: value for name, value in item.items() if name != "vhost"}
 
 
@@ -107,12 +109,12 @@ async def _export_contents(scopes: Sequence[ManagementRequest], omitted: set[str
 
 
 async def _find_bindings(request: ManagementRequest) -> list[bindings.BindingWithArguments]:
-    def is_kept(binding: Binding) -> bool:
+    def is_exportable(binding: Binding) -> bool:
         key = request.call.caller.queue_key(binding.destination)
         return binding.to_exchange or not request.machine.queue_options(key).exclusive
 
     found = await bindings.find_bindings_from(request, filter(None, exchanges.list_all_exchange_names(request)))
-    return await request.filter_in_batches(found, lambda each: is_kept(each.binding))
+    return await request.filter_in_batches(found, lambda each: is_exportable(each.binding))
 
 
 def _export_binding(request: ManagementRequest, variant: bindings.BindingWithArguments) -> Json:

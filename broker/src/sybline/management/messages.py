@@ -241,8 +241,8 @@ def _message_metadata_to_json(request: ManagementRequest, rows: Rows, row: Row) 
     route = label.exchange, label.routing_key
     stored = messages.delivered_properties(row.headers)
     if label.group and not is_amqp_header_set(row.headers):
-        stored = messages.add_group(stored, label.group)
-    properties = messages.amend_properties(
+        stored = messages.add_group_header(stored, label.group)
+    properties = messages.add_delivery_metadata(
         stored, label.priority, 0, dead_letter_info, route, wall_time(request.api_context)
     )
     exchange, routing_key = (dead_letter_info is not None and dead_letter_info.route) or route

@@ -30,14 +30,14 @@ def list_node_names(request: ManagementRequest) -> dict[int, str]:
     return {member: _PREFIX + (name or str(member)) for member, name in member_names(request.log).items()}
 
 
-def node_of(names: dict[int, str], member: int) -> str:
+def node_name_of(names: dict[int, str], member: int) -> str:
     """Return a member's node name, or a name built from its id if it has been removed."""
     return names.get(member) or f"{_PREFIX}{member}"
 
 
 def own_node(request: ManagementRequest) -> str:
     """Return the node name of this member."""
-    return node_of(list_node_names(request), request.log.status().member)
+    return node_name_of(list_node_names(request), request.log.status().member)
 
 
 def cluster_state_to_json(request: ManagementRequest) -> dict[str, str]:
@@ -150,15 +150,15 @@ async def check_listener(request: ManagementRequest) -> Response:
 
 async def check_local_alarms(request: ManagementRequest) -> Response:
     """Respond with 503 if this member has a resource alarm."""
-    return _report_alarms(request, _find_local_alarms(request))
+    return _alarm_check_response(request, _find_local_alarms(request))
 
 
 async def check_alarms(request: ManagementRequest) -> Response:
     """Respond with 503 if this member has a resource alarm, or if another member's alarm blocks publishes."""
     alarms = _find_local_alarms(request)
     if (alarm := request.log.resource_alarm()) is not None:
-        alarms.add((node_of(list_node_names(request), alarm.member), alarm.resource.value))
-    return _report_alarms(request, alarms)
+        alarms.add((node_name_of(list_node_names(request), alarm.member), alarm.resource.value))
+    return _alarm_check_response(request, alarms)
 
 
 def _find_local_alarms(request: ManagementRequest) -> set[tuple[str, str]]:
@@ -166,7 +166,7 @@ def _find_local_alarms(request: ManagementRequest) -> set[tuple[str, str]]:
     return {(own_node(request), each.value) for each in Resource if each.value in alarms}
 
 
-def _report_alarms(request: ManagementRequest, alarms: set[tuple[str, str]]) -> Response:
+def _alarm_check_response(request: ManagementRequest, alarms: set[tuple[str, str]]) -> Response:
     if not alarms:
         return respond(request, _OK)
     shown = [{"node": node, "resource": resource} for node, resource in sorted(alarms)]

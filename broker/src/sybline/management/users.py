@@ -126,7 +126,7 @@ async def set_user(request: ManagementRequest, name: str, body: UserBody) -> boo
     await request.catch_up()
     if request.machine.version < commands.SetUserTags.since:
         raise ManagementError(400, "creating or updating users needs all members to be upgraded")
-    is_root, was_root = _should_have_root(request, name, tags), request.names.may(name, ACT_AS_ROOT)
+    is_root, was_root = _should_have_root_role(request, name, tags), request.names.may(name, ACT_AS_ROOT)
     user, accounts = request.names.user(name), request.accounts
     password = await _find_new_password(request, name, body, imported)
     if user is None and password is not None:
@@ -143,7 +143,7 @@ async def set_user(request: ManagementRequest, name: str, body: UserBody) -> boo
     return user is None
 
 
-def _should_have_root(request: ManagementRequest, name: str, tags: tuple[str, ...]) -> bool:
+def _should_have_root_role(request: ManagementRequest, name: str, tags: tuple[str, ...]) -> bool:
     """Return whether a user should have ROOT.
 
     The `administrator` tag preserves an existing ROOT role. It grants ROOT only while the cluster's state version is

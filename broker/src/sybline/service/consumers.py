@@ -154,9 +154,9 @@ class ConsumerDirectory:
             if not machine.has_unacked(*key):
                 del self._pollers[key]
                 self._unreported.discard(key)
-        return {key: self._current_info(key) for key in (*self._pollers, *self._streams)}
+        return {key: self._refresh_consumer_info(key) for key in (*self._pollers, *self._streams)}
 
-    def _current_info(self, key: _Key) -> ConsumerInfo:
+    def _refresh_consumer_info(self, key: _Key) -> ConsumerInfo:
         if (stream := self._streams.get(key)) is None:
             return self._pollers[key].info
         stream.info.prefetch = stream.prefetch()
@@ -174,7 +174,9 @@ class ConsumerDirectory:
             is_due = status.term != term or now_s >= due_s
             if self._is_stopping or status.leader is None or not (is_due or self._unreported or self._closed):
                 continue
-            consumers = list(self._local_consumers().values() if is_due else map(self._current_info, self._unreported))
+            consumers = list(
+                self._local_consumers().values() if is_due else map(self._refresh_consumer_info, self._unreported)
+            )
             consumers += self._closed
             self._unreported.clear()
             self._closed.clear()
@@ -248,21 +250,21 @@ class ConsumerDirectory:
             NoLeader: No leader responded in time.
         """
         reported = decode_query_response(await self._ask_leader(encode_query_note(queue, b""), call.remaining_s()))
-        return [each for each in reported if each.is_counted and each.member != self._log.status().member]
+        return [each for each in reported if each.adds_to_consumer_count and each.member != self._log.status().member]
 
     def local_push_consumers_by_queue(self) -> dict[QueueKey, list[ConsumerInfo]]:
         """Return this member's push consumers, by queue."""
         grouped: dict[QueueKey, list[ConsumerInfo]] = {}
         for key in self._streams:
-            grouped.setdefault(key[0], []).append(self._current_info(key))
+            grouped.setdefault(key[0], []).append(self._refresh_consumer_info(key))
         return grouped
 
     async def list_remote_push_consumers(self, call: Call, queue: QueueKey) -> list[ConsumerInfo]:
         """Return a queue's push consumers as reported by other members."""
-        reported, own = await self._list_reported(call, queue), self._log.status().member
+        reported, own = await self._fetch_consumers_from_leader(call, queue), self._log.status().member
         return [each for each in reported.values() if each.is_stream and not each.is_closed and each.member != own]
 
-    async def _list_reported(self, call: Call, queue: QueueKey) -> dict[bytes, ConsumerInfo]:
+    async def _fetch_consumers_from_leader(self, call: Call, queue: QueueKey) -> dict[bytes, ConsumerInfo]:
         known: dict[bytes, ConsumerInfo] = {}
         after = b""
         while len(known) < LISTED_MAX and (
@@ -280,7 +282,7 @@ class ConsumerDirectory:
         Raises:
             NoLeader: No leader responded in time.
         """
-        known = await self._list_reported(call, queue)
+        known = await self._fetch_consumers_from_leader(call, queue)
         known.update(
             (each.consumer, each) for each in (*self._local_consumers().values(), *self._closed) if each.queue == queue
         )

@@ -10,7 +10,7 @@ from sybline import limits
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.throttle import LoginThrottle
 from sybline.clock import Clock
-from sybline.delivery.in_flight import InFlight, MemoryHolder
+from sybline.delivery.in_flight import InFlightMemory, MemoryHolder
 from sybline.delivery.polls import RecentPolls
 from sybline.queue_options import QueueOptions
 from sybline.replication.interface import PinnedSnapshot, ReplicatedLog
@@ -22,7 +22,9 @@ from sybline.util.memory_budget import largest_request_bytes
 if TYPE_CHECKING:
     from sybline.auth.client_certificates import CertificateReader
     from sybline.auth.issuers import TokenVerifier
-    from sybline.service.stored_sessions import StoredSessions  # it imports Redis's client, which few members need
+    from sybline.service.stored_sessions import (
+        ExternalStoreSessions,  # it imports Redis's client, which few members need
+    )
 
 
 class CallMetrics(Protocol):
@@ -46,7 +48,7 @@ class SettingSource(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class CommonSetting:
+class ClusterWideSetting:
     """A cluster-wide setting. Values are text as in a configuration file, and empty if the setting is unset."""
 
     name: str
@@ -70,7 +72,7 @@ class ClusterSettingsView(Protocol):
 
     def queue_defaults(self) -> QueueOptions: ...
 
-    def list_settings(self) -> Sequence[CommonSetting]: ...
+    def list_settings(self) -> Sequence[ClusterWideSetting]: ...
 
     def normalize_value(self, name: str, text: str) -> str: ...
 
@@ -128,7 +130,7 @@ class ApiContext:
     earlier_admin_passwords: tuple[str, ...] = ()
     # Returns whether clients know one address for all members. This may change while the member runs.
     has_shared_address: Callable[[], bool] = lambda: False
-    stored_sessions: "StoredSessions | None" = None  # None if all sessions are in the log
+    stored_sessions: "ExternalStoreSessions | None" = None  # None if all sessions are in the log
     tokens: "TokenVerifier | None" = None  # None if no issuer is trusted
     certificates: "CertificateReader | None" = None  # None if a certificate is no login
     open_snapshot: Callable[[], Awaitable[PinnedSnapshot]] | None = None  # for backups; None without a disk
@@ -137,7 +139,7 @@ class ApiContext:
     body_bytes_max: int = limits.BODY_BYTES_DEFAULT
     # Larger requests are read up to this size, so that they can be rejected with a reason.
     refused_request_bytes_max: int = limits.REFUSED_REQUEST_BYTES_MAX
-    in_flight: InFlight = field(default_factory=InFlight)
+    in_flight: InFlightMemory = field(default_factory=InFlightMemory)
     default_vhost: str = "/"  # The name of the default virtual host.
 
     def find_vhost(self, name: str) -> int | None:

@@ -149,19 +149,21 @@ class Credentials:
             for each in spellings
             if not self._throttle.is_known_wrong_password(username, call.source(), _throttle_key(each, stored))
         ]
-        self.record_wrong_password(
+        self.count_wrong_password_in_throttle(
             call, username, stored, password
         )  # The delay tells the result, so a guesser would not wait.
         for meant in new:
             await self._hasher.verify(meant, None, deadline_s=call.remaining_s())
         return None
 
-    def record_failed_login(self, call: Call, username: str, stored: Credential | None, password: str) -> CallError:
+    def record_failure_for_password_variants(
+        self, call: Call, username: str, stored: Credential | None, password: str
+    ) -> CallError:
         """Like `record_failure`, for all password variants that `match_password` tried."""
         return self.record_failure(call, username, stored, *self.list_password_variants(password))
 
-    def record_wrong_password(self, call: Call, username: str, stored: Credential, password: str) -> None:
-        """Count a wrong password in the throttle. A later `record_failed_login` does not count it twice."""
+    def count_wrong_password_in_throttle(self, call: Call, username: str, stored: Credential, password: str) -> None:
+        """Count a wrong password. A later `record_failure_for_password_variants` does not count it twice."""
         self._throttle.failed(
             username, call.source(), *(_throttle_key(each, stored) for each in self.list_password_variants(password))
         )
@@ -175,7 +177,7 @@ class Credentials:
         earlier = (each for each in self._earlier_admin_passwords if trim(each) == trimmed)
         return tuple(dict.fromkeys(each for each in (password, trimmed, *earlier) if each)) or (password,)
 
-    async def check_first_admin(self, call: Call, username: str, password: str) -> None:
+    async def verify_bootstrap_admin_password(self, call: Call, username: str, password: str) -> None:
         """Check a name and password against the first administrator's in the settings.
 
         Raises:

@@ -101,7 +101,7 @@ def _invalid_binding(rejected: Rejected) -> CallError:
     return call_error("INVALID_ARGUMENT", text, rejected.subject, why, reason=rejected.reason.name)
 
 
-def _routes_changed(rejected: Rejected) -> CallError:
+def _routing_changed_error(rejected: Rejected) -> CallError:
     text = "the routing of exchange {} changed during the publish, and now depends on headers; publish again"
     return call_error("ABORTED", text, rejected.subject, reason=rejected.reason.name, retry_after_s=0.0)
 
@@ -111,7 +111,7 @@ def user_exists_error() -> CallError:
     return call_error("ALREADY_EXISTS", "username already taken", reason=Reason.USER_EXISTS.name)
 
 
-def _frame_missing(rejected: Rejected) -> CallError:
+def _publish_frame_missing_error(rejected: Rejected) -> CallError:
     """Return the error that ends a publish stream when an earlier frame is missing or the producer has expired."""
     newest = rejected.values[0]
     if not newest:
@@ -151,7 +151,7 @@ def unknown_user_error(name: str) -> CallError:
     return call_error("NOT_FOUND", "user with name {} does not exist", name, reason=Reason.USER_NOT_FOUND.name)
 
 
-def _key_not_found(rejected: Rejected) -> CallError:
+def _routing_key_not_found_error(rejected: Rejected) -> CallError:
     keys: Sequence[str | int] = rejected.values or (rejected.subject,)
     template = "routing key does not exist: " + ", ".join("{}" for _ in keys)
     return call_error("NOT_FOUND", template, *keys, reason=rejected.reason.name)
@@ -280,7 +280,7 @@ def _owner_conflict_error(rejected: Rejected) -> CallError:
     return _template_mapper("FAILED_PRECONDITION", text)(rejected)
 
 
-def _option_mapper(template: str) -> _Mapper:
+def _queue_option_error_mapper(template: str) -> _Mapper:
     """Return a function that builds the error for a rejection, filling `template` with its queue and option."""
 
     def build(rejected: Rejected) -> CallError:
@@ -332,7 +332,7 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     Reason.OTHER_USERS_PASSWORD: lambda _: other_users_password_error(),
     Reason.QUEUE_NOT_FOUND: lambda refused: queue_not_found(refused.subject),
     Reason.BIND_QUEUE_NOT_FOUND: _template_mapper("NOT_FOUND", "queue name used does not exist: {0}"),
-    Reason.KEY_NOT_FOUND: _key_not_found,
+    Reason.KEY_NOT_FOUND: _routing_key_not_found_error,
     Reason.EXCHANGE_NOT_FOUND: _template_mapper("NOT_FOUND", "exchange does not exist: {0}"),
     Reason.EXCHANGE_EXISTS: _exchange_exists,
     Reason.EXCHANGE_INTERNAL: _template_mapper(
@@ -366,7 +366,7 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     Reason.IDEMPOTENCY_CONFLICT: _template_mapper(
         "ALREADY_EXISTS", "idempotency key {0} was already used for different content"
     ),
-    Reason.FRAME_MISSING: _frame_missing,
+    Reason.FRAME_MISSING: _publish_frame_missing_error,
     Reason.SKIPPED: _template_mapper("RESOURCE_EXHAUSTED", "queue {0} is full and has skipped the messages"),
     Reason.DELAY_TOO_LONG: _template_mapper(
         "INVALID_ARGUMENT", "deliver_at_ms must be at most {2} ms from now, not {1} ms"
@@ -395,17 +395,21 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     Reason.USER_PROTECTED: _template_mapper(
         "FAILED_PRECONDITION", "user {0} cannot be managed: a controller manages neither itself nor a user with ROOT"
     ),
-    Reason.OPTION_FIXED: _option_mapper("the option {1} of queue {0} is immutable; to change it, create another queue"),
+    Reason.OPTION_FIXED: _queue_option_error_mapper(
+        "the option {1} of queue {0} is immutable; to change it, create another queue"
+    ),
     Reason.OPTIONS_CHANGED: _template_mapper(
         "ABORTED", "other calls keep changing the options of queue {0}; try again"
     ),
     Reason.QUEUE_LOCKED: _template_mapper("FAILED_PRECONDITION", "queue {0} is exclusive to another consumer"),
-    Reason.FETCH_NOT_ALLOWED: _option_mapper("queue {0} has the option {1}, so it delivers only by a streaming RPC"),
+    Reason.FETCH_NOT_ALLOWED: _queue_option_error_mapper(
+        "queue {0} has the option {1}, so it delivers only by a streaming RPC"
+    ),
     Reason.VHOST_NOT_FOUND: _template_mapper("NOT_FOUND", "the virtual host was deleted"),
     Reason.DEFAULT_VHOST: _template_mapper("FAILED_PRECONDITION", "the default virtual host cannot be deleted"),
     Reason.VHOST_FULL: _vhost_full,
     Reason.INVALID_BINDING: _invalid_binding,
-    Reason.ROUTES_CHANGED: _routes_changed,
+    Reason.ROUTES_CHANGED: _routing_changed_error,
     Reason.NOT_A_STREAM: _template_mapper("FAILED_PRECONDITION", "queue {0} is not a stream"),
     Reason.NOT_FOR_STREAMS: _unsupported_on_stream_error,
     Reason.READER_FENCED: _template_mapper(
@@ -476,7 +480,7 @@ def member_unreachable_error(address: str, why: str) -> CallError:
     )
 
 
-def foreign_member_error(address: str) -> CallError:
+def member_of_other_cluster_error(address: str) -> CallError:
     """Return the error for AddMember when the member at the address belongs to another cluster."""
     text = (
         "the member at {} belongs to another cluster: give it an empty data directory, and start it without "

@@ -16,9 +16,9 @@ from sybline.service.call import VHOST_KEY, Call, HttpContext, Token
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import rejection_error, vhost_not_found
 from sybline.service.errors import call_error, no_session
-from sybline.service.identity_logins import IdentityLogins
-from sybline.service.password_callers import PasswordCallers
-from sybline.service.port_shares import PortShares
+from sybline.service.identity_logins import JwtAndCertificateLogins
+from sybline.service.password_callers import PasswordAuthenticator
+from sybline.service.port_shares import VhostCallLimiter
 from sybline.state_machine.commands import AnyCommand, Caller, ChangeBatch, Enqueue
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import PerformAction
@@ -53,9 +53,9 @@ class Gate:
         )
         self.consumers = Consumers(self.multiplexer, api_context.log, api_context.machine, api_context.clock)
         self._stored = api_context.stored_sessions
-        self.passwords = PasswordCallers(api_context)
-        self.identities = IdentityLogins(api_context)
-        self.shares = PortShares(api_context.machine)
+        self.passwords = PasswordAuthenticator(api_context)
+        self.identities = JwtAndCertificateLogins(api_context)
+        self.shares = VhostCallLimiter(api_context.machine)
         self._has_identities = api_context.tokens is not None or api_context.certificates is not None
         self._cluster_id = api_context.cluster_id
         self._has_audit_log = api_context.has_audit_log
@@ -81,7 +81,7 @@ class Gate:
 
     async def _authenticate(self, call: Call, token: Token | None) -> Caller | None:
         """Authenticate a call that has no token, or whose token matches no session in the local state."""
-        if self.identities.is_token(secret := call.secret()):
+        if self.identities.should_treat_as_jwt(secret := call.secret()):
             return await self.identities.find_caller(call, secret)
         if token is not None:
             if (caller := await self._look_up_caller(*token)) is not None:

@@ -43,7 +43,7 @@ class VerifiedIdentity(NamedTuple):
     comparison: str = ""  # See `ClaimedPermissions`.
 
 
-class IdentityLogins:
+class JwtAndCertificateLogins:
     """Authenticates JWTs and certificates.
 
     Unless stated otherwise, a method raises CallError if the client is rejected.
@@ -56,7 +56,7 @@ class IdentityLogins:
         self._warnings = RateLimitedWarnings(lines_max=_LOGGED_CAUSES_MAX)
         self._mapping_warnings = RateLimitedWarnings()
 
-    def is_token(self, secret: str) -> bool:
+    def should_treat_as_jwt(self, secret: str) -> bool:
         """Return whether to treat a secret as a JWT. With no issuer configured, it is always a password."""
         return self._api_context.tokens is not None and is_jwt(secret)
 
@@ -87,10 +87,14 @@ class IdentityLogins:
                 self._mapping_warnings.warn("role_mapping_ignored", address=call.source(), reason=f"oidc.roles: {each}")
         return await self._authorize_login(
             call,
-            VerifiedIdentity(self.to_verified_login(token), token.issuer.outlives_token, self.compare_claims(token)),
+            VerifiedIdentity(
+                self.to_verified_login(token),
+                token.issuer.outlives_token,
+                self.describe_actual_and_expected_claims(token),
+            ),
         )
 
-    def compare_claims(self, token: "VerifiedToken") -> str:
+    def describe_actual_and_expected_claims(self, token: "VerifiedToken") -> str:
         """Describe a JWT's actual and expected permission claims, for diagnostics. This never raises.
 
         Return "" if the token's permissions do not come from its claims, as when its identity is mapped to a user.
@@ -189,7 +193,7 @@ class IdentityLogins:
         valid_ms = _FOREVER_MS if proof.outlives_token else self._remaining_validity_ms(proof)
         return OpenIdentitySession(proof.login, valid_ms, consumer, consumer, _FOREVER_MS, b"", info, vhost)
 
-    async def renew_connection(self, call: Call, token: str) -> VerifiedIdentity:
+    async def renew_connection_token(self, call: Call, token: str) -> VerifiedIdentity:
         """Give the caller's connection the expiry and the permissions of a newer JWT of its subject (J-4)."""
         proof, own = await self.verify_token(call, token), call.caller.consumer
         valid_ms = _FOREVER_MS if proof.outlives_token else self._remaining_validity_ms(proof)
@@ -227,7 +231,7 @@ class IdentityLogins:
     def report_token_like_password(self, call: Call, username: str, secret: str) -> None:
         """Log a rejected password that may have been meant as a token. This raises nothing."""
         scheme, _, rest = secret.strip().partition(" ")
-        if scheme.lower() == "bearer" and self.is_token(rest):
+        if scheme.lower() == "bearer" and self.should_treat_as_jwt(rest):
             why = 'the password is a JWT with "Bearer " in front; send the token alone'
         elif self._api_context.tokens is not None and self._machine().credential(username) is None:
             why = "there is no such user, and the password is not a JWT; an opaque token cannot be verified"

@@ -9,7 +9,7 @@ from sybline.clock import Clock
 from sybline.delivery.polls import RecentPolls
 from sybline.queue_options import DEFAULTS, QueueOptions
 from sybline.replication.lone_log import InMemoryLog
-from sybline.service.context import ApiContext, ClusterSettingsView, CommonSetting, MemberHealthInfo
+from sybline.service.context import ApiContext, ClusterSettingsView, ClusterWideSetting, MemberHealthInfo
 
 _CLUSTER_ID: Final = "test"
 FOREVER_MS: Final = 10**12
@@ -50,7 +50,7 @@ class FixedSettings:
     def queue_defaults(self) -> QueueOptions:
         return DEFAULTS
 
-    def list_settings(self) -> tuple[CommonSetting, ...]:
+    def list_settings(self) -> tuple[ClusterWideSetting, ...]:
         return ()
 
     def normalize_value(self, name: str, text: str) -> str:

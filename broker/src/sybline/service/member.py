@@ -8,7 +8,7 @@ from sybline.service.context import ApiContext
 from sybline.service.gate import Gate
 from sybline.service.permissions import PermissionOperations
 from sybline.service.streams import StreamOperations
-from sybline.service.waiters import LongCalls
+from sybline.service.waiters import LongLivedCalls
 
 
 class MemberServices:
@@ -31,4 +31,4 @@ class MemberServices:
         self.streams = StreamOperations(api_context, self.gate)
         self.directory = ConsumerDirectory(api_context)
         self.activity = ActivityDirectory(api_context, self.gate.multiplexer.traffic)
-        self.long_calls = LongCalls(api_context.machine)
+        self.long_calls = LongLivedCalls(api_context.machine)

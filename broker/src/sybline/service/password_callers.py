@@ -31,7 +31,7 @@ WRONG_PASSWORD: Final = "WRONG_PASSWORD"  # noqa: S105 - the reason of an error
 _Passwords = tuple[int, int, bool]
 
 
-class PasswordCallers:
+class PasswordAuthenticator:
     """Resolves a user name and password to a caller."""
 
     def __init__(self, api_context: ApiContext) -> None:
@@ -89,7 +89,7 @@ class PasswordCallers:
     def _check_cache(self, call: Call, username: str, password: str) -> Credential | None:
         """Return the user's credential if the password is in the cache of verified ones, or else None."""
         credential = self._credentials.credential_of(username)
-        if credential is None or not (digests := self._find_digests(credential)):
+        if credential is None or not (digests := self._verified_password_digests(credential)):
             return None
         given = [self._digest(each) for each in self._credentials.list_password_variants(password)]
         if any(hmac.compare_digest(digest, each) for digest in digests for each in given):
@@ -97,12 +97,12 @@ class PasswordCallers:
         # Count it before any await, or a burst of guesses would all be compared before the throttle saw one. During a
         # rotation it may be the other password, so it is counted under another text, and not remembered as wrong.
         may_be_right = credential.previous is not None and len(digests) == 1
-        self._credentials.record_wrong_password(
+        self._credentials.count_wrong_password_in_throttle(
             call, username, credential, f"?{password}" if may_be_right else password
         )
         return None
 
-    def _find_digests(self, credential: Credential) -> frozenset[bytes]:
+    def _verified_password_digests(self, credential: Credential) -> frozenset[bytes]:
         """Return the digests of the passwords that were verified against a credential."""
         passwords, digests = self._verified.get(credential.username, (None, frozenset[bytes]()))
         return digests if passwords == _credential_version(credential) else frozenset()
@@ -113,7 +113,7 @@ class PasswordCallers:
         credential = self._credentials.credential_of(username)
         right = await self._credentials.match_password(call, username, password, credential)
         if credential is None or right is None:
-            self._credentials.record_failed_login(call, username, credential, password)
+            self._credentials.record_failure_for_password_variants(call, username, credential, password)
             raise _wrong_password()
         current = self._credentials.credential_of(username)
         if current is None or current.epoch != credential.epoch:  # The password changed during the hash.
@@ -122,7 +122,7 @@ class PasswordCallers:
         self._credentials.rehash_in_background(credential, right)
         self._verified[username] = (
             _credential_version(credential),
-            self._find_digests(credential) | {self._digest(right)},
+            self._verified_password_digests(credential) | {self._digest(right)},
         )
         self._verified.move_to_end(username)
         if len(self._verified) > limits.USERS_MAX:

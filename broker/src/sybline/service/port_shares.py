@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from sybline import limits
-from sybline.delivery.vhost_counts import VhostCounts
+from sybline.delivery.vhost_counts import VhostResourceCounts
 from sybline.service.call import Call
 from sybline.service.error_mapping import rejection_error
 from sybline.state_machine.commands import Caller
@@ -16,12 +16,12 @@ from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 from sybline.util.port_slots import PortSlot
 
 
-class PortShares:
+class VhostCallLimiter:
     """Counts authenticated calls and their connections per virtual host, and rejects those beyond its share."""
 
     def __init__(self, machine: Callable[[], StateMachine]) -> None:
         self._machine = machine
-        self._calls = VhostCounts("concurrent calls", machine)
+        self._calls = VhostResourceCounts("concurrent calls", machine)
 
     def admit(self, call: Call) -> None:
         """Count a call and its connection toward the caller's virtual host.

@@ -30,7 +30,7 @@ CLOCK_SKEW_MS: Final = 60_000
 _CACHE_MAX: Final = limits.SESSIONS_MAX
 
 
-class StoredSessions:
+class ExternalStoreSessions:
     """Opens, looks up and deletes sessions in the store."""
 
     def __init__(

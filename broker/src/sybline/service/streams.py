@@ -11,10 +11,10 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.auth.tokens import new_consumer_id
-from sybline.delivery.resumption import Resumption
+from sybline.delivery.resumption import ConsumerResumeState
 from sybline.delivery.streams.bodies import StreamBodies
 from sybline.delivery.streams.named_reader import OffsetStoringReader, release_reader_name
-from sybline.delivery.streams.reader import ReaderStart, StreamReader
+from sybline.delivery.streams.reader import StreamReader, StreamReaderArguments
 from sybline.delivery.streams.turns import ReaderScheduler
 from sybline.errors import SyblineError
 from sybline.membership.problems import HealthProblem
@@ -67,7 +67,7 @@ class StreamOperations:
             raise rejection_error(found)
         return found
 
-    async def start(self, caller: Caller, name: str, options: ReadOptions) -> tuple[ReaderStart, bytes]:
+    async def start(self, caller: Caller, name: str, options: ReadOptions) -> tuple[StreamReaderArguments, bytes]:
         """Return a stream reader's start position and, for a named reader, the token that fences its predecessor.
 
         Raises:
@@ -78,18 +78,18 @@ class StreamOperations:
         if not options.name:
             if options.start.kind == "offset":  # It is told how many messages it has missed.
                 offset = min(offset, options.start.value)
-            return ReaderStart(self.turns, number, offset, options), b""
+            return StreamReaderArguments(self.turns, number, offset, options), b""
         command = OpenReader(caller, name, number, options.name, new_consumer_id(), offset, "", options.is_reconnect)
         return await self._claim_reader_name(command, options), command.holder
 
-    async def _claim_reader_name(self, command: OpenReader, options: ReadOptions) -> ReaderStart:
+    async def _claim_reader_name(self, command: OpenReader, options: ReadOptions) -> StreamReaderArguments:
         if isinstance(reply := await self._log.propose(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT), Rejected):
             has_lost_race = command.replaces is not None and reply.reason is Reason.READER_FENCED
             raise _reader_in_use_error(command) if has_lost_race else rejection_error(reply)
         stream = self.find(command.caller, command.queue, Action.GET_MESSAGES, command.number)
         if (stored := stream.reader(command.name)) is None:
             raise rejection_error(Rejected(Reason.READER_FENCED, command.queue, (command.name,)))
-        return ReaderStart(self.turns, command.number, stored.offset, options)
+        return StreamReaderArguments(self.turns, command.number, stored.offset, options)
 
     async def open(
         self,
@@ -98,7 +98,7 @@ class StreamOperations:
         options: ReadOptions,
         on_change: Callable[[], None],
         instance: str = "",
-        resumption: Resumption | None = None,
+        resumption: ConsumerResumeState | None = None,
         *,
         may_stand_by: bool = False,
     ) -> StreamReader:
@@ -129,7 +129,9 @@ class StreamOperations:
             reader.resume(resumption)
         return reader
 
-    def _build_reconnect_command(self, command: OpenReader, stream: StreamView, resumption: Resumption) -> OpenReader:
+    def _build_reconnect_command(
+        self, command: OpenReader, stream: StreamView, resumption: ConsumerResumeState
+    ) -> OpenReader:
         """Return the command that reconnects a named reader. Raise CallError if another instance holds its name."""
         if (known := stream.reader(command.name)) is None or not command.is_reconnect:
             return command
@@ -140,7 +142,7 @@ class StreamOperations:
         elif resumption.former and command.replaces == lineage.prefix_of(resumption.former):  # Otherwise it was reset.
             if resumption.next_offset > stream.next_offset:
                 raise invalid("resume", "next_offset {} is beyond the end of the stream", resumption.next_offset)
-            offset = min(resumption.pending_offsets(), default=resumption.next_offset)
+            offset = min(resumption.unacked_offsets(), default=resumption.next_offset)
             return structs.replace(
                 command, holder=self._consumers.new_id(lineage.prefix_of(known.holder)), offset=offset
             )
@@ -155,7 +157,7 @@ class StreamOperations:
             await asyncio.sleep(limits.RESOURCES_INTERVAL_S)
             share = self._disk_headroom() / limits.STREAMS_HELD_FACTOR
             is_held = share < 1
-            await self.end_grace_periods(is_disk_low=is_held)
+            await self.end_retention_grace_periods(is_disk_low=is_held)
             if 1 <= share < limits.DISK_RECOVERED_FACTOR or not self._machine().needs_low_disk_cap_change(
                 is_held=is_held
             ):
@@ -163,7 +165,7 @@ class StreamOperations:
             if self._log.status().role == "leader":
                 await self._propose_stream_growth_limit(is_held=is_held)
 
-    async def end_grace_periods(self, *, is_disk_low: bool) -> None:
+    async def end_retention_grace_periods(self, *, is_disk_low: bool) -> None:
         """On the leader, end the expired retention grace periods, or all of them if disk space is low."""
         began_by_ms = self._log.now_ms() - (0 if is_disk_low else self._settings.retention_grace_ms())
         found = self._machine().find_grace_periods(None if is_disk_low else began_by_ms)

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from sybline import limits
-from sybline.delivery.vhost_counts import VhostCounts
+from sybline.delivery.vhost_counts import VhostResourceCounts
 from sybline.service.error_mapping import rejection_error
 from sybline.service.errors import call_error
 from sybline.state_machine.commands import Caller
@@ -18,11 +18,11 @@ from sybline.state_machine.machine import StateMachine
 _RETRY_AFTER_S: Final = 1.0
 
 
-class LongCalls:
+class LongLivedCalls:
     """The open streaming RPCs and long polls of this member."""
 
     def __init__(self, machine: Callable[[], StateMachine]) -> None:
-        self._counts = VhostCounts("streaming RPCs and long polls", machine)
+        self._counts = VhostResourceCounts("streaming RPCs and long polls", machine)
         self._endings: set[Callable[[], None]] = set()  # One for each open call.
         self._open = Counter[str]()  # The number of open calls per user.
         self.has_ended = False  # Whether this member is shutting down.

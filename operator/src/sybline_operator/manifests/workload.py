@@ -9,7 +9,7 @@ import math
 from collections.abc import Iterator
 from typing import Final
 
-from sybline.config.settings import variable_of
+from sybline.config.settings import environment_variable_of
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.certificates import TLS_DIRECTORY
 from sybline_operator.manifests.common import DEFAULT_CONTAINER_ANNOTATION, Wanted, digest, metadata
@@ -273,7 +273,7 @@ def _broker_container(wanted: Wanted) -> Json:
             *pepper_variables(wanted),
             *_definitions_file_variables(wanted),
             # These name files that an older pod lacks, so they are not in the configuration file either.
-            *({"name": variable_of(key), "value": value} for key, value in wanted.spec.logins.items()),
+            *({"name": environment_variable_of(key), "value": value} for key, value in wanted.spec.logins.items()),
             *wanted.spec.pod_template.env,
         ],
         "ports": [{"name": name, "containerPort": port, "protocol": "TCP"} for name, port in ports.items()],

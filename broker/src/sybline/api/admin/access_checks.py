@@ -31,7 +31,7 @@ def parse_access_check(request: pb.CheckAccessRequest) -> AccessQuery:
     return AccessQuery(request.action, name, request.target, request.amqp)
 
 
-def explain_verdict(user: ListedUser, question: AccessQuery, denial: Verdict) -> pb.CheckAccessResponse:
+def build_check_access_response(user: ListedUser, question: AccessQuery, denial: Verdict) -> pb.CheckAccessResponse:
     """Build the CheckAccess response: whether the action is allowed, and a sentence that explains why."""
     if denial is None:
         text = format_error_text("user {} may do it", user.name)

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from sybline.api.accounts import AccountMethods
-from sybline.api.admin.access_checks import explain_verdict, parse_access_check
+from sybline.api.admin.access_checks import build_check_access_response, parse_access_check
 from sybline.api.admin.identities import identity_to_proto
 from sybline.api.admin.paging import paginate_names
 from sybline.api.admin.permissions import permissions_to_proto_fields
@@ -116,7 +116,7 @@ class AccountAdministration:
         vhost = self._machine().vhost(call.caller.vhost)
         if (found := vhost.user(user)) is None:
             raise unknown_user_error(user)
-        return explain_verdict(found, question, vhost.decide(user, question)).SerializeToString()
+        return build_check_access_response(found, question, vhost.decide(user, question)).SerializeToString()
 
     # --- users ---
     async def list_users(self, call: Call, request: pb.ListUsersRequest) -> bytes:

@@ -20,7 +20,7 @@ from sybline.service.context import ApiContext
 from sybline.service.errors import CallError, TrustedText, call_error
 from sybline.service.gate import Gate
 from sybline.service.validation import invalid
-from sybline.service.waiters import LongCalls
+from sybline.service.waiters import LongLivedCalls
 from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import PerformAction
@@ -35,7 +35,7 @@ _CHECK_S: Final = 0.25  # The interval for checking whether the snapshot must be
 class BackupsService(grpc.GenericRpcHandler):
     """Serves ReadSnapshot."""
 
-    def __init__(self, api_context: ApiContext, gate: Gate, dispatcher: Dispatcher, long_calls: LongCalls) -> None:
+    def __init__(self, api_context: ApiContext, gate: Gate, dispatcher: Dispatcher, long_calls: LongLivedCalls) -> None:
         self._api_context = api_context
         self._gate = gate
         self._long_calls = long_calls

@@ -49,7 +49,7 @@ class IdentityMethods:
         found = machine.preview_login(login)
         rejected = machine.check_login(login, needs_permissions=True)
         response.accepted, response.reason = (True, "") if rejected is None else (False, rejected.subject)
-        if rejected is not None and (comparison := self._gate.identities.compare_claims(token)):
+        if rejected is not None and (comparison := self._gate.identities.describe_actual_and_expected_claims(token)):
             response.reason += f": {comparison}"
         if not isinstance(found, Rejected):
             self._add_permissions(response, found, token.claimed)

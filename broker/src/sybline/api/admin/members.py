@@ -40,7 +40,7 @@ from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.credentials import Credentials
 from sybline.service.error_mapping import (
-    foreign_member_error,
+    member_of_other_cluster_error,
     member_too_old_error,
     member_unreachable_error,
     membership_change_error,
@@ -164,7 +164,7 @@ class Members:
         found = await self._fetch_member_identity(call, request.address)
         view = self._log.membership()
         if found.cluster_uid not in (0, view.configuration.cluster_uid):
-            raise foreign_member_error(request.address)
+            raise member_of_other_cluster_error(request.address)
         if found.known_state_version < view.state_version:
             raise member_too_old_error(request.address, view.state_version)
         change = AddLearner(found.id, request.name or found.name, request.address)
@@ -237,7 +237,7 @@ class Members:
         """
         shown = call.password()
         if call.uses_password_auth and shown is not None:
-            await self._credentials.check_first_admin(call, *shown)
+            await self._credentials.verify_bootstrap_admin_password(call, *shown)
         else:
             await self._gate.authorize_operation(call, SEE_CLUSTER)
 

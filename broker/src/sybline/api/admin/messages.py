@@ -78,7 +78,7 @@ class MessageAdministration:
         found = list(islice(messages, (request.page_size or _PEEK_PAGE_SIZE) + 1))
         body_bytes_max = min(request.body_bytes_max or _BODIES_BYTES_MAX, _BODIES_BYTES_MAX)
         page = _fit_to_response(found[: request.page_size or _PEEK_PAGE_SIZE], body_bytes_max)
-        contents = await self._read_contents(call, key, page)
+        contents = await self._read_bodies_and_metadata(call, key, page)
         response, size = pb.PeekMessagesResponse(), 0
         for each in page:
             body, headers, label = contents.get(each.position, (b"", b"", Label("")))
@@ -94,7 +94,7 @@ class MessageAdministration:
             response.next = page[len(response.messages) - 1].key
         return response.SerializeToString()
 
-    async def _read_contents(
+    async def _read_bodies_and_metadata(
         self, call: Call, queue: QueueKey, page: Sequence[PeekedMessage]
     ) -> dict[int, tuple[bytes, bytes, Label]]:
         """Return (body, headers, routing metadata) by message id, skipping messages that have since left the queue."""

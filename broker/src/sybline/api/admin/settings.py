@@ -4,7 +4,7 @@ from typing import Final
 
 from sybline.queue_options.setting_names import stored_setting_name
 from sybline.service.call import Call
-from sybline.service.context import ApiContext, CommonSetting, InvalidSetting, SettingSource
+from sybline.service.context import ApiContext, ClusterWideSetting, InvalidSetting, SettingSource
 from sybline.service.errors import TrustedText
 from sybline.service.gate import Gate
 from sybline.service.validation import invalid
@@ -58,7 +58,7 @@ class SettingsAdministration:
             raise invalid("values", "{}", TrustedText(error)) from error
 
 
-def _setting_to_proto(setting: CommonSetting) -> admin.Setting:
+def _setting_to_proto(setting: ClusterWideSetting) -> admin.Setting:
     return admin.Setting(
         name=setting.name,
         value=setting.value,

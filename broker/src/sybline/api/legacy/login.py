@@ -1,4 +1,8 @@
-"""Login and LogOut. A login returns once its token is replicated or stored, so every member accepts it (S-1)."""
+"""Login and LogOut.
+
+A login returns once its session is committed to the Raft log or written to the external session store, so every member
+accepts the token (S-1).
+"""
 
 from sybline import limits
 from sybline.api.dispatch import OK_STATUS
@@ -35,10 +39,12 @@ class SessionMethods:
     async def login(self, call: Call, request: mq_pb2.Credentials) -> bytes:
         """Open a session. The response headers carry the user name and the token, and no other key (wire §3)."""
         identities = self._gate.identities
-        if identities.is_token(request.password):
-            return await self._open_identity_session(call, await identities.verify_token(call, request.password))
+        if identities.should_treat_as_jwt(request.password):
+            return await self._open_jwt_or_certificate_session(
+                call, await identities.verify_token(call, request.password)
+            )
         if read_flag(call.headers, CERTIFICATE_LOGIN_KEY):
-            return await self._open_identity_session(
+            return await self._open_jwt_or_certificate_session(
                 call, await identities.verify_certificate(call, call.certificate())
             )
         check_credentials(request)
@@ -56,7 +62,7 @@ class SessionMethods:
                 return OK_STATUS
         raise invalid_login()
 
-    async def _open_identity_session(self, call: Call, proof: VerifiedIdentity) -> bytes:
+    async def _open_jwt_or_certificate_session(self, call: Call, proof: VerifiedIdentity) -> bytes:
         """Open or renew the session of a JWT or a certificate. Such sessions are stored in the log, never in Redis."""
         token, older = new_token(), call.headers.get(TOKEN_KEY)
         older_hash = _NO_TOKEN if older is None else hash_token(older)
@@ -83,7 +89,7 @@ class SessionMethods:
         credential = self._credentials.credential_of(username)
         password = await self._credentials.match_password(call, username, request.password, credential)
         if credential is None or password is None:
-            raise self._credentials.record_failed_login(call, username, credential, request.password)
+            raise self._credentials.record_failure_for_password_variants(call, username, credential, request.password)
         self._credentials.record_success(call, username)
         return credential, password
 
@@ -94,7 +100,7 @@ class SessionMethods:
 
         With `is_in_log`, the session is stored in the Raft log even if an external session store is configured.
         """
-        older_hash = _older_token_hash(call, credential.username)
+        older_hash = _previous_token_hash(call, credential.username)
         if self._stored is not None and self._stored.is_in_use and not is_in_log:
             return await self._stored.open(
                 credential.username, began_ms, hash_token(token), self._token_ms(), older_hash
@@ -115,7 +121,7 @@ class SessionMethods:
         return True
 
 
-def _older_token_hash(call: Call, username: str) -> bytes:
+def _previous_token_hash(call: Call, username: str) -> bytes:
     """Return the hash of the user's previous token, sent to resume its session, or b"" if there is none (S-6)."""
     if call.headers.get(USERNAME_KEY) != username:
         return _NO_TOKEN

@@ -28,7 +28,7 @@ from sybline.delivery.batcher import Outcome
 from sybline.delivery.bodies import DISK_S, BodyReader, MemoryRequest
 from sybline.delivery.consumer import Consumer
 from sybline.delivery.multiplexer import set_outcome
-from sybline.delivery.resumption import Resumption
+from sybline.delivery.resumption import ConsumerResumeState
 from sybline.delivery.rows import Rows
 from sybline.delivery.streams.named_reader import OffsetStoringReader
 from sybline.delivery.streams.reader import StreamReader
@@ -142,7 +142,7 @@ class ConsumeStream:
         # whole cluster shuts down.
         await asyncio.wait((closed,), timeout=_CLOSE_S)
 
-    async def _read_resumption(self, first: pb.ConsumeRequest) -> Resumption | None:
+    async def _read_resumption(self, first: pb.ConsumeRequest) -> ConsumerResumeState | None:
         """Return the client's resume request, or None unless both the client and the cluster support resuming."""
         is_supported = self._api_context.machine().version >= versions.RESUMED_CONSUMERS
         if first.HasField("resume") and not is_supported:
@@ -167,7 +167,7 @@ class ConsumeStream:
             self._session.kept.counts.extend([each.count for each in kept])
             self._consumers.resumes += 1
 
-    async def _open_consumer(self, first: pb.ConsumeRequest, resumption: Resumption | None) -> Consumer:
+    async def _open_consumer(self, first: pb.ConsumeRequest, resumption: ConsumerResumeState | None) -> Consumer:
         caller, options = self._call.caller, read_options(first.stream)
         if first.HasField("stream"):
             await self._gate.catch_up(self._call)
@@ -269,7 +269,7 @@ class ConsumeStream:
         self._reader.wake()
         if consumer.is_draining or consumer.failure is not None or self._is_half_closed:
             self._writer.wake()
-        elif consumer.has_lease:
+        elif consumer.has_pending_deliveries:
             try:
                 self._work = self._send_now()
             except Exception as error:  # noqa: BLE001 - the writer raises it, so that it cannot reach the commit (C-9)
@@ -290,7 +290,7 @@ class ConsumeStream:
                 self._work = None
                 await work()
                 del work  # It holds a response.
-            elif consumer.has_lease:
+            elif consumer.has_pending_deliveries:
                 self._work = self._send_now()
             elif is_ending_due or self._is_keepalive_due or self._is_confirm_due():
                 response = self._begin_response()
@@ -344,7 +344,7 @@ class ConsumeStream:
 
     def _send_now(self) -> Callable[[], Awaitable[None]] | None:
         """Send the next leased messages now and return None, or return an async function that finishes the send."""
-        deliveries = self._consumer.take_lease()
+        deliveries = self._consumer.take_pending_deliveries()
         rows = self._bodies.read_now(self._consumer.key, deliveries)
         if rows is None:
             return partial(self._read_and_send, deliveries)

@@ -10,7 +10,7 @@ from google.protobuf.message import DecodeError
 from sybline import limits
 from sybline.auth.tokens import CONSUMER_BYTES
 from sybline.delivery.consumer import Consumer
-from sybline.delivery.resumption import NackedStreamMessage, Resumption
+from sybline.delivery.resumption import ConsumerResumeState, NackedStreamMessage
 from sybline.service.validation import check_known_fields, invalid
 from sybline.state_machine.accounts import lineage
 from sybline.state_machine.commands import Caller, Discard, Nack, PositionRange
@@ -88,11 +88,11 @@ def encode_session_id(first: pb.ConsumeRequest, caller: Caller, holder: bytes) -
     return lineage.derive_prefix(caller.account, caller.queue_key(first.queue), first.subscription) + holder
 
 
-def read_resumption(first: pb.ConsumeRequest, caller: Caller) -> Resumption:
+def read_resumption(first: pb.ConsumeRequest, caller: Caller) -> ConsumerResumeState:
     """Validate the `resume` field of a stream's first request, and return the state to resume from, if any."""
     own, given = encode_session_id(first, caller, b""), first.resume
     if not first.HasField("resume"):
-        return Resumption(own)
+        return ConsumerResumeState(own)
     check_known_fields(given, "resume")
     former, is_reader = given.session[len(own) :], bool(first.stream.reader)
     if not given.session.startswith(own) or len(former) != CONSUMER_BYTES or not (is_reader or former.startswith(own)):
@@ -111,11 +111,11 @@ def read_resumption(first: pb.ConsumeRequest, caller: Caller) -> Resumption:
         for each in given.failed
     }
     prefix = lineage.resumed_id_prefix(former, given.attempt)
-    resumption = Resumption(prefix, former, held, given.next_offset, tuple(failed.values()))
+    resumption = ConsumerResumeState(prefix, former, held, given.next_offset, tuple(failed.values()))
     if not is_reader and (failed or given.next_offset):
         raise invalid("resume", "only a named stream reader may set resume.next_offset or resume.failed")
     if is_reader and not first.stream.reconnect:
         raise invalid("resume", "a named reader must set stream.reconnect to resume")
-    if is_reader and max(resumption.pending_offsets(), default=-1) >= given.next_offset:
+    if is_reader and max(resumption.unacked_offsets(), default=-1) >= given.next_offset:
         raise invalid("resume", "offsets in resume.held and resume.failed must be less than resume.next_offset")
     return resumption

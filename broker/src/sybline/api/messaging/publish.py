@@ -24,7 +24,7 @@ from sybline import limits
 from sybline.api.direct import get_nonblocking_writer, read_each
 from sybline.api.messaging.publish_frame import FrameContent, RejectedMessages, read_frame
 from sybline.api.messaging.publish_outcome import SkippedMessages, find_rejected_and_skipped
-from sybline.api.messaging.publish_parts import find_split_point, is_cheap_frame, slice_frame, split_by_headers
+from sybline.api.messaging.publish_parts import find_split_point, is_frame_cheap_to_apply, slice_frame, split_by_headers
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.in_flight import LARGE_BYTES, Reservation
 from sybline.delivery.multiplexer import set_outcome
@@ -182,7 +182,7 @@ class PublishStream:
         if machine.version < EnqueuePart.since:
             return False
         is_begun = command.after < machine.last_sequence(command.caller, command.producer) < command.sequence
-        return is_begun or not is_cheap_frame(machine.vhost(command.caller.vhost), command)
+        return is_begun or not is_frame_cheap_to_apply(machine.vhost(command.caller.vhost), command)
 
     async def _propose_parts(
         self, request: pb.PublishRequest, bodies: memoryview, content: FrameContent, frame: _UnconfirmedFrame

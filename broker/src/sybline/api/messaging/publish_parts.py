@@ -9,7 +9,7 @@ from typing import Final
 
 from sybline import limits
 from sybline.api.messaging.publish_frame import ROUTING_KEYS_MAX, FrameContent
-from sybline.delivery.publish_batch import ROW_MESSAGES, EntryBudget
+from sybline.delivery.publish_batch import ROW_MESSAGES, ApplyCostBudget
 from sybline.service.validation import invalid
 from sybline.state_machine.commands import EnqueueFrame, EnqueueRun
 from sybline.state_machine.machine import StateMachine
@@ -50,9 +50,9 @@ def split_by_headers(machine: StateMachine, request: pb.PublishRequest, content:
     return True
 
 
-def is_cheap_frame(vhost: VhostReads, command: EnqueueFrame) -> bool:
+def is_frame_cheap_to_apply(vhost: VhostReads, command: EnqueueFrame) -> bool:
     """Return whether a frame is cheap enough to stay unsplit and share a loop iteration with other frames."""
-    budget = EntryBudget(vhost, command.caller, is_marked=bool(command.delivery_options))
+    budget = ApplyCostBudget(vhost, command.caller, is_marked=bool(command.delivery_options))
     destinations = vhost.destinations(command)
     for run in command.runs:
         runs = 1 + run.count // SIZES_PER_RUN if has_mixed_sizes(run.size_bytes) else 1
@@ -67,7 +67,7 @@ def find_split_point(vhost: VhostReads, content: FrameContent, start: int) -> in
     A part has at least one row.
     """
     command, destinations = content.command, vhost.destinations(content.command)
-    budget, key_number = EntryBudget(vhost, command.caller, is_marked=bool(command.delivery_options)), None
+    budget, key_number = ApplyCostBudget(vhost, command.caller, is_marked=bool(command.delivery_options)), None
     for at in range(start, len(content.rows)):
         row = content.rows[at]
         joins_run = row.key_number == key_number and not command.delivery_options

@@ -65,7 +65,7 @@ class _Messaging:
             check_idempotency_key(key)
         body = request.body
         content = read_frame(
-            _as_frame(request, len(body)), memoryview(body), 1, call.caller, self._api_context.body_bytes_max
+            _to_publish_frame(request, len(body)), memoryview(body), 1, call.caller, self._api_context.body_bytes_max
         )
         if content.rejected:
             raise content.rejected[0].why
@@ -121,7 +121,7 @@ class _Messaging:
         return response.SerializeToString()
 
 
-def _as_frame(request: pb.PublishMessageRequest, size: int) -> streams_pb2.PublishRequest:
+def _to_publish_frame(request: pb.PublishMessageRequest, size: int) -> streams_pb2.PublishRequest:
     """Convert a unary publish request to a single-message publish frame, without the body."""
     return streams_pb2.PublishRequest(
         destinations=[streams_pb2.Destination(exchange=request.exchange, routing_key=request.routing_key)],

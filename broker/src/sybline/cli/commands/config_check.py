@@ -42,7 +42,7 @@ def add_to(commands: Any) -> None:
 def run(arguments: argparse.Namespace) -> int:
     """Print the effective settings and their sources, or every problem."""
     from sybline.config import ConfigError
-    from sybline.config.settings import KEYS, show_setting, value_of
+    from sybline.config.settings import KEYS, format_setting_value, value_of
 
     try:
         loaded = load_settings_or_raise(arguments)
@@ -57,7 +57,7 @@ def run(arguments: argparse.Namespace) -> int:
     if problems:
         return WRONG_SETTINGS_STATUS
     rows = [
-        (key.name, show_setting(value_of(loaded.settings, path)), loaded.names.get(path, "default"))
+        (key.name, format_setting_value(value_of(loaded.settings, path)), loaded.names.get(path, "default"))
         for path, key in KEYS.items()
     ]
     widths = [max(len(row[column]) for row in rows) for column in (0, 1)]

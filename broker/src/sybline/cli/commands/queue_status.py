@@ -1,7 +1,7 @@
 """The health part of `sybline queues show`: problems, rejected publishes and consumers."""
 
 from sybline.cli.output import format_duration, format_table, without_empty_columns
-from sybline.console.troubles import SKIPPED, count_rejected, describe_active_limit, find_troubles
+from sybline.console.troubles import SKIPPED, count_rejected, describe_delivery_throttle, find_troubles
 from sybline.v1 import queues_pb2 as pb
 
 _KINDS = {pb.CONSUMER_KIND_STREAM: "push", pb.CONSUMER_KIND_POLLING: "polling"}
@@ -15,7 +15,7 @@ def status_rows(queue: pb.Queue) -> list[tuple[str, str]]:
         if queue.flow.held_by == "group_max_unacked" and counts.delayed:
             detail = "; a message that awaits its retry counts too"
         rows += [
-            ("held back by", describe_active_limit(queue) + detail),
+            ("held back by", describe_delivery_throttle(queue) + detail),
             *(("warning", each) for each in queue.flow.warnings),
         ]
     if counts.oldest_unacked_ms:

@@ -13,7 +13,7 @@ from sybline.cli.output import (
     with_owner_column,
     without_empty_columns,
 )
-from sybline.console.troubles import describe_active_limit
+from sybline.console.troubles import describe_delivery_throttle
 from sybline.queue_options import (
     FEATURE_FIELDS,
     FIELDS,
@@ -60,7 +60,7 @@ def _queue_row(queue: pb.Queue) -> _Row:
         "SCHEDULED": _format_nonzero(counts.scheduled),
         "BLOCKED": _format_nonzero(counts.blocked),
         "PARKED": _format_nonzero(counts.waiting),
-        "HELD BY": describe_active_limit(queue),
+        "HELD BY": describe_delivery_throttle(queue),
         "OPTIONS": _describe_options(QueueOptions.effective_of(queue)),
         "POLICY": ", ".join(filter(None, (queue.policy, queue.operator_policy))),
         "TYPE": queue.definition.type,

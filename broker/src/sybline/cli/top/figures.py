@@ -14,7 +14,7 @@ from sybline.client.connection import NO_SESSION, Connection
 from sybline.client.errors import AccessError, BrokerError, UnavailableError
 from sybline.client.listing import list_all
 from sybline.console.history import EVERY_S, Histories, History
-from sybline.console.troubles import TroubleKind, describe_active_limit, severity_sort_key
+from sybline.console.troubles import TroubleKind, describe_delivery_throttle, severity_sort_key
 from sybline.queue_options import count_messages
 from sybline.util.text import escape_controls, format_count
 from sybline.v1 import admin_pb2, queues_pb2, vhosts_pb2
@@ -151,7 +151,7 @@ def _queue_rows(history: History, vhost: str, queues: Sequence[queues_pb2.Queue]
             queue.name,
             vhost,
             (*_format_queue_cells(history, queue, totals), ", ".join(troubles[queue.name]) or "-"),
-            describe_active_limit(queue),
+            describe_delivery_throttle(queue),
         )
         for queue in shown
     ]

@@ -12,7 +12,7 @@ from pydantic import TypeAdapter, ValidationError
 from sybline import limits
 from sybline.config.problems import format_invalid_value, quote_value
 from sybline.config.settings import KEYS
-from sybline.config.sources import ALTERNATIVES, RawSetting, SourceValues, is_service_link
+from sybline.config.sources import ALTERNATIVES, RawSetting, SourceValues, is_kubernetes_service_link
 from sybline.util.text import trim
 
 # The first name that is set wins.
@@ -98,7 +98,7 @@ def legacy_variable_for(key: str) -> str | None:
 def read_legacy_variables(environment: Mapping[str, str], *, with_redis: bool) -> SourceValues:
     """Return the values from variables of earlier versions. Empty variables count as missing."""
     texts = {name: trim(environment[name]) for name in NAMES if name in environment}
-    present = {name: text for name, text in texts.items() if text and not is_service_link(name, text)}
+    present = {name: text for name, text in texts.items() if text and not is_kubernetes_service_link(name, text)}
     reading = SourceValues()
     aliases = (*ALIASES, *REDIS_ALIASES) if with_redis else ALIASES
     _read_aliases({name: RawSetting.read(name, environment[name]) for name in present}, aliases, reading)

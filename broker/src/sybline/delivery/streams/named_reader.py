@@ -12,7 +12,7 @@ from sybline import limits
 from sybline.delivery.batcher import OnOutcome, Outcome
 from sybline.delivery.consumer import LEASE_MS, RETRY_S
 from sybline.delivery.multiplexer import Multiplexer
-from sybline.delivery.resumption import Resumption
+from sybline.delivery.resumption import ConsumerResumeState
 from sybline.delivery.rows import Rows
 from sybline.delivery.streams.reader import StreamReader
 from sybline.errors import SyblineError
@@ -55,11 +55,11 @@ class OffsetStoringReader(StreamReader):
         self._is_storing = self._is_closed = False
         self._retry_until_s = 0.0
 
-    def resume(self, resumption: Resumption) -> None:
+    def resume(self, resumption: ConsumerResumeState) -> None:
         """Resume after the client's last received message, restoring its out-of-order acks and failure counts."""
-        held, now_s = resumption.held_offsets(), asyncio.get_running_loop().time()
+        held, now_s = resumption.in_flight_offsets(), asyncio.get_running_loop().time()
         self._cursor = self.start_offset = self.read_offset = max(self._stored, resumption.next_offset)
-        self._pending = {offset for offset in resumption.pending_offsets() if offset >= self._stored}
+        self._pending = {offset for offset in resumption.unacked_offsets() if offset >= self._stored}
         for offset, failures, delay_ms in resumption.failed:
             if offset in self._pending:
                 self._failures[offset] = failures
@@ -98,9 +98,9 @@ class OffsetStoringReader(StreamReader):
             self._is_claiming = True
             named = self.login, self.queue, self.number, self._options.name
             claim = OpenReader(*named, self.token, 0, is_renewed=True, replaces=lineage.prefix_of(known.holder))
-            self._multiplexer.submit_unbatched(claim, self._on_claimed)
+            self._multiplexer.submit_unbatched(claim, self._on_reader_claim_outcome)
 
-    def _on_claimed(self, outcome: Outcome) -> None:
+    def _on_reader_claim_outcome(self, outcome: Outcome) -> None:
         self._is_claiming = False
         if self._is_closed:
             self._release_reader_name()
@@ -168,7 +168,7 @@ class OffsetStoringReader(StreamReader):
             if type(command) is Nack:
                 self._nack(command)
             else:
-                self._count_skipped((command,))
+                self._count_skipped_messages((command,))
         self._tag = tag
         self.unsettled_ranges += 1
         self._schedule_offset_store()

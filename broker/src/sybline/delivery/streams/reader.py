@@ -27,7 +27,7 @@ _SHORT_TURN: Final = (250, 256 * limits.KIB)
 _TAIL_MS: Final = 2_000  # A reader of older messages is in a backlog.
 
 
-class ReaderStart(NamedTuple):
+class StreamReaderArguments(NamedTuple):
     """The stream-specific arguments of a reader."""
 
     turns: ReaderScheduler
@@ -43,7 +43,7 @@ class StreamReader(Consumer):
 
     def __init__(
         self,
-        start: ReaderStart,
+        start: StreamReaderArguments,
         multiplexer: Multiplexer,
         machine: Callable[[], StateMachine],
         clock: Clock,
@@ -177,11 +177,11 @@ class StreamReader(Consumer):
     # --- acks ---
     def settle(self, tag: int, acked: Sequence[PositionRange], others: Sequence[Nack | Discard] = ()) -> None:
         self._free_credit(acked, others)
-        self._count_skipped(others)
+        self._count_skipped_messages(others)
         self.settled_tag = tag
         self._on_change()
 
-    def _count_skipped(self, commands: Sequence[Nack | Discard]) -> None:
+    def _count_skipped_messages(self, commands: Sequence[Nack | Discard]) -> None:
         for command in commands:
             self._turns.skipped[self.number] += sum([each.count for each in command.ranges])
 

@@ -112,14 +112,14 @@ class ReaderScheduler:
     def _run_due_readers(self) -> None:
         due, self._due = self._due, {}
         for reader in due:
-            if reader.is_catching_up and self._has_contention():
+            if reader.is_catching_up and self._are_other_clients_committing():
                 self._resting[reader] = None
             else:
                 reader.deliver_next_batch(is_short=False)
         if self._resting and self._timer is None:
             self._run_next_throttled_reader()
 
-    def _has_contention(self) -> bool:
+    def _are_other_clients_committing(self) -> bool:
         """Return whether other clients have committed entries lately."""
         now_s, (began_s, before) = asyncio.get_running_loop().time(), self._window
         if now_s - began_s >= _WINDOW_S:

@@ -114,7 +114,7 @@ def _check_redeclaration(client: Actor, found: DeclaredExchange, method: methods
     check_equivalent(client.describe("exchange", method.exchange), received, current)
 
 
-def _reject_default_exchanges(*names: str) -> None:
+def _reject_queue_only_exchanges(*names: str) -> None:
     """Reject the default exchange and the built-in exchange `sybline`, because only queues can be bound to them."""
     check_utf8(*names)
     reject_default_exchange(*names)
@@ -126,7 +126,7 @@ def _reject_default_exchanges(*names: str) -> None:
 async def delete_exchange(client: Actor, method: methods.ExchangeDelete) -> methods.ExchangeDeleteOk:
     """Delete an exchange, if it exists."""
     name = method.exchange
-    _reject_default_exchanges(name)
+    _reject_queue_only_exchanges(name)
     check_not_reserved("exchange", name)
     if method.if_unused:
         await client.catch_up()
@@ -138,7 +138,7 @@ async def delete_exchange(client: Actor, method: methods.ExchangeDelete) -> meth
 
 
 def _read_binding(method: methods.ExchangeBind | methods.ExchangeUnbind) -> Binding:
-    _reject_default_exchanges(method.source, method.destination)
+    _reject_queue_only_exchanges(method.source, method.destination)
     check_utf8(method.routing_key)
     check_binding_key(method.routing_key, field="routing_key")
     return Binding(method.source, method.routing_key, method.destination, to_exchange=True)

@@ -151,7 +151,7 @@ def delivered_properties(stored: bytes) -> bytes:
     return join_properties(values | {"headers": b"".join(entries.values())})
 
 
-def add_group(properties: bytes, group: str) -> bytes:
+def add_group_header(properties: bytes, group: str) -> bytes:
     """Add the header with the group of a message that was published over another protocol."""
     values = split_properties(properties)
     entries = split_table(values.get("headers", b"")) | {GROUP_HEADER: encode_table({GROUP_HEADER: group})}
@@ -163,7 +163,7 @@ def amqp_exchange_name(exchange: str) -> str:
     return "" if exchange == BY_QUEUE_NAME else exchange
 
 
-def amend_properties(
+def add_delivery_metadata(
     properties: bytes,
     priority: int,
     deliveries: int,

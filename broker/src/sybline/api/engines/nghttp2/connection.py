@@ -290,7 +290,7 @@ class Connection:
             return
         self._is_leaving = True
         try:
-            self.session.announce_go_away()
+            self.session.begin_graceful_shutdown()
             self.wire.write(self.session.send(_WRITE_BYTES))  # The ping would overtake it.
             self.session.ping(_GOAWAY_PING, is_ack=False)
         except Exception as error:  # noqa: BLE001 - the other connections must still be told

@@ -76,7 +76,7 @@ class RequestReader(ABC):
     async def read(self) -> Any:
         """Return the next request, or EOF. A request that cannot be read ends the call."""
         while (request := self.try_read()) is None:
-            if not self._must_wait():
+            if not self._needs_more_bytes():
                 return await self._read_slow_path()
             await self._wait_for_data()
         return request
@@ -88,7 +88,7 @@ class RequestReader(ABC):
             True if `take` returned False, and False at the end of the requests.
         """
         while True:
-            if self._must_wait():
+            if self._needs_more_bytes():
                 if await self._wait_for_data(take):
                     return True
             elif (request := await self.read()) is grpc.aio.EOF:
@@ -107,7 +107,7 @@ class RequestReader(ABC):
             return
         if self._take is not None:
             self._owner.after_receive.append(self._deliver_buffered_requests)
-        elif not self._must_wait():
+        elif not self._needs_more_bytes():
             self._wake_reader()
 
     def on_half_close(self) -> None:
@@ -116,7 +116,7 @@ class RequestReader(ABC):
             self._wake_reader()
 
     # --- waiting ---
-    def _must_wait(self) -> bool:
+    def _needs_more_bytes(self) -> bool:
         """Return whether the reader must wait for more bytes. If so, extend the flow-control window as needed."""
         if self._is_half_closed or self._is_ended:
             return False
@@ -156,7 +156,7 @@ class RequestReader(ABC):
                 self._reader = None
                 reader.set_exception(error)
             return
-        if self._buffer and not self._must_wait():
+        if self._buffer and not self._needs_more_bytes():
             self._wake_reader()
 
     # --- the buffer ---

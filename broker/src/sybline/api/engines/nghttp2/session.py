@@ -192,7 +192,7 @@ class Http2Session:
         """
         _raise_on_error(_lib.nghttp2_submit_ping(self._handle, is_ack, payload))
 
-    def announce_go_away(self) -> None:
+    def begin_graceful_shutdown(self) -> None:
         """Queue a GOAWAY that asks the client to reconnect, and still accepts the calls that are on their way."""
         _raise_on_error(_lib.nghttp2_submit_shutdown_notice(self._handle))
 

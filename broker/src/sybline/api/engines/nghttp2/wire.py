@@ -152,14 +152,14 @@ class GrpcWire(asyncio.Protocol):
         if not self._is_open:
             return
         self._is_open = False
-        self._linger = self._loop.call_later(_LINGER_S, self._end_linger, math.inf, 0.0)
+        self._linger = self._loop.call_later(_LINGER_S, self._abort_if_linger_expired, math.inf, 0.0)
         if self._tls is not None:
             self._tls.close()
         if not self._transport.is_closing():
             with contextlib.suppress(OSError):  # The client has gone.
                 self._transport.write_eof()
 
-    def _end_linger(self, earlier_bytes: float, stalled_s: float) -> None:
+    def _abort_if_linger_expired(self, earlier_bytes: float, stalled_s: float) -> None:
         transport = self._transport
         unsent_bytes = transport.get_write_buffer_size() + count_unacknowledged_bytes(
             transport.get_extra_info("socket")
@@ -167,7 +167,7 @@ class GrpcWire(asyncio.Protocol):
         is_reading = 0 < unsent_bytes < earlier_bytes
         stalled_s = 0.0 if is_reading else stalled_s + _LINGER_S
         if stalled_s <= self.extra_linger_s:
-            self._linger = self._loop.call_later(_LINGER_S, self._end_linger, unsent_bytes, stalled_s)
+            self._linger = self._loop.call_later(_LINGER_S, self._abort_if_linger_expired, unsent_bytes, stalled_s)
         else:
             self._transport.abort()
 
