@@ -13,7 +13,7 @@ import pytest
 
 from sybline.app import MemberProcess
 from sybline.config import load_settings
-from sybline.tls.streams import attach
+from sybline.tls.streams import attach_protocol
 from sybline.util import turn_budget
 from sybline.util.turn_budget import STEPS_PER_TURN_MAX, Lane
 from tests.support.certificates import Authority, client_context, server_credentials
@@ -66,7 +66,7 @@ async def test_tls_handshake_timeout_excludes_the_time_spent_queued(tmp_path: Pa
     for _ in range(300):
         lane.run(partial(time.sleep, 0.01))
     _, (reader, writer) = await asyncio.gather(
-        attach(ours, asyncio.Protocol(), server, lane, timeout_s=2.5),
+        attach_protocol(ours, asyncio.Protocol(), server, lane, timeout_s=2.5),
         asyncio.open_connection(sock=theirs, ssl=client, server_hostname="localhost"),
     )
     writer.close()

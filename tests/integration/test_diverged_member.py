@@ -19,19 +19,19 @@ pytestmark = pytest.mark.integration
 # SIGUSR1 changes a counter of its streams. It demands no snapshot before SIGUSR2.
 FAULTY = """#!{python}
 import runpy, signal
-from sybline.replication.raft.snapshot_demand import SnapshotDemands
+from sybline.replication.raft.snapshot_demand import FullSnapshotRequests
 from sybline.replication.state_check import StateCheck
 
-checks, init, step = [], StateCheck.__init__, SnapshotDemands.step
+checks, init, step = [], StateCheck.__init__, FullSnapshotRequests.step
 StateCheck.__init__ = lambda self, **parts: checks.append(self) or init(self, **parts)
-SnapshotDemands.step = lambda *_: None
+FullSnapshotRequests.step = lambda *_: None
 
 def corrupt(*_):
     for stream in checks[0]._state.machine._state.streams.values():
         stream.counters.published += 100
 
 signal.signal(signal.SIGUSR1, corrupt)
-signal.signal(signal.SIGUSR2, lambda *_: setattr(SnapshotDemands, "step", step))
+signal.signal(signal.SIGUSR2, lambda *_: setattr(FullSnapshotRequests, "step", step))
 runpy.run_module("sybline", run_name="__main__")
 """
 

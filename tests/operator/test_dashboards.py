@@ -65,7 +65,7 @@ def member_page() -> str:
     usage = Mock(material=Mock(certificate=certificate, trusted=[certificate]), replaced=0, refused=0)
     metrics.watch_tls([usage])
     metrics.watch_session_store(lambda: True)
-    metrics.watch_issuers(lambda: {"kubernetes": True})
+    metrics.watch_token_issuers(lambda: {"kubernetes": True})
     metrics.watch_amqp(lambda: AmqpCounts(connections=1, channels=1, unroutable=1, errors={404: 1}))
     metrics.watch_settings(Mock(reloads=0, refusals=0, pending=()))
     return metrics.render().decode()

@@ -16,7 +16,7 @@ from sybline.membership.configuration import MemberChange
 from sybline.replication.calls.leader_route import LeaderRoute, ProposalAdmission
 from sybline.replication.calls.log_time import LogTime
 from sybline.replication.calls.machine_state import MachineState
-from sybline.replication.calls.peer_calls import PeerCalls
+from sybline.replication.calls.peer_calls import PeerDispatcher
 from sybline.replication.calls.peer_clocks import PeerClocks
 from sybline.replication.calls.proposals import Proposals
 from sybline.replication.calls.reads import Reads
@@ -179,7 +179,7 @@ class BrokerClients:
         self._reads = Reads(node=node, route=self._route, clock=host.clock, first_request=host.rng.getrandbits(62))
         self.state_check = WatchedStateCheck(host, self.state, self._history, self._workload.state_checks)
         self._questions = Questions(host, node, lambda: self._route.leader)
-        self._calls = PeerCalls(
+        self._calls = PeerDispatcher(
             node=node,
             wire=wire,
             intake=self._intake,

@@ -15,9 +15,9 @@ from sybline.storage.errors import CorruptData
 from sybline.storage.file_check import check_file
 from sybline.storage.files import load_fields
 from sybline.storage.identity import Identity
-from sybline.storage.log.records import BATCH, TRUNC, find_later_durable_mark, find_record, scan_records
+from sybline.storage.log.records import BATCH, TRUNC, find_later_fsync_proof, find_record, scan_records
 from sybline.storage.log.segment import HEADER_BYTES, load_header, parse_segment_name
-from sybline.storage.salvage.last_write import LastWrite, classify_last_write
+from sybline.storage.salvage.last_write import LastWriteState, classify_last_write
 from tests.simulation.checker import Checker
 from tests.simulation.disk import SimulatedDisk
 from tests.simulation.host import CLUSTER, ROOT, Host
@@ -92,10 +92,10 @@ def looks_like_a_power_loss(disk: SimulatedDisk, tail: Path) -> bool:
     except (CorruptData, FileNotFoundError):
         return False
     end = scan_records(file, seed=header.seed, start=HEADER_BYTES, end=file.size(), visit=lambda *_: None)
-    if find_later_durable_mark(file, seed=header.seed, position=end, end=file.size()):
+    if find_later_fsync_proof(file, seed=header.seed, position=end, end=file.size()):
         is_ended = False
     else:
-        is_ended = classify_last_write(file, seed=header.seed, end=end) is not LastWrite.DAMAGED
+        is_ended = classify_last_write(file, seed=header.seed, end=end) is not LastWriteState.DAMAGED
     return is_ended and file.size() >= header.allocated
 
 

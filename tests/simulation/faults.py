@@ -113,7 +113,7 @@ class Faults:
 
     def demand_snapshot(self) -> None:
         host = self._any()
-        host.act(lambda: host.running()[0].demand_snapshot("a fault of the simulator"))
+        host.act(lambda: host.running()[0].request_full_snapshot("a fault of the simulator"))
 
     def transfer(self) -> None:
         host = self._leader()

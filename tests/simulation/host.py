@@ -30,7 +30,7 @@ from sybline.replication.raft.timing import Timing
 from sybline.state_machine import versions
 from sybline.storage.checkpoints.checkpoint_store import LoadState
 from sybline.storage.identity import Identity
-from sybline.storage.journal import CorruptData, JournalOptions, OnDamage
+from sybline.storage.journal import CorruptData, DamagePolicy, JournalOptions
 from sybline.util.fail_stop import FailStopEdge
 from tests.simulation.application import Application, OpenEdge
 from tests.simulation.checker import Checker
@@ -200,7 +200,7 @@ class Host:
                 load_state=manner.load_state,
                 files=self.disk,
                 options=self._options,
-                on_damage=OnDamage.RECOVER if manner.recovers else OnDamage.REJECT,
+                on_damage=DamagePolicy.RECOVER if manner.recovers else DamagePolicy.REJECT,
             )
         except CorruptData as error:
             if "simulated:" in error.reason and self.disk.errors > self._errors_before and not manner.recovers:
@@ -486,7 +486,7 @@ class Host:
         live = state.live_bodies(0, (journal.last + 1) * per_entry, 1 << 30)
         for position, count in zip(live.positions, live.counts, strict=True):
             index, number = divmod(position, per_entry)
-            if (entry := journal.read_stored_entry(index)) is None or state.find_removed_ranges(
+            if (entry := journal.read_stored_entry(index)) is None or state.find_messages_removed_by_compaction(
                 entry.payload, [(number, count)]
             ):
                 raise Violation("body lost", f"member {self.member}: entry {index}")

@@ -6,11 +6,11 @@ It must never take part again under its old name: it is refused, says so and sto
 from sybline.membership.configuration import Configuration
 from sybline.replication.raft.messages import (
     AppendReply,
-    BaseReply,
     PreVote,
     PreVoteReply,
     RaftMessage,
     RequestVote,
+    SnapshotBaseReply,
     SnapshotReply,
     VoteReply,
 )
@@ -18,7 +18,7 @@ from tests.simulation.checker import Checker
 from tests.simulation.memberships import Memberships
 from tests.simulation.violation import Violation
 
-PROMISES = (PreVote, PreVoteReply, RequestVote, VoteReply, AppendReply, BaseReply, SnapshotReply)
+PROMISES = (PreVote, PreVoteReply, RequestVote, VoteReply, AppendReply, SnapshotBaseReply, SnapshotReply)
 
 
 class Unheard(Checker):

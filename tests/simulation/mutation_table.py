@@ -18,7 +18,7 @@ from sybline.replication.raft.repair.holes import MissingEntryRepair
 from sybline.replication.raft.repair.peer_copies import PeerCopies
 from sybline.replication.raft.repair.repairs import Repairs
 from sybline.replication.raft.replicator import Replicator
-from sybline.replication.raft.snapshot_demand import SnapshotDemands
+from sybline.replication.raft.snapshot_demand import FullSnapshotRequests
 from sybline.replication.raft.snapshot_transfer import SnapshotTransfer
 from sybline.replication.state_check import StateCheck
 from sybline.state_machine import batches
@@ -116,7 +116,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "a repair takes only entries of this history",
-        off(PeerCopies, "_is_in_history", "else is_known", "else True"),
+        off(PeerCopies, "_is_known_committed", "else is_known", "else True"),
         ("replaced entry offered for a hole",),
     ),
     Mutation(
@@ -152,24 +152,24 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "a damaged member keeps its floor across a crash",
-        off(store.Salvage, "__init__", "self.floor = max(self.floor, EntryId(term, index))"),
+        off(store.QuarantinedLogs, "__init__", "self.floor = max(self.floor, EntryId(term, index))"),
         LAST_WRITE,
     ),
     Mutation(
         "a damaged end of the log may have had any entry of the term",
-        off(store, "vote_floor_of", "remains.end is LogEnd.INTACT", "True"),
+        off(store, "highest_possibly_acked_entry", "remains.end is LogEnd.INTACT", "True"),
         LAST_WRITE,
     ),
     Mutation(
         "a damaged last write is not taken for a torn one",
-        off(Startup, "_check_last_write", "found is LastWrite.DAMAGED", "False"),
+        off(Startup, "_check_last_write", "found is LastWriteState.DAMAGED", "False"),
         LAST_WRITE,
     ),
     Mutation(
         "a damaged member hears all voters before it lowers its floor",
         off(
             LogRecovery,
-            "_lower_floor_if_all_reported",
+            "_relax_vote_restriction_if_all_reported",
             "self._recovery_peers <= self.exchange.reports.keys()",
             "self.exchange.reports",
         ),
@@ -177,7 +177,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "a damaged member lowers its floor when no voter has more",
-        off(LogRecovery, "step", "self._lower_floor_if_all_reported()"),
+        off(LogRecovery, "step", "self._relax_vote_restriction_if_all_reported()"),
         DAMAGED_LOGS,
     ),
     Mutation(
@@ -263,12 +263,12 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "the leader writes a checkpoint for a demanded snapshot",
-        off(SnapshotDemands, "_prepare_checkpoint", "self._checkpointing.request(progress.demanded_index)"),
+        off(FullSnapshotRequests, "_prepare_checkpoint", "self._checkpointing.request(progress.demanded_index)"),
         ("demands",),
     ),
     Mutation(
         "a leader that needs a snapshot transfers leadership",
-        off(SnapshotDemands, "step", "self._transfer_leadership(now_s)"),
+        off(FullSnapshotRequests, "step", "self._transfer_leadership(now_s)"),
         ("demands",),
     ),
     # --- files
@@ -405,12 +405,12 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "a follower keeps its cold files below the base",
-        off(Journal, "_files_up_to", "*self.cold.tier, ", ""),
+        off(Journal, "_local_files_up_to_entry", "*self.cold.tier, ", ""),
         CATCH_UP,
     ),
     Mutation(
         "a follower keeps its log up to the base",
-        off(Journal, "_files_up_to", "index + 1 - segment.base", "index - segment.base"),
+        off(Journal, "_local_files_up_to_entry", "index + 1 - segment.base", "index - segment.base"),
         CATCH_UP,
     ),
     Mutation(

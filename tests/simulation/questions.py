@@ -7,19 +7,19 @@ from sybline.errors import NoLeader, OutcomeUnknown
 from sybline.membership.configuration import ChangeRejected, MemberChange
 from sybline.replication.calls.administration import (
     Administration,
+    AdminRequestTracker,
     AnyResponse,
     CallLost,
-    ChangeCall,
-    ChangeMade,
-    ChangeNotMade,
-    LeaderCalls,
+    ChangeCommitted,
+    ChangeNotAppended,
+    MembershipChangeRequest,
     NotLeading,
     _encode,
 )
 from sybline.replication.calls.leader_route import LeaderRoute, send_message
 from sybline.replication.calls.leader_transfer import LeaderTransfer
 from sybline.replication.interface import Membership
-from sybline.replication.raft.messages import LeaderCall
+from sybline.replication.raft.messages import ClusterAdminRequest
 from sybline.util.fail_stop import FailStopEdge
 from tests.simulation.application import OpenEdge
 from tests.simulation.host import Host
@@ -51,9 +51,9 @@ class _Asked:
 def outcome_of(answer: AnyResponse) -> object:
     """Return the configuration or the error that an answer stands for."""
     match answer:
-        case ChangeMade():
+        case ChangeCommitted():
             return answer.configuration
-        case ChangeNotMade():
+        case ChangeNotAppended():
             return ChangeRejected(answer.reason, answer.text)
         case NotLeading():
             return NoLeader("it does not lead")
@@ -61,7 +61,7 @@ def outcome_of(answer: AnyResponse) -> object:
             return OutcomeUnknown("it leads no more")
 
 
-class Questions(LeaderCalls):
+class Questions(AdminRequestTracker):
     """The questions of one process, and its answers to those of others."""
 
     def __init__(self, host: Host, node: WatchedNode, leader: Callable[[], int | None]) -> None:
@@ -83,13 +83,13 @@ class Questions(LeaderCalls):
 
     def ask_leader(self, change: MemberChange, version: int, *, force: bool, done: Done) -> None:
         """Ask the leader that this member knows."""
-        leader, call = self._leader(), ChangeCall(change, version, force)
+        leader, call = self._leader(), MembershipChangeRequest(change, version, force)
         if leader == self._member:
             self.administration.serve(call, lambda answer: done(outcome_of(answer)))
             return
         request = self._next_request
         self._next_request += 1
-        if leader is None or not send_message(self._wire, leader, LeaderCall(request, _encode(call))):
+        if leader is None or not send_message(self._wire, leader, ClusterAdminRequest(request, _encode(call))):
             done(NoLeader("no leader is known"))
             return
         self._waiting[request] = (leader, _Asked(done))

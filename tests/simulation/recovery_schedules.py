@@ -101,7 +101,7 @@ def _damaged_everywhere(damage: Callable[[bytes, int], bytes]) -> None:
     for member in VOTERS:
         _restart_damaged(stage, member, 3, damage)
     _run(stage, VOTERS, 3.0)
-    assert all("sybline recover" in stage.nodes[member].recovery.waits_for for member in VOTERS)
+    assert all("sybline recover" in stage.nodes[member].recovery.wait_reason for member in VOTERS)
 
 
 def entry_lost_everywhere() -> None:

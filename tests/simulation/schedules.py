@@ -211,7 +211,7 @@ def log_dropped() -> None:
         job = journal.begin_checkpoint(journal.last, RootOnlyCapture(b"state"), live=lambda *_: False)
         journal.run_checkpoint(job)
         assert journal.end_checkpoint(job)
-        while (work := journal.cold.next_work(journal.checkpoint_index, _keep_all)) is not None:
+        while (work := journal.cold.next_maintenance_job(journal.checkpoint_index, _keep_all)) is not None:
             journal.run_cold_file_job(journal.cold, work.run)
             work.done()
     assert removed, "nothing was dropped"

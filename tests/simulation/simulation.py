@@ -12,7 +12,7 @@ from unittest import mock
 from sybline import limits
 from sybline.membership.configuration import NO_MEMBERS, MemberInfo, first_configuration
 from sybline.membership.configuration import Configuration as Members
-from sybline.replication.calls.machine_state import load_stored_state
+from sybline.replication.calls.machine_state import verify_checkpoint_loads
 from sybline.replication.raft import node
 from sybline.replication.raft.member_changes import generate_cluster_uid
 from sybline.replication.raft.messages import Message, SnapshotChunk, decode
@@ -85,7 +85,7 @@ class Simulation:
             sync_s=configuration.sync_s,
             quick_rate=0.0 if configuration.sync_s else self._rng.choice((0.0, 0.5, 1.0)),
             recovers=configuration.has_damage,
-            load_state=load_stored_state if configuration.product_state else Tags(lambda *_: None).restore,
+            load_state=verify_checkpoint_loads if configuration.product_state else Tags(lambda *_: None).restore,
             awaits_commits=self._rng.random() < 0.5,
         )
         self._tags = 0

@@ -8,7 +8,7 @@ from sybline.membership.configuration import MemberChange, MemberInfo, first_con
 from sybline.replication.raft.messages import RaftMessage, decode, encode
 from sybline.replication.raft.node import CheckpointThresholds
 from sybline.storage.identity import Identity
-from sybline.storage.journal import Journal, OnDamage
+from sybline.storage.journal import DamagePolicy, Journal
 from tests.simulation.checker import Checker
 from tests.simulation.configurations import FAR, QUICK, SMALL, TINY
 from tests.simulation.disk import SimulatedDisk
@@ -52,7 +52,7 @@ class Stage:
 
         `voters`: of the first configuration; all others are learners in it.
         """
-        self._on_damage = OnDamage.RECOVER if recovers else OnDamage.REJECT
+        self._on_damage = DamagePolicy.RECOVER if recovers else DamagePolicy.REJECT
         self._forgetful = forgetful
         self._background: dict[int, list[tuple[Action, Action]]] = {member: [] for member in MEMBERS}
         self.clock = HostClock(Events())

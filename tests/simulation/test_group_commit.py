@@ -280,7 +280,7 @@ def test_follower_is_notified_immediately_when_its_own_proposal_commits() -> Non
     propose(node)
     for follower in (4, 2, 3):
         stage.exchange(1, follower)
-    node.on_caller_waiting(4)
+    node.on_follower_awaiting_commit(4)
     propose(node)
     stage.deliver((1, 4), 1)
     stage.exchange(1, 2)

@@ -4,7 +4,7 @@ import random
 from pathlib import Path
 
 from sybline.membership.configuration import encode_configuration, static_configuration
-from sybline.storage.journal import COMMAND, Entry, Journal, JournalOptions, OnDamage
+from sybline.storage.journal import COMMAND, DamagePolicy, Entry, Journal, JournalOptions
 from tests.simulation.disk import SimulatedDisk
 from tests.support.checkpoints import RootOnlyCapture
 
@@ -45,7 +45,9 @@ def stored_log(
 def start(disk: SimulatedDisk, root: Path = ROOT) -> Journal:
     """Open the journal as a member does."""
     disk.crash(power=False)
-    return Journal.open(root, cluster_id="test", member=None, files=disk, options=OPTIONS, on_damage=OnDamage.RECOVER)
+    return Journal.open(
+        root, cluster_id="test", member=None, files=disk, options=OPTIONS, on_damage=DamagePolicy.RECOVER
+    )
 
 
 def files_of(disk: SimulatedDisk, root: Path = ROOT) -> dict[Path, bytes]:

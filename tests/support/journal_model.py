@@ -220,7 +220,7 @@ class JournalModel:
         """Do all work on cold files."""
         self.survey()
         index = self.journal.checkpoint_index
-        while (work := self.journal.cold.next_work(index, lambda payload, _: payload)) is not None:
+        while (work := self.journal.cold.next_maintenance_job(index, lambda payload, _: payload)) is not None:
             work.run()
             work.done()
         self.check_bodies()

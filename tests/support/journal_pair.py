@@ -78,7 +78,7 @@ class JournalPair:
         for file in journal.cold.tier:
             found = [each * limits.BATCH_MESSAGES_MAX for each in self._live_between(file.base, file.next_index)]
             file.needs = LiveMessages(index, array(KEYS, found), array(NUMBERS, [1] * len(found)), 300 * len(found))
-        while work := journal.cold.next_work(index, lambda payload, _runs: payload):
+        while work := journal.cold.next_maintenance_job(index, lambda payload, _runs: payload):
             work.run()
             work.done()
 

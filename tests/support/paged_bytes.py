@@ -95,7 +95,7 @@ def write_state(journal: Journal, index: int, state: bytes, pages: PagedBytes, l
 
 def remove_dead(journal: Journal) -> None:
     """Do all work on cold files, as the background thread would."""
-    while (work := journal.cold.next_work(journal.checkpoint_index, lambda payload, _: payload)) is not None:
+    while (work := journal.cold.next_maintenance_job(journal.checkpoint_index, lambda payload, _: payload)) is not None:
         work.run()
         work.done()
 

@@ -8,7 +8,7 @@ from sybline.delivery.bodies import EntryBodies
 from sybline.errors import DataDamaged
 from sybline.membership.configuration import static_configuration
 from sybline.replication.calls import codec
-from sybline.replication.calls.machine_state import MachineState, load_stored_state
+from sybline.replication.calls.machine_state import MachineState, verify_checkpoint_loads
 from sybline.replication.counters import Counters
 from sybline.replication.raft import messages
 from sybline.replication.raft.core import NodeListener
@@ -20,7 +20,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.batches import messages_of
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import Rejected
-from sybline.storage.journal import Journal, JournalOptions, OnDamage
+from sybline.storage.journal import DamagePolicy, Journal, JournalOptions
 from tests.simulation.disk import SimulatedDisk
 from tests.support.journal_model import ROOT
 from tests.support.lone_broker import CALLER, PER_ENTRY
@@ -38,7 +38,7 @@ class SteppedMember(NodeListener):
         self.disk = SimulatedDisk(self.rng)
         self.replies, self.installs = {}, 0
 
-    def start(self, on_damage=OnDamage.REJECT):
+    def start(self, on_damage=DamagePolicy.REJECT):
         cluster = self.cluster
         first = static_configuration(tuple(each.number for each in cluster.members))
         self.journal = Journal.open(
@@ -49,7 +49,7 @@ class SteppedMember(NodeListener):
             files=self.disk,
             options=OPTIONS,
             on_damage=on_damage,
-            load_state=load_stored_state,
+            load_state=verify_checkpoint_loads,
         )
         self.state = MachineState(
             factory=StateMachine,

@@ -10,7 +10,7 @@ import pytest
 from sybline import limits
 from sybline.amqp import server
 from sybline.clock import SystemClock
-from sybline.tls.member_tls import ClientAuth, MemberTls, TlsPlan
+from sybline.tls.member_tls import ClientAuth, MemberTls, MemberTlsConfig
 from tests.support.amqp import END, Amqp, serving_amqp
 from tests.support.certificates import IDENTITY, Authority, client_context, write_material
 from tests.support.waiting import HANG_S, wait_for
@@ -20,7 +20,7 @@ CA = Authority()
 
 def serving_tls(directory: Path, client_auth: ClientAuth = "none") -> AbstractAsyncContextManager[Amqp]:
     files = write_material(directory / "member", CA.issue(), CA)
-    tls = MemberTls(TlsPlan(files, files, client_auth, False, (IDENTITY,), HANG_S), SystemClock())
+    tls = MemberTls(MemberTlsConfig(files, files, client_auth, False, (IDENTITY,), HANG_S), SystemClock())
     return serving_amqp(tls=tls.http_context(), needs_certificate=client_auth == "required")
 
 

@@ -260,12 +260,12 @@ def test_removed_member_is_notified_before_disconnect_and_does_not_campaign() ->
     table = formed(1, 2, 3)
     leader, gone = table.nodes[1], table.nodes[3]
     change(leader, Remove(3))
-    assert leader.leaving == {3}
+    assert leader.removed_members_to_notify == {3}
     table.exchange(1, 2)
-    assert leader.leaving == {3}, "it does not know yet"
+    assert leader.removed_members_to_notify == {3}, "it does not know yet"
     for _ in range(3):
         table.beat(1, 2, 3)
-    assert leader.leaving == frozenset()
+    assert leader.removed_members_to_notify == frozenset()
     assert gone.is_removed
     assert not gone.ready
     table.lose()
@@ -283,7 +283,7 @@ def test_unresponsive_removed_member_is_disconnected_after_a_timeout() -> None:
     table.exchange(1, 2)
     table.clock.jumped_s += limits.NOTIFY_REMOVED_S
     table.beat(1, 2)
-    assert leader.leaving == frozenset()
+    assert leader.removed_members_to_notify == frozenset()
 
 
 def test_member_notified_of_its_removal_stops_campaigning_until_a_leader_replicates_to_it_again() -> None:
@@ -382,7 +382,7 @@ def test_replication_resumes_for_a_member_that_is_added_again() -> None:
     change(leader, Remove(3))
     table.exchange(1, 2)
     change(leader, AddLearner(3, "", ""))
-    assert leader.leaving == frozenset()
+    assert leader.removed_members_to_notify == frozenset()
     for _ in range(3):
         table.beat(1, 2, 3)
     assert table.nodes[3].configuration.learners == {3}

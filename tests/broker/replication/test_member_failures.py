@@ -19,7 +19,7 @@ from sybline.state_machine.commands import BootstrapAdmin
 from sybline.state_machine.replies import Done, Enqueued
 from sybline.storage import threads
 from sybline.storage.errors import CorruptData, DirectoryInUse
-from sybline.storage.log.segment import with_allocation
+from sybline.storage.log.segment import with_preallocated_length
 from tests.support.members import (
     DEADLINE_S,
     NEVER,
@@ -188,7 +188,7 @@ async def test_full_log_rejects_commands_until_space_is_freed(tmp_path: Path, mo
         monkeypatch.setattr(writer, "preallocate_spare_segment", lambda _path: False)
         assert await propose(member, ADMIN) == Done(changed=False)
         tail = journal._index.tail
-        tail.header = with_allocation(tail.header, tail.length)
+        tail.header = with_preallocated_length(tail.header, tail.length)
         refusal = await outcome(asyncio.create_task(propose(member, ADMIN)))
         assert isinstance(refusal, DiskFull)
         assert refusal.member == 1

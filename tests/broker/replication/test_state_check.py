@@ -10,7 +10,7 @@ from sybline import limits
 from sybline.errors import DataDamaged, NoLeader
 from sybline.replication.member import Member
 from sybline.replication.raft.messages import DigestReport
-from sybline.replication.raft.snapshot_demand import SnapshotDemands
+from sybline.replication.raft.snapshot_demand import FullSnapshotRequests
 from sybline.state_machine import versions
 from sybline.state_machine.machine import StateMachine
 from tests.support.members import DEADLINE_S, Group, Root, engine_of, messages, number_of, running, until
@@ -79,7 +79,7 @@ async def test_diverged_member_rejects_clients_but_counts_toward_quorum_until_it
     leader, (victim, other) = await group.leader(), await group.followers()
     number = number_of(victim)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(SnapshotDemands, "on_snapshot_demand", lambda *_: None)
+        patch.setattr(FullSnapshotRequests, "on_full_snapshot_request", lambda *_: None)
         corrupt(victim)
         await until((group.data_dir(number) / "group-0/DIVERGED").exists, "the marker")
         await group.stop(number_of(other))

@@ -73,7 +73,7 @@ def test_a_crash_at_any_step_leaves_the_old_or_the_new_state(power: bool) -> Non
         pair.disks[2].crash_at = pair.disks[2].steps + step
         try:
             install(pair.transfer())
-            while work := pair.follower.cold.next_work(0, lambda payload, _runs: payload):
+            while work := pair.follower.cold.next_maintenance_job(0, lambda payload, _runs: payload):
                 work.run()
                 work.done()
             break

@@ -28,7 +28,7 @@ def receive(pair: JournalPair, *, share: float = 1.0, runs_jobs: bool = True) ->
     )
     while installation.received < share * snapshot.total_bytes:
         installation.write(installation.received, snapshot.read(installation.received, CHUNK_BYTES))
-        while runs_jobs and (work := installation.next_work()):
+        while runs_jobs and (work := installation.next_sync_and_verify_job()):
             work.run()
             work.done()
     snapshot.close()
@@ -58,7 +58,7 @@ def test_snapshot_is_rejected_if_one_of_its_first_files_has_a_corrupt_message_bo
 def test_enospc_from_fsync_fails_the_snapshot_transfer_without_stopping_the_member(pair: JournalPair) -> None:
     installation = receive(pair, share=0.5, runs_jobs=False)
     with mock.patch.object(SimulatedFile, "sync", side_effect=OSError(errno.ENOSPC, "no space")):
-        installation.next_work().run()
+        installation.next_sync_and_verify_job().run()
     with pytest.raises(OSError, match="no space"):
         installation.write(installation.received, b"x")
 
@@ -72,7 +72,7 @@ def test_a_sync_that_fails_while_the_last_chunk_arrives_rejects_the_snapshot(pai
         raise OSError(errno.ENOSPC, "no space")
 
     with mock.patch.object(SimulatedFile, "sync", side_effect=fail_late):
-        installation.next_work().run()
+        installation.next_sync_and_verify_job().run()
     with pytest.raises(OSError, match="no space"):
         installation.run_verify()
 
@@ -81,13 +81,13 @@ def test_fsync_io_error_propagates_from_the_snapshot_install_job(pair: JournalPa
     installation = receive(pair, share=0.5, runs_jobs=False)
     pair.disks[2].faults.sync_error = 1.0
     with pytest.raises(OSError, match="input/output error"):
-        installation.next_work().run()
+        installation.next_sync_and_verify_job().run()
 
 
 def test_install_jobs_run_one_at_a_time_and_skip_an_abandoned_snapshot(pair: JournalPair) -> None:
     installation = receive(pair, share=0.5, runs_jobs=False)
-    work = installation.next_work()
-    assert installation.next_work() is None
+    work = installation.next_sync_and_verify_job()
+    assert installation.next_sync_and_verify_job() is None
     installation.abandon()
     steps = pair.disks[2].steps
     work.run()

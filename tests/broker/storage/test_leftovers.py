@@ -51,7 +51,7 @@ def target(disk: SimulatedDisk) -> Journal:
 
 def run_next_job(journal: Journal) -> None:
     """Run one background file job."""
-    work = journal.cold.next_work(journal.checkpoint_index, lambda payload, _: payload)
+    work = journal.cold.next_maintenance_job(journal.checkpoint_index, lambda payload, _: payload)
     assert work is not None
     work.run()
     work.done()
@@ -125,7 +125,7 @@ def test_obsolete_files_are_still_deleted_if_the_completion_callback_of_a_deleti
     """`removed` is not called when another generation takes over in between."""
     send_image(source, target, 100).abandon()
     while len(generations(disk)) > 1:
-        work = target.cold.next_work(0, lambda payload, _: payload)
+        work = target.cold.next_maintenance_job(0, lambda payload, _: payload)
         assert work is not None
         work.run()
     assert target.is_removing_files

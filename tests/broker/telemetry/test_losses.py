@@ -5,7 +5,7 @@ from structlog.testing import capture_logs
 
 from sybline.state_machine.queues.losses import Loss
 from sybline.telemetry import losses as losses_module
-from sybline.telemetry.losses import LOSS_LINES_MAX, log_loss_counts, log_losses
+from sybline.telemetry.losses import LOSS_LINES_MAX, log_loss_counts, log_message_losses
 
 
 def test_message_over_its_delivery_limit_logs_a_warning_and_a_purge_logs_at_info_level() -> None:
@@ -40,7 +40,7 @@ async def test_expired_messages_are_logged_in_aggregate_and_delivery_limit_remov
     monkeypatch.setattr(losses_module, "ROUTINE_LOG_S", 0.003)
     rounds = [{Loss("q", "expired"): 2, Loss("q", "delivery_limit"): 1}] * 4  # the first is dropped
     with capture_logs() as lines, pytest.raises(IndexError):
-        await log_losses(rounds.pop, dict)
+        await log_message_losses(rounds.pop, dict)
     assert [(line["reason"], line["messages"]) for line in lines] == [*[("delivery_limit", 1)] * 3, ("expired", 6)]
 
 

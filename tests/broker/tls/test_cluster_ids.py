@@ -60,5 +60,5 @@ def test_current_and_release_0_1_certificates_interoperate_if_the_cluster_id_has
     new, old = load(tmp_path / "member-1", cluster_id), load(tmp_path / "old", cluster_id)
     for one, other in [(new, old), (old, new)]:
         uris = other.stores[1].material.certificate.uris
-        assert one.peers.refusal({"subjectAltName": [("URI", uri) for uri in uris]}) == ""
-    assert "lacks the name URI:" in new.peers.refusal({"subjectAltName": [("URI", "sybline://other/peer")]})
+        assert one.peers.rejection_reason({"subjectAltName": [("URI", uri) for uri in uris]}) == ""
+    assert "lacks the name URI:" in new.peers.rejection_reason({"subjectAltName": [("URI", "sybline://other/peer")]})

@@ -11,8 +11,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from sybline.cli.main import main
 from sybline.clock import SystemClock
 from sybline.tls.files import TlsFileError
-from sybline.tls.issuing import IssuePlan, Issuer
-from sybline.tls.material import Usage
+from sybline.tls.issuing import CertificateSetSpec, Issuer
+from sybline.tls.material import TlsRequirements
 from sybline.tls.store import TlsStore
 from tests.support.certificates import files_in
 
@@ -30,11 +30,11 @@ class ShiftedClock(SystemClock):
         return super().wall_ms() + self._days * DAY_MS
 
 
-def plan(directory: Path, *, hosts: tuple[str, ...] = ("127.0.0.1",), days: int = 365) -> IssuePlan:
-    return IssuePlan(directory, members=2, hosts=hosts, identity=IDENTITY, days=days)
+def plan(directory: Path, *, hosts: tuple[str, ...] = ("127.0.0.1",), days: int = 365) -> CertificateSetSpec:
+    return CertificateSetSpec(directory, members=2, hosts=hosts, identity=IDENTITY, days=days)
 
 
-def issue(wanted: IssuePlan, *, days_later: int = 0, force: bool = False) -> set[str]:
+def issue(wanted: CertificateSetSpec, *, days_later: int = 0, force: bool = False) -> set[str]:
     """Issue and return the names of the files that were written, without the CA's copies."""
     issuer = Issuer(ShiftedClock(days_later), force=force)
     issuer.issue(wanted)
@@ -42,7 +42,7 @@ def issue(wanted: IssuePlan, *, days_later: int = 0, force: bool = False) -> set
 
 
 def load(directory: Path) -> TlsStore:
-    usage = Usage("peers", ssl.TLSVersion.TLSv1_3, ssl.CERT_REQUIRED, (IDENTITY,))
+    usage = TlsRequirements("peers", ssl.TLSVersion.TLSv1_3, ssl.CERT_REQUIRED, (IDENTITY,))
     store = TlsStore(files_in(directory), usage, SystemClock())
     store.load()
     return store

@@ -22,7 +22,7 @@ from sybline.http.server import HttpServer
 from sybline.rest.app import RestApi
 from sybline.rest.errors import ERROR_HANDLERS
 from sybline.telemetry.metrics import Metrics
-from sybline.tls.member_tls import MemberTls, TlsPlan
+from sybline.tls.member_tls import MemberTls, MemberTlsConfig
 from tests.broker.http.test_http_server import Health
 from tests.support.api_server import Api, serving_api
 from tests.support.certificates import (
@@ -112,7 +112,7 @@ async def serving(
     ca = Authority()
     volume = SecretVolume(directory / "tls", pair or ca.issue(), ca)
     files = files_in(volume.directory)
-    plan = TlsPlan(files, files, client_auth, metrics_need_certificate, (IDENTITY,), CHECK_S)
+    plan = MemberTlsConfig(files, files, client_auth, metrics_need_certificate, (IDENTITY,), CHECK_S)
     tls = MemberTls(plan, SystemClock())
     metrics = Metrics()
     metrics.watch_tls(tls.stores)

@@ -16,22 +16,22 @@ from sybline.clock import SystemClock
 from sybline.config.settings import TlsSection
 from sybline.config.tls_settings import client_files, peer_files
 from sybline.tls.files import TlsFileError, TlsFiles
-from sybline.tls.material import Usage
+from sybline.tls.material import TlsRequirements
 from sybline.tls.peers import PeerTls
 from sybline.tls.store import TlsStore
 from tests.support.certificates import DAY_S, IDENTITY, Authority, Pair, files_in, material, write_material
 
-CLIENTS = Usage("clients", ssl.TLSVersion.TLSv1_2, ssl.CERT_OPTIONAL)
-PEERS = Usage("peers", ssl.TLSVersion.TLSv1_3, ssl.CERT_REQUIRED, (IDENTITY,))
+CLIENTS = TlsRequirements("clients", ssl.TLSVersion.TLSv1_2, ssl.CERT_OPTIONAL)
+PEERS = TlsRequirements("peers", ssl.TLSVersion.TLSv1_3, ssl.CERT_REQUIRED, (IDENTITY,))
 
 
-def load(files: TlsFiles, usage: Usage = PEERS) -> TlsStore:
+def load(files: TlsFiles, usage: TlsRequirements = PEERS) -> TlsStore:
     store = TlsStore(files, usage, SystemClock())
     store.load()
     return store
 
 
-def reason(files: TlsFiles, usage: Usage = PEERS) -> str:
+def reason(files: TlsFiles, usage: TlsRequirements = PEERS) -> str:
     with pytest.raises(TlsFileError) as error:
         load(files, usage)
     text = str(error.value)
@@ -45,7 +45,7 @@ def ca() -> Authority:
 
 
 @pytest.mark.parametrize("usage", [CLIENTS, PEERS], ids=lambda usage: usage.name)
-def test_valid_certificates_are_accepted(tmp_path: Path, ca: Authority, usage: Usage) -> None:
+def test_valid_certificates_are_accepted(tmp_path: Path, ca: Authority, usage: TlsRequirements) -> None:
     pair = ca.issue()
     now = load(write_material(tmp_path, pair, ca), usage).material
     assert now.certificate.serial == pair.serial
@@ -63,14 +63,14 @@ def test_valid_certificates_are_accepted(tmp_path: Path, ca: Authority, usage: U
     ],
 )
 def test_certificate_outside_its_validity_period_is_rejected(
-    tmp_path: Path, ca: Authority, usage: Usage, times: dict[str, float], said: str
+    tmp_path: Path, ca: Authority, usage: TlsRequirements, times: dict[str, float], said: str
 ) -> None:
     files = write_material(tmp_path, ca.issue(**times), ca)
     assert reason(files, usage).startswith(f"{files.certificate}: {said}")
 
 
 @pytest.mark.parametrize("usage", [CLIENTS, PEERS], ids=lambda usage: usage.name)
-def test_a_certificate_of_another_ca_is_rejected(tmp_path: Path, ca: Authority, usage: Usage) -> None:
+def test_a_certificate_of_another_ca_is_rejected(tmp_path: Path, ca: Authority, usage: TlsRequirements) -> None:
     files = write_material(tmp_path, Authority().issue(), ca)
     assert reason(files, usage) == (
         f"{files.certificate}: failed verification against the CA in {files.ca}: unable to get local issuer certificate"
@@ -189,8 +189,8 @@ def test_member_uri_in_the_subject_alt_names_must_match_exactly(
     names: tuple[tuple[str, str], ...], is_member: bool, tmp_path: Path, ca: Authority
 ) -> None:
     tls = PeerTls(load(write_material(tmp_path, ca.issue(), ca)), (IDENTITY,))
-    assert (tls.refusal({"subjectAltName": names}) == "") == is_member
-    assert tls.refusal({}) == tls.refusal(None) != ""
+    assert (tls.rejection_reason({"subjectAltName": names}) == "") == is_member
+    assert tls.rejection_reason({}) == tls.rejection_reason(None) != ""
 
 
 # --- foreign bytes ---

@@ -19,7 +19,7 @@ from sybline.replication.counters import Counters
 from sybline.replication.peers import transport as transport_module
 from sybline.replication.peers.transport import Link, PeerTransport, TransportSettings
 from sybline.storage.identity import Identity
-from sybline.tls.material import Usage
+from sybline.tls.material import TlsRequirements
 from sybline.tls.peers import PeerTls
 from sybline.tls.store import TlsStore
 from sybline.util.fail_stop import FailStopEdge
@@ -101,7 +101,7 @@ class Pairing:
     def store(self, number: int, pair: Pair, *trusted: Authority) -> TlsStore:
         """Return a member's TLS store, which may hold certificates that validation would reject."""
         files = write_material(self.directory / f"member-{number}", pair, *trusted)
-        usage = Usage("peers", ssl.TLSVersion.TLSv1_3, ssl.CERT_REQUIRED)
+        usage = TlsRequirements("peers", ssl.TLSVersion.TLSv1_3, ssl.CERT_REQUIRED)
         store = TlsStore(files, usage, SystemClock())
         store.load()
         return store

@@ -12,7 +12,7 @@ from sybline import limits
 from sybline.clock import SystemClock
 from sybline.tls import store as store_module
 from sybline.tls.files import Pem, TlsFiles
-from sybline.tls.material import Usage
+from sybline.tls.material import TlsRequirements
 from sybline.tls.store import TlsStore
 from tests.support.certificates import (
     DAY_S,
@@ -25,7 +25,7 @@ from tests.support.certificates import (
     write_material,
 )
 
-PEERS = Usage("peers", ssl.TLSVersion.TLSv1_3, ssl.CERT_REQUIRED, (IDENTITY,))
+PEERS = TlsRequirements("peers", ssl.TLSVersion.TLSv1_3, ssl.CERT_REQUIRED, (IDENTITY,))
 
 
 def loaded(files: TlsFiles) -> TlsStore:

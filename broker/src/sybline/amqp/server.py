@@ -18,7 +18,7 @@ from sybline.amqp.context import AmqpContext
 from sybline.amqp.wire import enable_keepalive
 from sybline.service.amqp_model.errors import AmqpError, ReplyCode
 from sybline.telemetry.amqp_metrics import AmqpCounts
-from sybline.tls.streams import attach
+from sybline.tls.streams import attach_protocol
 from sybline.util.acceptor import CLIENT_BACKLOG, Acceptor, listen
 
 log = structlog.get_logger(__name__)
@@ -160,7 +160,7 @@ class AmqpServer:
         try:
             enable_keepalive(accepted)
             tls = None if self._tls is None else self._tls()
-            await attach(accepted, connection.wire, tls, self._context.lane, timeout_s=limits.AMQP_LOGIN_S_MAX)
+            await attach_protocol(accepted, connection.wire, tls, self._context.lane, timeout_s=limits.AMQP_LOGIN_S_MAX)
         except OSError as error:  # The client has gone, or does not speak TLS.
             log.debug("amqp_connection_not_opened", error=repr(error))
             accepted.close()

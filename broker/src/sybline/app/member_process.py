@@ -36,7 +36,7 @@ from sybline.replication.recovery.recovery_order import apply_recovery_file
 from sybline.service.context import ApiContext, CertificateInUse, MemberHealthInfo
 from sybline.storage.files import RealFiles
 from sybline.telemetry.logging import set_level
-from sybline.telemetry.losses import log_loss_counts, log_losses
+from sybline.telemetry.losses import log_loss_counts, log_message_losses
 from sybline.telemetry.metrics import Metrics
 from sybline.telemetry.stream_metrics import ReadCounts
 from sybline.telemetry.unreadiness import UnreadinessLog
@@ -84,7 +84,7 @@ class MemberProcess:
         self._administrator = self._build_administrator(earlier.get("admin.password", ()))
         self._redis: ReloadingSessionStore | None = None
         self._common = EffectiveSettings(lambda: self._member.machine, lambda: self._live.effective)
-        self._stored_sessions = self._build_stored_sessions()
+        self._stored_sessions = self._build_redis_sessions()
         self._rest_capacity = rest_connection_limit(settings)
         self._amqp_capacity = amqp_connection_limit(settings)
         self._api = self._build_api(polls)
@@ -120,7 +120,7 @@ class MemberProcess:
         if self._tls is not None:
             self._tls.start(end_process)
         # Recovery may change the member's data, so it runs before the listeners open.
-        await asyncio.to_thread(_apply_recovery_order, self._settings)
+        await asyncio.to_thread(_apply_recovery_request, self._settings)
         async with contextlib.AsyncExitStack() as undo:
             for server in self._http.servers:
                 await server.start()
@@ -162,7 +162,7 @@ class MemberProcess:
                 await self._administrator.create()
             await asyncio.sleep(BOOTSTRAP_POLL_S)
         self._check_pepper()
-        losses = log_losses(
+        losses = log_message_losses(
             lambda: self._member.machine.pop_unacked_removal_counts(), lambda: self._member.machine.vhost_names()
         )
         self._logging_losses = supervise(losses, name="messages without an ack", die=end_process)
@@ -301,14 +301,14 @@ class MemberProcess:
     def _register_metric_sources(self) -> None:
         """Register the components whose state the metrics report."""
         self._metrics.watch_member(self._member)
-        self._metrics.watch_resumes(lambda: self._api.services.gate.consumers.resumes)
+        self._metrics.watch_resumed_consumers(lambda: self._api.services.gate.consumers.resumes)
         self._metrics.watch_consumers(self._api.services.directory.count_local_push_consumers)
         if self._tls is not None:
             self._metrics.watch_tls(self._tls.stores)
         self._metrics.set_grpc_engine(self._api.engine.name, self._api.engine.version)
-        self._metrics.watch_issuers(lambda: {each.name: not each.problem for each in self._signing_keys})
+        self._metrics.watch_token_issuers(lambda: {each.name: not each.problem for each in self._signing_keys})
         turns = self._api.services.streams.turns
-        self._metrics.watch_readers(ReadCounts(turns.delivered, turns.missed, turns.skipped))
+        self._metrics.watch_stream_readers(ReadCounts(turns.delivered, turns.missed, turns.skipped))
         self._metrics.watch_settings(self._live)
         if self._amqp is not None:
             self._metrics.watch_amqp(self._amqp.count)
@@ -328,7 +328,7 @@ class MemberProcess:
         )
         return applier, drift_check
 
-    def _build_stored_sessions(self) -> "ExternalStoreSessions | None":
+    def _build_redis_sessions(self) -> "ExternalStoreSessions | None":
         """Return the Redis-backed sessions, or None if sessions are stored in the log."""
         settings = self._settings
         if settings.sessions.store != "redis":
@@ -412,7 +412,7 @@ class MemberProcess:
             scrapes=self._metrics.scrapes,
             last_scrape_age_s=self._metrics.last_scrape_age_s,
             certificates=tuple(
-                CertificateInUse(each.name, each.left_s, each.ends_soon)
+                CertificateInUse(each.name, each.expires_in_s, each.ends_soon)
                 for each in (() if self._tls is None else self._tls.stores)
             ),
         )
@@ -432,7 +432,7 @@ class MemberProcess:
         self._member.set_watermarks(resource_watermarks(settings.limits))
 
 
-def _apply_recovery_order(settings: Settings) -> None:
+def _apply_recovery_request(settings: Settings) -> None:
     path = settings.member.recovery_file
     if path is not None:
         apply_recovery_file(path, RealFiles(), settings.member.data_dir, options=journal_options(settings))

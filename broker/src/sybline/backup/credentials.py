@@ -37,7 +37,7 @@ def normalize_aws_variables(environment: MutableMapping[str, str]) -> None:
     Raises:
         BackupError: a credential cannot be sent. The SDK's own error would quote it.
     """
-    for name in [name for name in environment if _is_for_sdk(name)]:
+    for name in [name for name in environment if _is_aws_or_proxy_variable(name)]:
         value = trim(environment.pop(name))
         if quoted := _QUOTED.fullmatch(value):
             value = trim(quoted[2])
@@ -49,7 +49,7 @@ def normalize_aws_variables(environment: MutableMapping[str, str]) -> None:
         environment.setdefault("AWS_DEFAULT_REGION", environment["AWS_REGION"])
 
 
-def _is_for_sdk(name: str) -> bool:
+def _is_aws_or_proxy_variable(name: str) -> bool:
     return name.startswith("AWS_") or name.upper() in _PROXIES
 
 
@@ -68,7 +68,7 @@ def normalized_aws_files() -> Iterator[dict[str, str]]:
             # If the file is unreadable or there is no place for a copy, the SDK reads or reports the file itself.
             with contextlib.suppress(OSError, RuntimeError):
                 raw = Path(os.environ.get(variable, default)).expanduser().read_bytes()
-                if (cleaned := _clean_file(raw)) != raw.strip():
+                if (cleaned := _normalize_aws_config(raw)) != raw.strip():
                     copy = stack.enter_context(tempfile.NamedTemporaryFile())
                     copy.write(cleaned)
                     copy.flush()
@@ -76,16 +76,17 @@ def normalized_aws_files() -> Iterator[dict[str, str]]:
         yield copies
 
 
-def _clean_file(raw: bytes) -> bytes:
+def _normalize_aws_config(raw: bytes) -> bytes:
     try:
         text = decode_text(raw)
     except UnicodeDecodeError:  # a code page of Windows
         text = raw.decode("latin-1")
     lines = [line for line in text.replace("\xa0", " ").splitlines() if not line.lstrip().startswith(("#", ";"))]
-    return _SETTING.sub(_clean_setting, "\n".join(lines)).encode()  # The locale may not allow the letters of a comment.
+    # The locale may not allow the letters of a comment.
+    return _SETTING.sub(_strip_comment_and_quotes, "\n".join(lines)).encode()
 
 
-def _clean_setting(found: re.Match[str]) -> str:
+def _strip_comment_and_quotes(found: re.Match[str]) -> str:
     """Strip a setting's comment and quotes. A `credential_process` path stays quoted, or the SDK would split it."""
     is_program = "credential_process" in found[1].lower() and found[3] and shutil.which(found[3])
     return found.expand(r"\1\2\3\2" if is_program else r"\1\3\4")
@@ -95,7 +96,7 @@ def redact_secrets(text: str, more: Iterable[str | None] = ()) -> str:
     """Redact the environment's credentials, passwords in URLs, and the strings in `more` from a text."""
     secrets = [*more, *(os.environ.get(name) for name in _SECRETS)]
     for name, value in os.environ.items():
-        if _is_for_sdk(name) and (found := re.fullmatch(r"(?:\w+://)?[^:]*:(.*)@.*", value)):
+        if _is_aws_or_proxy_variable(name) and (found := re.fullmatch(r"(?:\w+://)?[^:]*:(.*)@.*", value)):
             secrets += [found[1], unquote(found[1])]
     for secret in sorted(filter(None, secrets), key=len, reverse=True):
         if len(secret) >= _SECRET_CHARACTERS_MIN:

@@ -18,7 +18,7 @@ class NoBackup(BackupError):
     """The store is reachable, and has no backup of the cluster."""
 
 
-def by_cluster_uid(listed: Sequence[ListedBackup]) -> dict[str, list[ListedBackup]]:
+def group_by_cluster_uid(listed: Sequence[ListedBackup]) -> dict[str, list[ListedBackup]]:
     """Group backups by cluster UID, sorted by log index because their timestamps may be wrong."""
     groups: dict[str, list[ListedBackup]] = {}
     for each in sorted(listed, key=lambda each: (each.index, each.id)):
@@ -83,7 +83,7 @@ def choose_backup(
 
 
 def _find_latest_backup(listed: Sequence[ListedBackup], where: str) -> ListedBackup:
-    groups = list(by_cluster_uid(listed).values())
+    groups = list(group_by_cluster_uid(listed).values())
     ends = [own[-1] for own in groups if not any(_descends_from(other, own) for other in groups if other is not own)]
     ends = sorted(ends or [own[-1] for own in groups], key=lambda each: each.time)
     # Nothing tells whose backups these are. They are left out only if they are older, as archived ones are.
@@ -92,7 +92,7 @@ def _find_latest_backup(listed: Sequence[ListedBackup], where: str) -> ListedBac
         return unknown[-1]
     ends = [each for each in ends if each.cluster_uid in known or each is ends[-1]]
     if len(ends) > 1 and ends[-1].cluster_uid in known:
-        choices = "; ".join(map(_describe_history_end, ends))
+        choices = "; ".join(map(_describe_backup_and_origin, ends))
         raise BackupError(
             f"the backups in {where} belong to {len(ends)} separate cluster histories, so none is the latest. "
             "Name a backup, or delete the other history with `sybline backup delete UID`. "
@@ -113,7 +113,7 @@ def _descends_from(later: Sequence[ListedBackup], earlier: Sequence[ListedBackup
     return first.time_ms > last.manifest.time_ms and first.index > last.index and first.term > last.manifest.term
 
 
-def _describe_history_end(end: ListedBackup) -> str:
+def _describe_backup_and_origin(end: ListedBackup) -> str:
     origin = end.manifest.origin if end.manifest else None
     began = f", a copy of {origin.cluster_uid} as of entry {origin.index}" if origin else ""
     return f"{end.id} (UID {end.cluster_uid}{began})"

@@ -43,7 +43,7 @@ class Manifest(Struct, frozen=True, omit_defaults=True):
     index: int
     term: int
     state_version: int
-    pepper_checks: tuple[str, ...]  # see `format_pepper_checks`
+    pepper_checks: tuple[str, ...]  # see `format_pepper_fingerprints`
     files: tuple[BackedUpFile, ...]
     origin: BackupOrigin | None = None
     key_id: str = ""  # empty without encryption
@@ -99,7 +99,7 @@ class ListedBackup(Struct, frozen=True):
         return int(self.id.partition("-")[2])
 
 
-def format_pepper_checks(checks: Iterable[bytes], cipher: Cipher) -> tuple[str, ...]:
+def format_pepper_fingerprints(checks: Iterable[bytes], cipher: Cipher) -> tuple[str, ...]:
     """Format the fingerprints of the password peppers for a manifest. An empty one means no pepper."""
     return tuple(cipher.chunk_name(each.hex()) if each else "" for each in checks)
 

@@ -17,8 +17,8 @@ from sybline import limits
 from sybline.auth.first_admin import load_or_create_password_file
 from sybline.auth.passwords import PasswordHasher
 from sybline.backup.encryption import Cipher
-from sybline.backup.expiring import describe_expiring, load_state
-from sybline.backup.manifest import Manifest, format_pepper_checks
+from sybline.backup.expiring import describe_expiring_messages, load_state
+from sybline.backup.manifest import Manifest, format_pepper_fingerprints
 from sybline.backup.repository import Progress, Repository, map_with_prefetch
 from sybline.backup.store import BackupError
 from sybline.backup.verify import check_version, describe_damage
@@ -35,7 +35,7 @@ from sybline.membership.configuration import (
     first_configuration,
 )
 from sybline.replication.calls.codec import encode_request
-from sybline.replication.calls.machine_state import check_stored_state
+from sybline.replication.calls.machine_state import check_checkpoint_format
 from sybline.replication.raft.member_changes import generate_cluster_uid
 from sybline.state_machine import versions
 from sybline.state_machine.commands import AnyCommand, RaiseVersion, ResetAccess, SuspendExpiry
@@ -58,7 +58,7 @@ class Restoration:
     notify: Callable[[str], None]
     suspends_expiry: bool = False
 
-    def earlier_result(self) -> dict[str, Any] | None:
+    def read_completed_restore_result(self) -> dict[str, Any] | None:
         """Return the result of the restore that has filled the data directory, or None if none has."""
         directory = self.loaded.settings.member.data_dir
         if not ((directory / "IDENTITY").exists() and (directory / RECORD_NAME).exists()):
@@ -99,7 +99,7 @@ class Restoration:
                     staged.assemble(source, identity, index=manifest.index, term=manifest.term)
                     with contextlib.closing(self._open(staged, identity, alone)) as journal:
                         _bootstrap_cluster(journal, alone, commands)
-                        result |= self._report_expiring(journal)
+                        result |= self._report_expiring_messages(journal)
                 replace_file(files, staged.root / RECORD_NAME, [msgspec.json.encode(result)])
                 staged.commit()
         except CorruptData as error:
@@ -108,10 +108,10 @@ class Restoration:
             raise BackupError(str(error)) from error
         return result
 
-    def _report_expiring(self, journal: Journal) -> dict[str, Any]:
+    def _report_expiring_messages(self, journal: Journal) -> dict[str, Any]:
         machine, now_ms = load_state(journal), SystemClock().wall_ms()
         found = [each for number in machine.queue_names() for each in machine.count_expiring(number, now_ms)]
-        for line in describe_expiring(found, is_suspended=machine.is_expiry_suspended):
+        for line in describe_expiring_messages(found, is_suspended=machine.is_expiry_suspended):
             self.notify(line)
         return {
             "expiring_messages": sum(each.messages for each in found),
@@ -124,7 +124,7 @@ class Restoration:
             cluster_id=identity.cluster_id,
             member=identity.member,
             first=first,
-            check_state=check_stored_state,
+            check_state=check_checkpoint_format,
             options=journal_options(self.loaded.settings),
         )
 
@@ -146,7 +146,7 @@ class Restoration:
             earlier_peppers=[each.encode() for each in self.loaded.earlier_secrets.get("passwords.pepper", ())],
         )
         with contextlib.closing(hasher):
-            if not set(format_pepper_checks(hasher.pepper_checks, cipher)).issuperset(manifest.pepper_checks):
+            if not set(format_pepper_fingerprints(hasher.pepper_checks, cipher)).issuperset(manifest.pepper_checks):
                 needs = "the pepper of its cluster" if any(manifest.pepper_checks) else "no pepper"
                 raise BackupError(f"wrong pepper (passwords.pepper): backup {manifest.id} needs {needs}")
             admin = settings.admin

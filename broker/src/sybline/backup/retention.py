@@ -12,7 +12,7 @@ from functools import cached_property
 from typing import Final
 
 from sybline.backup.encryption import EncryptionKey
-from sybline.backup.history import by_cluster_uid
+from sybline.backup.history import group_by_cluster_uid
 from sybline.backup.locks import StoreLock
 from sybline.backup.manifest import ListedBackup, Manifest
 from sybline.backup.marks import BackupMarks
@@ -71,7 +71,7 @@ class Pruning:
 
         If none of the remaining backups is verified yet, they are verified newest first until one passes.
         """
-        listed = by_cluster_uid(self._repository.backups(self._cluster_uid)).get(self._cluster_uid, [])
+        listed = group_by_cluster_uid(self._repository.backups(self._cluster_uid)).get(self._cluster_uid, [])
         expired = self._expired_by_policy(listed, policy)
         if not expired:
             return []

@@ -9,7 +9,7 @@ from typing import Final
 
 from sybline.backup.copying import RateLimiter, SnapshotCopy, Uploads
 from sybline.backup.locks import StoreLock
-from sybline.backup.manifest import BackedUpFile, BackupOrigin, ListedBackup, Manifest, format_pepper_checks
+from sybline.backup.manifest import BackedUpFile, BackupOrigin, ListedBackup, Manifest, format_pepper_fingerprints
 from sybline.backup.repository import Progress, Repository
 from sybline.backup.retention import Pruning, RetentionPolicy
 from sybline.backup.source import Candidate, SnapshotReader, SourceLost, find_candidates, open_snapshot
@@ -83,7 +83,7 @@ class BackupRun:
         try:
             manifest = await self._back_up_with_retries()
         except WriteFailed as error:
-            await self._make_room(error)
+            await self._prune_after_failed_write(error)
             manifest = await self._back_up_with_retries()
         remaining, is_damaged = await asyncio.to_thread(self._prune, manifest)
         if is_damaged:
@@ -107,7 +107,7 @@ class BackupRun:
         finally:
             await connection.close()
 
-    async def _make_room(self, error: WriteFailed) -> None:
+    async def _prune_after_failed_write(self, error: WriteFailed) -> None:
         """Prune the store after a failed write, and raise BackupError if that frees nothing.
 
         Any failed write may mean a full store, because S3-compatible servers have no standard error code for that.
@@ -227,7 +227,7 @@ class BackupRun:
             index=found.index,
             term=found.term,
             state_version=found.state_version,
-            pepper_checks=format_pepper_checks(found.pepper_checks, cipher),
+            pepper_checks=format_pepper_fingerprints(found.pepper_checks, cipher),
             files=files,
             origin=BackupOrigin(f"{found.origin_cluster_uid:016x}", found.origin_index)
             if found.origin_cluster_uid

@@ -65,7 +65,7 @@ class Verifier:
         problems = [text for text in (in_records, *map(self._chunks.get, names)) if text]
         if problems and not self._repository.has(manifest):
             raise NotVerifiable(f"backup {manifest.id} was deleted while it was read")
-        self._write_marks(manifest, names, is_sound=not problems, has_bad_record=bool(in_records))
+        self._store_verification_results(manifest, names, is_sound=not problems, has_bad_record=bool(in_records))
         return problems
 
     def _check_records(self, manifest: Manifest) -> str:
@@ -112,7 +112,9 @@ class Verifier:
         with contextlib.suppress(DamagedChunk):  # `_read` records it
             self._read(manifest, name)
 
-    def _write_marks(self, manifest: Manifest, names: list[str], *, is_sound: bool, has_bad_record: bool) -> None:
+    def _store_verification_results(
+        self, manifest: Manifest, names: list[str], *, is_sound: bool, has_bad_record: bool
+    ) -> None:
         marks = self._marks
         writes = [partial(marks.add, name, "damaged") for name in names if self._chunks[name]]
         healed = (name for name in names if not self._chunks[name] and marks.has(name, "damaged"))

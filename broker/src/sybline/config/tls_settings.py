@@ -40,10 +40,10 @@ def load_tls(settings: Settings, clock: Clock) -> "MemberTls | None":
     tls = settings.tls
     if not tls.enabled:
         return None
-    from sybline.tls.member_tls import MemberTls, TlsPlan  # The import costs 10 MB, so it is lazy.
+    from sybline.tls.member_tls import MemberTls, MemberTlsConfig  # The import costs 10 MB, so it is lazy.
     from sybline.tls.peers import peer_identities
 
-    plan = TlsPlan(
+    plan = MemberTlsConfig(
         clients=client_files(tls),
         peers=peer_files(tls),
         client_auth=tls.client_auth,

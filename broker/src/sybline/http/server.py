@@ -26,7 +26,7 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 from uvicorn.server import ServerState
 
 from sybline import limits
-from sybline.tls.streams import attach
+from sybline.tls.streams import attach_protocol
 from sybline.util.acceptor import CLIENT_BACKLOG, Acceptor, listen
 from sybline.util.fail_stop import Die, end_process, supervise
 from sybline.util.port_slots import PortSlot, PortUsage
@@ -300,7 +300,7 @@ class HttpServer:
         """Attach an accepted socket to its connection. With TLS, this includes the handshake."""
         try:
             tls = None if self._tls is None else self._tls()
-            await attach(accepted, connection, tls, self._lane, timeout_s=limits.HTTP_TLS_S)
+            await attach_protocol(accepted, connection, tls, self._lane, timeout_s=limits.HTTP_TLS_S)
         except OSError as error:  # The client has gone, or does not speak TLS.
             log.debug("http_connection_failed", error=repr(error))
             connection.opening = None

@@ -18,14 +18,14 @@ PER_ENTRY: Final = limits.BATCH_MESSAGES_MAX
 Bodies = dict[int, BodyRuns]  # By the index of their entry, in order.
 
 
-class BodySlice(NamedTuple):
+class LiveBodyBatch(NamedTuple):
     """A batch of referenced message bodies, and the file that must contain them."""
 
     file: ColdFile | None
     needed: Bodies
 
 
-def list_live_body_slices(state: ReplicatedState, entries: range) -> Iterator[Bodies]:
+def list_live_body_batches(state: ReplicatedState, entries: range) -> Iterator[Bodies]:
     """Yield, in batches, the message bodies in these log entries that the state still references.
 
     Raises:
@@ -38,7 +38,7 @@ def list_live_body_slices(state: ReplicatedState, entries: range) -> Iterator[Bo
         yield dict(live_runs_by_entry(live.positions, live.counts))
 
 
-def list_cold_body_slices(state: ReplicatedState, tier: ColdTier, entries: range) -> Iterator[BodySlice]:
+def list_cold_body_batches(state: ReplicatedState, tier: ColdTier, entries: range) -> Iterator[LiveBodyBatch]:
     """Yield the referenced bodies of these entries per cold file. Uncompacted files have no gaps and are skipped."""
     position = entries.start * PER_ENTRY
     while position < entries.stop * PER_ENTRY:
@@ -48,10 +48,10 @@ def list_cold_body_slices(state: ReplicatedState, tier: ColdTier, entries: range
         if position < (end := min(region.stop, entries.stop) * PER_ENTRY):
             live = state.live_bodies(position, end, limits.SURVEY_RUNS)
             position = live.end
-            yield BodySlice(file, dict(live_runs_by_entry(live.positions, live.counts)))
+            yield LiveBodyBatch(file, dict(live_runs_by_entry(live.positions, live.counts)))
 
 
-def find_missing_bodies(state: ReplicatedState, part: BodySlice, reader: SegmentReader | None = None) -> Bodies:
+def find_missing_bodies(state: ReplicatedState, part: LiveBodyBatch, reader: SegmentReader | None = None) -> Bodies:
     """Return the needed bodies that a file lacks. Any thread may call this.
 
     Without `reader` it uses only the file's index, and does not notice an entry from which compaction has removed
@@ -71,7 +71,7 @@ def find_missing_bodies(state: ReplicatedState, part: BodySlice, reader: Segment
         elif (
             reader
             and file.name.number
-            and (lacking := state.find_removed_ranges(reader.entry(file, index).payload, runs))
+            and (lacking := state.find_messages_removed_by_compaction(reader.entry(file, index).payload, runs))
         ):
             missing[index] = lacking
     return missing

@@ -325,7 +325,7 @@ class ReplicatedState(Protocol):
         Return None if the entry has no messages. This may be called from any thread.
         """
 
-    def find_removed_ranges(self, payload: bytes, live: BodyRuns) -> BodyRuns:
+    def find_messages_removed_by_compaction(self, payload: bytes, live: BodyRuns) -> BodyRuns:
         """Return the parts of `live` that `compact_payload` has removed from a payload. Any thread may call this."""
         return []
 

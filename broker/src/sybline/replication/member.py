@@ -16,7 +16,7 @@ from sybline.clock import Clock
 from sybline.errors import NoLeader, Unreachable
 from sybline.membership.configuration import NO_MEMBERS, Configuration, MemberChange, MemberInfo, first_configuration
 from sybline.replication.backup_source import open_backup_snapshot
-from sybline.replication.calls.machine_state import check_stored_state, load_stored_state
+from sybline.replication.calls.machine_state import check_checkpoint_format, verify_checkpoint_loads
 from sybline.replication.counters import Counters, Observer, StorageUse
 from sybline.replication.engine import Engine, MemberSettings
 from sybline.replication.interface import (
@@ -37,7 +37,7 @@ from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import AnyReply
 from sybline.state_machine.versions import required_state_version
 from sybline.storage.data_directory import is_initialised
-from sybline.storage.journal import COMMAND, Entry, Journal, OnDamage
+from sybline.storage.journal import COMMAND, DamagePolicy, Entry, Journal
 from sybline.util.fail_stop import Die, FailStopEdge, end_process
 
 __all__ = ["Member", "MemberSettings"]
@@ -56,7 +56,7 @@ class Member(ReplicatedLog):
         self._clock = clock
         self._on_note = on_note
         self._observer = observer
-        self._edge = FailStopEdge(die, describe=self._describe_activity)
+        self._edge = FailStopEdge(die, describe=self._describe_entry_being_applied)
         self._engine: Engine | None = None
         self._applied_hooks: list[Callable[[], None]] = []
         self._commit_waiters: list[Callable[[], bool]] = []
@@ -108,10 +108,10 @@ class Member(ReplicatedLog):
             cluster_id=settings.cluster_id,
             member=member,
             first=first,
-            check_state=check_stored_state,
-            load_state=load_stored_state,
+            check_state=check_checkpoint_format,
+            load_state=verify_checkpoint_loads,
             options=settings.journal,
-            on_damage=OnDamage.RECOVER,
+            on_damage=DamagePolicy.RECOVER,
         )
         identity = journal.identity
         log.info(
@@ -132,7 +132,7 @@ class Member(ReplicatedLog):
             log.warning("member_id_ignored", setting=settings.member, member=identity.member)
         return journal
 
-    def _describe_activity(self) -> str:
+    def _describe_entry_being_applied(self) -> str:
         """Return which entry is being applied, if any, for the log message of a fatal error."""
         index = None if self._engine is None else self._engine.state.applying_index
         return "" if index is None else f"while applying entry {index}"
@@ -142,7 +142,7 @@ class Member(ReplicatedLog):
             raise NoLeader("this member has not started")
         return self._engine
 
-    def _participating_engine(self) -> Engine:
+    def _engine_unless_excluded(self) -> Engine:
         engine = self._running_engine()
         if engine.excluded_because:
             raise NoLeader(engine.excluded_because)
@@ -151,7 +151,7 @@ class Member(ReplicatedLog):
     # --- ReplicatedLog ---
     async def propose(self, command: AnyCommand, *, deadline_s: float) -> AnyReply:
         """Replicate, apply here, and return the reply; see `ReplicatedLog`."""
-        engine = self._participating_engine()
+        engine = self._engine_unless_excluded()
         if required_state_version(command) > engine.state.machine.version:
             await engine.state_version.wait_for(command, deadline_s=deadline_s)
         return await engine.propose(command, deadline_s=deadline_s)
@@ -165,7 +165,7 @@ class Member(ReplicatedLog):
 
     async def barrier(self, *, deadline_s: float, note: bytes = b"") -> bytes:
         """Return once everything acknowledged before this call is applied here; see `ReplicatedLog`."""
-        engine = self._participating_engine()
+        engine = self._engine_unless_excluded()
         future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
         request = engine.reads.add(note=note, deadline_s=deadline_s, future=future)
         engine.turns.wake()
@@ -333,7 +333,7 @@ class Member(ReplicatedLog):
             leader_commit=node.follower.leader_commit,
             problems=node.health.report_of(node.member).problems,
             unready_reason=node.health.unready_reason,
-            recovery_waits_for=node.recovery.waits_for if node.recovery.is_recovering else "",
+            recovery_waits_for=node.recovery.wait_reason if node.recovery.is_recovering else "",
         )
 
     def voters_awaited(self) -> int:
@@ -361,7 +361,7 @@ class Member(ReplicatedLog):
 
     async def open_snapshot(self) -> PinnedSnapshot:
         """Return a snapshot with all entries applied so far, for a backup. The caller sets the timeout."""
-        return await open_backup_snapshot(self._participating_engine())
+        return await open_backup_snapshot(self._engine_unless_excluded())
 
     def on_fenced(self, call: Callable[[], None]) -> None:
         """Call a function whenever this member's state is found to have diverged. Call this after `start`."""

@@ -53,7 +53,13 @@ class StateCheck:
     """Compares digests of this member's replicated state with those of its peers."""
 
     def __init__(
-        self, *, node: RaftNode, state: MachineState, wire: PeerSender, counters: Counters, changed: Callable[[], None]
+        self,
+        *,
+        node: RaftNode,
+        state: MachineState,
+        wire: PeerSender,
+        counters: Counters,
+        changed: Callable[[], None],
     ) -> None:
         """`changed` is called when `is_fenced` changes, but not for the value restored at startup."""
         self._node = node
@@ -74,7 +80,7 @@ class StateCheck:
         self.is_disputed = False  # its last digest differed from another, and no majority shared it
         self.is_fenced = self._evidence.is_marked_diverged
         if self.is_fenced:
-            node.demand_snapshot("the state had diverged before the start", is_state_diverged=True)
+            node.request_full_snapshot("the state had diverged before the start", is_state_diverged=True)
 
     # --- rounds ---
     def step(self, now_s: float) -> None:
@@ -95,7 +101,7 @@ class StateCheck:
             self._end_round()
             request = DigestRequest(node.term, self._newest[1] + 1, node.journal.last, *self._cursor)
             self._broadcast(request)
-            self._join_round(request)
+            self._schedule_digest(request)
 
     def _should_pause(self) -> bool:
         last = self._round
@@ -112,7 +118,7 @@ class StateCheck:
             self._compare_digests()
         elif (message.term, message.number) > self._newest:
             self._end_round()
-            self._join_round(message)
+            self._schedule_digest(message)
 
     def on_snapshot_installed(self) -> None:
         """Forget the digest of the state that a snapshot has replaced."""
@@ -121,7 +127,7 @@ class StateCheck:
             log.info("diverged_state_replaced", index=self._node.applied_index)
             self._clear_divergence()
 
-    def _join_round(self, request: DigestRequest) -> None:
+    def _schedule_digest(self, request: DigestRequest) -> None:
         self._newest = request.term, request.number
         self._node.call_at_index(request.index, lambda: self._broadcast_digest(request))
 
@@ -194,14 +200,14 @@ class StateCheck:
     def _fence(self, lost: _Round) -> None:
         self._round, self.is_fenced, self.is_disputed = None, True, False
         self._counters.state_divergences += 1
-        self._write_evidence(self._evidence.mark_diverged)
+        self._write_divergence_file(self._evidence.mark_diverged)
         log.error("state_diverged", **self._dump_mismatching_state(lost))
-        self._node.demand_snapshot("the state differs from that of the majority", is_state_diverged=True)
+        self._node.request_full_snapshot("the state differs from that of the majority", is_state_diverged=True)
         self._changed()
 
     def _clear_divergence(self) -> None:
         self.is_fenced = False
-        self._write_evidence(self._evidence.clear_diverged_mark)
+        self._write_divergence_file(self._evidence.clear_diverged_mark)
         self._changed()
 
     # --- evidence ---
@@ -210,20 +216,20 @@ class StateCheck:
         index, parts = ended.request.index, ended.state_slice.parts
         digests = {str(member): digest.hex()[:16] for member, digest in sorted(ended.digests.items())}
         head = f"member {self._node.member}, index {index}, digests {digests}"
-        self._write_evidence(
+        self._write_divergence_file(
             lambda: self._evidence.save(index, [head, *(repr(msgspec.msgpack.decode(each)) for each in parts)])
         )
         path = str(self._evidence.path_of(index))
         return {"index": index, "digests": digests, "evidence": path, "documentation": _MANUAL}
 
-    def _write_evidence(self, write: Callable[[], None]) -> None:
+    def _write_divergence_file(self, write: Callable[[], None]) -> None:
         def run() -> None:
             try:
                 write()
             except (OSError, msgspec.DecodeError) as error:  # Members of the majority write too, and must not stop.
                 log.warning("state_evidence_not_written", error=str(error))
 
-        self._node.start_file_work(run, lambda: None)
+        self._node.run_in_file_thread(run, lambda: None)
 
 
 def _cursor_of(request: DigestRequest) -> Cursor:

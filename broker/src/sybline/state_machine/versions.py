@@ -91,7 +91,8 @@ PURGE_IN_ANY_STATE: Final = 6  # A purge by ids removes delayed and parked messa
 REPAIRS: Final = 6  # A member that announces this version sends its copies to a damaged peer (ADR-0034).
 MONOTONIC_PERMISSIONS: Final = 6  # Adding a deny or removing a grant never allows more.
 LOG_REPORTS: Final = 6  # Peers exchange entries without a leader, to recover damaged logs (ADR-0035).
-INTEGRITY_CHECKS: Final = 6  # Peers understand checksums of entries, state digests and `SnapshotDemand` (ADR-0036).
+# Peers understand checksums of entries, state digests and `FullSnapshotRequest` (ADR-0036).
+INTEGRITY_CHECKS: Final = 6
 HEALTH_REPORTS: Final = 6  # A member that announces this version understands a `HealthReport`.
 RETENTION_GRACE: Final = 6  # A lowered retention spares the existing messages for a grace period (ADR-0038).
 RETAINED_HEADERS: Final = 6  # Headers count toward the retention by bytes of a stream.

@@ -25,11 +25,11 @@ from sybline.storage.identity import Identity
 from sybline.storage.installation import Installation
 from sybline.storage.log.log_index import EntryId
 from sybline.storage.log.records import Entry
-from sybline.storage.log.segment_reader import Span, span_of, warm_page_cache
+from sybline.storage.log.segment_reader import Span, entry_byte_range, warm_page_cache
 from sybline.storage.log.segmented_log import JournalOptions, SegmentedLog
-from sybline.storage.salvage.store import Salvage
+from sybline.storage.salvage.store import QuarantinedLogs
 from sybline.storage.snapshot import Snapshot
-from sybline.storage.state_evidence import StateEvidence
+from sybline.storage.state_evidence import DivergenceEvidenceStore
 from sybline.storage.vote import TermAndVote, VoteFile
 
 PAGE_FILES_PER_SEGMENT = 2  # page files are smaller than segments by this factor
@@ -47,7 +47,7 @@ class CheckpointedLog(SegmentedLog):
         tail: File,
         options: JournalOptions,
         *,
-        salvage: Salvage,
+        salvage: QuarantinedLogs,
     ) -> None:
         """Take over the verified contents of a directory. Callers use `Journal.open`."""
         recovered = contents.recovered
@@ -218,10 +218,10 @@ class CheckpointedLog(SegmentedLog):
     def disk_range_of(self, index: int) -> Span | None:
         """Return the file range that `read_stored_entry` would read for an entry, or None if it needs no disk read."""
         if self.first <= index <= self.last:
-            return None if self._recent.get(index) else span_of(self._index.locate(index), index)
+            return None if self._recent.get(index) else entry_byte_range(self._index.locate(index), index)
         try:
             cold = self.cold.tier.find(index)
-            return None if cold is None else span_of(cold, index)
+            return None if cold is None else entry_byte_range(cold, index)
         except (CorruptData, OSError):
             return None  # the sidecar is unreadable; `read_stored_entry` reports that
 
@@ -242,9 +242,9 @@ class CheckpointedLog(SegmentedLog):
                 del found[batch.segment.path]
         return found
 
-    def divergence_evidence_store(self) -> StateEvidence:
+    def divergence_evidence_store(self) -> DivergenceEvidenceStore:
         """Return the store for the divergence marker and for dumps of state that differs from the peers'."""
-        return StateEvidence(self._files, self._directory.group)
+        return DivergenceEvidenceStore(self._files, self._directory.group)
 
     def free_bytes(self) -> int:
         """Return the free space of the disk in bytes."""
@@ -395,7 +395,7 @@ class CheckpointedLog(SegmentedLog):
 
     # ------------------------------------------------------------------ hooks of the log
 
-    def _prepare_segment_number(self, sequence: int) -> None:
+    def _stage_next_segment_number(self, sequence: int) -> None:
         self._directory.stage_current_file(CurrentGeneration(self._generation, sequence))
 
     def _persist_segment_number(self) -> None:

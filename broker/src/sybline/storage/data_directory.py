@@ -170,20 +170,20 @@ class DataDirectory:
         except msgspec.DecodeError as error:
             raise CorruptData(path, 0, f"invalid membership configuration ({error})") from error
 
-    def load_current(self) -> CurrentGeneration:
+    def load_current_generation(self) -> CurrentGeneration:
         """Return which generation is in use.
 
         Raises:
             CorruptData: the file is damaged, or the generation is missing.
         """
-        current = self.read_current()
+        current = self.read_generation_pointer()
         if not self.files.exists(self.generation(current.generation)):
             raise CorruptData(
                 self.generation(current.generation), 0, "the directory of the current log generation is missing"
             )
         return current
 
-    def read_current(self, name: str = "CURRENT") -> CurrentGeneration:
+    def read_generation_pointer(self, name: str = "CURRENT") -> CurrentGeneration:
         """Return the content of `CURRENT` or `NEXT`.
 
         Raises:
@@ -196,13 +196,13 @@ class DataDirectory:
             raise CorruptData(path, 0, "the fields `generation` and `last_segment` must be integers")
         return CurrentGeneration(generation, last_segment)
 
-    def save_current(self, current: CurrentGeneration) -> None:
+    def save_current_generation(self, current: CurrentGeneration) -> None:
         """Persist which generation is in use. This is the commit point of a snapshot installation."""
-        _save_current(self.files, self.group / "CURRENT", current)
+        _write_current_file(self.files, self.group / "CURRENT", current)
 
     def stage_current_file(self, current: CurrentGeneration) -> None:
         """Write the next `CURRENT` under another name, so that `commit_current_file` needs no disk space."""
-        _save_current(self.files, self.group / "NEXT", current)
+        _write_current_file(self.files, self.group / "NEXT", current)
 
     def commit_current_file(self) -> None:
         """Durably rename the file written by `stage_current_file` to `CURRENT`."""
@@ -282,7 +282,7 @@ def create_group_files(
     """Write VOTE, MEMBERS and CURRENT of a member that has never voted."""
     VoteFile.create(files, group / "VOTE", identity, first.cluster_uid, term)
     _save_configuration(files, group / "MEMBERS", first)
-    _save_current(files, group / "CURRENT", current)
+    _write_current_file(files, group / "CURRENT", current)
 
 
 def is_initialised(root: Path) -> bool:
@@ -313,7 +313,7 @@ def _save_configuration(files: Files, path: Path, configuration: Configuration) 
     )  # so that people can read it
 
 
-def _save_current(files: Files, path: Path, current: CurrentGeneration) -> None:
+def _write_current_file(files: Files, path: Path, current: CurrentGeneration) -> None:
     fields = {"generation": current.generation, "last_segment": current.last_segment}
     save_fields(files, path, fields)
 
@@ -335,7 +335,7 @@ def verify_contents(place: DataDirectory, load_state: LoadState | None = None) -
         CorruptData: a file is damaged or missing, or `VOTE` is older than the log.
         OSError: the disk failed.
     """
-    current = place.load_current()
+    current = place.load_current_generation()
     path = place.generation(current.generation)
     recovered = recover_generation(
         place.files, path, place.identity.file_owner, last_segment=current.last_segment, load_state=load_state
@@ -381,5 +381,5 @@ def prepare_for_writing(place: DataDirectory, contents: VerifiedContents) -> Fil
     place.files.sync_directory(path)
     segment = recovered.index.tail
     if segment.header.sequence != current.last_segment:
-        place.save_current(CurrentGeneration(current.generation, segment.header.sequence))
+        place.save_current_generation(CurrentGeneration(current.generation, segment.header.sequence))
     return repair_active_segment(place.files, segment, recovered.tail_durable)

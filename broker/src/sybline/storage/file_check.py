@@ -10,7 +10,7 @@ from sybline import limits
 from sybline.storage.checkpoints.checkpoint import CheckpointInfo, load_root_file, parse_checkpoint_name
 from sybline.storage.checkpoints.page_files import PageFile, page_file_name
 from sybline.storage.cold.cold_file import (
-    ColdName,
+    ColdFileName,
     load_checksum_seed,
     parse_record_file_name,
 )
@@ -68,7 +68,7 @@ def _check_pages(files: ReadableFiles, page_file: PageFile) -> Iterator[FileChec
 
 
 def _check_records(
-    files: ReadableFiles, path: Path, length: int, owner: FileOwner, name: ColdName
+    files: ReadableFiles, path: Path, length: int, owner: FileOwner, name: ColdFileName
 ) -> Iterator[FileCheckStep]:
     with contextlib.closing(files.open(path)) as file:
         seed = load_checksum_seed(file, path, owner, name)

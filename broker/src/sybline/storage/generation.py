@@ -24,7 +24,7 @@ from sybline.storage.checkpoints.checkpoint_store import (
 from sybline.storage.cold.cold_file import (
     SIDECAR_SUFFIX,
     ColdFile,
-    ColdName,
+    ColdFileName,
     load_cold_header,
     parse_cold_name,
     parse_sidecar_name,
@@ -36,7 +36,7 @@ from sybline.storage.errors import CorruptData, ForeignData
 from sybline.storage.files import ReadableFile, ReadableFiles
 from sybline.storage.identity import FileOwner
 from sybline.storage.log.log_index import LogIndex, TermRuns
-from sybline.storage.log.records import BATCH, CONFIGURATION, ENTRY, TRUNC, find_later_durable_mark, scan_records
+from sybline.storage.log.records import BATCH, CONFIGURATION, ENTRY, TRUNC, find_later_fsync_proof, scan_records
 from sybline.storage.log.segment import (
     HEADER_BYTES,
     RESERVE_NAME,
@@ -57,8 +57,8 @@ class GenerationNames:
 
     segments: list[int]  # sequence numbers, in order
     checkpoints: list[str]  # root and page files
-    cold: list[ColdName]  # rewritten files
-    sidecars: list[ColdName]  # the names of the files that the sidecars belong to
+    cold: list[ColdFileName]  # rewritten files
+    sidecars: list[ColdFileName]  # the names of the files that the sidecars belong to
     leftovers: list[str]  # files of unfinished work
 
 
@@ -160,7 +160,7 @@ def recover_generation(
 
 def _split_log_and_cold(
     path: Path, names: GenerationNames, checkpoint: CheckpointInfo
-) -> tuple[list[int], list[ColdName]]:
+) -> tuple[list[int], list[ColdFileName]]:
     """Split the files into the segments of the Raft log, and older files that may still hold referenced bodies.
 
     The newest checkpoint says where the log begins.
@@ -177,11 +177,11 @@ def _split_log_and_cold(
     log = [sequence for sequence in names.segments if sequence >= first]
     if not log or log[0] != first:
         raise CorruptData(path, 0, f"segment {first} is missing; it is the first segment of the log")
-    older = [ColdName(number, number) for number in names.segments if number < first]
+    older = [ColdFileName(number, number) for number in names.segments if number < first]
     return log, older + names.cold
 
 
-def verify_single_file(files: ReadableFiles, path: Path, owner: FileOwner, name: ColdName) -> None:
+def verify_single_file(files: ReadableFiles, path: Path, owner: FileOwner, name: ColdFileName) -> None:
     """Read and verify every record of one file, without comparing it with other files.
 
     Raises:
@@ -195,7 +195,7 @@ def verify_single_file(files: ReadableFiles, path: Path, owner: FileOwner, name:
         scan_compacted_file(file, place, name, load_cold_header(file, place, owner, name))
 
 
-def verify_cold_file(files: ReadableFiles, path: Path, owner: FileOwner, name: ColdName) -> None:
+def verify_cold_file(files: ReadableFiles, path: Path, owner: FileOwner, name: ColdFileName) -> None:
     """Verify a cold file of a snapshot, with every record that its sidecar describes.
 
     Raises:
@@ -321,7 +321,7 @@ class _Replay:
         seed = segment.header.seed
         end = scan_records(file, seed=seed, start=HEADER_BYTES, end=size, visit=visit)
         segment.length = end
-        promise = find_later_durable_mark(file, seed=seed, position=end, end=size)
+        promise = find_later_fsync_proof(file, seed=seed, position=end, end=size)
         if promise is not None:
             raise CorruptData(
                 segment.path,

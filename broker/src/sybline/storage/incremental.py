@@ -21,12 +21,12 @@ from sybline.storage.checkpoints.checkpoint import checkpoint_name, load_root_fi
 from sybline.storage.cold.cold_file import (
     COLD_HEADER_BYTES,
     ColdFile,
-    ColdName,
+    ColdFileName,
     encode_cold_header,
     load_cold_header,
     write_sidecar,
 )
-from sybline.storage.cold.cold_store import needed_ranges
+from sybline.storage.cold.cold_store import needed_segment_ranges
 from sybline.storage.cold.rewrite import WRITE_BYTES
 from sybline.storage.errors import BadSnapshot, CorruptData
 from sybline.storage.files import DISK_ERRORS, Files, ReadableFile
@@ -53,26 +53,29 @@ def merge_snapshot_with_local_files(
     # No segment gets this number, because recovery expects consecutive segments to come from one log.
     seam = own[-1].name.last + 1
     listed = list_generation(files, path)
-    received = sorted([*listed.cold, *(ColdName(each, each) for each in listed.segments)], key=lambda name: name.first)
+    received = sorted(
+        [*listed.cold, *(ColdFileName(each, each) for each in listed.segments)], key=lambda name: name.first
+    )
     shift = max(0, seam + 1 - received[0].first)
-    names = [_renumber(files, path, owner, name, shift) for name in reversed(received)]  # so each new name is free
+    # In reverse order, so that each new name is free.
+    names = [_shift_segment_numbers(files, path, owner, name, shift) for name in reversed(received)]
     if files.exists(path / PARTIAL_NAME):
-        names.append(ColdName(seam, seam, 1))
+        names.append(ColdFileName(seam, seam, 1))
         _convert_partial_to_cold_file(files, path, owner, names[-1], header.partial_seed)
     for file in reversed(own):
         _link(files, path, owner, file)
         names.append(file.name)
     first_of_log = checkpoint.needed[-1][0] + shift
-    needed = needed_ranges((name for name in reversed(names) if name.first < first_of_log), first_of_log)
+    needed = needed_segment_ranges((name for name in reversed(names) if name.first < first_of_log), first_of_log)
     files.remove(root)
     write_root_file(files, root, owner, replace(checkpoint, needed=needed), state)
 
 
-def _renumber(files: Files, path: Path, owner: FileOwner, name: ColdName, shift: int) -> ColdName:
+def _shift_segment_numbers(files: Files, path: Path, owner: FileOwner, name: ColdFileName, shift: int) -> ColdFileName:
     """Add `shift` to the segment numbers in a file's header and name, and return the new name."""
     if not shift:
         return name
-    place, shifted = path / str(name), ColdName(name.first + shift, name.last + shift, name.number)
+    place, shifted = path / str(name), ColdFileName(name.first + shift, name.last + shift, name.number)
     with contextlib.closing(files.open(place, writable=True)) as file:
         if name.number:
             data = encode_cold_header(owner, shifted, load_cold_header(file, place, owner, name))
@@ -84,7 +87,7 @@ def _renumber(files: Files, path: Path, owner: FileOwner, name: ColdName, shift:
     return shifted
 
 
-def _convert_partial_to_cold_file(files: Files, path: Path, owner: FileOwner, name: ColdName, seed: int) -> None:
+def _convert_partial_to_cold_file(files: Files, path: Path, owner: FileOwner, name: ColdFileName, seed: int) -> None:
     """Convert the received tail of the sender's file to a cold file, keeping only its entry records."""
     place = path / PARTIAL_NAME
     with contextlib.closing(files.open(place)) as source, contextlib.closing(files.create(path / str(name))) as target:

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Protocol
 
 from sybline.storage.checkpoints.checkpoint import SavedState
-from sybline.storage.cold.cold_file import ColdFile, ColdName, parse_sidecar_name
+from sybline.storage.cold.cold_file import ColdFile, ColdFileName, parse_sidecar_name
 from sybline.storage.cold.cold_store import FileJob
 from sybline.storage.errors import BadSnapshot, CorruptData, LogRangeError
 from sybline.storage.files import NO_SPACE, File, Files
@@ -90,9 +90,10 @@ class Installation:
         self._file: File | None = None
         self._at = 0  # offset in the current file
         self._left = 0
-        self._begun: deque[Path] = deque()  # the files that `next_work` has not taken; the last one is being written
+        # The files that `next_sync_and_verify_job` has not taken; the last one is being written.
+        self._begun: deque[Path] = deque()
         self._is_working = False
-        self._verified_cold: set[ColdName] = set()
+        self._verified_cold: set[ColdFileName] = set()
         self._no_space_error: OSError | None = None  # kept, because a second sync would not report it again
         self._verified: VerifiedGeneration | None = None
         self._is_open = True
@@ -179,7 +180,7 @@ class Installation:
         self._left -= len(part)
         return data[len(part) :]
 
-    def next_work(self) -> FileJob | None:
+    def next_sync_and_verify_job(self) -> FileJob | None:
         """Return a job that syncs and verifies the next received file, or None if none is ready or a job runs.
 
         The job must finish before `run_verify` begins.
@@ -187,7 +188,7 @@ class Installation:
         if self._is_working or len(self._begun) <= 1:
             return None
         self._is_working = True
-        return FileJob(partial(self._sync_and_verify, self._begun.popleft()), self._end_work)
+        return FileJob(partial(self._sync_and_verify, self._begun.popleft()), self._on_sync_and_verify_done)
 
     def _sync_and_verify(self, path: Path) -> None:
         if not self._is_open or self.received == self.total_bytes:  # `run_verify` does the rest
@@ -205,7 +206,7 @@ class Installation:
                 raise
             self._no_space_error = error
 
-    def _end_work(self) -> None:
+    def _on_sync_and_verify_done(self) -> None:
         self._is_working = False
 
     def _raise_if_out_of_space(self) -> None:

@@ -32,8 +32,8 @@ from sybline.storage.installation import Installation, SnapshotAnnouncement
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
 from sybline.storage.log.records import COMMAND, CONFIGURATION, NO_OP, Entry
 from sybline.storage.log.segmented_log import JournalOptions, SyncBatch
-from sybline.storage.salvage.startup import OnDamage, Startup
-from sybline.storage.salvage.store import Salvage
+from sybline.storage.salvage.startup import DamagePolicy, Startup
+from sybline.storage.salvage.store import QuarantinedLogs
 from sybline.storage.snapshot import Snapshot, VerifiedGeneration, describe_snapshot
 from sybline.storage.vote import VoteFile
 
@@ -44,13 +44,13 @@ __all__ = [
     "BadSnapshot",
     "CheckpointJob",
     "CorruptData",
+    "DamagePolicy",
     "DirectoryInUse",
     "Entry",
     "Installation",
     "Journal",
     "JournalOptions",
     "LogRangeError",
-    "OnDamage",
     "Snapshot",
     "SyncBatch",
 ]
@@ -73,7 +73,7 @@ class Journal(CheckpointedLog):
         load_state: LoadState | None = None,
         files: Files | None = None,
         options: JournalOptions | None = None,
-        on_damage: OnDamage = OnDamage.REJECT,
+        on_damage: DamagePolicy = DamagePolicy.REJECT,
     ) -> "Journal":
         """Open a member's data directory and verify all of it. An empty directory is initialised.
 
@@ -100,7 +100,7 @@ class Journal(CheckpointedLog):
             # First: `verify_contents` must compare the log with a vote that is definitely durable.
             vote = VoteFile.open(place.files, place.vote_path, place.identity)
             undo.callback(vote.close)
-            salvage = Salvage(place)
+            salvage = QuarantinedLogs(place)
             startup = Startup(
                 place,
                 salvage,
@@ -172,13 +172,13 @@ class Journal(CheckpointedLog):
         return {
             place.root / "IDENTITY": lambda: save_identity(files, place.root / "IDENTITY", place.identity),
             place.group / "MEMBERS": lambda: place.save_first_configuration(self.first_configuration),
-            place.group / "CURRENT": self._rewrite_current,
+            place.group / "CURRENT": self._rewrite_generation_pointer,
             place.vote_path: lambda: self._vote.rewrite(files),
         }
 
-    def _rewrite_current(self) -> None:
+    def _rewrite_generation_pointer(self) -> None:
         self.sync()  # A write in progress may be starting a segment.
-        self._directory.save_current(CurrentGeneration(self._generation, self._index.tail.header.sequence))
+        self._directory.save_current_generation(CurrentGeneration(self._generation, self._index.tail.header.sequence))
 
     def needs_file(self, path: Path) -> bool:
         """Return whether a file belongs to the current log, the newest checkpoint or the cold files."""
@@ -254,7 +254,7 @@ class Journal(CheckpointedLog):
             self._owner,
             SnapshotAnnouncement(index, term, total_bytes, snapshot_id),
             adopt=self._adopt_generation,
-            own_files=self._files_up_to,
+            own_files=self._local_files_up_to_entry,
             ended=self._install_ended,
         )
         return self._installation
@@ -275,7 +275,7 @@ class Journal(CheckpointedLog):
         if installation.path != self._path:
             self._leftovers.add(installation.path)
 
-    def _files_up_to(self, base: EntryId) -> list[ColdFile]:
+    def _local_files_up_to_entry(self, base: EntryId) -> list[ColdFile]:
         """Return the local files for an incremental snapshot based on `base`, or [] if they may lack needed bodies."""
         term, index = base
         if not self.checkpoint_index <= index <= min(self.committed, self.durable) or self.term(index) != term:
@@ -315,7 +315,7 @@ class Journal(CheckpointedLog):
 
     def _switch_generation(self, verified: VerifiedGeneration) -> None:
         sequence = verified.recovered.index.tail.header.sequence
-        self._directory.save_current(CurrentGeneration(self._newest_generation, sequence))
+        self._directory.save_current_generation(CurrentGeneration(self._newest_generation, sequence))
         if self._batch is not None:
             self._batch.cancelled = True
         self._drop_checkpoint_job()

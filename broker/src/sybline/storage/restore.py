@@ -85,7 +85,7 @@ class StagedRestore:
             for cold in recovered.cold:
                 if not cold.has_sidecar and files.exists(cold.sidecar_path):
                     files.remove(cold.sidecar_path)
-            _change_owner(files, path, source, identity.file_owner, recovered.checkpoint.index)
+            _rewrite_cluster_in_file_headers(files, path, source, identity.file_owner, recovered.checkpoint.index)
         verified = verify_received_snapshot(files, path, identity.file_owner, index=index, term=term)
         verified.state.close()
         verified.tail.close()
@@ -130,7 +130,7 @@ def stage_restore(files: Files, target: Path, reusable: Collection[str] = ()) ->
                 shutil.rmtree(staged.root)
 
 
-def _change_owner(files: Files, path: Path, source: FileOwner, owner: FileOwner, index: int) -> None:
+def _rewrite_cluster_in_file_headers(files: Files, path: Path, source: FileOwner, owner: FileOwner, index: int) -> None:
     for name in files.names(path):
         if parse_segment_name(name) is not None:
             _replace_cluster_in_header(files, path / name, owner, HEADER_BYTES)

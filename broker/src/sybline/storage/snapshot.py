@@ -23,7 +23,7 @@ from zlib_ng.zlib_ng import crc32
 
 from sybline.storage.checkpoints.checkpoint import CheckpointInfo, SavedState
 from sybline.storage.checkpoints.checkpoint_store import load_saved_state
-from sybline.storage.cold.cold_file import ColdFile, ColdName, verify_records
+from sybline.storage.cold.cold_file import ColdFile, ColdFileName, verify_records
 from sybline.storage.errors import BadSnapshot, CorruptData, LogRangeError, read_errors_as_corruption
 from sybline.storage.files import File, Files, ReadableFiles
 from sybline.storage.generation import RecoveredGeneration, recover_generation
@@ -262,7 +262,7 @@ def verify_received_snapshot(
     *,
     index: int,
     term: int,
-    verified: Container[ColdName] = (),
+    verified: Container[ColdFileName] = (),
     own: Container[str] = (),
 ) -> VerifiedGeneration:
     """Make the files of a snapshot durable, verify every record, and open them as a generation.

@@ -13,7 +13,7 @@ SLICES_KEPT: Final = 8
 _PREFIX: Final = "mismatch-"
 
 
-class StateEvidence:
+class DivergenceEvidenceStore:
     """The saved state mismatches and the DIVERGED marker of a member. Only one thread at a time may use this."""
 
     def __init__(self, files: Files, directory: Path) -> None:

@@ -22,7 +22,7 @@ _ROUTINE_REASONS: Final = (EXPIRED, OVERFLOW, CYCLE)
 log = structlog.get_logger(__name__)
 
 
-async def log_losses(take: Callable[[], Mapping[Loss, int]], vhosts: Callable[[], Mapping[int, str]]) -> None:
+async def log_message_losses(take: Callable[[], Mapping[Loss, int]], vhosts: Callable[[], Mapping[int, str]]) -> None:
     """Log new losses periodically, forever.
 
     `take` returns the losses since its last call, and `vhosts` returns the virtual host names.

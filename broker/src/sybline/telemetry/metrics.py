@@ -158,11 +158,11 @@ class Metrics:
         """Include configuration reloads in every scrape."""
         self._settings = source
 
-    def watch_resumes(self, count: Callable[[], int]) -> None:
+    def watch_resumed_consumers(self, count: Callable[[], int]) -> None:
         """Include the number of resumed consumers in every scrape."""
         self._count_resumes = count
 
-    def watch_issuers(self, are_up: Callable[[], dict[str, bool]]) -> None:
+    def watch_token_issuers(self, are_up: Callable[[], dict[str, bool]]) -> None:
         """Include the health of the token issuers in every scrape."""
         self._issuers = are_up
 
@@ -178,7 +178,7 @@ class Metrics:
         """Include the AMQP listener in every scrape."""
         self._count_amqp = count
 
-    def watch_readers(self, counts: ReadCounts) -> None:
+    def watch_stream_readers(self, counts: ReadCounts) -> None:
         """Include the readers of streams in every scrape."""
         self._read_counts = counts
 

@@ -7,7 +7,7 @@ from typing import Final
 import grpc
 
 from sybline.tls.files import Pem
-from sybline.tls.material import Usage, build_listening_context
+from sybline.tls.material import TlsRequirements, build_listening_context
 
 ALPN_HTTP2: Final = "h2"
 _HTTP2_CIPHERS: Final = "ECDHE+AESGCM:ECDHE+CHACHA20"  # For TLS 1.2 (RFC 9113 §9.2.2).
@@ -38,7 +38,7 @@ class GrpcCredentials:
         pem = self._current()
         if self._built is None or self._built[0] is not pem:
             verify = ssl.CERT_REQUIRED if self._requires_certificate else self._unless_required
-            context = build_listening_context(pem, Usage("clients", ssl.TLSVersion.TLSv1_2, verify))
+            context = build_listening_context(pem, TlsRequirements("clients", ssl.TLSVersion.TLSv1_2, verify))
             context.set_alpn_protocols([ALPN_HTTP2])
             context.set_ciphers(_HTTP2_CIPHERS)
             self._built = pem, context

@@ -22,7 +22,7 @@ from sybline.tls.certificates import encode_key, parse_certificates, parse_key
 from sybline.tls.files import CA_NAME, CERTIFICATE_NAME, KEY_NAME, TlsFileError
 from sybline.tls.signing import (
     Authority,
-    LeafPlan,
+    LeafCertificateSpec,
     build_subject_alt_names,
     is_signed_by,
     make_key,
@@ -42,7 +42,7 @@ _TEMPORARY_BYTES: Final = 8
 
 
 @dataclass(frozen=True, slots=True)
-class IssuePlan:
+class CertificateSetSpec:
     """The certificates to issue into a directory: for the CA, the members and a client."""
 
     directory: Path
@@ -66,7 +66,7 @@ class Issuer:
         self.written: list[Path] = []
         self.kept: list[Path] = []
 
-    def issue(self, plan: IssuePlan) -> None:
+    def issue(self, plan: CertificateSetSpec) -> None:
         """Write the plan's files that are missing or outdated.
 
         Raises:
@@ -79,9 +79,9 @@ class Issuer:
         ends = self._now + timedelta(days=plan.days)
         names = build_subject_alt_names(plan.hosts, plan.identity)
         for member in range(1, plan.members + 1):
-            wanted = LeafPlan(f"Sybline member {member}", names, ends, is_server=True)
+            wanted = LeafCertificateSpec(f"Sybline member {member}", names, ends, is_server=True)
             self._issue_key_and_certificate(plan.member_directory(member), wanted, authority)
-        client = LeafPlan("Sybline client", None, ends, is_server=False)
+        client = LeafCertificateSpec("Sybline client", None, ends, is_server=False)
         self._issue_key_and_certificate(plan.directory / CLIENT_DIRECTORY, client, authority)
 
     def _check_ca_key(self, directory: Path) -> None:
@@ -93,7 +93,7 @@ class Issuer:
                 "or replace everything with `sybline tls init --force`"
             )
 
-    def _issue_key_and_certificate(self, directory: Path, wanted: LeafPlan, authority: Authority) -> None:
+    def _issue_key_and_certificate(self, directory: Path, wanted: LeafCertificateSpec, authority: Authority) -> None:
         key = self._load_or_create_key(directory / KEY_NAME)
         path = directory / CERTIFICATE_NAME
         found, ca = self._read_existing_certificate(path), authority.certificate

@@ -31,7 +31,7 @@ HANDSHAKE_ROUNDS_MAX: Final = 8  # flights of messages; TLS 1.3 needs two
 
 
 @dataclass(frozen=True, slots=True)
-class Usage:
+class TlsRequirements:
     """The TLS requirements of one kind of connection: from clients, or between members."""
 
     name: Literal["clients", "peers"]  # in logs and metrics
@@ -51,7 +51,7 @@ class Material:
     trusted: tuple[CertificateInfo, ...]
 
 
-def build_material(files: TlsFiles, pem: Pem, usage: Usage, *, now_s: float) -> Material:
+def build_material(files: TlsFiles, pem: Pem, usage: TlsRequirements, *, now_s: float) -> Material:
     """Validate the PEM contents and build their TLS contexts. `files` only supplies the paths for error messages.
 
     Raises:
@@ -99,7 +99,7 @@ def build_material(files: TlsFiles, pem: Pem, usage: Usage, *, now_s: float) -> 
     )
 
 
-def _check_identity(info: CertificateInfo, files: TlsFiles, usage: Usage) -> None:
+def _check_identity(info: CertificateInfo, files: TlsFiles, usage: TlsRequirements) -> None:
     if usage.identities and not set(usage.identities) & set(info.uris):
         raise TlsFileError(
             f"{files.certificate}: a member certificate needs the subject alternative name URI:{usage.identities[0]}; "
@@ -108,12 +108,12 @@ def _check_identity(info: CertificateInfo, files: TlsFiles, usage: Usage) -> Non
 
 
 # --- contexts ---
-def build_listening_context(pem: Pem, usage: Usage) -> ssl.SSLContext:
+def build_listening_context(pem: Pem, usage: TlsRequirements) -> ssl.SSLContext:
     """Build a separate server context from already validated PEM, for a listener that needs its own options."""
     return _server_context(pem, x509.load_pem_x509_certificates(pem.trusted), usage)
 
 
-def _server_context(pem: Pem, trusted: Sequence[x509.Certificate], usage: Usage) -> ssl.SSLContext:
+def _server_context(pem: Pem, trusted: Sequence[x509.Certificate], usage: TlsRequirements) -> ssl.SSLContext:
     context = _base_context(ssl.PROTOCOL_TLS_SERVER, pem, trusted, usage)
     context.verify_mode = usage.verify
     # The certificate of a resumed session is not verified again. TLS 1.2 resumes sessions by id within one context.
@@ -122,13 +122,15 @@ def _server_context(pem: Pem, trusted: Sequence[x509.Certificate], usage: Usage)
     return context
 
 
-def _client_context(pem: Pem, trusted: Sequence[x509.Certificate], usage: Usage) -> ssl.SSLContext:
+def _client_context(pem: Pem, trusted: Sequence[x509.Certificate], usage: TlsRequirements) -> ssl.SSLContext:
     context = _base_context(ssl.PROTOCOL_TLS_CLIENT, pem, trusted, usage)
     context.check_hostname = True
     return context
 
 
-def _base_context(protocol: int, pem: Pem, trusted: Sequence[x509.Certificate], usage: Usage) -> ssl.SSLContext:
+def _base_context(
+    protocol: int, pem: Pem, trusted: Sequence[x509.Certificate], usage: TlsRequirements
+) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.minimum_version = usage.minimum
     context.maximum_version = ssl.TLSVersion.TLSv1_3
@@ -166,7 +168,7 @@ def _as_file(content: bytes) -> Iterator[str]:
 
 
 # --- test handshake ---
-def _test_handshake(pem: Pem, own: Sequence[x509.Certificate], usage: Usage) -> None:
+def _test_handshake(pem: Pem, own: Sequence[x509.Certificate], usage: TlsRequirements) -> None:
     """Run an in-memory handshake that uses the material on both sides, as it will be used in production.
 
     Raises:

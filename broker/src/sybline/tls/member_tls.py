@@ -8,7 +8,7 @@ from typing import Literal
 from sybline.clock import Clock
 from sybline.tls.files import ErrorCollector, TlsFiles
 from sybline.tls.grpc_credentials import GrpcCredentials
-from sybline.tls.material import Usage
+from sybline.tls.material import TlsRequirements
 from sybline.tls.peers import PeerTls
 from sybline.tls.store import TlsStore
 from sybline.util.fail_stop import Die, supervise
@@ -18,7 +18,7 @@ ClientAuth = Literal["required", "optional", "none"]
 
 
 @dataclass(frozen=True, slots=True)
-class TlsPlan:
+class MemberTlsConfig:
     """The settings that concern TLS."""
 
     clients: TlsFiles
@@ -32,7 +32,7 @@ class TlsPlan:
 class MemberTls:
     """The certificates and TLS contexts of all listeners of a member. The constructor loads the files."""
 
-    def __init__(self, plan: TlsPlan, clock: Clock) -> None:
+    def __init__(self, plan: MemberTlsConfig, clock: Clock) -> None:
         """Load and validate the certificates, keys and CAs.
 
         Raises:
@@ -42,8 +42,8 @@ class MemberTls:
         self.peer_identities = plan.identities
         asks = plan.client_auth != "none" or plan.metrics_need_certificate
         verify = ssl.CERT_OPTIONAL if asks else ssl.CERT_NONE
-        clients = Usage("clients", ssl.TLSVersion.TLSv1_2, verify)
-        peers = Usage("peers", ssl.TLSVersion.TLSv1_3, ssl.CERT_REQUIRED, plan.identities)
+        clients = TlsRequirements("clients", ssl.TLSVersion.TLSv1_2, verify)
+        peers = TlsRequirements("peers", ssl.TLSVersion.TLSv1_3, ssl.CERT_REQUIRED, plan.identities)
         self._clients = TlsStore(plan.clients, clients, clock)
         self._peers = TlsStore(plan.peers, peers, clock)
         refusals = ErrorCollector()

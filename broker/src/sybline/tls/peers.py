@@ -50,7 +50,7 @@ class PeerTls:
         """Return the context for the next connection that is dialled."""
         return self._store.material.dialling
 
-    def refusal(self, certificate: Mapping[str, Any] | None) -> str:
+    def rejection_reason(self, certificate: Mapping[str, Any] | None) -> str:
         """Return why the other side's certificate is not a member's, or "" if it is.
 
         `certificate` is what `ssl` returns for a certificate that it has verified.

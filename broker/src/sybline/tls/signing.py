@@ -28,7 +28,7 @@ class Authority:
 
 
 @dataclass(frozen=True, slots=True)
-class LeafPlan:
+class LeafCertificateSpec:
     """The content of a certificate that is to be signed."""
 
     common_name: str
@@ -58,7 +58,7 @@ def sign_ca(key: ec.EllipticCurvePrivateKey, name: x509.Name, *, now: datetime, 
 
 
 def sign_leaf(
-    key: ec.EllipticCurvePrivateKey, plan: LeafPlan, authority: Authority, *, now: datetime
+    key: ec.EllipticCurvePrivateKey, plan: LeafCertificateSpec, authority: Authority, *, now: datetime
 ) -> x509.Certificate:
     """Return a server or client certificate for `key`, signed by `authority`."""
     purposes = [ExtendedKeyUsageOID.CLIENT_AUTH]  # a member is also a client, of other members

@@ -8,7 +8,7 @@ import structlog
 from sybline import limits
 from sybline.clock import Clock
 from sybline.tls.files import Pem, TlsFiles, read_files
-from sybline.tls.material import Material, Usage, build_material
+from sybline.tls.material import Material, TlsRequirements, build_material
 from sybline.util.watched_files import InvalidContentError, WatchedFiles
 
 log = structlog.get_logger(__name__)
@@ -17,7 +17,7 @@ log = structlog.get_logger(__name__)
 class TlsStore:
     """Holds the last valid material, and reloads it when the files change. Call `load` first."""
 
-    def __init__(self, files: TlsFiles, usage: Usage, clock: Clock) -> None:
+    def __init__(self, files: TlsFiles, usage: TlsRequirements, clock: Clock) -> None:
         self._paths = files
         self._usage = usage
         self._clock = clock
@@ -45,7 +45,7 @@ class TlsStore:
         return self._watched.refused
 
     @property
-    def left_s(self) -> float:
+    def expires_in_s(self) -> float:
         """Return the seconds until the certificate expires; negative if it has expired."""
         return self.material.certificate.not_after_s - self._clock.wall_ms() / 1000
 
@@ -54,7 +54,7 @@ class TlsStore:
         """Return whether the certificate is close enough to expiry to warrant a warning."""
         certificate = self.material.certificate
         lasts_s = certificate.not_after_s - certificate.not_before_s
-        return self.left_s <= min(limits.TLS_EXPIRY_WARNING_S, limits.TLS_EXPIRY_WARNING_SHARE * lasts_s)
+        return self.expires_in_s <= min(limits.TLS_EXPIRY_WARNING_S, limits.TLS_EXPIRY_WARNING_SHARE * lasts_s)
 
     def load(self) -> None:
         """Load the TLS material from the files.
@@ -88,7 +88,7 @@ class TlsStore:
         now_s = self._clock.monotonic_s()
         if now_s - self._warned_s >= limits.TLS_EXPIRY_WARNING_INTERVAL_S:
             self._warned_s = now_s
-            self._log_certificate("tls_certificate_expires", left_s=int(self.left_s), is_warning=True)
+            self._log_certificate("tls_certificate_expires", left_s=int(self.expires_in_s), is_warning=True)
 
     def _log_certificate(self, event: str, *, is_warning: bool = False, **fields: object) -> None:
         material = self.material

@@ -203,7 +203,7 @@ class _TlsTransport(asyncio.Protocol, asyncio.Transport):
         self._transport.abort()
 
 
-async def attach(
+async def attach_protocol(
     accepted: socket.socket, protocol: asyncio.Protocol, tls: ssl.SSLContext | None, lane: Lane, *, timeout_s: float
 ) -> None:
     """Connect a protocol to an accepted socket, after the TLS handshake if there is one.

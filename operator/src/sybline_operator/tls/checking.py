@@ -14,7 +14,7 @@ from cryptography import x509
 
 from sybline.tls.certificates import check_can_sign, parse_certificates
 from sybline.tls.files import Pem, TlsFileError, TlsFiles
-from sybline.tls.material import Usage, build_material
+from sybline.tls.material import TlsRequirements, build_material
 from sybline.tls.signing import read_subject_alt_names
 from sybline_operator.tls.material import CA_KEY, CERTIFICATE_KEY, PRIVATE_KEY, Material
 
@@ -37,7 +37,7 @@ def check_usable(material: Material, *, identity: str, hosts: Sequence[str], now
             f"{CA_KEY}: it has {len(material.authorities)} CAs, but may have {SOURCE_AUTHORITIES_MAX} at most; keep "
             "only those in the certificate's chain"
         )
-    usage = Usage("peers", TLSVersion.TLSv1_3, CERT_REQUIRED, (identity,))
+    usage = TlsRequirements("peers", TLSVersion.TLSv1_3, CERT_REQUIRED, (identity,))
     pem = Pem(material.certificate, material.key, material.bundle, material.bundle)
     build_material(_NAMES, pem, usage, now_s=now_s)
     if not material.anchors:

@@ -24,7 +24,7 @@ from sybline.tls.certificates import (
 from sybline.tls.files import TlsFileError
 from sybline.tls.signing import (
     Authority,
-    LeafPlan,
+    LeafCertificateSpec,
     build_subject_alt_names,
     is_signed_by,
     make_key,
@@ -86,7 +86,7 @@ def authority_data(authority: Authority) -> dict[str, str]:
 def make_material(authority: Authority, terms: CertificateParameters, now: datetime) -> Material:
     """Generate a private key and a member certificate signed by the CA."""
     key = make_key()
-    plan = LeafPlan(
+    plan = LeafCertificateSpec(
         terms.subject, build_subject_alt_names(terms.hosts, terms.identity), now + terms.duration, is_server=True
     )
     leaf = sign_leaf(key, plan, authority, now=now)

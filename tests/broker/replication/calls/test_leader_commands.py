@@ -92,7 +92,7 @@ class Leader:
         return [type(decode_command(payload)) for payload in queued]
 
     def turn(self) -> list[type]:
-        self.commands.propose_due(self.monotonic_s())
+        self.commands.propose_due_commands(self.monotonic_s())
         return self.commit()
 
     @property

@@ -8,10 +8,10 @@ import pytest
 
 from sybline import limits
 from sybline.errors import DiskFull, Overloaded
-from sybline.replication.calls.administration import LeaderCalls
+from sybline.replication.calls.administration import AdminRequestTracker
 from sybline.replication.calls.codec import encode_request
 from sybline.replication.calls.leader_route import LeaderRoute, ProposalAdmission
-from sybline.replication.calls.peer_calls import PeerCalls
+from sybline.replication.calls.peer_calls import PeerDispatcher
 from sybline.replication.calls.proposals import Proposals
 from sybline.replication.calls.reads import Reads
 from sybline.replication.counters import Counters, NoObserver
@@ -69,7 +69,7 @@ class FakeNode:
     def propose(self, payload: bytes, refused: Callable[[ProposalRejection], None]) -> None:
         self.appended.append((payload, refused))
 
-    def on_caller_waiting(self, _peer: int) -> None: ...
+    def on_follower_awaiting_commit(self, _peer: int) -> None: ...
 
     def read_index(self, done: Callable[[int | None], None]) -> None:
         self.reads.append(done)
@@ -129,13 +129,13 @@ class Bench:
         )
         self.reads = Reads(node=self.node, route=self.route, clock=self, first_request=100)
         self.pressure = ClusterAlarms(frozenset({1, 2, 3}))
-        self.calls = PeerCalls(
+        self.calls = PeerDispatcher(
             node=self.node,
             wire=self.wire,
             intake=intake,
             route=self.route,
             proposals=self.proposals,
-            leader_calls=LeaderCalls(wire=self.wire, first_request=500),
+            leader_calls=AdminRequestTracker(wire=self.wire, first_request=500),
             administration=Mock(),
             reads=self.reads,
             pressure=self.pressure,

@@ -40,10 +40,10 @@ class Bench:
         return self.proposals.add(Tick(), deadline_s=deadline_s, future=answer), answer
 
     def open_route(self) -> None:
-        self.proposals.route_changed(is_open=True)
+        self.proposals.on_leader_route_changed(is_open=True)
 
     def close_route(self) -> None:
-        self.proposals.route_changed(is_open=False)
+        self.proposals.on_leader_route_changed(is_open=False)
 
     def pass_time(self, seconds: float) -> None:
         self.now_s += seconds

@@ -14,7 +14,7 @@ class Bench:
         self.applied_index = 5
         self.asked: list[tuple[int, bytes]] = []
         self.reads = Reads(node=self, route=self, clock=self, first_request=1_000)
-        self.reads.route_changed(is_open=True)
+        self.reads.on_leader_route_changed(is_open=True)
 
     def monotonic_s(self) -> float:
         return self.now_s
@@ -119,11 +119,11 @@ def test_read_on_a_lagging_member_fails_after_five_seconds(bench: Bench) -> None
 def test_read_is_resent_after_a_leader_change(bench: Bench) -> None:
     answer = bench.add()
     bench.reads.flush()
-    bench.reads.route_changed(is_open=False)
+    bench.reads.on_leader_route_changed(is_open=False)
     late = bench.add()
     bench.reads.flush()
     assert len(bench.asked) == 1
-    bench.reads.route_changed(is_open=True)
+    bench.reads.on_leader_route_changed(is_open=True)
     assert len(bench.asked) == 3
     for number, _ in bench.asked[1:]:
         bench.reads.on_response(number, 5, b"")

@@ -406,14 +406,14 @@ async def test_idle_connection_is_kept_and_a_dead_one_is_closed(
     monkeypatch.setattr(transport_module, "CHECK_INTERVAL_S", 0.02)
     async with listening(1, ports) as one, listening(3, ports) as three:
         await connected(one, three)
-        kept, checked, count = one.transport._live[3], [], PeerConnection.count_silent_checks
+        kept, checked, count = one.transport._live[3], [], PeerConnection.count_idle_keepalive_checks
 
         def noted_count(connection: PeerConnection) -> int:
             checked.append(connection)
             return count(connection)
 
         with monkeypatch.context() as patched:
-            patched.setattr(PeerConnection, "count_silent_checks", noted_count)
+            patched.setattr(PeerConnection, "count_idle_keepalive_checks", noted_count)
             await until(lambda: checked.count(kept) > 3 * transport_module.SILENT_CHECKS_MAX, "checked often")
         assert one.transport._live[3] is kept
         sent = [0]

@@ -18,7 +18,7 @@ from sybline.replication.raft.messages import HealthReport
 from sybline.replication.raft.repair.peer_copies import PeerCopies
 from sybline.state_machine import commands as c
 from sybline.storage.checkpoints import checkpoint_store
-from sybline.storage.journal import Entry, OnDamage
+from sybline.storage.journal import DamagePolicy, Entry
 from tests.simulation.disk import SimulatedFile
 from tests.simulation.mutation import Edit
 from tests.support.journal_model import ROOT
@@ -415,7 +415,7 @@ def test_members_with_different_damaged_stream_index_pages_keep_their_checkpoint
         member.stop()
         harm(member, *place)
     for member in scene.members:
-        member.start(OnDamage.RECOVER)
+        member.start(DamagePolicy.RECOVER)
         assert member.journal.damage.count
     scene.heal()
     for member in scene.members:
@@ -438,7 +438,7 @@ def test_a_member_starts_with_an_unreadable_sector(kind, monkeypatch):
 
     monkeypatch.setattr(SimulatedFile, "read_at", fail)
     member.stop()
-    member.start(OnDamage.RECOVER)
+    member.start(DamagePolicy.RECOVER)
     assert member.node.recovery.is_recovering
     scene.until(lambda: not member.node.recovery.is_recovering)
     scene.require_everything()
@@ -459,14 +459,14 @@ def test_members_without_a_usable_checkpoint_recover_once_a_file_is_restored():
         member.stop()
         harm(member, path, 0, "delete")
     for member in scene.members:
-        member.start(OnDamage.RECOVER)
+        member.start(DamagePolicy.RECOVER)
     scene.tick(200)
     assert not any(each.node.ready for each in scene.members)
     [remains] = member.journal.salvage.generations.values()
     member.stop()
     member.disk.create(remains.path / path.name).close()
     member.disk.poke(remains.path / path.name, data)
-    member.start(OnDamage.RECOVER)
+    member.start(DamagePolicy.RECOVER)
     scene.require_everything()
 
 
@@ -491,6 +491,11 @@ def test_mutation_test_catches_skipped_verification_of_reused_page_files():
 
 
 def test_mutation_test_catches_repair_accepting_an_entry_copy_that_lacks_a_referenced_body(monkeypatch):
-    edit = Edit(PeerCopies, "fetch_entries", "self._state.find_removed_ranges(entry.payload, needed[index])", "False")
+    edit = Edit(
+        PeerCopies,
+        "fetch_entries",
+        "self._state.find_messages_removed_by_compaction(entry.payload, needed[index])",
+        "False",
+    )
     with edit.applied(), pytest.raises(AssertionError):
         test_repair_skips_an_invalid_entry_copy_from_a_peer(thinned, monkeypatch)

@@ -62,6 +62,6 @@ def test_snapshot_supersedes_a_partly_applied_entry(cluster: SteppedCluster, mon
     member = cluster.followers[0]
     with monkeypatch.context() as patch:
         patch.setattr(member.state, "apply_slice", lambda *_: None)
-        member.node.demand_snapshot("a test", is_state_diverged=True)
+        member.node.request_full_snapshot("a test", is_state_diverged=True)
         cluster.until(lambda: member.installs)
     assert_equal_states(cluster)

@@ -44,7 +44,7 @@ def test_forced_recovery_replaces_only_entries_without_an_intact_copy_with_no_op
 ) -> None:
     disk, outlook = damaged(*lost, voters=len(lost))
     assert not outlook.can_start_without_recovery
-    assert [index for gap in outlook.joined_log.gaps for index in range(gap.first, gap.last + 1)] == everywhere
+    assert [index for gap in outlook.merged_log.gaps for index in range(gap.first, gap.last + 1)] == everywhere
     others = [each for each in outlook.survivors if each is not outlook.best]
     make_sole_voter(disk, outlook.best, others=others, options=OPTIONS)
     assert not read_survivor(disk, outlook.best.directory).damage

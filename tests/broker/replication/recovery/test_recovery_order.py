@@ -18,11 +18,11 @@ from sybline.membership.configuration import (
 )
 from sybline.replication.recovery.inspection import Survivor, read_survivor
 from sybline.replication.recovery.recovery_order import (
-    InvalidRecoveryOrder,
-    RecoveryOrder,
+    ForcedRecoveryRequest,
+    InvalidRecoveryRequest,
     apply_recovery_file,
-    execute_recovery_order,
-    load_recovery_order,
+    execute_recovery_request,
+    load_recovery_request,
 )
 from sybline.storage.errors import CorruptData
 from sybline.storage.journal import COMMAND, CONFIGURATION, Entry, Journal, JournalOptions
@@ -32,7 +32,7 @@ UID = 0xC0FFEE
 OPTIONS = JournalOptions(segment_bytes=4096)
 FORMED = with_cluster_uid(static_configuration((1, 2, 3)), UID)
 ENTRIES = 20
-ORDER = RecoveryOrder(2, FORMED.version, UID, 3, ENTRIES, "orders-1/1/12648430/3-20")
+ORDER = ForcedRecoveryRequest(2, FORMED.version, UID, 3, ENTRIES, "orders-1/1/12648430/3-20")
 DATA = Path("/data")
 
 
@@ -53,14 +53,14 @@ def open_journal(files: SimulatedDisk, member: int | None) -> Journal:
     return Journal.open(DATA, cluster_id="shop", member=member, files=files, options=OPTIONS)
 
 
-def follow(files: SimulatedDisk, order: RecoveryOrder = ORDER) -> Survivor:
-    execute_recovery_order(order, files, DATA, options=OPTIONS)
+def follow(files: SimulatedDisk, order: ForcedRecoveryRequest = ORDER) -> Survivor:
+    execute_recovery_request(order, files, DATA, options=OPTIONS)
     return read_survivor(files, DATA)
 
 
-def reasons(files: SimulatedDisk, order: RecoveryOrder) -> list[str]:
+def reasons(files: SimulatedDisk, order: ForcedRecoveryRequest) -> list[str]:
     with capture_logs() as logs:
-        assert execute_recovery_order(order, files, DATA, options=OPTIONS) is None
+        assert execute_recovery_request(order, files, DATA, options=OPTIONS) is None
     assert [each["event"] for each in logs] == ["recovery_order_ignored"]
     return [each["reason"] for each in logs]
 
@@ -97,7 +97,7 @@ def test_recovery_file_is_idempotent() -> None:
         (structs.replace(ORDER, last_index=19), "up to entry 19 of term 3; this disk has"),
     ],
 )
-def test_recovery_file_for_another_disk_or_state_is_ignored(order: RecoveryOrder, word: str) -> None:
+def test_recovery_file_for_another_disk_or_state_is_ignored(order: ForcedRecoveryRequest, word: str) -> None:
     files = stored()
     steps = files.steps
     [reason] = reasons(files, order)
@@ -129,7 +129,7 @@ def test_recovery_fails_if_the_vote_file_is_corrupt() -> None:
     path = DATA / "group-0" / "VOTE"
     files.poke(path, bytes(len(files.peek(path))))
     with pytest.raises(CorruptData, match="both copies of the term and vote are damaged"):
-        execute_recovery_order(ORDER, files, DATA, options=OPTIONS)
+        execute_recovery_request(ORDER, files, DATA, options=OPTIONS)
 
 
 @pytest.mark.slow
@@ -140,7 +140,7 @@ def test_interrupted_recovery_finishes_at_the_next_startup(power: bool) -> None:
         files = stored(seed=crash_at)
         files.crash_at = files.steps + crash_at
         try:
-            execute_recovery_order(ORDER, files, DATA, options=OPTIONS)
+            execute_recovery_request(ORDER, files, DATA, options=OPTIONS)
         except Crashed:
             pass
         else:
@@ -170,8 +170,8 @@ WHOLE = {"member": 2, "configuration_version": 1, "cluster_uid": UID, "last_term
 
 
 def test_recovery_file_is_parsed_from_json(tmp_path: Path) -> None:
-    assert load_recovery_order(written(tmp_path, WHOLE)) == RecoveryOrder(2, 1, UID, 3, 4, "r")
-    assert load_recovery_order(tmp_path / "none") is None
+    assert load_recovery_request(written(tmp_path, WHOLE)) == ForcedRecoveryRequest(2, 1, UID, 3, 4, "r")
+    assert load_recovery_request(tmp_path / "none") is None
 
 
 @pytest.mark.parametrize(
@@ -191,8 +191,8 @@ def test_recovery_file_is_parsed_from_json(tmp_path: Path) -> None:
 )
 def test_invalid_recovery_file_is_logged_and_ignored(tmp_path: Path, content: Any) -> None:
     path, files = written(tmp_path, content), stored()
-    with pytest.raises(InvalidRecoveryOrder, match=str(path)):
-        load_recovery_order(path)
+    with pytest.raises(InvalidRecoveryRequest, match=str(path)):
+        load_recovery_request(path)
     steps = files.steps
     with capture_logs() as logs:
         apply_recovery_file(path, files, DATA, options=OPTIONS)

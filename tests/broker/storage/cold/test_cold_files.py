@@ -21,7 +21,7 @@ from sybline.state_machine.metadata.labels import Label, LabelRows
 from sybline.state_machine.queues.live_bodies import LiveRuns
 from sybline.storage.cold.cold_file import LiveMessages
 from sybline.storage.cold.cold_store import JOIN_FILES
-from sybline.storage.cold.rewrite import Rewrite
+from sybline.storage.cold.rewrite import Compaction
 from sybline.storage.file_check import check_file
 from sybline.storage.journal import CorruptData, Journal, JournalOptions
 from sybline.util.binary import KEYS, NUMBERS
@@ -273,9 +273,9 @@ def test_scan_for_live_messages_during_compaction_of_the_same_file_loses_no_mess
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The liveness scan continues during the rewrite. For a mostly live file, it keeps only a count."""
-    write, rewritten = Rewrite.run, 0
+    write, rewritten = Compaction.run, 0
 
-    def write_after_a_look(rewrite: Rewrite, *where: Any) -> None:
+    def write_after_a_look(rewrite: Compaction, *where: Any) -> None:
         nonlocal rewritten
         for file in broker.journal.cold.tier:
             if file.needs is not None and not file.needs.is_dead:
@@ -285,7 +285,7 @@ def test_scan_for_live_messages_during_compaction_of_the_same_file_loses_no_mess
         rewritten += 1
 
     nothing = array(KEYS), array(NUMBERS)
-    monkeypatch.setattr(Rewrite, "run", write_after_a_look)
+    monkeypatch.setattr(Compaction, "run", write_after_a_look)
     broker = broker_on()
     stuck = publish_and_ack_most(broker, 30)
     finish_compaction(broker)

@@ -7,14 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from sybline.storage.cold.cold_file import ColdFile, ColdName, load_sidecar
+from sybline.storage.cold.cold_file import ColdFile, ColdFileName, load_sidecar
 from sybline.storage.cold.rewrite import write_sidecar_if_room
 from sybline.storage.errors import CorruptData
 from sybline.storage.identity import Identity
-from sybline.storage.log.segment_reader import span_of
+from sybline.storage.log.segment_reader import entry_byte_range
 from tests.simulation.disk import SimulatedDisk
 
-OWNER, NAME, PATH = Identity("test", 1).file_owner, ColdName(1, 1, 1), Path("/cold")
+OWNER, NAME, PATH = Identity("test", 1).file_owner, ColdFileName(1, 1, 1), Path("/cold")
 ENTRIES, SIZE = 50_001, 5_000_100
 
 
@@ -36,7 +36,7 @@ def test_index_lookups_use_little_memory() -> None:
     assert sum(trace.size for trace in held.traces) < ENTRIES
     for file in (cold, loaded):
         for n in (0, 1_023, 1_024, 30_000, ENTRIES - 1):
-            assert span_of(file, 10 + 3 * n) == (PATH, 100 * n, 100 * n + 100)
+            assert entry_byte_range(file, 10 + 3 * n) == (PATH, 100 * n, 100 * n + 100)
             assert file.position_of(11 + 3 * n) is None
         file.truncate_from(6_010)
         assert (file.next_index, file.position_of(6_007), file.position_of(6_010)) == (6_008, 1_999, None)

@@ -107,7 +107,7 @@ def _list_backups(repository: Repository, _: Namespace) -> CommandResult:
     data: list[Any] = []
     rows = [("BACKUP", "CLUSTER", "CLUSTER UID", "MEMBER", "SIZE", "STATE")]
     listed = repository.backups()
-    marks = {uid: repository.marks(uid) for uid in history.by_cluster_uid(listed)}
+    marks = {uid: repository.marks(uid) for uid in history.group_by_cluster_uid(listed)}
     for each in listed:
         own = marks[each.cluster_uid]
         if found := each.manifest:
@@ -132,7 +132,7 @@ def _verify(repository: Repository, arguments: Namespace) -> CommandResult:
     elif not (listed := history.backups_of_cluster(listed, source)):
         raise BackupError(f"there is no backup{source and f' of {source}'} in {where}")
     data, lines = [], []
-    for uid, backups in history.by_cluster_uid(listed).items():
+    for uid, backups in history.group_by_cluster_uid(listed).items():
         verifier = Verifier(repository, repository.marks(uid), _ProgressPrinter(), _print_notice)
         for each in backups:
             try:
@@ -170,7 +170,7 @@ def _prune(repository: Repository, arguments: Namespace) -> CommandResult:
         raise BackupError(
             f"nothing was deleted, because the cluster of backup {unknown.id} is unknown: {unknown.problem}"
         )
-    uids |= repository.uids_with_chunks() - history.by_cluster_uid(everything).keys()
+    uids |= repository.uids_with_chunks() - history.group_by_cluster_uid(everything).keys()
     results, policy = [], _read_retention_policy(arguments)
     for uid in sorted(uids):
         pruning = Pruning(repository, uid, _print_notice)
@@ -183,10 +183,10 @@ def _prune(repository: Repository, arguments: Namespace) -> CommandResult:
 
 def _delete(repository: Repository, arguments: Namespace) -> CommandResult:
     listed, chosen = repository.backups(), []
-    groups = history.by_cluster_uid(listed)
+    groups = history.group_by_cluster_uid(listed)
     for name in arguments.backups:
         chosen += groups.get(name) or [history.find_by_id(listed, name, repository.store.location)]
-    groups = history.by_cluster_uid(list(dict.fromkeys(chosen)))
+    groups = history.group_by_cluster_uid(list(dict.fromkeys(chosen)))
     prunings = {uid: Pruning(repository, uid, _print_notice) for uid in groups}
     if pinned := [each.id for each in chosen if prunings[each.cluster_uid].marks.has(each.id, "pinned")]:
         raise BackupError(
@@ -253,7 +253,7 @@ def _restore(repository: Repository, arguments: Namespace) -> CommandResult:
     except ConfigError as error:
         raise UsageError("; ".join(error.problems)) from error
     member = restoration.loaded.settings.member
-    if arguments.skip_if_restored and (earlier := restoration.earlier_result()):
+    if arguments.skip_if_restored and (earlier := restoration.read_completed_restore_result()):
         return CommandResult(earlier, f"{member.data_dir} was restored before; nothing was changed")
     manifest = _choose_for_restore(repository, arguments, member.cluster_id)
     result = restoration.run(repository, manifest, _ProgressPrinter())

@@ -142,7 +142,7 @@ def _describe_recovery_options(outlook: "SurvivorComparison") -> str:
 
 
 def _describe_damage(outlook: "SurvivorComparison") -> list[str]:
-    joined = outlook.joined_log
+    joined = outlook.merged_log
     lines = [
         "",
         f"If member {outlook.best.member} becomes the only member, with the intact entries of all directories:",

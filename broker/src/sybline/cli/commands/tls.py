@@ -78,11 +78,11 @@ def run(arguments: argparse.Namespace) -> int:
     """Create the files that are missing or outdated, and list them."""
     from sybline.clock import SystemClock
     from sybline.tls.files import TlsFileError
-    from sybline.tls.issuing import IssuePlan, Issuer
+    from sybline.tls.issuing import CertificateSetSpec, Issuer
     from sybline.tls.peers import peer_identity
 
     issuer = Issuer(SystemClock(), force=arguments.force)
-    plan = IssuePlan(
+    plan = CertificateSetSpec(
         directory=arguments.directory,
         members=arguments.members,
         hosts=arguments.hosts,

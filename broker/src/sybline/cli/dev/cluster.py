@@ -188,10 +188,10 @@ def _tls_path(options: DevOptions) -> Path:
 
 def _issue_certificates(options: DevOptions) -> None:
     from sybline.tls.files import TlsFileError
-    from sybline.tls.issuing import IssuePlan, Issuer
+    from sybline.tls.issuing import CertificateSetSpec, Issuer
     from sybline.tls.peers import peer_identity
 
-    plan = IssuePlan(
+    plan = CertificateSetSpec(
         directory=_tls_path(options),
         members=options.members,
         hosts=HOSTS,

@@ -19,14 +19,14 @@ from sybline.membership.configuration import ChangeReason, ChangeRejected, Confi
 from sybline.replication.calls.leader_route import LeaderRoute, PeerSender, send_message
 from sybline.replication.calls.leader_transfer import LeaderTransfer
 from sybline.replication.interface import Membership
-from sybline.replication.raft.messages import BadFrame, LeaderCall, LeaderResponse
+from sybline.replication.raft.messages import BadFrame, ClusterAdminRequest, ClusterAdminResponse
 from sybline.replication.raft.node import RaftNode
 from sybline.util.fail_stop import FailStopEdge
 
 T = TypeVar("T")
 
 
-class ChangeCall(Struct, frozen=True, tag="change"):
+class MembershipChangeRequest(Struct, frozen=True, tag="change"):
     """Requests a membership change."""
 
     change: MemberChange
@@ -34,30 +34,30 @@ class ChangeCall(Struct, frozen=True, tag="change"):
     force: bool
 
 
-class ViewCall(Struct, frozen=True, tag="view"):
+class MembershipViewRequest(Struct, frozen=True, tag="view"):
     """Requests the leader's view of the members, after a quorum has confirmed its leadership."""
 
 
-class TransferCall(Struct, frozen=True, tag="transfer"):
+class LeaderTransferRequest(Struct, frozen=True, tag="transfer"):
     """Requests a leadership transfer to `target`, or to the most up-to-date voter."""
 
     target: int | None
 
 
-class ChangeMade(Struct, frozen=True, tag="made"):
+class ChangeCommitted(Struct, frozen=True, tag="made"):
     """The change is committed."""
 
     configuration: Configuration
 
 
-class ChangeNotMade(Struct, frozen=True, tag="refused"):
+class ChangeNotAppended(Struct, frozen=True, tag="refused"):
     """The change was definitely not appended."""
 
     reason: ChangeReason
     text: str
 
 
-class ChangeUnknown(Struct, frozen=True, tag="unknown"):
+class ChangeOutcomeUnknown(Struct, frozen=True, tag="unknown"):
     """The change was appended, but then this member lost its leadership."""
 
 
@@ -77,8 +77,10 @@ class TransferBegun(Struct, frozen=True, tag="transfer"):
     begun: bool
 
 
-AnyCall: TypeAlias = ChangeCall | ViewCall | TransferCall
-AnyResponse: TypeAlias = ChangeMade | ChangeNotMade | ChangeUnknown | NotLeading | LeaderView | TransferBegun
+AnyCall: TypeAlias = MembershipChangeRequest | MembershipViewRequest | LeaderTransferRequest
+AnyResponse: TypeAlias = (
+    ChangeCommitted | ChangeNotAppended | ChangeOutcomeUnknown | NotLeading | LeaderView | TransferBegun
+)
 Respond: TypeAlias = Callable[[AnyResponse], None]
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -90,7 +92,7 @@ class CallLost(Exception):
     """No response will arrive. The leader may have received the request."""
 
 
-class LeaderCalls:
+class AdminRequestTracker:
     """Tracks the administrative requests between this member and its peers."""
 
     def __init__(self, *, wire: PeerSender, first_request: int) -> None:
@@ -106,13 +108,13 @@ class LeaderCalls:
         self._next_request += 1
         response: asyncio.Future[AnyResponse] = asyncio.get_running_loop().create_future()
         self._waiting[request] = (peer, response)
-        if not send_message(self._wire, peer, LeaderCall(request, _encode(call))):
+        if not send_message(self._wire, peer, ClusterAdminRequest(request, _encode(call))):
             del self._waiting[request]
             return None
         response.add_done_callback(lambda _: self._waiting.pop(request, None))
         return response
 
-    def accept_request(self, peer: int, message: LeaderCall) -> "tuple[AnyCall, Respond] | None":
+    def accept_request(self, peer: int, message: ClusterAdminRequest) -> "tuple[AnyCall, Respond] | None":
         """Return a peer's request and the function that responds, or None if the peer has too many open requests.
 
         Raises:
@@ -121,12 +123,12 @@ class LeaderCalls:
         call = _decode(_calls, message.body)
         respond = partial(self._respond, peer, message.request)
         if self._open_requests[peer] >= limits.LEADER_CALLS_PER_PEER_MAX:
-            send_message(self._wire, peer, LeaderResponse(message.request, _encode(NotLeading())))
+            send_message(self._wire, peer, ClusterAdminResponse(message.request, _encode(NotLeading())))
             return None
         self._open_requests[peer] += 1
         return call, respond
 
-    def on_response(self, peer: int, message: LeaderResponse) -> None:
+    def on_response(self, peer: int, message: ClusterAdminResponse) -> None:
         """Pass a response to the caller that waits for it.
 
         Raises:
@@ -151,7 +153,7 @@ class LeaderCalls:
 
     def _respond(self, peer: int, request: int, response: AnyResponse) -> None:
         self._open_requests[peer] -= 1
-        send_message(self._wire, peer, LeaderResponse(request, _encode(response)))
+        send_message(self._wire, peer, ClusterAdminResponse(request, _encode(response)))
 
 
 def _decode(decoder: "msgspec.msgpack.Decoder[T]", body: bytes) -> T:
@@ -174,7 +176,7 @@ class Administration:
         route: LeaderRoute,
         transfer: LeaderTransfer,
         membership: Callable[[], Membership],
-        calls: LeaderCalls,
+        calls: AdminRequestTracker,
         edge: FailStopEdge,
         wake: Callable[[], None],
         transfer_timeout_s: float,
@@ -196,27 +198,27 @@ class Administration:
     def serve(self, call: AnyCall, respond: Respond) -> None:
         """Handle a request as the leader. Call this inside `FailStopEdge`, so that an error stops the member."""
         match call:
-            case ChangeCall():
+            case MembershipChangeRequest():
                 self._handle_membership_change(call, respond)
-            case ViewCall():
+            case MembershipViewRequest():
                 self._node.read_index(
                     lambda index: respond(NotLeading() if index is None else LeaderView(self._membership()))
                 )
-            case TransferCall():
+            case LeaderTransferRequest():
                 if self._route.leader == self._node.member:
                     respond(TransferBegun(self._transfer.begin(call.target)))
                 else:
                     respond(NotLeading())
         self._wake()
 
-    def _handle_membership_change(self, call: ChangeCall, respond: Respond) -> None:
+    def _handle_membership_change(self, call: MembershipChangeRequest, respond: Respond) -> None:
         def done(configuration: Configuration | None) -> None:
-            respond(ChangeUnknown() if configuration is None else ChangeMade(configuration))
+            respond(ChangeOutcomeUnknown() if configuration is None else ChangeCommitted(configuration))
 
         try:
             self._node.change_members(call.change, expected_version=call.expected_version, force=call.force, done=done)
         except ChangeRejected as error:
-            respond(ChangeNotMade(error.reason, error.text))
+            respond(ChangeNotAppended(error.reason, error.text))
         except NoLeader:
             respond(NotLeading())
 
@@ -229,18 +231,18 @@ class Administration:
         if isinstance(change, Remove) and await self._wait_for_leader(ends_s) == change.id:
             # If no other member takes over, the old leader rejects the change and says why.
             await self.transfer(target=None, deadline_s=max(0.0, ends_s - self._now_s()) / 2)
-        response = await self._call_leader(ChangeCall(change, expected_version, force), ends_s)
+        response = await self._call_leader(MembershipChangeRequest(change, expected_version, force), ends_s)
         match response:
-            case ChangeMade():
+            case ChangeCommitted():
                 return response.configuration
-            case ChangeNotMade():
+            case ChangeNotAppended():
                 raise ChangeRejected(response.reason, response.text)
         raise OutcomeUnknown("the leader stepped down before the change was committed")
 
     async def fetch_leader_view(self, *, deadline_s: float) -> Membership:
         """Return the leader's view; see `ReplicatedLog.ask_leader_membership`."""
         asked_s = self._now_s()
-        response = await self._call_leader(ViewCall(), asked_s + deadline_s)
+        response = await self._call_leader(MembershipViewRequest(), asked_s + deadline_s)
         assert isinstance(response, LeaderView)
         view = response.membership
         age_s = view.view_age_s + self._now_s() - asked_s  # an upper bound, because the response took time
@@ -267,7 +269,7 @@ class Administration:
 
     async def _begin_transfer(self, leader: int, target: int | None, ends_s: float) -> bool:
         """Ask the leader to start a transfer. Return False if no other member can become the leader."""
-        response = await self._call_leader_once(leader, TransferCall(target), ends_s)
+        response = await self._call_leader_once(leader, LeaderTransferRequest(target), ends_s)
         return not (isinstance(response, TransferBegun) and not response.begun)
 
     # --- the route to the leader ---
@@ -283,7 +285,7 @@ class Administration:
             response = await self._call_leader_once(leader, call, ends_s)
             if response is not None and not isinstance(response, NotLeading):
                 return response
-            if response is None and isinstance(call, ChangeCall):
+            if response is None and isinstance(call, MembershipChangeRequest):
                 raise OutcomeUnknown("the leader did not respond to the membership change")
             await asyncio.sleep(min(RETRY_S, max(0.0, ends_s - self._now_s())))
 

@@ -148,7 +148,7 @@ def compact_payload(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | 
     return payload[: _HEADER.size] + _encoder.encode(without_trailing_defaults(kept))
 
 
-def find_removed_ranges(payload: bytes, live: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
+def find_messages_removed_by_compaction(payload: bytes, live: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
     """Return the (first, count) message ranges in `live` that compaction has removed from a payload."""
     command = messages_of(decode_command(payload))
     gaps, end = [], 0

@@ -60,7 +60,7 @@ class LeaderCommands:
         self._tolerance_ms = _ROUNDING_MS
         self._has_warned = False
 
-    def propose_due(self, now_s: float) -> None:
+    def propose_due_commands(self, now_s: float) -> None:
         """Propose the commands that are due. A ready leader calls this to check for timeouts and upgrades."""
         self.correct_clock()
         if self.ticks.is_due(now_s, self._log_time.now_ms()):

@@ -13,7 +13,7 @@ from sybline.replication.calls.codec import (
     compact_payload,
     decode_command,
     decode_header,
-    find_removed_ranges,
+    find_messages_removed_by_compaction,
 )
 from sybline.replication.counters import Counters
 from sybline.replication.interface import BodyRuns, ReplicatedState
@@ -40,7 +40,7 @@ def _stop_on_unknown_format() -> Iterator[None]:
         raise FailStop(f"the checkpoint cannot be read by this version: {error}") from error
 
 
-def check_stored_state(root: bytes) -> None:
+def check_checkpoint_format(root: bytes) -> None:
     """Check that this release can read a checkpoint, given its root record.
 
     Raises:
@@ -50,7 +50,7 @@ def check_stored_state(root: bytes) -> None:
         check_readable(root)
 
 
-def load_stored_state(saved: SavedState) -> None:
+def verify_checkpoint_loads(saved: SavedState) -> None:
     """Load a checkpoint into a throwaway state machine, to verify the pages that startup will read.
 
     Raises:
@@ -170,8 +170,8 @@ class MachineState(ReplicatedState):
         """Return an entry's payload with only the message ranges in `live`; see `codec.compact_payload`."""
         return compact_payload(payload, live)
 
-    def find_removed_ranges(self, payload: bytes, live: BodyRuns) -> BodyRuns:
-        return find_removed_ranges(payload, live)
+    def find_messages_removed_by_compaction(self, payload: bytes, live: BodyRuns) -> BodyRuns:
+        return find_messages_removed_by_compaction(payload, live)
 
     def invalidate_saved_pages(self, *, but: Container[int]) -> None:
         self._stored_pages = but

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from functools import partial
 
 from sybline import limits
-from sybline.replication.calls.administration import Administration, LeaderCalls
+from sybline.replication.calls.administration import Administration, AdminRequestTracker
 from sybline.replication.calls.codec import UnknownFormat
 from sybline.replication.calls.leader_route import (
     LeaderRoute,
@@ -28,12 +28,12 @@ from sybline.replication.raft.messages import (
     AppendReply,
     BadFrame,
     ClockReport,
+    ClusterAdminRequest,
+    ClusterAdminResponse,
     DigestReport,
     DigestRequest,
     FlushRequest,
     HeadroomReport,
-    LeaderCall,
-    LeaderResponse,
     Message,
     Propose,
     ProposeRejected,
@@ -50,7 +50,7 @@ def _read_alarms(report: AlarmReport) -> frozenset[Resource]:
     return frozenset(resource for resource, is_short in reported if is_short)
 
 
-class PeerCalls:
+class PeerDispatcher:
     """Receives everything that peers send (`transport.Receiver`)."""
 
     def __init__(  # noqa: PLR0913 - each kind of message goes to another of these
@@ -64,7 +64,7 @@ class PeerCalls:
         reads: Reads,
         pressure: ClusterAlarms,
         peer_clocks: PeerClocks,
-        leader_calls: LeaderCalls,
+        leader_calls: AdminRequestTracker,
         administration: Administration,
         edge: FailStopEdge,
         wake: Callable[[], None],
@@ -99,8 +99,8 @@ class PeerCalls:
             self._route_moved = False
             self._route.drop_pending_commands()
             is_open = self._route.is_open
-            self._proposals.route_changed(is_open=is_open)
-            self._reads.route_changed(is_open=is_open)
+            self._proposals.on_leader_route_changed(is_open=is_open)
+            self._reads.on_leader_route_changed(is_open=is_open)
         if now_s >= self._proposals.next_event_s or now_s >= self._reads.next_event_s:
             self._proposals.poll(now_s)
             self._reads.poll(now_s)
@@ -160,7 +160,7 @@ class PeerCalls:
             case Append() | AppendReply():  # the most frequent by far
                 return self._node.receive(peer, message)
             case Propose():
-                self._node.on_caller_waiting(peer)
+                self._node.on_follower_awaiting_commit(peer)
                 self._intake.on_forwarded(peer, message.payload)
                 return not self._node.is_lingering
             case FlushRequest():
@@ -172,11 +172,11 @@ class PeerCalls:
                 self._confirm_peer_read(peer, message)
             case ReadIndexReply():
                 self._reads.on_response(message.request, message.index or None, message.response)
-            case LeaderCall():
+            case ClusterAdminRequest():
                 asked = self._leader_calls.accept_request(peer, message)
                 if asked is not None:
                     self._administration.serve(*asked)
-            case LeaderResponse():
+            case ClusterAdminResponse():
                 self._leader_calls.on_response(peer, message)
                 return False
             case AlarmReport():

@@ -143,7 +143,7 @@ class Proposals:
         if self._route_open:
             self._submit(sequence, waiter)
         else:
-            waiter.retry_s = None  # `route_changed` submits it
+            waiter.retry_s = None  # `on_leader_route_changed` submits it
         self._schedule_poll(waiter)
         return sequence
 
@@ -168,7 +168,7 @@ class Proposals:
         for sequence, reply in replies_of(self.origin).items():
             self.on_applied(sequence, reply)
 
-    def route_changed(self, *, is_open: bool) -> None:
+    def on_leader_route_changed(self, *, is_open: bool) -> None:
         """Resubmit all commands without a reply, because the leader or the connection to it changed."""
         self._route_open = is_open
         for sequence, waiter in list(self._waiters.items()):

@@ -133,7 +133,7 @@ class Reads:
             for number, request in list(self._requests.items()):
                 self._resolve_if_applied(number, request, index)
 
-    def route_changed(self, *, is_open: bool) -> None:
+    def on_leader_route_changed(self, *, is_open: bool) -> None:
         """Retry the requests without a response, because the leader or the connection to it changed."""
         self._route_open = is_open
         self._collecting = None

@@ -3,7 +3,7 @@
 import contextlib
 from pathlib import Path
 
-from sybline.replication.body_check import count_messages, find_missing_bodies, list_cold_body_slices
+from sybline.replication.body_check import count_messages, find_missing_bodies, list_cold_body_batches
 from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.counters import Counters
 from sybline.state_machine.machine import StateMachine
@@ -38,7 +38,7 @@ def check_stored_bodies(
         if pages := state.missing_pages(saved.pages):
             reason = f"the index pages for {sum(each.messages for each in pages):,} stream messages are missing"
             raise CorruptData(path, 0, reason, REPAIR_ADVICE)
-        for part in list_cold_body_slices(state, tier, range(1, recovered.index.first)):
+        for part in list_cold_body_batches(state, tier, range(1, recovered.index.first)):
             if missing := find_missing_bodies(state, part, reader if reads_entries else None):
                 first, last, messages = first or min(missing), max(missing), messages + count_messages(missing)
     if messages:

@@ -33,7 +33,7 @@ class PeerSecurity(Protocol):
     def client_context(self) -> ssl.SSLContext:
         """Return the context for dialling a member. It checks the host name."""
 
-    def refusal(self, certificate: Mapping[str, Any] | None) -> str:
+    def rejection_reason(self, certificate: Mapping[str, Any] | None) -> str:
         """Return why a valid certificate does not belong to a member, or "" if it does."""
 
 
@@ -82,7 +82,7 @@ class PeerConnection(asyncio.BufferedProtocol):
         self.peer: int | None = None  # set by the handshake
         self.closed = asyncio.Event()
         self._is_aborted = False
-        self._received_something = True  # since the last call of `count_silent_checks`
+        self._received_something = True  # since the last call of `count_idle_keepalive_checks`
         self._silent_checks = 0
 
     @property
@@ -121,7 +121,7 @@ class PeerConnection(asyncio.BufferedProtocol):
                     break
                 transport.write(part)
 
-    def count_silent_checks(self) -> int:
+    def count_idle_keepalive_checks(self) -> int:
         """Record a keepalive check, and return the number of consecutive checks with no data received."""
         self._silent_checks = 0 if self._received_something else self._silent_checks + 1
         self._received_something = False
@@ -185,7 +185,7 @@ class PeerConnection(asyncio.BufferedProtocol):
             if not 1 <= length <= self._frame_bytes_max:
                 raise BadFrame(f"invalid frame length: {length} bytes, expected 1 to {self._frame_bytes_max}")
             if unread < _LENGTH.size + length:
-                self._make_room(_LENGTH.size + length)
+                self._ensure_buffer_capacity(_LENGTH.size + length)
                 return
             at = self._start + _LENGTH.size
             self._start = at + length
@@ -210,7 +210,7 @@ class PeerConnection(asyncio.BufferedProtocol):
         if self.peer is not None and len(self._buffer) != RECEIVE_BUFFER_BYTES:
             self._reallocate_buffer(RECEIVE_BUFFER_BYTES)
 
-    def _make_room(self, frame_bytes: int) -> None:
+    def _ensure_buffer_capacity(self, frame_bytes: int) -> None:
         if self._start + frame_bytes > len(self._buffer):
             self._compact_buffer(max(frame_bytes, len(self._buffer)))
 
@@ -234,7 +234,7 @@ class PeerConnection(asyncio.BufferedProtocol):
     def _check_certificate(self, transport: asyncio.Transport) -> None:
         if self._security is None:
             return
-        reason = self._security.refusal(transport.get_extra_info("peercert"))
+        reason = self._security.rejection_reason(transport.get_extra_info("peercert"))
         if reason:
             raise HandshakeRejected(reason)
 

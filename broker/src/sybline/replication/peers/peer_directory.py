@@ -79,7 +79,7 @@ class PeerDirectory:
             own=self.introduction(),
             configuration=self._configuration,
             committed_version=node.committed_version,
-            known=self._known_members.keys() | node.leaving,
+            known=self._known_members.keys() | node.removed_members_to_notify,
             is_authenticated=self._is_authenticated,
             state_version=self._state_version(),
         )
@@ -109,7 +109,7 @@ class PeerDirectory:
         node, ids = self._node, self._configuration.ids
         own = ids.index(node.member) if node.member in ids else math.inf
         known = self._known_members
-        links = {peer: Link(self._addresses_of(peer, known), dials=True) for peer in node.leaving}
+        links = {peer: Link(self._addresses_of(peer, known), dials=True) for peer in node.removed_members_to_notify}
         for peer in known.keys() - {node.member}:
             position = ids.index(peer) if peer in ids else math.inf
             links[peer] = Link(self._addresses_of(peer, known), dials=own < position)

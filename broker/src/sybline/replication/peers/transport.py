@@ -62,7 +62,7 @@ OPENINGS_MAX = 64  # limit on connections that are not authenticated yet
 
 
 class Receiver(Protocol):
-    """Receives all incoming frames (`PeerCalls`). It is called on the loop, but never inside `send` or `flush`."""
+    """Receives all incoming frames (`PeerDispatcher`). It is called on the loop, but never inside `send` or `flush`."""
 
     def connected(self, peer: int) -> None: ...
 
@@ -450,6 +450,6 @@ class PeerTransport:
             await asyncio.sleep(CHECK_INTERVAL_S)
             for peer, connection in list(self._live.items()):
                 self.send(peer, KEEPALIVE_KIND, b"")
-                if connection.count_silent_checks() > SILENT_CHECKS_MAX:
+                if connection.count_idle_keepalive_checks() > SILENT_CHECKS_MAX:
                     log.warning("peer_silent", peer=peer, checks=SILENT_CHECKS_MAX)
                     connection.abort()

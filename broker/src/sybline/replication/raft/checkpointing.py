@@ -113,8 +113,10 @@ class Checkpointing:
         """Return the oldest index to retain for lagging followers, or None if only normal retention applies."""
         journal = self._core.journal
         floor = journal.first_index_to_retain(index)
-        lagging = (each for each in self._replicator.progress.values() if journal.first <= each.first_needed < floor)
-        return min((each.first_needed for each in lagging if self._may_retain_log_for(each)), default=None)
+        lagging = (
+            each for each in self._replicator.progress.values() if journal.first <= each.first_needed_index < floor
+        )
+        return min((each.first_needed_index for each in lagging if self._may_retain_log_for(each)), default=None)
 
     def _may_retain_log_for(self, follower: Progress) -> bool:
         """Return whether to retain log entries for a lagging follower.
@@ -122,7 +124,7 @@ class Checkpointing:
         The retained entries must be smaller than the remaining free disk space above the low watermark.
         """
         journal, now_s = self._core.journal, self._core.now_s()
-        size = journal.log_bytes - journal.bytes_before(follower.first_needed)
+        size = journal.log_bytes - journal.bytes_before(follower.first_needed_index)
         allowed = journal.bytes_total - size  # beyond this, even a full snapshot is smaller
         if follower.heard_age_s(now_s) >= limits.FED_HEARD_S_MAX or now_s < follower.paused_until_s:
             allowed = min(allowed, limits.ABSENT_LOG_BYTES_MAX)
@@ -160,7 +162,7 @@ class Checkpointing:
                 job.collect()
                 self._write_slice(job)
 
-        self._core.start_file_work(lambda: self._core.journal.run_checkpoint(job), done)
+        self._core.run_in_file_thread(lambda: self._core.journal.run_checkpoint(job), done)
 
     def _finish_checkpoint(self, job: CheckpointJob) -> None:
         self._job = None

@@ -98,7 +98,8 @@ class RaftCore(SyncObjAdapter):
         self.voting_peers: tuple[int, ...] = ()
         self.others: tuple[int, ...] = ()
         self._apply_configuration()
-        self.wants_snapshot = False  # from `RaftNode.demand_snapshot` until a full snapshot has replaced all files
+        # True from `RaftNode.request_full_snapshot` until a full snapshot has replaced all files.
+        self.wants_snapshot = False
         self.is_state_diverged = False  # it wants one because its state differs from the majority's
         self._sync_thread = sync_thread
         self._file_thread = file_thread
@@ -245,7 +246,7 @@ class RaftCore(SyncObjAdapter):
 
     def _record_vote_write_latency(self, taken_s: float) -> None:
         """Adjust the election timeout to the vote write latency: the lower of the last two, to ignore outliers."""
-        self.disk_allowance_s = self.timing.allowance_s(min(taken_s, self._vote_write_s))
+        self.disk_allowance_s = self.timing.election_extension_s(min(taken_s, self._vote_write_s))
         self._vote_write_s = taken_s
 
     def flush(self, *, probe: bool = False) -> None:
@@ -293,7 +294,7 @@ class RaftCore(SyncObjAdapter):
         for peer, message in messages:
             self.post(peer, message)
 
-    def start_file_work(self, run: Callable[[], None], done: Callable[[], None]) -> None:
+    def run_in_file_thread(self, run: Callable[[], None], done: Callable[[], None]) -> None:
         """Call run() in the file thread, then done() on the loop. A storage error in run() stops the member."""
 
         def guarded() -> None:

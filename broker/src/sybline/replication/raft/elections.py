@@ -116,7 +116,7 @@ class Elections:
         committed = core.configurations.at(core.commit_index)
         if committed.cluster_uid and committed.get(core.member) is not None:
             core.store_cluster_uid(committed.cluster_uid)
-            self._extend_for_slow_disk()
+            self._extend_deadline_for_slow_disk()
 
     # --- timers ---
     def _reset_election_deadline(self, now_s: float) -> None:
@@ -130,13 +130,13 @@ class Elections:
         else:
             self._reset_election_deadline(now_s)
 
-    def _extend_for_slow_disk(self) -> None:
+    def _extend_deadline_for_slow_disk(self) -> None:
         """Extend the election deadline, so that the other members have time to persist their votes.
 
         Otherwise slow disks elect no leader: each campaign would be cut off by the next one while votes are written.
         """
-        allowance_s = self._core.rng.uniform(1, 2) * self._core.disk_allowance_s
-        self.deadline_s = max(self.deadline_s, self._core.now_s() + allowance_s)
+        extension_s = self._core.rng.uniform(1, 2) * self._core.disk_allowance_s
+        self.deadline_s = max(self.deadline_s, self._core.now_s() + extension_s)
 
     @property
     def leader_heard_age_s(self) -> float:
@@ -218,7 +218,7 @@ class Elections:
         core.set_leader(None)
         core.store_term(self._next_term(), core.member)
         self._schedule_next_campaign(core.now_s())
-        self._extend_for_slow_disk()
+        self._extend_deadline_for_slow_disk()
         core.set_role(CANDIDATE)
         self._votes = {core.member}
         last, last_term = core.last_entry()
@@ -282,7 +282,7 @@ class Elections:
             if core.voted_for is None:
                 core.store_term(core.term, peer)
             self._reset_election_deadline(core.now_s())
-            self._extend_for_slow_disk()
+            self._extend_deadline_for_slow_disk()
         core.post(peer, VoteReply(core.term, granted))
 
     def on_vote_reply(self, peer: int, message: VoteReply, now_s: float) -> None:

@@ -16,8 +16,8 @@ from sybline.replication.raft.messages import (
     COMMIT_NOTICE_CAN_WAIT,
     Append,
     AppendReply,
-    BaseReply,
-    BaseRequest,
+    SnapshotBaseReply,
+    SnapshotBaseRequest,
     SnapshotChunk,
     SnapshotReply,
 )
@@ -141,7 +141,7 @@ class Follower:
         return ()
 
     # --- snapshots ---
-    def on_base_request(self, peer: int, message: BaseRequest, now_s: float) -> None:
+    def on_snapshot_base_request(self, peer: int, message: SnapshotBaseRequest, now_s: float) -> None:
         """Report the entry on which the leader may base an incremental snapshot."""
         if message.term < self._core.term:
             self._reject_old_term(peer, message.round)
@@ -154,7 +154,7 @@ class Follower:
         core, journal = self._core, self._core.journal
         base = EntryId(journal.term(journal.committed), journal.committed)
         term, index = NO_ENTRY if base == self._failed_base or core.wants_snapshot else base
-        core.send_when_synced(peer, BaseReply(core.term, term, index, round_))
+        core.send_when_synced(peer, SnapshotBaseReply(core.term, term, index, round_))
 
     def on_chunk(self, peer: int, message: SnapshotChunk, now_s: float) -> ReceivedSnapshot | None:
         """Store a snapshot chunk. Return the snapshot once complete; verify it, then call `finish_snapshot_install`."""
@@ -279,8 +279,8 @@ class Follower:
                 return 0
             if installation.base != NO_ENTRY and self._core.journal.is_full:  # the switch would free no segment
                 raise OSError(errno.ENOSPC, "there is not enough disk space for the log after an incremental snapshot")
-            if (work := installation.next_work()) is not None:
-                self._core.start_file_work(work.run, work.done)
+            if (work := installation.next_sync_and_verify_job()) is not None:
+                self._core.run_in_file_thread(work.run, work.done)
         return installation.received
 
     def _install_snapshot(self, installation: Installation) -> bool:

@@ -71,7 +71,7 @@ class GroupCommit:
             self._arrived_in_flight += 1
         if is_urgent:
             self.end_linger()
-        elif self.is_lingering and not self._expects_more(in_flight):
+        elif self.is_lingering and not self._expects_more_proposals(in_flight):
             self.is_lingering = False  # all expected callers have proposed
 
     def end_linger(self) -> None:
@@ -79,12 +79,12 @@ class GroupCommit:
         if self.waiting:
             self.is_lingering, self.is_urgent, self._ends_s = False, True, -math.inf
 
-    def _expects_more(self, in_flight: int) -> bool:
+    def _expects_more_proposals(self, in_flight: int) -> bool:
         return in_flight > 0 or self.waiting < self._expected
 
     def should_linger(self, now_s: float, *, in_flight: int) -> bool:
         """Return whether the pending proposals should wait for more, instead of being flushed now."""
-        self.is_lingering = self.waiting > 0 and now_s < self._ends_s and self._expects_more(in_flight)
+        self.is_lingering = self.waiting > 0 and now_s < self._ends_s and self._expects_more_proposals(in_flight)
         if self.is_lingering and now_s >= self._check_s:
             worked_s = self._work_s()
             is_busy = 2 * (worked_s - self._worked_s) >= now_s - self._checked_s

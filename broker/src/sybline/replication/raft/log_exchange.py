@@ -42,7 +42,7 @@ class LogExchange:
         self.received_bytes = 0
 
     # --- reports ---
-    def own_report(self, *, wants_reply: bool = False) -> LogReport:
+    def build_log_report(self, *, wants_reply: bool = False) -> LogReport:
         core, journal = self._core, self._core.journal
         return LogReport(
             term=core.term,
@@ -58,7 +58,7 @@ class LogExchange:
     def on_report(self, peer: int, report: LogReport, now_s: float) -> None:
         self.reports[peer], self._expires_s[peer] = report, now_s + self._timeout_s
         if report.wants_reply:
-            self._core.post(peer, self.own_report())
+            self._core.post(peer, self.build_log_report())
 
     def forget_report(self, peer: int) -> None:
         """Discard a peer's log report."""
@@ -92,7 +92,7 @@ class LogExchange:
         entries = self._read_entries(request.wanted)
         self._core.post(peer, EntriesReply(self._core.term, entries))
         if not entries:
-            self._core.post(peer, self.own_report())
+            self._core.post(peer, self.build_log_report())
 
     def _read_entries(self, wanted: EntryRun) -> tuple[Entry, ...]:
         """Return the first entries of a range, as many as fit into one message."""

@@ -17,12 +17,12 @@ from sybline.replication.raft.elections import Elections
 from sybline.replication.raft.log_exchange import LogExchange
 from sybline.replication.raft.messages import (
     Append,
-    BaseRequest,
     EntriesReply,
     EntriesRequest,
     LogReport,
     RaftMessage,
     RecoveryMessage,
+    SnapshotBaseRequest,
     SnapshotChunk,
 )
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
@@ -90,9 +90,9 @@ class LogRecovery:
 
     def should_ignore_leader(self, leader: int, message: RaftMessage, now_s: float) -> bool:
         """Return whether to ignore a leader's message, so that intact local entries are salvaged instead of resent."""
-        if not isinstance(message, Append | BaseRequest | SnapshotChunk) or self._elections.has_recent_leader_contact(
-            now_s
-        ):
+        if not isinstance(
+            message, Append | SnapshotBaseRequest | SnapshotChunk
+        ) or self._elections.has_recent_leader_contact(now_s):
             return False
         awaits_report = self._supports_reports(leader) and leader not in self.exchange.reports
         return awaits_report or self.exchange.next_range_to_fetch(now_s) is not None
@@ -103,14 +103,14 @@ class LogRecovery:
         is_news = core.is_configuration_committed and configuration.version > self._saved.version
         if is_news and self._salvage.is_enabled:
             self._saved = configuration
-            core.start_file_work(lambda: self._salvage.save_peers(configuration), lambda: None)
+            core.run_in_file_thread(lambda: self._salvage.save_peers(configuration), lambda: None)
 
     # --- steps ---
     def step(self, now_s: float) -> None:
         """Run the next recovery step. Call this once `due_s` is reached."""
         self.exchange.expire(now_s)
         if self._elections.floor != NO_ENTRY:
-            self._lower_floor_if_all_reported()
+            self._relax_vote_restriction_if_all_reported()
             self._recover_to_vote_floor(now_s)
         elif not self.exchange.reports:  # no peer is recovering either
             self.exchange.retry_unreadable()
@@ -130,10 +130,10 @@ class LogRecovery:
         if now_s >= self._report_due_s:
             self._report_due_s = now_s + core.timing.election_s
             for peer in filter(self._supports_reports, sorted(self._connected)):
-                core.post(peer, self.exchange.own_report(wants_reply=True))
+                core.post(peer, self.exchange.build_log_report(wants_reply=True))
         if self.is_recovering and now_s >= self._warning_due_s:
             self._warning_due_s = now_s + WARNING_INTERVAL_S
-            log.warning("log_recovery_waiting", last_index=journal.last, waits_for=self.waits_for)
+            log.warning("log_recovery_waiting", last_index=journal.last, waits_for=self.wait_reason)
             self._force_election_if_leader_cannot_report()
 
     def _force_election_if_leader_cannot_report(self) -> None:
@@ -164,12 +164,15 @@ class LogRecovery:
 
     def _best_reported_log_end(self) -> EntryId | None:
         """Return the last entry of the most up-to-date recoverable log, or None if it might lack committed entries."""
-        reports, runs = [self.exchange.own_report(), *self.exchange.reports.values()], self.exchange.all_entry_ranges()
+        reports, runs = (
+            [self.exchange.build_log_report(), *self.exchange.reports.values()],
+            self.exchange.all_entry_ranges(),
+        )
         best = max(most_up_to_date_log(report.base, runs)[-1].end for report in reports)
         lacks_committed = best.log_index < max(report.committed for report in reports)
         return None if lacks_committed or best == NO_ENTRY or all(each.has_lost_end for each in reports) else best
 
-    def _lower_floor_if_all_reported(self) -> None:
+    def _relax_vote_restriction_if_all_reported(self) -> None:
         # Entries that are still to be fetched may add voters.
         if not self._recovery_peers <= self.exchange.reports.keys() or self.exchange.next_range_to_fetch(
             self._core.now_s()
@@ -184,7 +187,7 @@ class LogRecovery:
             self._elections.floor = best
 
     @property
-    def waits_for(self) -> str:
+    def wait_reason(self) -> str:
         """Describe what a recovering member is waiting for."""
         if not self._core.journal.has_room:
             return "free disk space"

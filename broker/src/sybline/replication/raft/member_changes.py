@@ -85,7 +85,7 @@ class MemberChanges:
             case Remove() if change.id == core.member and not force:
                 text = f"member {change.id} is the leader: transfer leadership first"
                 raise ChangeRejected(ChangeReason.LEADS, text)
-            case Remove() if self._may_have_last_copy(change.id, after) and not force:
+            case Remove() if self._may_hold_only_intact_data(change.id, after) and not force:
                 text = (
                     f"member {change.id} may have the last good copy of the data: "
                     "all other voters are repairing damaged files"
@@ -94,7 +94,7 @@ class MemberChanges:
         if after.voters != core.voters and not force:
             quorums.check_quorum(after, self._healthy_members())
 
-    def _may_have_last_copy(self, member: int, after: Configuration) -> bool:
+    def _may_hold_only_intact_data(self, member: int, after: Configuration) -> bool:
         """Return whether removing `member` could lose data: it is a reachable voter, and all others report damage.
 
         An unreachable member may be removed. Otherwise repairs would wait for it forever, and never report the loss.

@@ -74,7 +74,7 @@ class AppendReply(Struct, frozen=True):
 COMMIT_NOTICE_CAN_WAIT: Final = 1
 
 
-class BaseRequest(Struct, frozen=True):
+class SnapshotBaseRequest(Struct, frozen=True):
     """Asks a follower for its last committed entry, the base of an incremental snapshot (ADR-0030).
 
     Releases up to 0.4.0 cannot read this message.
@@ -85,7 +85,7 @@ class BaseRequest(Struct, frozen=True):
     round: int
 
 
-class BaseReply(Struct, frozen=True):
+class SnapshotBaseReply(Struct, frozen=True):
     """The follower's last committed entry, or zeros if it needs a full snapshot."""
 
     term: int
@@ -115,14 +115,17 @@ class SnapshotReply(Struct, frozen=True):
     pause_ms: int = 0  # if above 0, the receiver has no disk space for the snapshot now
 
 
-class SnapshotDemand(Struct, frozen=True):
+class FullSnapshotRequest(Struct, frozen=True):
     """Requests a full snapshot even if the sender's log is current. Releases up to 0.5.0 cannot read it."""
 
     term: int
 
 
 class RepairRequest(Struct, frozen=True, array_like=True):
-    """Asks any peer for its copies of entries, or of a page (ADR-0034). Releases up to 0.5.0 cannot read it."""
+    """Asks a peer for intact copies of damaged log entries or of a stream index page (ADR-0034).
+
+    Releases up to 0.5.0 cannot read it.
+    """
 
     request: int
     indexes: tuple[int, ...]
@@ -153,7 +156,10 @@ class HealthReport(Struct, frozen=True):
 
 
 class LogReport(Struct, frozen=True):
-    """Lists the sender's intact entries (ADR-0035). Releases up to 0.5.0 cannot read any log exchange message."""
+    """Lists the sender's intact log entries, for recovery from log damage (ADR-0035).
+
+    Releases up to 0.5.0 cannot read this, `EntriesRequest` or `EntriesReply`.
+    """
 
     term: int
     base: EntryId  # the last entry of its log that it knows to be committed
@@ -209,14 +215,14 @@ class ReadIndexRequest(Struct, frozen=True):
     note: bytes
 
 
-class LeaderCall(Struct, frozen=True):
+class ClusterAdminRequest(Struct, frozen=True):
     """A membership request to the leader (`calls/administration.py`)."""
 
     request: int
     body: bytes
 
 
-class LeaderResponse(Struct, frozen=True):
+class ClusterAdminResponse(Struct, frozen=True):
     request: int
     body: bytes
 
@@ -281,10 +287,10 @@ RaftMessage: TypeAlias = (
     | Append
     | AppendReply
     | SnapshotChunk
-    | BaseRequest
-    | BaseReply
+    | SnapshotBaseRequest
+    | SnapshotBaseReply
     | SnapshotReply
-    | SnapshotDemand
+    | FullSnapshotRequest
     | RepairRequest
     | RepairReply
     | TimeoutNow
@@ -300,8 +306,8 @@ ClientMessage: TypeAlias = (
     | DigestRequest
     | DigestReport
     | HeadroomReport
-    | LeaderCall
-    | LeaderResponse
+    | ClusterAdminRequest
+    | ClusterAdminResponse
 )
 Message: TypeAlias = RaftMessage | ClientMessage | ClockReport
 # Those for `encode_with_checksums`, if the peer can read that.
@@ -326,14 +332,14 @@ _FIXED: Final[tuple[tuple[int, struct.Struct, type[Struct]], ...]] = (
     (21, struct.Struct("<Q?QQQQ"), AppendReply),
     (23, struct.Struct("<QQQQQQI"), SnapshotReply),
     (24, struct.Struct("<Q"), TimeoutNow),
-    (25, struct.Struct("<QQQ"), BaseRequest),
-    (26, struct.Struct("<QQQQ"), BaseReply),
+    (25, struct.Struct("<QQQ"), SnapshotBaseRequest),
+    (26, struct.Struct("<QQQQ"), SnapshotBaseReply),
     (33, struct.Struct("<QQB"), ProposeRejected),
     (36, struct.Struct("<??"), AlarmReport),
     (39, struct.Struct("<q"), ClockReport),
     (40, struct.Struct(""), FlushRequest),
     (41, struct.Struct("<d"), HeadroomReport),
-    (70, struct.Struct("<Q"), SnapshotDemand),
+    (70, struct.Struct("<Q"), FullSnapshotRequest),
     (72, struct.Struct("<QQQQIII"), DigestRequest),
     (73, struct.Struct("<QQQI32s"), DigestReport),
 )
@@ -346,7 +352,10 @@ _CHUNK_KIND: Final = 22
 _PROPOSE_KIND: Final = 32
 _READ_KIND: Final = 34
 _READ_REPLY_KIND: Final = 35
-_LEADER_KINDS: Final[dict[int, type[LeaderCall] | type[LeaderResponse]]] = {37: LeaderCall, 38: LeaderResponse}
+_LEADER_KINDS: Final[dict[int, type[ClusterAdminRequest] | type[ClusterAdminResponse]]] = {
+    37: ClusterAdminRequest,
+    38: ClusterAdminResponse,
+}
 # Messages whose bodies are msgpack.
 _PACKED: Final[dict[int, type[Message]]] = {
     50: HealthReport,
@@ -399,7 +408,7 @@ def _encode_single_part(message: Message) -> tuple[int, bytes]:
             return _PROPOSE_KIND, message.payload
         case ReadIndexRequest():
             return _READ_KIND, _READ.pack(message.request) + message.note
-        case LeaderCall() | LeaderResponse():
+        case ClusterAdminRequest() | ClusterAdminResponse():
             return _KIND_OF_LEADER[type(message)], _READ.pack(message.request) + message.body
         case ReadIndexReply():
             head = _READ_REPLY.pack(message.request, message.index)

@@ -30,10 +30,9 @@ from sybline.replication.raft.member_changes import MemberChanges
 from sybline.replication.raft.messages import (
     Append,
     AppendReply,
-    BaseReply,
-    BaseRequest,
     EntriesReply,
     EntriesRequest,
+    FullSnapshotRequest,
     HealthReport,
     LogReport,
     PreVote,
@@ -43,8 +42,9 @@ from sybline.replication.raft.messages import (
     RepairReply,
     RepairRequest,
     RequestVote,
+    SnapshotBaseReply,
+    SnapshotBaseRequest,
     SnapshotChunk,
-    SnapshotDemand,
     SnapshotReply,
     TimeoutNow,
     VoteReply,
@@ -52,7 +52,7 @@ from sybline.replication.raft.messages import (
 from sybline.replication.raft.quirks import FOLLOWER, LEADER, NOT_LEADER, QUEUE_FULL, ROLE_NAMES
 from sybline.replication.raft.repair.repairs import Repairs
 from sybline.replication.raft.replicator import Replicator
-from sybline.replication.raft.snapshot_demand import SnapshotDemands
+from sybline.replication.raft.snapshot_demand import FullSnapshotRequests
 from sybline.replication.raft.timing import Timing
 from sybline.replication.raft.upkeep import CompactionScheduler
 from sybline.storage.journal import COMMAND, Entry, Journal
@@ -121,7 +121,7 @@ class RaftNode(RaftCore):
         - `window_bytes`: The most bytes in flight to one follower.
         - `supports_incremental`: Returns whether a connected peer can receive incremental snapshots.
         - `supports_recovery`: Returns whether a connected peer can read a `LogReport`.
-        - `supports_demands`: Returns whether a connected peer can read a `SnapshotDemand`.
+        - `supports_demands`: Returns whether a connected peer can read a `FullSnapshotRequest`.
         """
         super().__init__(
             member=member,
@@ -154,7 +154,9 @@ class RaftNode(RaftCore):
             listener=listener,
             distance=checkpoint or CheckpointThresholds(),
         )
-        self._demands = SnapshotDemands(self, self.replicator, self.leadership, self.checkpointing, supports_demands)
+        self._demands = FullSnapshotRequests(
+            self, self.replicator, self.leadership, self.checkpointing, supports_demands
+        )
         self.repairs = Repairs(
             self, state, self.checkpointing, supports_repairs=supports_repairs, scrub_interval_s=scrub_interval_s
         )
@@ -304,7 +306,7 @@ class RaftNode(RaftCore):
                 self.follower.on_append(peer, message, now_s)
                 if message.entries:
                     self.flush()  # the leader waits for this response, and for nothing else that a tick does
-            case AppendReply() | BaseReply() | SnapshotReply() if message.term > self.term:
+            case AppendReply() | SnapshotBaseReply() | SnapshotReply() if message.term > self.term:
                 self.elections.become_follower(message.term, None)
             case AppendReply():
                 self.leadership.on_append_reply(peer, message, now_s)
@@ -325,25 +327,30 @@ class RaftNode(RaftCore):
                 self.elections.on_timeout_now(peer, message, now_s)
             case LogReport() | EntriesRequest() | EntriesReply():
                 self.recovery.on_message(peer, message, now_s)
-            case BaseRequest() | BaseReply() | SnapshotChunk() | SnapshotReply() | SnapshotDemand():
+            case (
+                SnapshotBaseRequest() | SnapshotBaseReply() | SnapshotChunk() | SnapshotReply() | FullSnapshotRequest()
+            ):
                 self._on_snapshot_message(peer, message, now_s)
 
     def _on_snapshot_message(
-        self, peer: int, message: BaseRequest | BaseReply | SnapshotChunk | SnapshotReply | SnapshotDemand, now_s: float
+        self,
+        peer: int,
+        message: SnapshotBaseRequest | SnapshotBaseReply | SnapshotChunk | SnapshotReply | FullSnapshotRequest,
+        now_s: float,
     ) -> None:
         match message:
-            case BaseRequest():
-                self.follower.on_base_request(peer, message, now_s)
-            case BaseReply():
-                self.replicator.on_base_reply(peer, message, now_s)
+            case SnapshotBaseRequest():
+                self.follower.on_snapshot_base_request(peer, message, now_s)
+            case SnapshotBaseReply():
+                self.replicator.on_snapshot_base_reply(peer, message, now_s)
             case SnapshotChunk():
                 snapshot = self.follower.on_chunk(peer, message, now_s)
                 if snapshot is not None:
-                    self.start_file_work(snapshot.verify, partial(self._install_snapshot, snapshot))
+                    self.run_in_file_thread(snapshot.verify, partial(self._install_snapshot, snapshot))
             case SnapshotReply():
                 self.replicator.on_chunk_reply(peer, message, now_s)
-            case SnapshotDemand():
-                self._demands.on_snapshot_demand(peer, message, now_s)
+            case FullSnapshotRequest():
+                self._demands.on_full_snapshot_request(peer, message, now_s)
 
     def _reply_to_callers(self, now_s: float) -> None:
         """Send the new commit index and apply the committed entries early in the tick, to reduce reply latency.
@@ -459,7 +466,12 @@ class RaftNode(RaftCore):
         if (leader, self.term) != self._notified_leader:
             self._notified_leader = leader, self.term
             self._listener.leader_changed(leader, self.term)
-        pending = not self.is_configuration_committed, self.leaving, self.is_removed, self.recovery.is_recovering
+        pending = (
+            not self.is_configuration_committed,
+            self.removed_members_to_notify,
+            self.is_removed,
+            self.recovery.is_recovering,
+        )
         if (membership := (self.configuration_index, *pending)) != self._notified_membership:
             self._notified_membership = membership
             self.recovery.save_peers()
@@ -473,9 +485,9 @@ class RaftNode(RaftCore):
         """Call `done(index)` once a read at `index` is linearizable, or `done(None)` if that cannot be confirmed."""
         self.leadership.read_index(done)
 
-    def on_caller_waiting(self, peer: int) -> None:
+    def on_follower_awaiting_commit(self, peer: int) -> None:
         """Record that a request on follower `peer` awaits a commit, so that commit index updates are not delayed."""
-        self.replicator.on_caller_waiting(peer)
+        self.replicator.on_follower_awaiting_commit(peer)
 
     def change_members(
         self, change: MemberChange, *, expected_version: int, force: bool = False, done: ChangeDone
@@ -490,7 +502,7 @@ class RaftNode(RaftCore):
         """
         return self.leadership.begin_transfer(target)
 
-    def demand_snapshot(self, reason: str, *, is_state_diverged: bool = False) -> None:
+    def request_full_snapshot(self, reason: str, *, is_state_diverged: bool = False) -> None:
         """Request a leader snapshot that replaces the state and all files; `wants_snapshot` is true until then.
 
         A leader transfers leadership first. With `is_state_diverged`, this member sends no snapshots meanwhile. A
@@ -540,9 +552,9 @@ class RaftNode(RaftCore):
         return self.elections.is_removed
 
     @property
-    def leaving(self) -> frozenset[int]:
+    def removed_members_to_notify(self) -> frozenset[int]:
         """Return the removed members that this leader is still notifying of their removal."""
-        return self.replicator.leaving
+        return self.replicator.removed_members_to_notify
 
     @property
     def view_age_s(self) -> float:

@@ -60,7 +60,7 @@ class Progress:
         self.notice_can_wait = False  # no caller at that member waits for a commit, as of its last response
         self.transfer: SnapshotTransfer | None = None
         self.had_snapshot = False  # whether this leader has begun a transfer to it
-        self.demanded_index = 0  # while its `SnapshotDemand` is served: the last entry that it was sent
+        self.demanded_index = 0  # while its `FullSnapshotRequest` is served: the last entry that it was sent
         self.demand_heard_s = self.demand_served_s = -math.inf
         self.resume_until_s = 0.0  # without a connection, the transfer is kept until then
         self.paused_until_s = 0.0  # no snapshot data until then
@@ -92,7 +92,7 @@ class Progress:
         return 0 if self.transfer is None else self.transfer.acked
 
     @property
-    def first_needed(self) -> int:
+    def first_needed_index(self) -> int:
         """Return the first entry that the follower needs from the log. This is a guess until its first response."""
         if self.transfer is not None:
             return self.transfer.snapshot.index + 1

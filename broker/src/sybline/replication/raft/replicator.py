@@ -19,8 +19,8 @@ from sybline.replication.raft.messages import (
     COMMIT_NOTICE_CAN_WAIT,
     Append,
     AppendReply,
-    BaseReply,
-    BaseRequest,
+    SnapshotBaseReply,
+    SnapshotBaseRequest,
     SnapshotReply,
 )
 from sybline.replication.raft.progress import Mode, Progress
@@ -73,9 +73,9 @@ class Replicator:
         next_index = self._core.journal.last + 1
         self.progress = {peer: Progress(next_index, now_s) for peer in self._core.others}
         self.heartbeat_due_s = now_s
-        self._update_quorum_heard()
+        self._update_quorum_contact_time()
 
-    def _update_quorum_heard(self) -> None:
+    def _update_quorum_contact_time(self) -> None:
         heard_s = [self.progress[peer].heard_s for peer in self._core.voting_peers]
         self.quorum_heard_s = self._core.reached_by_majority(heard_s, math.inf)
 
@@ -104,12 +104,12 @@ class Replicator:
         progress = self.progress.get(peer)
         if progress is not None:
             progress.heard_s = -math.inf
-            self._update_quorum_heard()
+            self._update_quorum_contact_time()
             progress.resume_until_s = self._core.now_s() + limits.INSTALL_RESUME_S
             if progress.match and progress.transfer is None:
                 progress.enter_probe_mode(self._core.now_s())
 
-    def on_caller_waiting(self, peer: int) -> None:
+    def on_follower_awaiting_commit(self, peer: int) -> None:
         """Record that a request on follower `peer` awaits a commit, so that commit index updates are not delayed."""
         progress = self.progress.get(peer)
         if progress is not None:
@@ -117,7 +117,7 @@ class Replicator:
 
     # --- followers ---
     @property
-    def leaving(self) -> frozenset[int]:
+    def removed_members_to_notify(self) -> frozenset[int]:
         """Return the removed members that do not know of their removal yet."""
         return frozenset(self._removals)
 
@@ -132,7 +132,7 @@ class Replicator:
             del self._removals[peer]  # it was added again
         for peer in self.progress.keys() - others - self._removals.keys():
             self._removals[peer] = _RemovedFollower(core.configuration_index, now_s + limits.NOTIFY_REMOVED_S)
-        self._update_quorum_heard()
+        self._update_quorum_contact_time()
 
     def _drop_removed_followers(self, now_s: float) -> None:
         """Stop replicating to removed members that know of their removal, or whose grace period has expired."""
@@ -170,7 +170,7 @@ class Replicator:
             ):
                 continue
             if peer in self._connected:
-                self._send_due(peer, progress, now_s, is_round=is_round)
+                self._send_due_messages(peer, progress, now_s, is_round=is_round)
             elif progress.transfer is not None and (now_s >= progress.resume_until_s or self._core.journal.is_full):
                 progress.enter_probe_mode(now_s)  # an open snapshot keeps old files on the disk
         self._read = ()
@@ -184,7 +184,7 @@ class Replicator:
         if not known or now_s - known[-1][1] >= self._core.timing.election_s / ROUNDS_PER_TIMEOUT:
             known.append((self.round, now_s))
 
-    def _send_due(self, peer: int, progress: Progress, now_s: float, *, is_round: bool) -> None:
+    def _send_due_messages(self, peer: int, progress: Progress, now_s: float, *, is_round: bool) -> None:
         """Send a follower the entries, snapshot chunks or heartbeat that are due. Heartbeats retransmit no entries."""
         journal, timing, commit = self._core.journal, self._core.timing, self._core.commit_index
         if is_round and progress.mode is Mode.REPLICATE and not progress.is_idle:
@@ -260,7 +260,7 @@ class Replicator:
         prev_term = core.journal.term(prev)
         core.post(peer, Append(core.term, prev, prev_term, commit, self.round, entries, is_silent))
 
-    def _open_transfer(self, base: EntryId) -> SnapshotTransfer | None:
+    def _open_snapshot_transfer(self, base: EntryId) -> SnapshotTransfer | None:
         """Open a snapshot transfer, or return None while this member's files may be damaged. Each heartbeat retries."""
         snapshot = self._core.journal.open_intact_snapshot(base)
         return None if snapshot is None else SnapshotTransfer(snapshot, self._window_bytes)
@@ -272,13 +272,13 @@ class Replicator:
             progress.enter_snapshot_mode(None, now_s)
         can_ask = progress.demanded_index or self._supports_incremental(peer)
         if progress.transfer is None and not can_ask:
-            progress.transfer = self._open_transfer(NO_ENTRY)
+            progress.transfer = self._open_snapshot_transfer(NO_ENTRY)
         transfer = progress.transfer
         is_due = is_round or now_s >= progress.due_s
         progress.due_s = math.inf
         if transfer is None:
             if is_due and can_ask:
-                core.post(peer, BaseRequest(core.term, core.commit_index, self.round))
+                core.post(peer, SnapshotBaseRequest(core.term, core.commit_index, self.round))
             elif is_due:
                 core.post(peer, Append(core.term, *core.last_entry(), core.commit_index, self.round, ()))
             return
@@ -327,11 +327,11 @@ class Replicator:
             if message.prev <= progress.match and progress.match:  # it rejects an entry that it has acknowledged
                 log.warning("follower_rolled_back", member=peer, acknowledged=progress.match)
                 progress.match = 0
-            next_index = rules.next_probe(hint=message.hint, prev=message.prev, match=progress.match)
+            next_index = rules.next_probe_index(hint=message.hint, prev=message.prev, match=progress.match)
             progress.enter_probe_mode(now_s, at=next_index)
         return message.ok
 
-    def on_base_reply(self, peer: int, message: BaseReply, now_s: float) -> None:
+    def on_snapshot_base_reply(self, peer: int, message: SnapshotBaseReply, now_s: float) -> None:
         """Handle a follower's report of its last committed entry: start a suitable snapshot, or resume appends."""
         progress = self._record_response(peer, message.term, message.round, 0)
         if progress is None or progress.mode is not Mode.INSTALL:
@@ -341,11 +341,11 @@ class Replicator:
             if base != NO_ENTRY:  # the demand was outdated
                 progress.enter_probe_mode(now_s)
             elif progress.transfer is None and self._core.journal.checkpoint_index >= progress.demanded_index:
-                progress.enter_snapshot_mode(self._open_transfer(NO_ENTRY), now_s)
+                progress.enter_snapshot_mode(self._open_snapshot_transfer(NO_ENTRY), now_s)
         elif self._core.journal.has_entry(base.log_index, base.term):  # it has more than it had acknowledged
             progress.enter_probe_mode(now_s, at=base.log_index + 1)
         elif progress.transfer is None or progress.transfer.snapshot.base not in (NO_ENTRY, base):
-            progress.enter_snapshot_mode(self._open_transfer(base), now_s)
+            progress.enter_snapshot_mode(self._open_snapshot_transfer(base), now_s)
 
     def on_chunk_reply(self, peer: int, message: SnapshotReply, now_s: float) -> None:
         """Note how much of the snapshot a follower has. The next tick sends more."""
@@ -377,7 +377,9 @@ class Replicator:
         elif message.pause_ms:
             progress.paused_until_s = now_s + message.pause_ms / 1000
             if transfer.snapshot.index < journal.checkpoint_index:  # an older snapshot pins unneeded files
-                progress.enter_snapshot_mode(self._open_transfer(transfer.snapshot.base), progress.paused_until_s)
+                progress.enter_snapshot_mode(
+                    self._open_snapshot_transfer(transfer.snapshot.base), progress.paused_until_s
+                )
 
     def _record_response(self, peer: int, term: int, round_: int, match: int) -> Progress | None:
         """Record a response's heartbeat round and return the follower's progress, or None if it must be ignored."""
@@ -395,5 +397,5 @@ class Replicator:
             progress.round = round_
             began = (began_s for began, began_s in reversed(self._round_began_s) if began <= round_)
             progress.heard_s = max(progress.heard_s, next(began, -math.inf))
-            self._update_quorum_heard()
+            self._update_quorum_contact_time()
         return progress

@@ -45,6 +45,6 @@ def conflict_hint(prev: int, *, commit: int, start_of_term: Callable[[int], int]
     return max(min(start_of_term(prev), prev), commit + 1)
 
 
-def next_probe(*, hint: int, prev: int, match: int) -> int:
+def next_probe_index(*, hint: int, prev: int, match: int) -> int:
     """Return the next index to probe after a rejection. It decreases, but stays above the match index."""
     return max(match + 1, min(hint, prev))

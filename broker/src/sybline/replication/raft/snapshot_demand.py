@@ -1,6 +1,6 @@
 """Replaces the state and all files of a running member by the leader's, even if its log is current (ADR-0036).
 
-The member keeps voting and acknowledging entries, and periodically resends its snapshot request (`SnapshotDemand`). The
+The member keeps voting and acknowledging entries, and periodically resends its `FullSnapshotRequest`. The
 leader then sends it no further entries, writes a checkpoint that covers all that it has sent, and transfers it as a
 full snapshot. So the snapshot contains every entry that the member has acknowledged. If anything fails, replication
 goes on, and the leader tries again later.
@@ -16,7 +16,7 @@ from sybline import limits
 from sybline.replication.raft.checkpointing import Checkpointing
 from sybline.replication.raft.core import RaftCore
 from sybline.replication.raft.leadership import Leadership
-from sybline.replication.raft.messages import SnapshotDemand
+from sybline.replication.raft.messages import FullSnapshotRequest
 from sybline.replication.raft.progress import Mode, Progress
 from sybline.replication.raft.replicator import Replicator
 
@@ -28,7 +28,7 @@ CHECKPOINT_WAIT_S: Final = 60.0
 BLOCKING_BYTES_MAX: Final = 256 * limits.MIB
 
 
-class SnapshotDemands:
+class FullSnapshotRequests:
     """The part of a Raft node that requests a full snapshot for this member, and serves such requests of followers."""
 
     def __init__(
@@ -58,7 +58,7 @@ class SnapshotDemands:
             if core.leader == core.member:
                 self._transfer_leadership(now_s)
             elif core.leader is not None and self._supports_demands(core.leader):
-                core.post(core.leader, SnapshotDemand(core.term))
+                core.post(core.leader, FullSnapshotRequest(core.term))
         self.due_s = now_s + core.timing.heartbeat_s if waiting or core.wants_snapshot else math.inf
 
     def _transfer_leadership(self, now_s: float) -> None:
@@ -80,7 +80,7 @@ class SnapshotDemands:
             if progress[peer].mode is Mode.REPLICATE and progress[peer].heard_age_s(now_s) < timeout_s
         ]
 
-    def on_snapshot_demand(self, peer: int, message: SnapshotDemand, now_s: float) -> None:
+    def on_full_snapshot_request(self, peer: int, message: FullSnapshotRequest, now_s: float) -> None:
         """Start a snapshot for a follower if that is possible now. Otherwise the follower will ask again."""
         core, progress = self._core, self._replicator.progress.get(peer)
         if progress is None or message.term != core.term:

@@ -28,7 +28,7 @@ class Timing:
         """Return the longest randomised timeout. A leader steps down after this long without a majority."""
         return 2 * self.election_s
 
-    def allowance_s(self, write_s: float) -> float:
+    def election_extension_s(self, write_s: float) -> float:
         """Return the extra election time for voters to persist their votes, given a vote write latency of `write_s`."""
         return min(WRITES_AWAITED * write_s, WAITS_MAX * self.election_s)
 

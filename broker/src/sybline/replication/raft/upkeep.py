@@ -187,10 +187,10 @@ class CompactionScheduler:
             survey.record_bytes = max(survey.record_bytes, retained_bytes)
         if is_filled or live.end >= survey.end:
             survey.is_over = True
-            self._record_live_runs(survey)
+            self._record_live_messages(survey)
         return max(len(live.positions), live.queues)
 
-    def _record_live_runs(self, survey: _FileScan) -> None:
+    def _record_live_messages(self, survey: _FileScan) -> None:
         file, applied, needed = survey.file, self._core.applied_index, survey.record_bytes
         if survey.positions and not self._store.is_compactable(file, needed):
             nothing = array(KEYS), array(NUMBERS)
@@ -203,7 +203,7 @@ class CompactionScheduler:
     def _start_next_job(self, now_s: float) -> None:
         """Start the next file job, if there is one."""
         store = self._store
-        work = store.next_work(self._core.journal.checkpoint_index, self._state.compact_payload)
+        work = store.next_maintenance_job(self._core.journal.checkpoint_index, self._state.compact_payload)
         if work is None:
             self._work_due_s = now_s + WORK_POLL_S
             return
@@ -216,4 +216,4 @@ class CompactionScheduler:
                 done()
                 self._request_checkpoint_if_space_reclaimable()
 
-        self._core.start_file_work(lambda: self._core.journal.run_cold_file_job(store, run), finished)
+        self._core.run_in_file_thread(lambda: self._core.journal.run_cold_file_job(store, run), finished)

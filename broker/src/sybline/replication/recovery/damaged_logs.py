@@ -18,18 +18,18 @@ from sybline.storage.journal import NO_OP, Entry, Journal
 from sybline.storage.log.runs import EntryRun, merge_runs, most_up_to_date_log
 from sybline.storage.salvage.remains import SalvagedGeneration
 from sybline.storage.salvage.startup import read_salvageable_generation
-from sybline.storage.salvage.store import Salvage
+from sybline.storage.salvage.store import QuarantinedLogs
 
 
 @dataclass(frozen=True, slots=True)
-class JoinedLog:
+class MergedLog:
     """The log entries after one survivor's checkpoint, merged from all survivors."""
 
     runs: tuple[EntryRun, ...]
     gaps: tuple[EntryRun, ...]  # No survivor has these entries. An empty gap joins two terms without proof.
 
 
-def join_logs(chosen: Survivor, survivors: Sequence[Survivor]) -> JoinedLog:
+def merge_survivor_logs(chosen: Survivor, survivors: Sequence[Survivor]) -> MergedLog:
     """Merge the survivors' entries into the longest possible log, and record the gaps to fill with no-ops."""
     runs, gaps = merge_runs(run for each in survivors for run in each.runs), []
     while True:
@@ -45,17 +45,17 @@ def join_logs(chosen: Survivor, survivors: Sequence[Survivor]) -> JoinedLog:
         )
     if end.log_index < (committed := max(each.committed for each in survivors)):
         gaps.append(EntryRun(end.term, end.log_index + 1, committed))
-    return JoinedLog(tuple(log), tuple(gaps))
+    return MergedLog(tuple(log), tuple(gaps))
 
 
-def write_joined_log(files: Files, journal: Journal, chosen: Survivor, survivors: Sequence[Survivor]) -> None:
+def write_merged_log(files: Files, journal: Journal, chosen: Survivor, survivors: Sequence[Survivor]) -> None:
     """Write the merged log to the chosen survivor's journal."""
     with contextlib.ExitStack() as locks:
         sources = list(journal.salvage.generations.values())
         for other in (each for each in survivors if each != chosen):
             place = locks.enter_context(contextlib.closing(DataDirectory.open_to_read(files, other.directory)))
-            sources += (read_salvageable_generation(place)[1], *Salvage(place).generations.values())
-        for run in join_logs(chosen, survivors).runs:
+            sources += (read_salvageable_generation(place)[1], *QuarantinedLogs(place).generations.values())
+        for run in merge_survivor_logs(chosen, survivors).runs:
             for entry in _read_entries_or_no_ops(run, sources):
                 if not journal.has_entry(entry.index, entry.term):
                     journal.truncate_from(entry.index)

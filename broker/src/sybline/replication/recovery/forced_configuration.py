@@ -14,11 +14,11 @@ from msgspec import structs
 
 from sybline.membership import quorums
 from sybline.membership.configuration import ClusterOrigin, Configuration, MemberInfo, encode_configuration
-from sybline.replication.calls.machine_state import load_stored_state
-from sybline.replication.recovery.damaged_logs import JoinedLog, join_logs, write_joined_log
+from sybline.replication.calls.machine_state import verify_checkpoint_loads
+from sybline.replication.recovery.damaged_logs import MergedLog, merge_survivor_logs, write_merged_log
 from sybline.replication.recovery.inspection import Survivor, read_survivor
 from sybline.storage.files import Files
-from sybline.storage.journal import CONFIGURATION, Entry, Journal, JournalOptions, OnDamage
+from sybline.storage.journal import CONFIGURATION, DamagePolicy, Entry, Journal, JournalOptions
 from sybline.storage.salvage.store import LOST_INDEX
 
 TOKEN_CHARACTERS = 16
@@ -47,16 +47,16 @@ class SurvivorComparison:
         return any(each.damage for each in self.survivors)
 
     @property
-    def joined_log(self) -> JoinedLog:
+    def merged_log(self) -> MergedLog:
         """Return the log merged from all survivors, which replaces that of `best` if any of their logs is damaged."""
-        return join_logs(self.best, self.survivors)
+        return merge_survivor_logs(self.best, self.survivors)
 
     @property
     def can_start_without_recovery(self) -> bool:
         """Return whether these members would elect a leader that has every committed entry."""
         if not self.is_damaged:
             return self.voters_here >= self.quorum
-        joined = self.joined_log
+        joined = self.merged_log
         voters = [each for each in self.survivors if each.member in self.best.configuration.voters]
         can_vote = sum(each.floor <= joined.runs[-1].end for each in voters) >= self.quorum
         can_lower_floors = 1 < self.voters == len(voters) and any(each.floor.log_index != LOST_INDEX for each in voters)
@@ -138,17 +138,17 @@ def make_sole_voter(
         chosen.directory,
         cluster_id=identity.cluster_id,
         member=identity.member,
-        load_state=load_stored_state,
+        load_state=verify_checkpoint_loads,
         files=files,
         options=options,
-        on_damage=OnDamage.FORCE if chosen.damage else OnDamage.REJECT,
+        on_damage=DamagePolicy.FORCE if chosen.damage else DamagePolicy.REJECT,
     )
     with contextlib.closing(journal):
         uid = files.random32() << 31 | files.random32() | 1  # never 0
         journal.switch_to_new_cluster(uid)
         if any(each.damage for each in survivors):
             journal.set_vote(max(each.term for each in survivors) + 1, None)
-            write_joined_log(files, journal, chosen, survivors)
+            write_merged_log(files, journal, chosen, survivors)
         version = max(each.configuration.version for each in survivors) + 1
         origin = ClusterOrigin(chosen.configuration.cluster_uid or chosen.cluster_uid, chosen.last_index)
         alone = structs.replace(_member_info_of(chosen), voter=True)

@@ -14,9 +14,9 @@ from msgspec import Struct
 
 from sybline.errors import FailStop
 from sybline.membership.configuration import Configuration, MemberInfo, UnknownConfiguration, decode_configuration
-from sybline.replication.calls.machine_state import load_stored_state
+from sybline.replication.calls.machine_state import verify_checkpoint_loads
 from sybline.replication.calls.stored_bodies import check_stored_bodies
-from sybline.storage.cold.cold_file import ColdFile, ColdName, verify_records
+from sybline.storage.cold.cold_file import ColdFile, ColdFileName, verify_records
 from sybline.storage.data_directory import (
     GENERATION_PREFIX,
     DataDirectory,
@@ -32,9 +32,9 @@ from sybline.storage.log.log_index import NO_ENTRY, EntryId
 from sybline.storage.log.runs import EntryRun, merge_runs, most_up_to_date_log, runs_by_term
 from sybline.storage.log.segment import Segment
 from sybline.storage.log.segment_reader import SegmentReader
-from sybline.storage.salvage.last_write import LastWrite, classify_tail
+from sybline.storage.salvage.last_write import LastWriteState, classify_tail
 from sybline.storage.salvage.startup import read_salvageable_generation
-from sybline.storage.salvage.store import Salvage, newest_configuration, vote_floor_of
+from sybline.storage.salvage.store import QuarantinedLogs, highest_possibly_acked_entry, newest_configuration
 from sybline.storage.vote import load_vote
 
 
@@ -80,9 +80,9 @@ def read_survivor(files: Files, directory: Path) -> Survivor:
         OSError: the disk failed.
     """
     with contextlib.closing(DataDirectory.open_to_read(files, directory)) as place:
-        salvage = Salvage(place)
+        salvage = QuarantinedLogs(place)
         try:
-            found = verify_contents(place, load_stored_state)
+            found = verify_contents(place, verify_checkpoint_loads)
         except ForeignData:
             raise
         except CorruptData as error:
@@ -90,7 +90,7 @@ def read_survivor(files: Files, directory: Path) -> Survivor:
         configuration, tail = _find_configuration(place, found), found.recovered.index.tail
         if salvage.floor != NO_ENTRY:
             return _damaged_survivor(place, salvage, "it has not recovered from the damage that an earlier start found")
-        if len(configuration.members) > 1 and classify_tail(files, tail) is LastWrite.DAMAGED:
+        if len(configuration.members) > 1 and classify_tail(files, tail) is LastWriteState.DAMAGED:
             return _damaged_survivor(place, salvage, f"{tail.path} at byte {tail.length}: the last write is damaged")
     terms = found.recovered.terms
     return Survivor(
@@ -108,11 +108,11 @@ def read_survivor(files: Files, directory: Path) -> Survivor:
     )
 
 
-def _damaged_survivor(place: DataDirectory, salvage: Salvage, damage: str) -> Survivor:
+def _damaged_survivor(place: DataDirectory, salvage: QuarantinedLogs, damage: str) -> Survivor:
     """Describe a damaged data directory, treating its log as ending at the first gap."""
     vote, (_, remains) = (
         load_vote(place.files, place.vote_path, place.identity),
-        read_salvageable_generation(place, load_stored_state),
+        read_salvageable_generation(place, verify_checkpoint_loads),
     )
     check_vote(place, vote, remains.highest.term)
     checkpoint, runs = remains.checkpoint, merge_runs([*remains.runs, *salvage.runs])
@@ -130,7 +130,7 @@ def _damaged_survivor(place: DataDirectory, salvage: Salvage, damage: str) -> Su
         runs=tuple(runs),
         committed=max(remains.committed, salvage.committed),
         damage=damage,
-        floor=max(salvage.floor, vote_floor_of(remains, vote.term)),
+        floor=max(salvage.floor, highest_possibly_acked_entry(remains, vote.term)),
     )
 
 
@@ -317,17 +317,17 @@ def _verify_generation(place: DataDirectory) -> None:
 
 
 def _verify_log(place: DataDirectory, tail: Segment) -> None:
-    if classify_tail(place.files, tail) is LastWrite.DAMAGED:
+    if classify_tail(place.files, tail) is LastWriteState.DAMAGED:
         raise CorruptData(tail.path, tail.length, "the last write is damaged")
-    if Salvage(place).floor != NO_ENTRY:
+    if QuarantinedLogs(place).floor != NO_ENTRY:
         advice = "Start the member and its peers."
         raise CorruptData(place.group, 0, "the log has not recovered from the damage found at startup", advice)
 
 
 def _file_checks(files: Files, place: DataDirectory) -> Iterator[_Check]:
     """Yield a check for each log segment and cold file."""
-    path = place.generation(place.load_current().generation)
+    path = place.generation(place.load_current_generation().generation)
     names = list_generation(files, path)
-    whole = [ColdName(number, number) for number in names.segments]
+    whole = [ColdFileName(number, number) for number in names.segments]
     for name in (*whole, *names.cold):
         yield partial(verify_single_file, files, path, place.identity.file_owner, name)

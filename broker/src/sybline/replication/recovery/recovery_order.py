@@ -28,11 +28,11 @@ log = structlog.get_logger(__name__)
 _Positive = Annotated[int, Meta(ge=1)]
 
 
-class InvalidRecoveryOrder(Exception):
+class InvalidRecoveryRequest(Exception):
     """The file does not contain a valid recovery request; the text says why."""
 
 
-class RecoveryOrder(Struct, frozen=True, forbid_unknown_fields=True):
+class ForcedRecoveryRequest(Struct, frozen=True, forbid_unknown_fields=True):
     """The member that becomes the sole voter, and the state of its disk at the time of the decision."""
 
     member: MemberNumber
@@ -43,11 +43,11 @@ class RecoveryOrder(Struct, frozen=True, forbid_unknown_fields=True):
     request: Annotated[str, Meta(max_length=limits.RECOVERY_REQUEST_CHARACTERS_MAX)] = ""
 
 
-def load_recovery_order(path: Path) -> RecoveryOrder | None:
+def load_recovery_request(path: Path) -> ForcedRecoveryRequest | None:
     """Return the recovery request in a JSON file, or None if the file does not exist.
 
     Raises:
-        InvalidRecoveryOrder: the file cannot be read, or does not contain an order.
+        InvalidRecoveryRequest: the file cannot be read, or does not contain a request.
     """
     try:
         with path.open("rb") as file:
@@ -55,34 +55,34 @@ def load_recovery_order(path: Path) -> RecoveryOrder | None:
     except FileNotFoundError:
         return None
     except OSError as error:
-        raise InvalidRecoveryOrder(f"{path}: cannot be read: {error.strerror}") from error
+        raise InvalidRecoveryRequest(f"{path}: cannot be read: {error.strerror}") from error
     if len(content) > limits.RECOVERY_FILE_BYTES_MAX:
-        raise InvalidRecoveryOrder(f"{path}: larger than {limits.RECOVERY_FILE_BYTES_MAX} bytes")
+        raise InvalidRecoveryRequest(f"{path}: larger than {limits.RECOVERY_FILE_BYTES_MAX} bytes")
     try:
-        return msgspec.convert(parse_json(content), RecoveryOrder)
+        return msgspec.convert(parse_json(content), ForcedRecoveryRequest)
     except (DocumentError, msgspec.ValidationError) as error:
-        raise InvalidRecoveryOrder(f"{path}: {error}") from error
+        raise InvalidRecoveryRequest(f"{path}: {error}") from error
 
 
 def apply_recovery_file(path: Path, files: Files, directory: Path, *, options: JournalOptions) -> None:
     """Execute the recovery request in a file, if it is for this disk in its current state. The member must not run.
 
-    An order that is unreadable, or meant for another disk or state, is logged and ignored.
+    A request that is unreadable, or meant for another disk or state, is logged and ignored.
 
     Raises:
-        CorruptData, DirectoryInUse, OSError: the order is for this member, but its disk cannot be used.
+        CorruptData, DirectoryInUse, OSError: the request is for this member, but its disk cannot be used.
     """
     try:
-        order = load_recovery_order(path)
-    except InvalidRecoveryOrder as error:
+        order = load_recovery_request(path)
+    except InvalidRecoveryRequest as error:
         log.warning("recovery_order_unreadable", reason=str(error))
         return
     if order is not None:
-        execute_recovery_order(order, files, directory, options=options)
+        execute_recovery_request(order, files, directory, options=options)
 
 
-def execute_recovery_order(
-    order: RecoveryOrder, files: Files, directory: Path, *, options: JournalOptions
+def execute_recovery_request(
+    order: ForcedRecoveryRequest, files: Files, directory: Path, *, options: JournalOptions
 ) -> Configuration | None:
     """Make a member the only one of a new cluster. Return None if the request is for another disk or state.
 
@@ -91,16 +91,16 @@ def execute_recovery_order(
     """
     identity = directory / "IDENTITY"
     if not files.exists(identity):
-        _log_ignored_order(order, "this disk is empty")
+        _log_ignored_request(order, "this disk is empty")
         return None
     member = read_identity(files, identity).member
     if member != order.member:
-        _log_ignored_order(order, f"it is for member {order.member}, this is member {member}")
+        _log_ignored_request(order, f"it is for member {order.member}, this is member {member}")
         return None
     found = read_survivor(files, directory)
     objection = _find_mismatch(order, found)
     if objection:
-        _log_ignored_order(order, objection)
+        _log_ignored_request(order, objection)
         return None
     made = make_sole_voter(files, found, options=options)
     log.warning(
@@ -115,7 +115,7 @@ def execute_recovery_order(
     return made
 
 
-def _find_mismatch(order: RecoveryOrder, found: Survivor) -> str:
+def _find_mismatch(order: ForcedRecoveryRequest, found: Survivor) -> str:
     """Return why the recovery request does not match the state of the disk, or "" if it matches.
 
     The cluster UID is taken from the configuration, not from the vote file. An interrupted recovery may already have
@@ -140,5 +140,5 @@ def _format_state(cluster_uid: int, version: int, term: int, index: int) -> str:
     return f"configuration {version} of cluster {cluster_uid}, a log up to entry {index} of term {term}"
 
 
-def _log_ignored_order(order: RecoveryOrder, reason: str) -> None:
+def _log_ignored_request(order: ForcedRecoveryRequest, reason: str) -> None:
     log.warning("recovery_order_ignored", request=order.request, reason=reason)

@@ -111,7 +111,7 @@ class CheckpointInfo:
         """Return the size of the root file and of all page files."""
         return self.root_bytes + sum(file.total_bytes for file in self.files)
 
-    def has_in_history(self, index: int, term: int) -> bool | None:
+    def is_entry_committed(self, index: int, term: int) -> bool | None:
         """Return whether entry (index, term) was committed up to this checkpoint, or None if it is too old to tell.
 
         `term_ends` stores the last committed index of each recent term. All earlier entries of that term are committed.

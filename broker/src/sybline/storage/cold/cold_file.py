@@ -16,7 +16,7 @@ from typing import Final
 
 from zlib_ng.zlib_ng import crc32
 
-from sybline.storage.cold.stored_column import BLOCK_NUMBERS, NUMBER_BYTES, StoredColumn
+from sybline.storage.cold.stored_column import BLOCK_NUMBERS, NUMBER_BYTES, OnDiskArray
 from sybline.storage.errors import CorruptData, ForeignData, check_format_version
 from sybline.storage.files import Files, ReadableFile, ReadableFiles, replace_file
 from sybline.storage.identity import FileOwner
@@ -37,7 +37,7 @@ _SIDECAR = struct.Struct("<8sH16sIQQIQQQI?")
 
 
 @dataclass(frozen=True, slots=True)
-class ColdName:
+class ColdFileName:
     """A cold file's name: the log segments that it covers, and a `number` to tell rewrites apart."""
 
     first: int
@@ -55,25 +55,25 @@ class ColdName:
         return f"{PREFIX}{self.first:010d}-{self.last:010d}-{self.number:010d}"
 
 
-def parse_cold_name(name: str) -> ColdName | None:
+def parse_cold_name(name: str) -> ColdFileName | None:
     """Parse the name of a rewritten cold file, or return None if it is not one."""
     parts = name.removeprefix(PREFIX).split("-")
     if not name.startswith(PREFIX) or len(parts) != 3 or not all(p.isdecimal() for p in parts):
         return None
-    found = ColdName(*map(int, parts))
+    found = ColdFileName(*map(int, parts))
     return found if str(found) == name and 0 < found.first <= found.last and found.number else None
 
 
-def parse_sidecar_name(name: str) -> ColdName | None:
+def parse_sidecar_name(name: str) -> ColdFileName | None:
     """Return the name of the cold file that an index file (sidecar) belongs to, or None for any other name."""
     base = name.removesuffix(SIDECAR_SUFFIX)
     return None if base == name else parse_record_file_name(base)
 
 
-def parse_record_file_name(name: str) -> ColdName | None:
+def parse_record_file_name(name: str) -> ColdFileName | None:
     """Parse the name of a log segment or a rewritten cold file, or return None if it is neither."""
     sequence = parse_segment_name(name)
-    return ColdName(sequence, sequence) if sequence is not None else parse_cold_name(name)
+    return ColdFileName(sequence, sequence) if sequence is not None else parse_cold_name(name)
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,12 +97,12 @@ class ColdFile:
     """A cold file's metadata and record offsets."""
 
     path: Path
-    name: ColdName
+    name: ColdFileName
     seed: int
     length: int  # valid bytes
     base: int  # index of its first entry
-    offsets: "array[int] | StoredColumn"
-    indexes: "array[int] | StoredColumn | None"  # of its entries, relative to `base`; None if they are consecutive
+    offsets: "array[int] | OnDiskArray"
+    indexes: "array[int] | OnDiskArray | None"  # of its entries, relative to `base`; None if they are consecutive
     has_sidecar: bool
     allocated: int  # size on disk
     weight: int  # `record_bytes` when it was rewritten; the size of the file if it never was
@@ -159,10 +159,10 @@ class ColdFile:
         """Mark the index file (sidecar) as written. Large offset arrays are read from it instead of kept in memory."""
         self.has_sidecar = True
         if isinstance(self.offsets, array) and len(self.offsets) > BLOCK_NUMBERS:
-            self.offsets = StoredColumn(files, self.sidecar_path, _SIDECAR.size, self.offsets)
+            self.offsets = OnDiskArray(files, self.sidecar_path, _SIDECAR.size, self.offsets)
             if isinstance(self.indexes, array):
                 at = _SIDECAR.size + len(self.offsets) * NUMBER_BYTES
-                self.indexes = StoredColumn(files, self.sidecar_path, at, self.indexes)
+                self.indexes = OnDiskArray(files, self.sidecar_path, at, self.indexes)
 
     @classmethod
     def of_segment(cls, segment: Segment) -> "ColdFile":
@@ -171,7 +171,7 @@ class ColdFile:
         size = max(segment.length, segment.header.allocated)
         return cls(
             segment.path,
-            ColdName(sequence, sequence),
+            ColdFileName(sequence, sequence),
             segment.header.seed,
             segment.length,
             segment.base,
@@ -186,13 +186,13 @@ class ColdFile:
 # ---------------------------------------------------------------------- rewritten files
 
 
-def encode_cold_header(owner: FileOwner, name: ColdName, seed: int) -> bytes:
+def encode_cold_header(owner: FileOwner, name: ColdFileName, seed: int) -> bytes:
     """Return the header of a rewritten file as bytes."""
     data = _HEADER.pack(MAGIC, FORMAT_VERSION, owner.cluster, owner.group, name.first, name.last, seed)
     return data + _CRC.pack(crc32(data))
 
 
-def load_cold_header(file: ReadableFile, path: Path, owner: FileOwner, name: ColdName) -> int:
+def load_cold_header(file: ReadableFile, path: Path, owner: FileOwner, name: ColdFileName) -> int:
     """Check the header of a rewritten file and return the seed of its checksums.
 
     Raises:
@@ -212,7 +212,7 @@ def load_cold_header(file: ReadableFile, path: Path, owner: FileOwner, name: Col
     return int(seed)
 
 
-def load_checksum_seed(file: ReadableFile, path: Path, owner: FileOwner, name: ColdName) -> int:
+def load_checksum_seed(file: ReadableFile, path: Path, owner: FileOwner, name: ColdFileName) -> int:
     """Check the header of a log segment or a rewritten cold file, and return the seed of its checksums."""
     if name.number:
         return load_cold_header(file, path, owner, name)
@@ -222,7 +222,7 @@ def load_checksum_seed(file: ReadableFile, path: Path, owner: FileOwner, name: C
     return header.seed
 
 
-def scan_compacted_file(file: ReadableFile, path: Path, name: ColdName, seed: int) -> ColdFile:
+def scan_compacted_file(file: ReadableFile, path: Path, name: ColdFileName, seed: int) -> ColdFile:
     """Verify every record of a rewritten file and return where they are.
 
     Raises:
@@ -277,7 +277,7 @@ def write_sidecar(files: Files, owner: FileOwner, cold: ColdFile) -> None:
 
 
 def load_sidecar(
-    files: ReadableFiles, path: Path, owner: FileOwner, name: ColdName, *, seed: int | None, size: int
+    files: ReadableFiles, path: Path, owner: FileOwner, name: ColdFileName, *, seed: int | None, size: int
 ) -> ColdFile | None:
     """Return a cold file as its sidecar describes it, or None if there is no valid sidecar of this file.
 

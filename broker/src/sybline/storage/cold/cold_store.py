@@ -15,8 +15,8 @@ from typing import Final
 
 import structlog
 
-from sybline.storage.cold.cold_file import SIDECAR_SUFFIX, ColdFile, ColdName, LiveMessages, parse_record_file_name
-from sybline.storage.cold.rewrite import Rewrite, Thin, write_cold_file, write_sidecar_if_room
+from sybline.storage.cold.cold_file import SIDECAR_SUFFIX, ColdFile, ColdFileName, LiveMessages, parse_record_file_name
+from sybline.storage.cold.rewrite import Compaction, Thin, write_cold_file, write_sidecar_if_room
 from sybline.storage.damage import DamageRegistry
 from sybline.storage.files import Files
 from sybline.storage.identity import FileOwner
@@ -30,7 +30,7 @@ NO_END: Final = (1 << 64) - 1
 SegmentRanges = tuple[tuple[int, int], ...]
 
 
-def needed_ranges(names: Iterable[ColdName], first_of_log: int) -> SegmentRanges:
+def needed_segment_ranges(names: Iterable[ColdFileName], first_of_log: int) -> SegmentRanges:
     """Return the segment ranges that a checkpoint needs: these cold files, and the log from `first_of_log` on."""
     ranges: list[tuple[int, int]] = []
     for name in names:
@@ -206,7 +206,7 @@ class ColdStore:
         kept += [file.name for file in becoming_cold]
         kept += [name for name in self.awaited.values() if name.last < first_of_log]
         kept.sort(key=lambda name: name.first)
-        return ColdFilePlan(tuple(leaving), becoming_cold, dead, needed_ranges(kept, first_of_log))
+        return ColdFilePlan(tuple(leaving), becoming_cold, dead, needed_segment_ranges(kept, first_of_log))
 
     def apply_plan(self, plan: ColdFilePlan) -> None:
         """Carry out the plan of a checkpoint that is now durable."""
@@ -227,7 +227,7 @@ class ColdStore:
 
     # ------------------------------------------------------------------ work for a thread
 
-    def next_work(self, checkpoint_index: int, thin: Thin) -> FileJob | None:
+    def next_maintenance_job(self, checkpoint_index: int, thin: Thin) -> FileJob | None:
         """Return the next job, or None if there is nothing to do now.
 
         `checkpoint_index` is that of the newest checkpoint. `thin` removes unneeded bodies (`codec.compact_payload`).
@@ -265,10 +265,10 @@ class ColdStore:
         if not self.is_compaction_due(checkpoint_index):
             return None
         group = next(self._compaction_groups(checkpoint_index))
-        name = ColdName(group[0].name.first, group[-1].name.last, self._next_number)
+        name = ColdFileName(group[0].name.first, group[-1].name.last, self._next_number)
         self._next_number += 1
         sources = [(file, needs) for file in group if (needs := file.needs) is not None]
-        rewrite = Rewrite(name, self._files.random32(), sources, thin, self._compress)
+        rewrite = Compaction(name, self._files.random32(), sources, thin, self._compress)
         return FileJob(lambda: rewrite.run(self._files, self._path, self._owner), lambda: self._on_rewritten(rewrite))
 
     def is_compaction_due(self, checkpoint_index: int) -> bool:
@@ -322,7 +322,7 @@ class ColdStore:
         is_small = file.allocated <= self.segment_bytes * SMALL_SHARE
         return is_small or record_bytes < file.weight * REWRITE_SHARE
 
-    def _on_rewritten(self, rewrite: Rewrite) -> None:
+    def _on_rewritten(self, rewrite: Compaction) -> None:
         result = rewrite.result
         if rewrite.damage is not None:
             self._damage.report(rewrite.damage)
@@ -369,7 +369,7 @@ class ColdStore:
             self._is_full or all(file.has_sidecar or self.is_damaged(file) for file in self.tier)
         )
 
-    def choose_repair_target(self, index: int, first_segment_of_log: int) -> ColdFile | ColdName:
+    def choose_repair_target(self, index: int, first_segment_of_log: int) -> ColdFile | ColdFileName:
         """Return the cold file in which to store an entry fetched from a peer, or the name of a new file."""
         files = self.tier.files
         at = bisect_right(files, index, key=lambda file: file.base)
@@ -377,13 +377,13 @@ class ColdStore:
         free = before.name.last + 1 if before else 1
         is_free = free < (files[at].name.first if at < len(files) else first_segment_of_log)
         if before is None:
-            return ColdName(free, free) if is_free else files[at]
+            return ColdFileName(free, free) if is_free else files[at]
         is_full = before.length >= self.segment_bytes or index - before.base >= INDEX_SPAN_MAX // 2
-        return ColdName(free, free) if is_free and is_full and index >= before.next_index else before
+        return ColdFileName(free, free) if is_free and is_full and index >= before.next_index else before
 
-    def create_repair_job(self, name: ColdName, entries: Iterable[Entry]) -> Callable[[], ColdFile]:
+    def create_repair_job(self, name: ColdFileName, entries: Iterable[Entry]) -> Callable[[], ColdFile]:
         """Return a job that writes `entries` to a new cold file. Pass its result to `install_repaired_file`."""
-        name, seed = ColdName(name.first, name.last, self._next_number), self._files.random32()
+        name, seed = ColdFileName(name.first, name.last, self._next_number), self._files.random32()
         self._next_number += 1
         return lambda: write_cold_file(
             self._files, self._path, self._owner, name, seed, entries, compress=self._compress

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from sybline.storage.checkpoints.checkpoint import CheckpointInfo
-from sybline.storage.cold.cold_file import ColdFile, ColdName, load_checksum_seed, load_sidecar, scan_compacted_file
+from sybline.storage.cold.cold_file import ColdFile, ColdFileName, load_checksum_seed, load_sidecar, scan_compacted_file
 from sybline.storage.cold.cold_store import SegmentRanges
 from sybline.storage.cold.salvage import index_intact_records
 from sybline.storage.errors import CorruptData, ForeignData, read_errors_as_corruption
@@ -23,15 +23,15 @@ Rebuild = Callable[[int], ColdFile]  # verifies a segment that was not rewritten
 
 
 def choose_cold_files(
-    path: Path, names: Iterable[ColdName], needed: SegmentRanges
-) -> tuple[list[ColdName], list[CorruptData]]:
+    path: Path, names: Iterable[ColdFileName], needed: SegmentRanges
+) -> tuple[list[ColdFileName], list[CorruptData]]:
     """Return the files to use for the needed segments, and an error for each gap. The other files are leftovers.
 
     If several files cover a segment, the one with the widest segment range wins, because it was compacted from the
     others. Ties go to the newest.
     """
     ordered = sorted(names, key=lambda name: (name.first, -name.last, -name.number))
-    chosen: list[ColdName] = []
+    chosen: list[ColdFileName] = []
     gaps: list[int] = []
     for first, last in needed[:-1]:
         wanted = first
@@ -53,7 +53,7 @@ def open_cold_files(
     files: ReadableFiles,
     path: Path,
     owner: FileOwner,
-    names: Iterable[ColdName],
+    names: Iterable[ColdFileName],
     rebuild: Rebuild,
     checkpoint: CheckpointInfo,
 ) -> tuple[list[ColdFile], list[CorruptData]]:
@@ -82,12 +82,14 @@ def _truncate_uncommitted(files: ReadableFiles, cold: ColdFile, checkpoint: Chec
     with contextlib.closing(SegmentReader(files)) as reader:
         while cold.offsets:
             last = reader.entry(cold, cold.next_index - 1)
-            if checkpoint.has_in_history(last.index, last.term) is not False:
+            if checkpoint.is_entry_committed(last.index, last.term) is not False:
                 return
             cold.truncate_from(last.index)
 
 
-def open_cold_file(files: ReadableFiles, path: Path, owner: FileOwner, name: ColdName, rebuild: Rebuild) -> ColdFile:
+def open_cold_file(
+    files: ReadableFiles, path: Path, owner: FileOwner, name: ColdFileName, rebuild: Rebuild
+) -> ColdFile:
     """Return a cold file as its sidecar describes it. Without a valid sidecar, read the whole file.
 
     Raises:
@@ -105,7 +107,7 @@ def open_cold_file(files: ReadableFiles, path: Path, owner: FileOwner, name: Col
 
 
 def _open_damaged_cold_file(
-    files: ReadableFiles, path: Path, owner: FileOwner, name: ColdName, checkpoint: CheckpointInfo
+    files: ReadableFiles, path: Path, owner: FileOwner, name: ColdFileName, checkpoint: CheckpointInfo
 ) -> ColdFile:
     with contextlib.closing(files.open(path)) as file:
         size = file.size()

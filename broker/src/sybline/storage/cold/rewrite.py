@@ -17,7 +17,7 @@ from sybline import limits
 from sybline.storage.cold.cold_file import (
     COLD_HEADER_BYTES,
     ColdFile,
-    ColdName,
+    ColdFileName,
     LiveMessages,
     encode_cold_header,
     scan_compacted_file,
@@ -36,10 +36,10 @@ Thin = Callable[[bytes, _Runs], bytes | None]
 
 
 @dataclass(slots=True)
-class Rewrite:
+class Compaction:
     """One compaction. `result` is set when the new file is durable. It stays None after damage or on a full disk."""
 
-    name: ColdName
+    name: ColdFileName
     seed: int
     sources: list[tuple[ColdFile, LiveMessages]]
     thin: Thin
@@ -86,7 +86,14 @@ class Rewrite:
 
 
 def write_cold_file(
-    files: Files, path: Path, owner: FileOwner, name: ColdName, seed: int, entries: Iterable[Entry], *, compress: bool
+    files: Files,
+    path: Path,
+    owner: FileOwner,
+    name: ColdFileName,
+    seed: int,
+    entries: Iterable[Entry],
+    *,
+    compress: bool,
 ) -> ColdFile:
     """Write a cold file into the directory `path`, read it back, and durably rename it into place.
 

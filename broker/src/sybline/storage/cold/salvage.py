@@ -28,7 +28,7 @@ def index_intact_records(files: ReadableFiles, cold: ColdFile, within: range, ch
 
     def is_valid_entry(index: int, term: int) -> bool:
         # A segment also has entries that a later leader replaced, and the record that says so may be damaged.
-        return index in within and checkpoint.has_in_history(index, term) is not False
+        return index in within and checkpoint.is_entry_committed(index, term) is not False
 
     def visit(kind: int, _entry_kind: int, index: int, term: int, offset: int) -> None:
         if kind in (ENTRY, PACKED) and is_valid_entry(index, term):

@@ -20,7 +20,7 @@ BLOCK_NUMBERS: Final = 1_024
 CACHED_BLOCKS: Final = 1_024  # 4 MiB
 
 
-class StoredColumn:
+class OnDiskArray:
     """An on-disk array of numbers."""
 
     def __init__(self, files: ReadableFiles, path: Path, offset: int, numbers: "array[int]") -> None:
@@ -62,4 +62,4 @@ class StoredColumn:
         return column_from_bytes(NUMBERS, data)
 
 
-_cached_block = lru_cache(CACHED_BLOCKS)(StoredColumn.read_block)
+_cached_block = lru_cache(CACHED_BLOCKS)(OnDiskArray.read_block)

@@ -217,7 +217,7 @@ def find_record(file: ReadableFile, *, seed: int, start: int, end: int) -> int |
     return None
 
 
-def find_later_durable_mark(file: ReadableFile, *, seed: int, position: int, end: int) -> int | None:
+def find_later_fsync_proof(file: ReadableFile, *, seed: int, position: int, end: int) -> int | None:
     """Search past `position` for a BATCH record proving that it was fsynced. Return that synced length, or None.
 
     With such a record, a bad record at `position` is corruption. Without it, it is a torn write.

@@ -120,6 +120,6 @@ def unverified_seed(file: ReadableFile) -> int:
     return int(_HEADER.unpack(file.read_at(0, _HEADER.size).ljust(_HEADER.size, b"\0"))[-1])
 
 
-def with_allocation(header: SegmentHeader, allocated: int) -> SegmentHeader:
+def with_preallocated_length(header: SegmentHeader, allocated: int) -> SegmentHeader:
     """Return a copy of the header with a different preallocated length."""
     return replace(header, allocated=allocated)

@@ -90,7 +90,7 @@ class RecordFile(Protocol):
         """Return an entry's position in `offsets`, or None if this file does not contain the entry."""
 
 
-def span_of(segment: RecordFile, index: int) -> Span:
+def entry_byte_range(segment: RecordFile, index: int) -> Span:
     """Return the byte range of an entry's record. The file must contain the entry."""
     at = segment.position_of(index)
     if at is None:
@@ -112,7 +112,7 @@ class SegmentReader:
         Raises:
             CorruptData: the record is damaged.
         """
-        _, offset, end = span_of(segment, index)
+        _, offset, end = entry_byte_range(segment, index)
         data = self._read(segment.path, offset, min(end - offset, GUESS_BYTES))
         return self._decode(segment, index, data, 0, offset)
 

@@ -12,7 +12,7 @@ from typing import Final
 from sybline.storage.errors import CorruptData
 from sybline.storage.files import NO_SPACE, File, Files
 from sybline.storage.log.records import SCAN_BYTES, encode_batch_mark, scan_records
-from sybline.storage.log.segment import HEADER_BYTES, RESERVE_NAME, Segment, with_allocation
+from sybline.storage.log.segment import HEADER_BYTES, RESERVE_NAME, Segment, with_preallocated_length
 
 # The first write to a preallocated block updates file system metadata, and its sync takes two or three times as long. A
 # small write that reaches such blocks is therefore padded with zeros, which spares the next writes that.
@@ -136,7 +136,7 @@ def create_segment(files: Files, segment: Segment, segment_bytes: int) -> File:
     if allocated == 0:  # release what was allocated before the disk filled up
         file.close()
         file = files.create(segment.path)
-    segment.header = with_allocation(segment.header, allocated)
+    segment.header = with_preallocated_length(segment.header, allocated)
     file.write_at(0, [segment.header.encode()])
     file.sync()
     segment.length = HEADER_BYTES
@@ -174,7 +174,7 @@ def open_as_active_segment(files: Files, segment: Segment) -> File:
 
     It is marked as having no preallocated space, so writes move to a new segment as soon as a spare one exists.
     """
-    segment.header = with_allocation(segment.header, 0)
+    segment.header = with_preallocated_length(segment.header, 0)
     with contextlib.ExitStack() as undo:
         file = files.open(segment.path, writable=True)
         undo.callback(file.close)

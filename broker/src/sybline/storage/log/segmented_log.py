@@ -99,7 +99,7 @@ class SegmentedLog(ABC):
             tail,
             sequence=self._index.tail.header.sequence,
             segment_bytes=self._options.segment_bytes,
-            announce=self._prepare_segment_number,
+            announce=self._stage_next_segment_number,
             named=self._persist_segment_number,
         )
         self._writer.preallocate_spare_segment(path)
@@ -110,7 +110,7 @@ class SegmentedLog(ABC):
         """Return the current term of this member. No entry may have a later one."""
 
     @abstractmethod
-    def _prepare_segment_number(self, sequence: int) -> None:
+    def _stage_next_segment_number(self, sequence: int) -> None:
         """Write the next segment's number to a staging file, so that persisting it later needs no disk space.
 
         Runs in the writer thread.

@@ -7,8 +7,8 @@ from itertools import chain
 from pathlib import Path
 
 from sybline.storage.checkpoints.checkpoint import checkpoint_name, load_root_file, write_root_file
-from sybline.storage.cold.cold_file import COLD_HEADER_BYTES, SIDECAR_SUFFIX, ColdName, encode_cold_header
-from sybline.storage.cold.cold_store import needed_ranges
+from sybline.storage.cold.cold_file import COLD_HEADER_BYTES, SIDECAR_SUFFIX, ColdFileName, encode_cold_header
+from sybline.storage.cold.cold_store import needed_segment_ranges
 from sybline.storage.files import Files
 from sybline.storage.generation import RECOVERING_NAME
 from sybline.storage.identity import FileOwner
@@ -31,7 +31,7 @@ def rebuild_generation(
         written = _write_cold_files(files, path, owner, remains, segment_bytes)
         # One number stays unused, because a start expects consecutive segments to come from one log.
         sequence = remains.first_segment + len(written) + 1
-        needed = (*checkpoint.needed[:-1], *needed_ranges(written, sequence))
+        needed = (*checkpoint.needed[:-1], *needed_segment_ranges(written, sequence))
         name = checkpoint_name(checkpoint.index)
         _, state = load_root_file(files, remains.path / name, owner)
         write_root_file(files, path / name, owner, replace(checkpoint, needed=needed), state)
@@ -74,12 +74,12 @@ def _committed_runs(remains: SalvagedGeneration) -> list[EntryRun]:
 
 def _write_cold_files(
     files: Files, path: Path, owner: FileOwner, remains: SalvagedGeneration, file_bytes: int
-) -> list[ColdName]:
+) -> list[ColdFileName]:
     """Copy the log's intact entries up to the checkpoint, and return the names of the new files."""
     entries: Iterator[Entry] = chain.from_iterable(map(remains.entries, _committed_runs(remains)))
-    names: list[ColdName] = []
+    names: list[ColdFileName] = []
     for sequence, first in enumerate(entries, remains.first_segment):
-        names.append(ColdName(sequence, sequence, 1))
+        names.append(ColdFileName(sequence, sequence, 1))
         seed, at = files.random32(), COLD_HEADER_BYTES
         with contextlib.closing(files.create(path / str(names[-1]))) as file:
             file.write_at(0, [encode_cold_header(owner, names[-1], seed)])

@@ -40,7 +40,7 @@ from sybline.storage.log.records import (
 from sybline.storage.log.runs import EntryRun
 from sybline.storage.log.segment import HEADER_BYTES, SegmentHeader, load_header, segment_name, unverified_seed
 from sybline.storage.log.segment_reader import SegmentReader
-from sybline.storage.salvage.last_write import LastWrite, classify_last_write
+from sybline.storage.salvage.last_write import LastWriteState, classify_last_write
 
 _ANY_HISTORY = CheckpointInfo(index=1 << 62, term=1 << 62, root_bytes=0)  # Rewritten files have only committed entries.
 
@@ -59,7 +59,7 @@ class LogEnd(Enum):
 
 
 @dataclass(slots=True)
-class StoredRun:
+class SalvagedEntryRange:
     """Consecutive entries of one term in one segment, with their offsets. It implements `RecordFile`."""
 
     path: Path
@@ -98,7 +98,7 @@ class SalvagedGeneration:
         self.checkpoint = NO_CHECKPOINT  # if its state can be loaded too
         self.committed = 0  # the highest index that is known to be committed
         self._read_checkpoint(load_state)
-        self.stored: list[StoredRun] = []
+        self.stored: list[SalvagedEntryRange] = []
         self.configurations: list[EntryId] = []
         self.highest = EntryId(self.root.term, self.root.index)  # of all entries that have left a trace
         self.end = LogEnd.LOST
@@ -141,7 +141,7 @@ class SalvagedGeneration:
     def copies_of_entry(self, index: int) -> Iterator[Entry]:
         """Yield the intact copies of entry `index`, newest first. Compacted ones lack unreferenced bodies."""
         with contextlib.closing(SegmentReader(self._source)) as reader:
-            files: list[StoredRun | ColdFile] = [*self._cold, *reversed(self.stored)]
+            files: list[SalvagedEntryRange | ColdFile] = [*self._cold, *reversed(self.stored)]
             for file in files:
                 with contextlib.suppress(CorruptData):  # That is no copy, and nothing here is ever repaired.
                     if file.position_of(index) is not None:
@@ -220,22 +220,22 @@ class SalvagedGeneration:
             self.end = LogEnd.DAMAGED
             end = scan_records(file, seed=seed, start=start, end=size, visit=visit)
         last_write = classify_last_write(file, seed=seed, end=end)
-        is_padded = last_write is LastWrite.COMPLETE and size >= end + RECORD_BYTES
+        is_padded = last_write is LastWriteState.COMPLETE and size >= end + RECORD_BYTES
         if (header is None or size < header.allocated) and not is_padded:
             self.end = LogEnd.LOST
-        elif last_write is not LastWrite.COMPLETE and self.end is LogEnd.INTACT:
+        elif last_write is not LastWriteState.COMPLETE and self.end is LogEnd.INTACT:
             self.end = LogEnd.DAMAGED if path in self.readable.unreadable else LogEnd.UNCERTAIN
 
     def _record_last_entry(self, entry: EntryId) -> None:
         self._previous, self.end = entry, LogEnd.INTACT
         self.highest = max(self.highest, entry)
 
-    def _find_or_start_run(self, entry: EntryId, path: Path, seed: int, size: int) -> StoredRun:
-        """Return the `StoredRun` that this entry directly follows, or start a new one."""
+    def _find_or_start_run(self, entry: EntryId, path: Path, seed: int, size: int) -> SalvagedEntryRange:
+        """Return the `SalvagedEntryRange` that this entry directly follows, or start a new one."""
         term, index = entry
         last = self.stored[-1] if self.stored else None
         if last is None or last.path is not path or (last.term, last.first + len(last.offsets)) != entry:
             previous = NO_ENTRY if index == 1 else self._previous
             term_before = previous.term if previous is not None and previous.log_index == index - 1 else None
-            self.stored.append(StoredRun(path, seed, size, term, index, term_before, array("I")))
+            self.stored.append(SalvagedEntryRange(path, seed, size, term, index, term_before, array("I")))
         return self.stored[-1]

@@ -30,10 +30,10 @@ from sybline.storage.files import remove_tree
 from sybline.storage.generation import list_generation, recover_generation
 from sybline.storage.log.log_index import EntryId
 from sybline.storage.log.runs import most_up_to_date_log
-from sybline.storage.salvage.last_write import LastWrite, classify_tail
+from sybline.storage.salvage.last_write import LastWriteState, classify_tail
 from sybline.storage.salvage.rebuild import rebuild_generation
 from sybline.storage.salvage.remains import LogEnd, SalvagedGeneration
-from sybline.storage.salvage.store import Salvage, newest_configuration, vote_floor_of
+from sybline.storage.salvage.store import QuarantinedLogs, highest_possibly_acked_entry, newest_configuration
 from sybline.storage.vote import TermAndVote
 
 log = structlog.get_logger(__name__)
@@ -45,7 +45,7 @@ ALONE_ADVICE: Final = (
 )
 
 
-class OnDamage(Enum):
+class DamagePolicy(Enum):
     """The policy for a damaged log or checkpoint when a journal is opened."""
 
     REJECT = "reject"
@@ -72,14 +72,14 @@ def _find_generation(place: DataDirectory) -> CurrentGeneration:
     """
     numbers = place.generation_numbers()
     try:
-        current = place.read_current()
+        current = place.read_generation_pointer()
     except ForeignData:
         raise
     except CorruptData:
         if len(numbers) != 1:
             raise
         with contextlib.suppress(CorruptData):
-            if (announced := place.read_current("NEXT")).generation == numbers[0]:
+            if (announced := place.read_generation_pointer("NEXT")).generation == numbers[0]:
                 return CurrentGeneration(numbers[0], announced.last_segment - 1)
         return CurrentGeneration(numbers[0], UNKNOWN_SEGMENT)
     if numbers and current.generation not in numbers:
@@ -95,13 +95,13 @@ class Startup:
     def __init__(
         self,
         place: DataDirectory,
-        salvage: Salvage,
+        salvage: QuarantinedLogs,
         vote: TermAndVote,
         *,
         check_state: Callable[[bytes], None],
         load_state: LoadState | None,
         segment_bytes: int,
-        on_damage: OnDamage,
+        on_damage: DamagePolicy,
     ) -> None:
         self._place, self._files, self._owner = place, place.files, place.identity.file_owner
         self._salvage = salvage
@@ -118,7 +118,7 @@ class Startup:
             CorruptData: the member cannot recover from this.
             OSError: the disk failed.
         """
-        if self._on_damage is OnDamage.REJECT:
+        if self._on_damage is DamagePolicy.REJECT:
             return verify_contents(self._place, self._load_state)
         self._salvage.is_enabled = True
         self._finish_interrupted_rebuild()
@@ -152,7 +152,7 @@ class Startup:
         if remains is None or recovered.checkpoint.index or remains.checkpoint.index <= recovered.terms.last:
             return contents
         self._place.remove_leftovers(number)
-        self._place.save_current(CurrentGeneration(number + 1, self._build_generation(number + 1, remains)))
+        self._place.save_current_generation(CurrentGeneration(number + 1, self._build_generation(number + 1, remains)))
         log.info("checkpoint_taken_back", index=remains.checkpoint.index, path=str(remains.path))
         return verify_contents(self._place, self._load_state)
 
@@ -161,20 +161,20 @@ class Startup:
         with contextlib.suppress(CorruptData):  # `verify_contents` reports it
             if (
                 self._salvage.generations
-                and (number := self._place.read_current().generation) in self._salvage.generations
+                and (number := self._place.read_generation_pointer().generation) in self._salvage.generations
             ):
                 segments = list_generation(self._files, self._place.generation(number + 1)).segments
-                self._place.save_current(CurrentGeneration(number + 1, segments[-1]))
+                self._place.save_current_generation(CurrentGeneration(number + 1, segments[-1]))
 
     def _check_last_write(self, contents: VerifiedContents) -> VerifiedContents:
         tail = contents.recovered.index.tail
         found = classify_tail(self._files, tail)
-        if found is LastWrite.DAMAGED and self._vote.cluster_uid:
+        if found is LastWriteState.DAMAGED and self._vote.cluster_uid:
             current, remains = read_salvageable_generation(self._place, self._load_state)
             if self._can_tolerate_lost_entries(remains):
                 self._rebuild(CorruptData(tail.path, tail.length, "the last write is damaged"), current, remains)
                 return verify_contents(self._place, self._load_state)
-        if found is not LastWrite.COMPLETE:
+        if found is not LastWriteState.COMPLETE:
             self._salvage.has_torn_write = True
             log.warning(
                 "last_write_dropped",
@@ -189,7 +189,7 @@ class Startup:
     def _can_tolerate_lost_entries(self, remains: SalvagedGeneration) -> bool:
         """Return whether peers or a forced recovery can make up for lost entries."""
         configuration = newest_configuration(self._place, [*self._salvage.generations.values(), remains])
-        return self._on_damage is OnDamage.FORCE or configuration.ids != (self._place.identity.member,)
+        return self._on_damage is DamagePolicy.FORCE or configuration.ids != (self._place.identity.member,)
 
     def _rebuild(self, error: CorruptData, current: CurrentGeneration, remains: SalvagedGeneration) -> None:
         place, number, checkpoint = self._place, current.generation, remains.checkpoint
@@ -199,17 +199,18 @@ class Startup:
                 load_root_file(self._files, remains.path / checkpoint_name(checkpoint.index), self._owner)[1]
             )
         floor = (
-            vote_floor_of(remains, self._vote.term)
+            highest_possibly_acked_entry(remains, self._vote.term)
             if self._can_tolerate_lost_entries(remains)
             else self._require_complete_log(error, remains)
         )
         self._restore_first_configuration(remains)
-        place.save_current(current)  # If it is damaged, it could not tell the two generations apart after a crash.
+        # If it is damaged, it could not tell the two generations apart after a crash.
+        place.save_current_generation(current)
         place.remove_leftovers(number)
         sequence = self._build_generation(number + 1, remains)
         self._files.make_directory(remains.path)  # Even a generation that is gone needs a floor.
         self._salvage.quarantine(number, remains, floor)
-        place.save_current(CurrentGeneration(number + 1, sequence))
+        place.save_current_generation(CurrentGeneration(number + 1, sequence))
         log.error(
             "damage_found_at_start",
             path=str(error.path),

@@ -26,7 +26,7 @@ LOST_INDEX: Final = 2 * 10**18
 _NAME: Final = re.compile(r"damaged-(\d+)-(\d+)-(\d+)")
 
 
-def vote_floor_of(remains: SalvagedGeneration, current_term: int) -> EntryId:
+def highest_possibly_acked_entry(remains: SalvagedGeneration, current_term: int) -> EntryId:
     """Return the highest entry that the owner of a damaged log may have acknowledged."""
     if remains.end is LogEnd.INTACT:
         return remains.highest
@@ -46,7 +46,7 @@ def newest_configuration(place: DataDirectory, generations: Iterable[SalvagedGen
     return max(reversed(found), key=lambda each: each.version)
 
 
-class Salvage:
+class QuarantinedLogs:
     """The damaged log directories (generations) that are kept for their intact entries. Usually there are none."""
 
     def __init__(self, place: DataDirectory) -> None:

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Final
 
 from sybline import limits
-from sybline.replication.body_check import PER_ENTRY, Bodies, BodySlice, find_missing_bodies, list_live_body_slices
+from sybline.replication.body_check import PER_ENTRY, Bodies, LiveBodyBatch, find_missing_bodies, list_live_body_batches
 from sybline.replication.interface import ReplicatedState
 from sybline.replication.raft.repair.peer_copies import PeerCopies
 from sybline.replication.raft.repair.routine import Steps, in_thread
@@ -67,10 +67,10 @@ class MissingEntryRepair:
         """Fetch missing entries up to a memory limit. Return them by index, and the index at which to resume."""
         fetched: dict[int, Entry] = {}
         size, size_max = 0, min(FETCHED_BYTES_MAX, self._journal.cold.segment_bytes)
-        for needed in list_live_body_slices(self._state, entries):
+        for needed in list_live_body_batches(self._state, entries):
             with contextlib.closing(SegmentReader(self._files)) as reader:
                 missing = yield from in_thread(
-                    partial(find_missing_bodies, self._state, BodySlice(intact, needed), reader)
+                    partial(find_missing_bodies, self._state, LiveBodyBatch(intact, needed), reader)
                 )
             wanted = {index: needed[index] for index in missing}
             while wanted and size < size_max:

@@ -53,8 +53,8 @@ class PeerCopies:
                     entry = None if copy is None else Entry(index, copy[0], COMMAND, copy[1])
                     if (
                         entry
-                        and self._is_in_history(entry, reply)
-                        and not self._state.find_removed_ranges(entry.payload, needed[index])
+                        and self._is_known_committed(entry, reply)
+                        and not self._state.find_messages_removed_by_compaction(entry.payload, needed[index])
                     ):
                         found[index] = entry
                 for index in wanted[max(1, len(reply.entries)) :]:  # They did not fit into the response.
@@ -62,26 +62,28 @@ class PeerCopies:
         return found
 
     def _is_usable_copy(self, entry: Entry, needed: Bodies) -> bool:
-        is_known = self._core.journal.checkpoints.newest.has_in_history(entry.index, entry.term)
-        return bool(is_known) and not self._state.find_removed_ranges(entry.payload, needed[entry.index])
+        is_known = self._core.journal.checkpoints.newest.is_entry_committed(entry.index, entry.term)
+        return bool(is_known) and not self._state.find_messages_removed_by_compaction(
+            entry.payload, needed[entry.index]
+        )
 
     def _quarantined_copies(self, index: int) -> Iterator[Entry]:
         """Yield an entry's copies from the damaged logs set aside at startup, except those known to be overwritten."""
         journal = self._core.journal
         for entry in journal.salvage.copies_of_entry(index):
-            is_replaced = journal.checkpoints.newest.has_in_history(index, entry.term) is False
+            is_replaced = journal.checkpoints.newest.is_entry_committed(index, entry.term) is False
             if index > journal.checkpoint_index or not is_replaced:
                 yield entry
 
     def _read_local_entry(self, index: int) -> Entry | None:
         return self._core.journal.read_stored_entry(index) or next(self._quarantined_copies(index), None)
 
-    def _is_in_history(self, entry: Entry, reply: RepairReply) -> bool:
+    def _is_known_committed(self, entry: Entry, reply: RepairReply) -> bool:
         """Return whether a peer's entry is known to be the one that was committed at its index.
 
         A peer may still have an entry that a later leader replaced.
         """
-        is_known = self._core.journal.checkpoints.newest.has_in_history(entry.index, entry.term)
+        is_known = self._core.journal.checkpoints.newest.is_entry_committed(entry.index, entry.term)
         return entry.index <= reply.committed if is_known is None else is_known
 
     def fetch_page(self, page: IndexPage) -> Steps[bytes]:

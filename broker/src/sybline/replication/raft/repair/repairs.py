@@ -14,7 +14,7 @@ import structlog
 
 from sybline import limits
 from sybline.errors import DataDamaged, FailStop
-from sybline.replication.body_check import find_missing_bodies, list_cold_body_slices
+from sybline.replication.body_check import find_missing_bodies, list_cold_body_batches
 from sybline.replication.interface import LostData, ReplicatedState
 from sybline.replication.raft.checkpointing import Checkpointing
 from sybline.replication.raft.core import RaftCore
@@ -143,7 +143,7 @@ class Repairs:
         journal = self._journal
         if self._missing_pages():
             journal.damage.report_missing_page()
-        for part in list_cold_body_slices(self._state, journal.cold.tier, range(1, journal.first)):
+        for part in list_cold_body_batches(self._state, journal.cold.tier, range(1, journal.first)):
             if missing := find_missing_bodies(self._state, part):
                 journal.report_missing_entry(min(missing))
             yield from yield_to_loop()

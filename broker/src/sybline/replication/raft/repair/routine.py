@@ -53,7 +53,7 @@ class BackgroundRoutine:
             self._store, self._steps = journal.cold, self._run()
         if (job := next(self._steps)) is not None:
             self._is_working, store = True, self._store
-            self._core.start_file_work(lambda: journal.run_cold_file_job(store, job), self._end_job)
+            self._core.run_in_file_thread(lambda: journal.run_cold_file_job(store, job), self._end_job)
 
     def _end_job(self) -> None:
         self._is_working = False

@@ -16,7 +16,7 @@ import structlog
 
 from sybline import limits
 from sybline.errors import DataDamaged
-from sybline.replication.body_check import find_missing_bodies, list_cold_body_slices
+from sybline.replication.body_check import find_missing_bodies, list_cold_body_batches
 from sybline.replication.interface import ReplicatedState
 from sybline.replication.raft.core import RaftCore
 from sybline.replication.raft.repair.routine import Steps, in_thread, wait
@@ -142,7 +142,7 @@ class Scrubber:
 
     def _check_bodies(self, file: ColdFile) -> Steps[None]:
         journal, tier = self._journal, self._journal.cold.tier
-        for part in list_cold_body_slices(self._state, tier, tier.file_and_range_at(file.base, journal.first)[1]):
+        for part in list_cold_body_batches(self._state, tier, tier.file_and_range_at(file.base, journal.first)[1]):
             with contextlib.closing(SegmentReader(ReadErrorTolerantFiles(journal.directory.files))) as reader:
                 missing = yield from in_thread(partial(find_missing_bodies, self._state, part, reader))
             if missing:
