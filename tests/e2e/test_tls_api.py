@@ -17,7 +17,7 @@ from sybline_operator import limits
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.names import GROUP, KIND, VERSION, Names
 from sybline_operator.reconcile import Context, reconcile
-from sybline_operator.tls.material import Material, read_material
+from sybline_operator.tls.material import TlsKeyMaterial, key_material_from_secret_data
 from sybline_operator.tls.sources import create_or_update
 from tests.e2e.api_server import cluster
 from tests.e2e.certificates import ISSUER, ORDERS, cert_manager_defined, cert_manager_reserved, issue, secret, sign
@@ -73,8 +73,8 @@ class World:
         assert found is not None, name
         return found
 
-    def in_force(self) -> Material:
-        return read_material(self.secret(self.names.tls_secret)["data"])
+    def in_force(self) -> TlsKeyMaterial:
+        return key_material_from_secret_data(self.secret(self.names.tls_secret)["data"])
 
     def published(self) -> str:
         found = self.api.get("v1", "ConfigMap", self.names.namespace, self.names.client_ca_config_map)
@@ -187,7 +187,7 @@ def test_tls_secret_write_based_on_a_stale_read_fails_with_a_conflict(world: Wor
         with pytest.raises(ApiError) as refused:
             create_or_update(world.api, body, found)
         assert refused.value.status == 409
-    assert world.in_force().leaf.serial != read_material(old["data"]).leaf.serial
+    assert world.in_force().leaf.serial != key_material_from_secret_data(old["data"]).leaf.serial
 
 
 def test_rotation_completes_even_if_its_phase_timestamp_was_deleted(world: World) -> None:

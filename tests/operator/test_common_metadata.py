@@ -8,7 +8,7 @@ from sybline_operator.manifests.common import pod_metadata
 from sybline_operator.manifests.user_metadata import KEYS_ANNOTATION, user_metadata_patch
 from sybline_operator.manifests.workload import pod_template
 from sybline_operator.resource.metadata import CommonMetadata, Metadata
-from sybline_operator.resource.parsing import SpecError, parse_observable_spec
+from sybline_operator.resource.parsing import SpecError, parse_minimal_spec
 from tests.operator.desired import NAMES, wanted
 from tests.operator.golden_objects import SPECS, children, specs
 from tests.operator.kube import CLAIM, CLUSTER, ROOT, WORKLOAD, Kube, add_claim, reconcile_once, settle
@@ -112,5 +112,5 @@ def test_invalid_or_reserved_common_labels_and_annotations_are_rejected(
 
 
 def test_valid_common_metadata_is_still_parsed_from_an_otherwise_invalid_spec() -> None:
-    assert parse_observable_spec({"commonMetadata": COMMON, "image": "a b"}).common_metadata.labels == COMMON["labels"]
-    assert parse_observable_spec({"commonMetadata": {"labels": {"a b": ""}}}).common_metadata == CommonMetadata()
+    assert parse_minimal_spec({"commonMetadata": COMMON, "image": "a b"}).common_metadata.labels == COMMON["labels"]
+    assert parse_minimal_spec({"commonMetadata": {"labels": {"a b": ""}}}).common_metadata == CommonMetadata()

@@ -8,7 +8,7 @@ import pytest
 
 from sybline_operator.planning.decision import Goal
 from sybline_operator.planning.plan import make_plan
-from sybline_operator.status import build_cluster_status, member_rows, settings_state_of
+from sybline_operator.status import build_cluster_status, config_reload_state, member_rows
 from tests.operator.planner_loop import settle
 from tests.operator.world import World, own_status
 
@@ -53,8 +53,8 @@ def test_status_reports_the_next_planned_operation_before_it_runs() -> None:
     ],
 )
 def test_member_status_shows_whether_its_config_is_applied(changed: dict[str, Any], told: str) -> None:
-    assert settings_state_of(replace(STATUS, **changed), FILE) == told
+    assert config_reload_state(replace(STATUS, **changed), FILE) == told
 
 
 def test_unresponsive_member_has_no_config_status() -> None:
-    assert settings_state_of(None, FILE) == ""
+    assert config_reload_state(None, FILE) == ""

@@ -10,7 +10,7 @@ from sybline.config import validate_settings_tree
 from sybline.config.redis_options import store_options
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import workload
-from sybline_operator.manifests.configuration import restart_settings, settings_file
+from sybline_operator.manifests.configuration import settings_file, settings_requiring_restart
 from sybline_operator.manifests.made_of import summarise_template
 from sybline_operator.planning.decision import Plan
 from sybline_operator.planning.restarts import describe_changes
@@ -111,7 +111,7 @@ def test_redis_settings_cannot_reference_an_operator_managed_secret() -> None:
 
 def test_session_store_change_is_reported_as_a_spec_change() -> None:
     before, after = (
-        summarise_template(each, restart_settings(each)) for each in (wanted(), wanted(sessions=sessions()))
+        summarise_template(each, settings_requiring_restart(each)) for each in (wanted(), wanted(sessions=sessions()))
     )
     assert before.spec != after.spec
     assert {"config: sessions.store", "config: redis.addresses"} <= set(describe_changes(before, after))

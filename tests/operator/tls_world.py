@@ -9,8 +9,8 @@ import base64
 from dataclasses import dataclass, field
 from functools import cache
 
-from sybline_operator.tls.material import Ca, Material, read_material
-from sybline_operator.tls.replacement import MemberTls, MountedMaterial, RotationPlan, plan_rotation
+from sybline_operator.tls.material import Ca, TlsKeyMaterial, key_material_from_secret_data
+from sybline_operator.tls.replacement import MemberTls, MountedKeyMaterial, RotationPlan, plan_rotation
 from tests.support.certificates import DAY_S, Authority
 
 CLIENTS_FOLLOW_S = 100.0
@@ -26,12 +26,12 @@ def authority(number: int) -> Authority:
 
 
 @cache
-def material(ca: int, leaf: int = 0, others: tuple[int, ...] = (), ends_s: float = DAY_S) -> Material:
+def material(ca: int, leaf: int = 0, others: tuple[int, ...] = (), ends_s: float = DAY_S) -> TlsKeyMaterial:
     """Return a certificate of a CA; `others`: CAs that the source names beside it."""
     pair = authority(ca).issue(ends_s=ends_s)
     bundle = b"".join(authority(number).pem for number in dict.fromkeys((ca, *others)))
     found = {"tls.crt": pair.certificate, "tls.key": pair.key, "ca.crt": bundle}
-    return read_material({key: base64.b64encode(value).decode() for key, value in found.items()})
+    return key_material_from_secret_data({key: base64.b64encode(value).decode() for key, value in found.items()})
 
 
 ROOT = Authority()
@@ -39,22 +39,22 @@ BELOW = Authority(ROOT)
 PAIRS = (BELOW.issue(), BELOW.issue())
 
 
-def through(pair: int, *chain: Authority, trusting: tuple[Authority, ...]) -> Material:
+def through(pair: int, *chain: Authority, trusting: tuple[Authority, ...]) -> TlsKeyMaterial:
     """Return a certificate of the CA below the root, with these intermediates and CAs beside it."""
     found = {
         "tls.crt": PAIRS[pair].certificate + b"".join(each.pem for each in chain),
         "tls.key": PAIRS[pair].key,
         "ca.crt": b"".join(each.pem for each in trusting),
     }
-    return read_material({key: base64.b64encode(value).decode() for key, value in found.items()})
+    return key_material_from_secret_data({key: base64.b64encode(value).decode() for key, value in found.items()})
 
 
 @dataclass
 class Member:
     """A pod; `loaded` is None while its program does not run."""
 
-    mounted: Material
-    loaded: Material | None = None
+    mounted: TlsKeyMaterial
+    loaded: TlsKeyMaterial | None = None
     answers: bool = True
 
     def seen(self) -> MemberTls:
@@ -71,8 +71,8 @@ class Look:
     """The facts that an operator read when a reconcile began."""
 
     version: int
-    source: Material
-    composed: MountedMaterial | None
+    source: TlsKeyMaterial
+    composed: MountedKeyMaterial | None
     members: dict[str, MemberTls]
     began_s: float = 0.0
 
@@ -81,11 +81,11 @@ class Look:
 class TlsWorld:
     """The model: the Secret, the files and certificates of each member, and the CAs that clients trust."""
 
-    source: Material
+    source: TlsKeyMaterial
     now_s: float = 0.0
-    composed: MountedMaterial | None = None
+    composed: MountedKeyMaterial | None = None
     version: int = 0
-    written: list[tuple[float, Material]] = field(default_factory=list)  # since when, and the material
+    written: list[tuple[float, TlsKeyMaterial]] = field(default_factory=list)  # since when, and the material
     members: dict[str, Member] = field(default_factory=dict)
 
     # --- the operator ---
@@ -166,13 +166,13 @@ class TlsWorld:
         """Return the CAs that clients may trust now: the published ones, and those of a while ago."""
         return [each.authorities for each in self.lately(CLIENTS_FOLLOW_S)]
 
-    def lately(self, lag_s: float) -> list[Material]:
+    def lately(self, lag_s: float) -> list[TlsKeyMaterial]:
         """Return the current TLS material, and that of the given time ago."""
         ends = [since for since, _ in self.written[1:]] + [float("inf")]
         return [each for (_, each), end in zip(self.written, ends, strict=True) if end > self.now_s - lag_s]
 
 
 @cache
-def accepts(trusted: frozenset[Ca], shown: Material) -> bool:
+def accepts(trusted: frozenset[Ca], shown: TlsKeyMaterial) -> bool:
     """Return whether a certificate comes from one of these CAs."""
     return bool(shown.with_trusted_cas(trusted).anchors)

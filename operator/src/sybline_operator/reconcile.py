@@ -37,7 +37,7 @@ from sybline_operator.cluster.services import apply_services
 from sybline_operator.event_recorder import EventRecorder
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import configuration, disruption, network, workload
-from sybline_operator.manifests.common import Owner, Wanted, is_ours
+from sybline_operator.manifests.common import DesiredCluster, Owner, belongs_to_cluster
 from sybline_operator.manifests.made_of import read_template_summary, summarise_template
 from sybline_operator.metrics import Metrics
 from sybline_operator.names import APPROVE_ANNOTATION, GROUP, HTTP_PORT, KIND, RECOVER_ANNOTATION, VERSION, Names
@@ -60,7 +60,7 @@ from sybline_operator.planning.steps import (
     RestartPod,
     Step,
 )
-from sybline_operator.resource.parsing import SpecError, check_references, parse_observable_spec, parse_spec
+from sybline_operator.resource.parsing import SpecError, check_references, parse_minimal_spec, parse_spec
 from sybline_operator.resource.spec import ClusterSpec
 from sybline_operator.status import (
     Condition,
@@ -113,7 +113,7 @@ def reconcile(context: Context, namespace: str, name: str) -> float | None:
         return limits.RECONCILE_IDLE_S
     spec, refused = _read_spec(body.get("spec", {}), names)
     given = read_definitions(context.api, names, spec.definitions)
-    wanted = Wanted(
+    wanted = DesiredCluster(
         spec,
         names,
         Owner(name, body["metadata"]["uid"]),
@@ -140,14 +140,14 @@ def _read_spec(raw: Json, names: Names) -> tuple[ClusterSpec, str]:
     except SpecError as error:
         refused = "; ".join(error.problems)
     try:
-        return parse_observable_spec(raw), refused
+        return parse_minimal_spec(raw), refused
     except SpecError:
         return _UNKNOWN, refused
 
 
 class _Reconcile:
     def __init__(
-        self, context: Context, body: Json, wanted: Wanted, refused: str, definitions: DefinitionsFileCheck
+        self, context: Context, body: Json, wanted: DesiredCluster, refused: str, definitions: DefinitionsFileCheck
     ) -> None:
         self._context = context
         self._wrong_definitions = definitions.problems
@@ -161,7 +161,8 @@ class _Reconcile:
         self._wanted = wanted
         self._template = workload.pod_template(wanted)
         self._wish = DesiredTemplate(
-            workload.template_hash(self._template), summarise_template(wanted, configuration.restart_settings(wanted))
+            workload.template_hash(self._template),
+            summarise_template(wanted, configuration.settings_requiring_restart(wanted)),
         )
         self._recorder = EventRecorder(context.api, context.metrics, body, context.now)
         self._unwritten = ""  # why the API server could not write some objects
@@ -335,7 +336,7 @@ class _Reconcile:
         names, policy = self._wanted.names, self._wanted.spec.network_policy
         if isinstance(step, PermitFounding) and policy.enabled:
             found = self._api.get(*network.POLICY, names.namespace, names.network_policy)
-            if found is None or not is_ours(found, names):
+            if found is None or not belongs_to_cluster(found, names):
                 return f"without the NetworkPolicy {names.network_policy} every pod could connect"
         return self._unwritten if isinstance(step, _NEEDS_ALL_WRITTEN) else ""
 

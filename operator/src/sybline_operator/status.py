@@ -29,8 +29,8 @@ from sybline_operator.planning.observation import (
 from sybline_operator.planning.reasons import REFUSALS, Refusal, rejected_step_reason
 from sybline_operator.planning.restarts import PendingRestart
 from sybline_operator.planning.troubles import (
+    ClusterProblem,
     DegradedReason,
-    Trouble,
     diagnose_pod,
     list_cluster_problems,
     report_missing_stateful_set,
@@ -117,7 +117,7 @@ def build_cluster_status(
     if plan.step is None:  # otherwise this step creates the StatefulSet
         found = [*report_missing_stateful_set(seen), *found]
     if unwritten:
-        found.insert(0, Trouble(Refusal.OBJECT_NOT_WRITTEN, unwritten))
+        found.insert(0, ClusterProblem(Refusal.OBJECT_NOT_WRITTEN, unwritten))
     facts = _conditions(seen, plan, goal, ready, news, has_failed=bool(last_error))
     return status, [*facts, _memory_condition(seen, goal), _degraded_condition(found)]
 
@@ -233,14 +233,14 @@ def merge_conditions(facts: list[Condition], before: list[Json], *, generation: 
 
 def has_changed(status: Mapping[str, Any], before: Mapping[str, Any]) -> bool:
     """Return whether the status differs from the stored one."""
-    return any(before.get(key) != _as_stored(value) for key, value in status.items())
+    return any(before.get(key) != _without_null_fields(value) for key, value in status.items())
 
 
-def _as_stored(value: Any) -> Any:
+def _without_null_fields(value: Any) -> Any:
     """Return a value as a merge patch stores it: a null removes its key."""
     if not isinstance(value, dict):
         return value
-    return {key: _as_stored(inner) for key, inner in value.items() if inner is not None}
+    return {key: _without_null_fields(inner) for key, inner in value.items() if inner is not None}
 
 
 def _phase(seen: ObservedCluster, plan: Plan, goal: Goal, last_error: str, done: str) -> str:
@@ -328,7 +328,7 @@ def _memory_condition(seen: ObservedCluster, goal: Goal) -> Condition:
     return Condition("MemorySufficient", False, trouble.reason, trouble.text)
 
 
-def _degraded_condition(found: list[Trouble]) -> Condition:
+def _degraded_condition(found: list[ClusterProblem]) -> Condition:
     reason = found[0].reason if found else DegradedReason.ALL_FIT
     return Condition("Degraded", bool(found), reason, "; ".join(trouble.text for trouble in found))
 
@@ -400,13 +400,13 @@ def _pod_fields(seen: ObservedCluster, member: int, name: str) -> Json:
         "version": status.version if status is not None else "",
         "node": pod.node if pod is not None else "",
         "claimUid": _claim_uid(seen, member, name),
-        "settings": settings_state_of(status, seen.settings_file),
+        "settings": config_reload_state(status, seen.settings_file),
         "ready": pod is not None and pod.ready,
         "trouble": _describe_problems(seen, member, name),
     }
 
 
-def settings_state_of(status: ObservedMemberStatus | None, file: str) -> str:
+def config_reload_state(status: ObservedMemberStatus | None, file: str) -> str:
     """Return a member's config status: "inForce" (applied), "pending", its rejection reason, or "" if unknown."""
     if status is None or not status.config_sha256:
         return ""

@@ -7,4 +7,4 @@ from sybline.celery import notices
 
 @pytest.fixture(autouse=True)
 def _forget_notices() -> None:
-    notices._counter_of.cache_clear()
+    notices._occurrence_counter.cache_clear()

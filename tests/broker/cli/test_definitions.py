@@ -334,7 +334,7 @@ async def test_definitions_apply_restarts_the_timeout_for_each_change(
     call, left_s = MemberClient.call_with_retries, []
 
     async def slow_call(client: MemberClient, *arguments: Any, **options: Any) -> Any:
-        left_s.append(client.left_s)
+        left_s.append(client.remaining_s)
         response = await call(client, *arguments, **options)
         client._ends_s -= 100  # as if it had taken all the time that there was
         return response

@@ -49,7 +49,7 @@ def read_flags(provider: Issuer, flags: str = "") -> SignOnOptions:
     provider.discovery |= {"authorization_endpoint": f"{provider.url}/auth", "token_endpoint": f"{provider.url}/token"}
     console.add_to((parser := argparse.ArgumentParser()).add_subparsers())
     line = f"console --oidc-issuer {provider.url} --oidc-client-id CONSOLE --oidc-ca {provider.ca_file} {flags}"
-    return console._load_sign_on(parser.parse_args(line.split()))
+    return console._load_sso_options(parser.parse_args(line.split()))
 
 
 def query_of(url: str) -> dict[str, str]:

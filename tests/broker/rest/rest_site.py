@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
-from sybline.definitions.routes import definition_routes, describe_definitions
+from sybline.definitions.routes import definition_routes, definitions_openapi_paths
 from sybline.http.app import build_app
 from sybline.http.server import HttpServer
 from sybline.rest.app import RestApi
@@ -107,7 +107,7 @@ async def serving_rest_of(api: Api, *, capacity: int = 100) -> AsyncIterator[Sit
         origins=["*"],
         request_bytes_max=api.server.request_bytes_max,
         more=definition_routes,
-        describe_more=describe_definitions,
+        describe_more=definitions_openapi_paths,
     )
     app = build_app(metrics=Metrics(), health=Health(), more=rest.mount(), error_handlers=ERROR_HANDLERS)
     server = HttpServer(app, HOST, 0, capacity=capacity)

@@ -7,19 +7,19 @@ import yaml
 
 from sybline.config import validate_settings_tree
 from sybline_operator.manifests import workload
-from sybline_operator.manifests.common import Wanted
-from sybline_operator.manifests.configuration import CONFIG_KEY, config_map, restart_settings, settings_file
+from sybline_operator.manifests.common import DesiredCluster
+from sybline_operator.manifests.configuration import CONFIG_KEY, config_map, settings_file, settings_requiring_restart
 from sybline_operator.resource.parsing import SpecError, parse_spec
 from tests.operator import desired
 
 
-def wanted(**config: Any) -> Wanted:
+def wanted(**config: Any) -> DesiredCluster:
     return desired.wanted(config=config)
 
 
-def written(wanted: Wanted, before: Wanted | None = None, present: str = "") -> dict[str, Any]:
+def written(wanted: DesiredCluster, before: DesiredCluster | None = None, present: str = "") -> dict[str, Any]:
     """Return the configuration for members whose pods still have the spec `before`."""
-    starting_with = None if before is None else restart_settings(before)
+    starting_with = None if before is None else settings_requiring_restart(before)
     tree: dict[str, Any] = yaml.safe_load(settings_file(wanted, starting_with=starting_with, present=present))
     validate_settings_tree(tree, under="file")
     return tree
@@ -66,7 +66,7 @@ def test_dotted_keys_equal_nested_keys() -> None:
 
 def test_empty_section_is_ignored() -> None:
     assert wanted(log=None) == wanted()
-    written_once = {**restart_settings(wanted()), "log": None}
+    written_once = {**settings_requiring_restart(wanted()), "log": None}
     file = settings_file(wanted(log={"level": "debug"}), starting_with=written_once, present="")
     assert yaml.safe_load(file)["log"] == {"level": "debug"}
 

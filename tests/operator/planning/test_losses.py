@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from sybline_operator.cluster.observe import observe
 from sybline_operator.manifests import network
 from sybline_operator.planning.decision import Goal, Plan
-from sybline_operator.planning.losses import TOO_FEW_VOTERS, Tolerance, may_accept_clients, tolerance
+from sybline_operator.planning.losses import TOO_FEW_VOTERS, FailureTolerance, may_accept_clients, tolerance
 from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.planning.plan import make_plan
 from sybline_operator.planning.reasons import Refusal
@@ -175,7 +175,7 @@ def test_losing_as_many_nodes_or_disks_as_the_reported_fault_tolerance_leaves_a_
         off = set(sorted(lost)[: borne.nodes])
         assert len([at for at in fit if nodes[at] not in off]) >= needed
     else:
-        assert borne == Tolerance(0, 0)
+        assert borne == FailureTolerance(0, 0)
 
 
 def test_members_sharing_a_node_are_reported_with_a_remedy() -> None:

@@ -19,14 +19,14 @@ from sybline.tls.files import TlsFileError
 from sybline.tls.signing import is_signed_by, new_ca_name, sign_ca
 from sybline_operator.manifests.certificates import certificate, host_names, required_host_names
 from sybline_operator.tls.checking import SOURCE_AUTHORITIES_MAX, check_usable, is_valid_for_host
-from sybline_operator.tls.material import Material, read_material
+from sybline_operator.tls.material import TlsKeyMaterial, key_material_from_secret_data
 from sybline_operator.tls.self_signed import (
     CertificateParameters,
-    authority_data,
+    ca_from_secret_data,
+    ca_to_secret_data,
     find_due_renewals,
-    make_authority,
-    make_material,
-    read_authority,
+    generate_ca,
+    issue_member_certificate,
 )
 from tests.operator.desired import NAMES, wanted
 from tests.support.certificates import DAY_S, PEM_SPELLINGS, Authority, Pair
@@ -57,8 +57,8 @@ def issue(ca: Authority = CA, **changes: object) -> Pair:
     return ca.issue(**said)
 
 
-def check(found: dict[str, str]) -> Material:
-    material = read_material(found)
+def check(found: dict[str, str]) -> TlsKeyMaterial:
+    material = key_material_from_secret_data(found)
     check_usable(
         material,
         identity=NAMES.peer_identity,
@@ -177,15 +177,15 @@ def terms(duration: int = 100, renew_before: int = 30, ca_duration: int = 1_000)
 
 def test_operator_issued_certificates_are_valid_for_members() -> None:
     now = datetime.now(UTC)  # noqa: TID251 - OpenSSL looks at the real time, too
-    authority = make_authority(terms(), now)
-    material = make_material(authority, terms(), now)
+    authority = generate_ca(terms(), now)
+    material = issue_member_certificate(authority, terms(), now)
     check(material.to_data())
 
 
 def test_non_ca_certificate_is_rejected_as_the_cluster_ca() -> None:
     """cert-manager makes such a certificate without `isCA`. Members would accept no certificate that it signed."""
     with pytest.raises(TlsFileError, match=r"tls\.crt: the certificate is not a CA certificate"):
-        read_authority(data(issue(), CA))
+        ca_from_secret_data(data(issue(), CA))
 
 
 def test_x509_v1_root_is_accepted_as_a_ca() -> None:
@@ -195,13 +195,13 @@ def test_x509_v1_root_is_accepted_as_a_ca() -> None:
     ca = x509.load_der_x509_certificate(base64.b64decode(OLD_ROOT))
     assert ca.version is x509.Version.v1
     now = datetime.now(UTC)  # noqa: TID251 - OpenSSL looks at the real time, too
-    authority = read_authority(authority_data(signing.Authority(ca, key)))
-    check(make_material(authority, terms(), now).to_data())
+    authority = ca_from_secret_data(ca_to_secret_data(signing.Authority(ca, key)))
+    check(issue_member_certificate(authority, terms(), now).to_data())
 
 
 def test_ca_certificate_and_key_round_trip_through_secret_data() -> None:
-    authority = make_authority(terms(), NOW)
-    again = read_authority(authority_data(authority))
+    authority = generate_ca(terms(), NOW)
+    again = ca_from_secret_data(ca_to_secret_data(authority))
     assert again.certificate == authority.certificate
     assert again.key.private_numbers() == authority.key.private_numbers()
 
@@ -211,8 +211,8 @@ def test_user_ca_may_have_a_key_type_that_members_do_not_support() -> None:
     key = ec.generate_private_key(ec.SECP521R1())
     now = datetime.now(UTC)  # noqa: TID251 - OpenSSL looks at the real time, too
     ca = sign_ca(key, new_ca_name(), now=now, ends=now + timedelta(days=9))
-    authority = read_authority(authority_data(signing.Authority(ca, key)))
-    check(make_material(authority, terms(), now).to_data())
+    authority = ca_from_secret_data(ca_to_secret_data(signing.Authority(ca, key)))
+    check(issue_member_certificate(authority, terms(), now).to_data())
 
 
 @pytest.mark.parametrize(
@@ -232,8 +232,8 @@ def test_user_ca_may_have_a_key_type_that_members_do_not_support() -> None:
 def test_certificate_renewal_is_triggered_by_age_or_by_changed_settings_or_on_request(
     changed: CertificateParameters, hours: int, asked: bool, settled: bool, due: tuple[bool, bool]
 ) -> None:
-    authority = make_authority(terms(), NOW)
-    issued = make_material(authority, terms(), NOW)
+    authority = generate_ca(terms(), NOW)
+    issued = issue_member_certificate(authority, terms(), NOW)
     found = find_due_renewals(
         authority, issued, changed, NOW + timedelta(hours=hours), is_asked=asked, may_rotate=settled
     )
@@ -241,8 +241,8 @@ def test_certificate_renewal_is_triggered_by_age_or_by_changed_settings_or_on_re
 
 
 def test_certificate_is_reissued_when_names_or_ca_change() -> None:
-    authority, other = make_authority(terms(), NOW), make_authority(terms(), NOW)
-    issued = make_material(authority, terms(), NOW)
+    authority, other = generate_ca(terms(), NOW), generate_ca(terms(), NOW)
+    issued = issue_member_certificate(authority, terms(), NOW)
     more = CertificateParameters(
         "Sybline member",
         [*host_names(wanted()), "mq.test"],
@@ -256,9 +256,9 @@ def test_certificate_is_reissued_when_names_or_ca_change() -> None:
 
 
 def test_certificate_that_expires_with_its_ca_is_not_reissued_repeatedly() -> None:
-    authority = make_authority(terms(duration=60, ca_duration=80), NOW)
+    authority = generate_ca(terms(duration=60, ca_duration=80), NOW)
     later = NOW + timedelta(hours=50)
-    issued = make_material(authority, terms(), later)
+    issued = issue_member_certificate(authority, terms(), later)
     due = find_due_renewals(authority, issued, terms(), later + timedelta(minutes=1), is_asked=False, may_rotate=False)
     assert not due.leaf
 
@@ -278,15 +278,15 @@ def test_with_regular_reconciles_no_certificate_expires_or_outlives_its_ca(
     renew_before = max(1, duration * share // 10)
     given_terms = terms(duration, renew_before, max(duration + 1, duration * factor // 10))
     now = NOW
-    authority = make_authority(given_terms, now)
-    issued = make_material(authority, given_terms, now)
+    authority = generate_ca(given_terms, now)
+    issued = issue_member_certificate(authority, given_terms, now)
     for step in steps:
         now += timedelta(hours=renew_before) * step / 101
         due = find_due_renewals(authority, issued, given_terms, now, is_asked=False, may_rotate=True)
         if due.authority:
-            authority = make_authority(given_terms, now)
+            authority = generate_ca(given_terms, now)
         if due.leaf:
-            issued = make_material(authority, given_terms, now)
+            issued = issue_member_certificate(authority, given_terms, now)
         leaf, *_ = parse_certificates(issued.certificate, Path("tls.crt"))
         assert is_signed_by(leaf, authority.certificate)
         assert now < leaf.not_valid_after_utc <= authority.certificate.not_valid_after_utc

@@ -18,8 +18,8 @@ from sybline.tls.certificates import CertificateInfo
 from sybline.tls.material import load_key_pair
 from sybline_operator import limits
 from sybline_operator.names import CLIENT_PORT, HTTP_PORT
-from sybline_operator.tls.material import CertificateId, Material, read_material
-from sybline_operator.tls.members import _SHOWN, Probe, probing_context
+from sybline_operator.tls.material import CertificateId, TlsKeyMaterial, key_material_from_secret_data
+from sybline_operator.tls.members import _SHOWN, Probe, ssl_context_for_probes
 from tests.support.certificates import Authority
 from tests.support.ports import free_port
 from tests.support.stub_server import StubServer
@@ -42,10 +42,10 @@ def free_address() -> str:
     return f"127.{high}.{low}.1"
 
 
-def material(ca: Authority, *others: Authority, host: str = HOST) -> Material:
+def material(ca: Authority, *others: Authority, host: str = HOST) -> TlsKeyMaterial:
     pair = ca.issue(hosts=(host,))
     found = {"tls.crt": pair.certificate, "tls.key": pair.key, "ca.crt": b"".join(each.pem for each in (ca, *others))}
-    return read_material({key: base64.b64encode(value).decode() for key, value in found.items()})
+    return key_material_from_secret_data({key: base64.b64encode(value).decode() for key, value in found.items()})
 
 
 @dataclass(frozen=True)
@@ -53,7 +53,7 @@ class Shown:
     """The fields of one usage that the broker's metrics read."""
 
     name: str
-    of: Material
+    of: TlsKeyMaterial
     replaced: int = 0
     refused: int = 0
 
@@ -74,12 +74,12 @@ def _facts(mark: CertificateId) -> CertificateInfo:
     return CertificateInfo(mark.serial, "", 0.0, float(mark.not_after_s), ())
 
 
-def page(clients: Material, peers: Material) -> str:
+def page(clients: TlsKeyMaterial, peers: TlsKeyMaterial) -> str:
     return render_tls_metrics([Shown("clients", clients), Shown("peers", peers)])
 
 
 @contextmanager
-def member(serves: Material, metrics: str, *, status: int = 200, tls: bool = True) -> Iterator[str]:
+def member(serves: TlsKeyMaterial, metrics: str, *, status: int = 200, tls: bool = True) -> Iterator[str]:
     """Run a port for clients and a page of metrics, and yield the address."""
 
     class Handler(BaseHTTPRequestHandler):
@@ -106,8 +106,8 @@ def member(serves: Material, metrics: str, *, status: int = 200, tls: bool = Tru
         yield address
 
 
-def probe(trusting: Material) -> Probe:
-    return Probe(probing_context(trusting.authorities, trusting), HOST)
+def probe(trusting: TlsKeyMaterial) -> Probe:
+    return Probe(ssl_context_for_probes(trusting.authorities, trusting), HOST)
 
 
 def test_probe_reports_served_certificates_and_trusted_cas() -> None:
@@ -140,7 +140,7 @@ def test_ca_counts_as_trusted_only_if_trusted_for_both_clients_and_peers() -> No
         (material(OLD, host="others.shop.svc"), "its certificate is not valid: Hostname mismatch"),
     ],
 )
-def test_a_certificate_that_cannot_be_verified_is_reported(serves: Material, trouble: str) -> None:
+def test_a_certificate_that_cannot_be_verified_is_reported(serves: TlsKeyMaterial, trouble: str) -> None:
     with member(serves, page(serves, serves)) as address:
         seen = probe(material(OLD)).probe_all({"orders-0": address})["orders-0"]
     assert seen.trouble.startswith(trouble)

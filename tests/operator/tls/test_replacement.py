@@ -7,8 +7,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from sybline_operator.planning.steps import CertificateStep
-from sybline_operator.tls.material import Material
-from sybline_operator.tls.replacement import TRUSTED_AUTHORITIES_MAX, MemberTls, MountedMaterial
+from sybline_operator.tls.material import TlsKeyMaterial
+from sybline_operator.tls.replacement import TRUSTED_AUTHORITIES_MAX, MemberTls, MountedKeyMaterial
 from tests.operator.tls_world import BELOW, CLIENTS_FOLLOW_S, ROOT, Look, TlsWorld, material, through
 from tests.support.certificates import DAY_S
 
@@ -16,7 +16,7 @@ NAMES = ("orders-0", "orders-1", "orders-2")
 LOOKS_MAX = 40
 
 
-def serving(source: Material) -> TlsWorld:
+def serving(source: TlsKeyMaterial) -> TlsWorld:
     """Return a world of three members that serve the certificate of the source."""
     world = TlsWorld(source)
     world.act(world.look())
@@ -242,7 +242,7 @@ def test_number_of_trusted_cas_is_bounded() -> None:
     assert world.composed is not None
     many = material(1, others=tuple(range(2, TRUSTED_AUTHORITIES_MAX + 1)))
     current = world.composed.material.with_trusted_cas(many.authorities)
-    world.composed = MountedMaterial(current, 0.0)
+    world.composed = MountedKeyMaterial(current, 0.0)
     world.source = material(TRUSTED_AUTHORITIES_MAX + 1)
     plan = world.decide(world.look())
     assert plan.act is None
@@ -256,7 +256,7 @@ def test_expired_cas_are_removed_from_a_full_trust_bundle() -> None:
     current = world.composed.material
     many = material(1, others=tuple(range(2, TRUSTED_AUTHORITIES_MAX + 1))).authorities
     ended = {replace(ca, mark=replace(ca.mark, not_after_s=0)) for ca in many - current.authorities}
-    world.composed = MountedMaterial(current.with_trusted_cas(current.authorities | ended), 0.0)
+    world.composed = MountedKeyMaterial(current.with_trusted_cas(current.authorities | ended), 0.0)
     world.source = material(TRUSTED_AUTHORITIES_MAX + 1)
     plan = world.decide(world.look())
     assert plan.act == CertificateStep.EXTEND

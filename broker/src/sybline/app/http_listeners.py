@@ -11,7 +11,7 @@ from sybline.api.server import ApiServer
 from sybline.app.management_listener import build_management
 from sybline.config.reload import LiveSettings
 from sybline.config.settings import Settings
-from sybline.definitions.routes import definition_routes, describe_definitions
+from sybline.definitions.routes import definition_routes, definitions_openapi_paths
 from sybline.http.app import Health, build_app
 from sybline.http.server import HttpServer
 from sybline.replication.resource_watch import ResourceUse
@@ -46,7 +46,7 @@ class HttpListeners:
             needs_certificate=settings.tls.enabled and settings.tls.client_auth == "required",
             request_bytes_max=api.request_bytes_max,
             more=definition_routes,
-            describe_more=describe_definitions,
+            describe_more=definitions_openapi_paths,
         )
         build = partial(build_app, metrics=metrics, health=health, error_handlers=ERROR_HANDLERS)
         listen = settings.listen

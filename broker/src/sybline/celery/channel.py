@@ -80,7 +80,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         return self._declared[queue].name
 
     @contextmanager
-    def _declared_queue_client(self, queue: str) -> Iterator[BlockingBroker]:
+    def _client_detecting_queue_deletion(self, queue: str) -> Iterator[BlockingBroker]:
         """Yield the client for calls on an already declared queue, and detect that the queue has been deleted.
 
         Raises:
@@ -101,7 +101,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         """Bind a queue to a routing key or a pattern of an exchange."""
         exchange, declared = exchange or "amq.direct", self._declared[queue]
         binding = binding_of(exchange, self._exchange_type(exchange), routing_key)
-        with self._declared_queue_client(queue) as broker:
+        with self._client_detecting_queue_deletion(queue) as broker:
             if binding.exchange:
                 _create_topic_exchange(broker, exchange, routing_key)
             broker.bind(declared.name, binding.key, exchange=binding.exchange)
@@ -158,7 +158,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         A task with a future eta may be requeued with a delay instead; see `countdowns.requeue_delay_s`.
         """
         declared = self._declared[queue]
-        with self._declared_queue_client(queue) as broker:
+        with self._client_detecting_queue_deletion(queue) as broker:
             info = broker.queue_info(declared.name)
             _reject_stream(queue, info, (60, 20), "Channel.basic_consume")
             if declared.holds_results and (info.options.expires_ms or 0) > results.ABANDONED_MS:

@@ -11,11 +11,11 @@ log = logging.getLogger(__name__)
 
 
 @lru_cache(maxsize=_SUBJECTS_MAX)
-def _counter_of(subject: str) -> Iterator[int]:
+def _occurrence_counter(subject: str) -> Iterator[int]:
     return itertools.count()
 
 
 def log_once(text: str, level: int = logging.WARNING, *, subject: str = "") -> None:
     """Log a text, unless this process has logged it, or another text with the same `subject`."""
-    if not next(_counter_of(subject or text)):
+    if not next(_occurrence_counter(subject or text)):
         log.log(level, "%s", text)

@@ -102,7 +102,12 @@ class Publisher:
                     log_once(text, subject=error.reason)
                     return False
                 full = _FULL_AND_TEMPORARY.match(str(error))
-                if not (is_broadcast and full and attempt < _ABANDONED_MAX and _is_abandoned(broker, full[1])):
+                if not (
+                    is_broadcast
+                    and full
+                    and attempt < _ABANDONED_MAX
+                    and _is_queue_missing_or_without_leases(broker, full[1])
+                ):
                     raise
                 log.warning("Deleting the queue %s: it is full and has no consumer", full[1])
                 broker.delete_queue(full[1])
@@ -140,7 +145,7 @@ def _raise_if_temporary_queue_skipped(skipped: Skipped | None) -> None:
         raise PublishError(f"queue is full: {', '.join(map(repr, full))} did not receive the message", "QUEUE_FULL")
 
 
-def _is_abandoned(broker: BlockingBroker, name: str) -> bool:
+def _is_queue_missing_or_without_leases(broker: BlockingBroker, name: str) -> bool:
     try:
         return not broker.queue_info(name).leased
     except BrokerError as error:

@@ -43,7 +43,7 @@ _accepted: set[tuple[Sequence[str], Path | None]] = set()  # The members and the
 
 
 @forks.on_fork
-def _replace_lock() -> None:
+def _replace_lock_after_fork() -> None:
     """Replace the lock after a fork, because another thread of the parent may have held it."""
     global _lock
     _lock = threading.Lock()

@@ -15,7 +15,7 @@ from sybline.celery.declarations import Declarations
 from sybline.celery.publishing import Publisher
 from sybline.celery.sharing import SharedBroker
 from sybline.client import environment
-from sybline.client.access import Access, Certificates, choose_login, load_certificates
+from sybline.client.access import Access, Certificates, choose_login_method, load_certificates
 from sybline.client.blocking import BlockingBroker
 from sybline.client.environment import read_token_path
 from sybline.client.errors import BrokerError, ClosedError, TokenExpiredError, UnavailableError
@@ -26,9 +26,9 @@ EXPIRY_GRACE_S: Final = 86_400.0  # Celery's default `result_expires`.
 
 urls.patch_kombu_url_parser()
 if find_spec("celery") is not None:
-    from sybline.celery.worker import adapt_workers
+    from sybline.celery.worker import patch_workers_on_init
 
-    adapt_workers()
+    patch_workers_on_init()
 
 
 class Transport(virtual.Transport):  # type: ignore[misc]  # kombu is not checked
@@ -80,7 +80,9 @@ class Transport(virtual.Transport):  # type: ignore[misc]  # kombu is not checke
         self.publisher = Publisher(self.declarations, expiry_grace_s=grace_s)
         tls, vhost = _load_tls(self.client.ssl), urls.vhost_of(self.client)
         access = Access(urls.addresses_of(self.client), *urls.credentials_of(self.client), tls=tls, vhost=vhost)
-        access = choose_login(access, options.get("token_file") or ("" if self.client.password else read_token_path()))
+        access = choose_login_method(
+            access, options.get("token_file") or ("" if self.client.password else read_token_path())
+        )
         self.shared = SharedBroker(access, timeout_s=self.timeout_s, connect_timeout_s=self.client.connect_timeout)
         return super().establish_connection()
 

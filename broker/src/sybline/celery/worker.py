@@ -27,7 +27,7 @@ _IN_PROCESS_POOLS: Final = {f"celery.concurrency.{name}" for name in ("solo", "t
 log = logging.getLogger(__name__)
 
 
-def adapt_workers() -> None:
+def patch_workers_on_init() -> None:
     """Patch workers on `worker_init`. A worker loads its transport, which calls this, before it sends that signal."""
     signals.worker_init.connect(_on_worker_init)
 
@@ -68,7 +68,7 @@ class SyblineStep(bootsteps.Step):  # type: ignore[misc]  # celery is not checke
         gossip.get_consumers = partial(_build_guarded_consumers, gossip.get_consumers)
         pool = consumer.pool
         if _IN_PROCESS_POOLS & {kind.__module__ for kind in type(pool).__mro__}:
-            pool.on_apply = partial(_apply_if_leased, pool.on_apply)
+            pool.on_apply = partial(_submit_with_lease_check, pool.on_apply)
         else:
             pool.on_start = partial(_start_prefork, pool, pool.on_start)
 
@@ -157,15 +157,15 @@ def _may_start(request: Any, *, may_ack: bool = True) -> bool:
     return may_start
 
 
-def _request_of(accept_callback: Any) -> Any:
+def _task_request_of(accept_callback: Any) -> Any:
     """Return the request that a job of the pool belongs to, or None if the job is not a task."""
     request = getattr(accept_callback, "__self__", None)
     return request if hasattr(request, "message") else None
 
 
-def _apply_if_leased(apply: Callable[..., Any], target: Callable[..., Any], *args: Any, **options: Any) -> Any:
+def _submit_with_lease_check(apply: Callable[..., Any], target: Callable[..., Any], *args: Any, **options: Any) -> Any:
     """Submit a task to an in-process pool, wrapped so that it runs only if `_may_start` allows it at that time."""
-    request = _request_of(options.get("accept_callback"))
+    request = _task_request_of(options.get("accept_callback"))
     if request is None:
         return apply(target, *args, **options)
     on_accepted, on_done = options["accept_callback"], options["callback"]
@@ -208,7 +208,7 @@ class _OutboundJobs(deque[Any]):
     def popleft(self) -> Any:
         while True:
             job = super().popleft()
-            request = _request_of(job._accept_callback)
+            request = _task_request_of(job._accept_callback)
             if request is None or job._accepted or hasattr(job, "passed_lease_check"):  # back from a child that died
                 return job
             may_ack = not (request.task.acks_late or self._may_child_be_exiting())

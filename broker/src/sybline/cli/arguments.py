@@ -111,7 +111,7 @@ def warn_of_missing_unit(text: str) -> None:
         )
 
 
-def one_of(choices: Sequence[str]) -> dict[str, Any]:
+def choice_kwargs(choices: Sequence[str]) -> dict[str, Any]:
     """Return the `add_argument` keyword arguments for an option whose value is one of `choices`."""
     return {"choices": choices, "type": lambda text: to_choice(text, choices)}
 

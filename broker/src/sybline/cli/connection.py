@@ -211,7 +211,7 @@ def load_access(arguments: argparse.Namespace) -> Access:
         ProfileError: the saved login cannot be read.
     """
     own, problem, profile, url = _find_connection_defaults(arguments)
-    access = _load_login(arguments, own, problem, profile, url)
+    access = _load_servers_and_credentials(arguments, own, problem, profile, url)
     return _with_vhost(access, arguments, profile, url)
 
 
@@ -227,7 +227,7 @@ def _with_vhost(access: Access, arguments: argparse.Namespace, profile: Profile 
         raise UsageError(str(error)) from error
 
 
-def _load_login(
+def _load_servers_and_credentials(
     arguments: argparse.Namespace, own: LocalMember | None, problem: str, profile: Profile | None, url: Url | None
 ) -> Access:
     servers = _choose_servers(arguments, own, profile, url)
@@ -261,7 +261,7 @@ def _load_passwordless_access(arguments: argparse.Namespace, access: Access) -> 
     return replace(access, token=token) if token else None
 
 
-def load_new_login(arguments: argparse.Namespace) -> Access:
+def load_access_for_login_command(arguments: argparse.Namespace) -> Access:
     """Return the connection parameters for `sybline login`.
 
     Omitted arguments default to those of the saved login being replaced.

@@ -119,7 +119,7 @@ class _Parser(argparse.ArgumentParser):
             deferred.add_arguments(self)
 
     def add_subparsers(self, **more: Any) -> Any:
-        """Add commands. Arguments after the name of a command are checked by the parser of that command."""
+        """Add subcommands, and leave UTF-8 validation of their arguments to each subcommand's parser."""
         commands = super().add_subparsers(**more)
         commands.type = str
         return commands

@@ -88,7 +88,7 @@ class MemberClient:
         self._ends_s = ends_s
 
     @property
-    def left_s(self) -> float:
+    def remaining_s(self) -> float:
         """Return the seconds until the command's deadline."""
         return self._ends_s - asyncio.get_running_loop().time()
 
@@ -97,7 +97,7 @@ class MemberClient:
         """Return whether `log_in` opened the session, as opposed to using a token that the user supplied."""
         return self._connection.login.has_own_session
 
-    def extend(self, seconds: float) -> None:
+    def extend_deadline(self, seconds: float) -> None:
         """Move the deadline to at least `seconds` from now, so that a command that has timed out can clean up."""
         self._ends_s = max(self._ends_s, asyncio.get_running_loop().time() + seconds)
 
@@ -203,7 +203,7 @@ class MemberClient:
         def is_retried(error: CallFailed) -> bool:
             nonlocal heard_s
             if error.failure.is_unreachable:
-                self._connection.members.use_next()
+                self._connection.members.switch_to_next_member()
             else:
                 heard_s = clock()
             return error.is_transient and clock() < heard_s + RESTART_S and not may_use_password(error)

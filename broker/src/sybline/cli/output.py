@@ -10,7 +10,7 @@ from argparse import Namespace
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from sybline.cli.arguments import one_of, seconds
+from sybline.cli.arguments import choice_kwargs, seconds
 from sybline.util.text import CONTROLS, escape_controls
 
 if TYPE_CHECKING:
@@ -36,7 +36,9 @@ def add_output_arguments(
     parser: Any, *, may_watch: bool, has_json_flag: bool = False, outputs: Sequence[str] = OUTPUTS
 ) -> None:
     """Add --output, and optionally --watch (for read-only commands) and the legacy --json flag of release 0.1.0."""
-    parser.add_argument("--output", **one_of(outputs), default=outputs[0], help="output format (default: %(default)s)")
+    parser.add_argument(
+        "--output", **choice_kwargs(outputs), default=outputs[0], help="output format (default: %(default)s)"
+    )
     if has_json_flag:
         parser.add_argument(
             "--json",
@@ -82,7 +84,7 @@ async def show_result(
         _redraw(format_result(shown, arguments.output, is_one_of_many=True), arguments.output)
         while True:
             await asyncio.sleep(arguments.watch)
-            client.extend(arguments.timeout)
+            client.extend_deadline(arguments.timeout)
             try:
                 await client.renew_session()
                 shown = await fetch()

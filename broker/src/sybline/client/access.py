@@ -114,7 +114,7 @@ def read_token_file(path: Path) -> str:
     return token
 
 
-def choose_login(access: Access, token_file: Path | str | None) -> Access:
+def choose_login_method(access: Access, token_file: Path | str | None) -> Access:
     """Choose the login method: a token file if there is one, otherwise the certificate if there is no password.
 
     Raises:

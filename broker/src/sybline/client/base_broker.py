@@ -28,7 +28,7 @@ from sybline.client.resources import Resources
 from sybline.client.status import log
 from sybline.client.stream_cursor import StreamCursor, StreamStart
 from sybline.client.subscription import Subscription
-from sybline.client.timeouts import check_timeout, wait_limit_s
+from sybline.client.timeouts import check_timeout, effective_timeout_s
 from sybline.client.url import format_path
 from sybline.queue_options import QueueKeywords, QueueOptions
 from sybline.v1 import accounts_pb2, mq_pb2, queues_pb2
@@ -187,7 +187,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
             PublishError: the request was rejected, for instance because no queue has this routing key.
         """
         options = read_options({"exchange": exchange, "priority": priority, "group": group}) or DEFAULT_OPTIONS
-        timeout_s = wait_limit_s(timeout, self._timeout)
+        timeout_s = effective_timeout_s(timeout, self._timeout)
         return await self._resources.requester.request(key, body, headers, options, timeout_s)
 
     def publisher(self) -> "SendingPublisher":
@@ -453,7 +453,7 @@ _closing: set["asyncio.Task[None]"] = set()  # the event loop holds only weak re
 def _close_unreferenced_broker(resources: Resources, description: str) -> None:
     """Close a broker that was garbage-collected while open. Any thread may call this."""
     connection = resources.connection
-    if connection.own_loop is None or connection.is_closed or connection.is_inherited:
+    if connection.bound_loop is None or connection.is_closed or connection.is_inherited:
         return
 
     def close() -> None:
@@ -462,5 +462,5 @@ def _close_unreferenced_broker(resources: Resources, description: str) -> None:
         task.add_done_callback(_closing.discard)
 
     with suppress(RuntimeError):  # the loop has ended, and with it the streams
-        connection.own_loop.call_soon_threadsafe(close)
+        connection.bound_loop.call_soon_threadsafe(close)
     warnings.warn(f"unclosed Sybline broker {description}", ResourceWarning, stacklevel=3)

@@ -122,7 +122,7 @@ class BlockingMessage(Delivered):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self._loop.call(partial(self._message._leave_block, kind))
+        self._loop.call(partial(self._message._ack_or_nack_on_exit, kind))
         self._consumer = None
 
 
@@ -143,7 +143,7 @@ class BlockingConsumer:
         self._messages: _Arrivals = new_thread_queue()
         self._is_stopped = False
         # These callbacks hold no reference to this object, so an abandoned consumer can be collected.
-        loop.start(partial(_forward_messages, consumer, self._messages), partial(_signal_end, self._messages))
+        loop.start(partial(_forward_messages, consumer, self._messages), partial(_enqueue_end_or_error, self._messages))
         finalize(self, _close_unreferenced_consumer, loop, consumer).atexit = False
 
     def __repr__(self) -> str:
@@ -294,7 +294,7 @@ class BlockingConsumer:
             self._loop.run(self._consumer.close)
 
     def __enter__(self) -> "BlockingConsumer":
-        if self._consumer.subscription.cursor.awaits_start:
+        if self._consumer.subscription.cursor.awaits_start_offset:
             self._loop.run(self._consumer.subscription.wait_for_start_offset)
         return self
 
@@ -308,7 +308,7 @@ async def _forward_messages(consumer: Consumer, messages: _Arrivals) -> None:
         messages.put(message)
 
 
-def _signal_end(messages: _Arrivals, receiving: "asyncio.Task[None]") -> None:
+def _enqueue_end_or_error(messages: _Arrivals, receiving: "asyncio.Task[None]") -> None:
     messages.put(None if receiving.cancelled() else receiving.exception())
 
 

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from sybline.addresses import parse_member_address
 from sybline.client import compat, environment, url
-from sybline.client.access import Access, Certificates, choose_login, load_certificates
+from sybline.client.access import Access, Certificates, choose_login_method, load_certificates
 from sybline.client.base_broker import BaseBroker
 from sybline.client.base_broker import SendingPublisher as SendingPublisher
 from sybline.client.blocking import BlockingBroker
@@ -79,7 +79,7 @@ def connect(
         untrimmed_password=password,
         vhost=vhost or given.vhost or environment.read_vhost(),
     )
-    access = choose_login(access, token_file)
+    access = choose_login_method(access, token_file)
     if not (access.password or access.token_file or access.is_certificate_login):
         variables = f"{PASSWORD_VARIABLE}, {TOKEN_FILE_VARIABLE} or {URL_VARIABLE} with a password"
         raise ValueError(f"no password: pass password=… or token_file=…, or set {variables}")

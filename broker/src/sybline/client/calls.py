@@ -69,7 +69,7 @@ class Call(ABC):
         """Return the response headers."""
         return self.headers
 
-    def take(self, message: bytes) -> None:
+    def buffer_received_message(self, message: bytes) -> None:
         """Buffer a received message for `read`."""
         self._messages.append(message)
         self._changed.set()

@@ -44,7 +44,7 @@ class MessageAliases:
 
     def leave_block(self: Any, kind: type[BaseException] | None) -> None:
         """Ack or nack as at the end of `async with message`. Kept for backward compatibility."""
-        self._leave_block(kind)
+        self._ack_or_nack_on_exit(kind)
 
     def give_back(self: Any, *, after_s: float = 0.0) -> None:
         """Alias of `nack`."""

@@ -239,9 +239,9 @@ class Connection(LoopBound):
         if vhost not in self._vhosts:
             # A caller without a session of this connection authenticates by `more`.
             await self._confirm_vhost(vhost, ends_s, at, tuple(each for each in more if each[0] == "authorization"))
-        return await self._ask(method, request, (*more, *vhost_metadata(vhost)), ends_s, at)
+        return await self._call_with_relogin(method, request, (*more, *vhost_metadata(vhost)), ends_s, at)
 
-    async def _ask(self, method: str, request: Any, more: Metadata, ends_s: float, at: str) -> Any:
+    async def _call_with_relogin(self, method: str, request: Any, more: Metadata, ends_s: float, at: str) -> Any:
         login = self.login
         sent_metadata = login.metadata
         ask = self.members.get(at).method(method)
@@ -259,7 +259,7 @@ class Connection(LoopBound):
         """Raise AioRpcError unless WhoAmI reports `vhost`. Old members would silently use the default virtual host."""
         request, metadata = accounts_pb2.WhoAmIRequest(), (*more, *vhost_metadata(vhost))
         try:
-            reported = (await self._ask("Accounts.WhoAmI", request, metadata, ends_s, at)).vhost
+            reported = (await self._call_with_relogin("Accounts.WhoAmI", request, metadata, ends_s, at)).vhost
         except grpc.aio.AioRpcError as error:
             if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
                 raise

@@ -3,7 +3,7 @@
 In this module, "stream" means that streaming RPC, not a stream queue, and "ack" also covers nacks and rejects.
 
 When an RPC breaks, its state is kept until the consumer resumes on a new RPC, which takes over the unacked messages.
-`locate` finds the RPC that a message now belongs to.
+`find_owning_stream` finds the RPC that a message now belongs to.
 """
 
 import asyncio
@@ -153,7 +153,7 @@ class ConsumeStream:
         self._unconfirmed.append(acks)
         self.held.difference_update(*acks.lists)
         if self.failures is not None:
-            self.failures.note(acks)
+            self.failures.record_acks_and_nacks(acks)
 
     # --- resuming ---
     def begin_resume(self, next_offset: int) -> pb.Resume:
@@ -165,7 +165,7 @@ class ConsumeStream:
             held = self.held.union(*(ids for each in self._unconfirmed for ids in each.lists))
         else:
             held, resume.next_offset = self.held, next_offset
-            resume.failed.extend(self.failures.write())
+            resume.failed.extend(self.failures.to_proto())
         resume.held.CopyFrom(encode_id_ranges(list(held), {}))
         return resume
 
@@ -177,7 +177,7 @@ class ConsumeStream:
     def transfer_to(self, successor: "ConsumeStream", kept: set[int]) -> None:
         """Transfer the messages that are still leased (`kept`), and their unconfirmed acks, to the replacement RPC."""
         if self.failures is not None:  # The resume itself has stored the acks that were sent.
-            self.failures.keep(kept)
+            self.failures.retain_only(kept)
             successor.failures, self.stored_requests = self.failures, self.requests
             self._unconfirmed.clear()
         moved = dict.fromkeys(kept & self.held, 0)
@@ -200,7 +200,7 @@ class ConsumeStream:
         self._moved, self.successor = moved, successor
         self._has_stored.set()
 
-    def locate(self, id_: int, request: int) -> "tuple[ConsumeStream, int]":
+    def find_owning_stream(self, id_: int, request: int) -> "tuple[ConsumeStream, int]":
         """Find the RPC that owns a message after any reconnects. Any thread may call this.
 
         Return its ConsumeStream, and the sequence number of its request that carries the ack (0 if not acked yet).
@@ -210,9 +210,9 @@ class ConsumeStream:
             stream, request = stream.successor, request and _FIRST_ACKS
         return stream, request
 
-    def claim(self, id_: int, body_bytes: int) -> "ConsumeStream":
+    def prepare_ack_after_reconnect(self, id_: int, body_bytes: int) -> "ConsumeStream":
         """Return the RPC on which a message must be acked after a reconnect, and adjust that RPC's credit."""
-        stream, _ = self.locate(id_, 0)
+        stream, _ = self.find_owning_stream(id_, 0)
         if stream is not self:
             stream.acked_bytes -= body_bytes  # The message has used none of its credit.
             if id_ not in stream._inherited:  # It was delivered twice, and was counted once.
@@ -289,12 +289,12 @@ class ConsumeStream:
             AckError: the lease had expired, or the stream ended first.
             UnavailableError: the timeout passed first.
         """
-        stream, request = self.locate(id_, request)
+        stream, request = self.find_owning_stream(id_, request)
         try:
             async with asyncio.timeout(timeout_s):
                 while stream.stored_requests < request and not stream.is_over:
                     await stream.wait_for_confirm(request)
-                    stream, request = stream.locate(id_, request)
+                    stream, request = stream.find_owning_stream(id_, request)
         except TimeoutError:
             if stream.is_suspended:
                 raise _unconfirmed_ack_error(

@@ -72,7 +72,7 @@ class Consumer:
         while True:
             while subscription.messages:
                 message = subscription.messages.popleft()
-                stream = message._stream if message._stream.successor is None else message._locate()[0]
+                stream = message._stream if message._stream.successor is None else message._find_owning_stream()[0]
                 if stream.is_suspended:  # Another consumer may have it by now.
                     subscription.messages.appendleft(message)
                     break
@@ -171,7 +171,7 @@ class Consumer:
         await self.subscription.close()
 
     async def __aenter__(self) -> "Consumer":
-        if self.subscription.cursor.awaits_start:
+        if self.subscription.cursor.awaits_start_offset:
             await self.subscription.wait_for_start_offset()
         return self
 

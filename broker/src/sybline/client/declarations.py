@@ -152,7 +152,7 @@ async def _create_with_legacy_fallback(
             raise
         conflict = error if error.reason == "QUEUE_EXISTS" else None
     size = options.max_messages or limits.QUEUE_MESSAGES_DEFAULT
-    for retry_limit in _list_retry_limits(options.max_attempts, dead_letters=dead_letters):
+    for retry_limit in _to_legacy_retry_limits(options.max_attempts, dead_letters=dead_letters):
         original = mq_pb2.QueueInfo(
             routingKey=key, name=name, size=size, retryLimit=retry_limit, hasDLQueue=dead_letters
         )
@@ -167,7 +167,7 @@ async def _create_with_legacy_fallback(
     raise conflict
 
 
-def _list_retry_limits(max_attempts: int | None, *, dead_letters: bool) -> tuple[int, ...]:
+def _to_legacy_retry_limits(max_attempts: int | None, *, dead_letters: bool) -> tuple[int, ...]:
     """Return the legacy `retryLimit` values that encode `max_attempts`. With dead letters, 0 means one attempt."""
     if dead_letters and max_attempts == 0:
         return (limits.QUEUE_NUMBER_MAX,)

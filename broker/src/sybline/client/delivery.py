@@ -120,7 +120,7 @@ class Delivered(MessageAliases):
         return self._info[5][3]
 
 
-def read_rows(response: pb.ConsumeResponse, queue: str) -> Iterator[tuple[int, int, int, DeliveryInfo]]:
+def decode_message_runs(response: pb.ConsumeResponse, queue: str) -> Iterator[tuple[int, int, int, DeliveryInfo]]:
     """Yield (first id, count, body size, metadata) for each run of similar messages in a ConsumeResponse."""
     ids = response.ids
     none = [0] * len(ids)

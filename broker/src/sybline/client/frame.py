@@ -43,9 +43,9 @@ class Frame:
         "header_numbers",
         "headers",
         "is_done",
-        "is_extended",
         "key",
         "keys",
+        "needs_release_after_0_2",
         "runs",
         "sequence",
         "size",
@@ -64,7 +64,7 @@ class Frame:
     def _clear(self) -> None:
         self.size = 0
         self.bodies: list[bytes] = []
-        self.is_extended = False
+        self.needs_release_after_0_2 = False
         # The first message, the number of the key, the number of the headers, and the options.
         self.runs: list[tuple[int, int, int, PublishOptions]] = []
         self.key: str | None = None  # The key for which the next plain message may take the fast path.
@@ -73,20 +73,20 @@ class Frame:
         self.header_numbers: dict[object, int] = {}  # by the items of the set
 
     @property
-    def has_unawaited(self) -> bool:
+    def has_unawaited_messages(self) -> bool:
         """Return whether the frame has messages whose confirm no caller awaits."""
         return len(self.waiting) < len(self.bodies)
 
     def add(self, key: str, body: bytes, headers: EncodedHeaders | None, options: PublishOptions) -> None:
         """Append a message."""
         is_plain = options is DEFAULT_OPTIONS
-        if not body or (not is_plain and options.is_extended):
-            self.is_extended = True
+        if not body or (not is_plain and options.needs_release_after_0_2):
+            self.needs_release_after_0_2 = True
         key_number = self.keys.setdefault((options.exchange, key) if options.exchange else key, len(self.keys))
         header_number = 0 if headers is None else self._header_set_index(headers)
         if not self.runs or self.runs[-1][1:] != (key_number, header_number, options):
             self.runs.append((len(self.bodies), key_number, header_number, options))
-        self.key = key if is_plain and not (header_number or self.is_extended) else None
+        self.key = key if is_plain and not (header_number or self.needs_release_after_0_2) else None
         self.bodies.append(body)
         self.size += len(body) + MESSAGE_COST
 
@@ -110,7 +110,7 @@ class Frame:
         key_numbers: list[int] = []
         header_numbers: list[int] = []
         row_options: list[PublishOptions] = []
-        for (start, key_number, header_number, options), end in zip(self.runs, self._run_ends(), strict=True):
+        for (start, key_number, header_number, options), end in zip(self.runs, self._run_end_indexes(), strict=True):
             of_run, rows = sizes[start:end], 1
             if of_run.count(of_run[0]) == len(of_run):
                 counts.append(len(of_run))
@@ -121,10 +121,10 @@ class Frame:
                 row_sizes += of_run
             key_numbers += repeat(key_number, rows)
             header_numbers += repeat(header_number, rows)
-            if self.is_extended:
+            if self.needs_release_after_0_2:
                 row_options += repeat(options, rows)
         request = pb.PublishRequest(producer=producer, sequence=self.sequence, counts=counts, sizes=row_sizes)
-        if self.is_extended:
+        if self.needs_release_after_0_2:
             self._add_option_columns(request, row_options)
         else:
             request.routing_keys.extend(self.keys)  # type: ignore[arg-type]  # only extended frames have exchanges
@@ -135,7 +135,7 @@ class Frame:
             request.headers.extend((pb.Headers(), *(each.message for each in self.headers)))
         return _BODIES.encode(request, self.bodies, sum(map(mul, counts, row_sizes)))
 
-    def _run_ends(self) -> list[int]:
+    def _run_end_indexes(self) -> list[int]:
         return [*map(_first_message, self.runs[1:]), len(self.bodies)]
 
     def _add_option_columns(self, request: pb.PublishRequest, row_options: Sequence[PublishOptions]) -> None:
@@ -159,7 +159,7 @@ class Frame:
         """
         self.is_done = True
         errors = self._read_errors(refusals) if refusals else {}
-        skipped = self._read_skips(skips) if skips else {}
+        skipped = self._skipped_queues_by_message(skips) if skips else {}
         for index, future, _ in self.waiting:
             error = errors.pop(index, None) if errors else None
             queues = skipped.pop(index, None) if skipped else None
@@ -180,7 +180,7 @@ class Frame:
         first = messages.sequence - self.sequence
         return range(max(0, first), min(first + messages.count, len(self.bodies)))
 
-    def _read_skips(self, skips: Sequence[pb.PublishSkip]) -> dict[int, Skipped]:
+    def _skipped_queues_by_message(self, skips: Sequence[pb.PublishSkip]) -> dict[int, Skipped]:
         skipped: dict[int, Skipped] = {}
         for skip in skips:
             for index in self._to_message_indexes(skip):
@@ -197,7 +197,7 @@ class Frame:
         }
 
     def _non_mandatory_indexes(self) -> Iterator[int]:
-        for (start, _, _, options), end in zip(self.runs, self._run_ends(), strict=True):
+        for (start, _, _, options), end in zip(self.runs, self._run_end_indexes(), strict=True):
             if not options.mandatory:
                 yield from range(start, end)
 
@@ -207,7 +207,7 @@ class Frame:
             if not future.done():
                 future.set_exception(error)
         was_done, self.is_done = self.is_done, True
-        return self.has_unawaited and not was_done
+        return self.has_unawaited_messages and not was_done
 
     def expire(self, now_s: float, error: BrokerError, *, is_sent: bool) -> bool:
         """Fail the messages whose deadline has passed. Return whether any of them has no waiting caller.
@@ -220,7 +220,7 @@ class Frame:
                 expired.add(index)
                 if not future.done():
                     future.set_exception(error)
-        has_lost_unawaited = self.deadline_s <= now_s and self.has_unawaited and not self.is_done
+        has_lost_unawaited = self.deadline_s <= now_s and self.has_unawaited_messages and not self.is_done
         if has_lost_unawaited:
             expired |= set(range(len(self.bodies))) - {index for index, _, _ in self.waiting}
         if expired and not is_sent:
@@ -231,13 +231,13 @@ class Frame:
     def next_deadline_s(self, now_s: float) -> float | None:
         """Return the earliest deadline that has not passed, or None if there is none."""
         deadlines = [deadline_s for _, _, deadline_s in self.waiting if deadline_s > now_s]
-        if self.has_unawaited and self.deadline_s > now_s:
+        if self.has_unawaited_messages and self.deadline_s > now_s:
             deadlines.append(self.deadline_s)
         return min(deadlines, default=None)
 
     def _remove(self, indexes: Container[int]) -> None:
         bodies, runs, keys, headers = self.bodies, self.runs, self._destinations(), [None, *self.headers]
-        ends = self._run_ends()
+        ends = self._run_end_indexes()
         self._clear()
         moved = {}
         for (start, key_number, header_number, options), end in zip(runs, ends, strict=True):

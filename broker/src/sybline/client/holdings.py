@@ -28,7 +28,7 @@ class NackedOffsets:
     def __init__(self) -> None:
         self._failed: dict[int, tuple[int, float]] = {}  # By offset: the number of nacks, and when it is due.
 
-    def note(self, acks: Acks) -> None:
+    def record_acks_and_nacks(self, acks: Acks) -> None:
         """Update the failure counts from the acks and nacks of a request."""
         failed, (done, returned, rejected) = self._failed, acks.lists
         for offset in chain(done, rejected) if failed else ():
@@ -37,11 +37,11 @@ class NackedOffsets:
             failures = failed[offset][0] if offset in failed else 0
             failed[offset] = failures + 1, monotonic() + acks.delays_ms.get(offset, 0) / 1000
 
-    def keep(self, offsets: set[int]) -> None:
+    def retain_only(self, offsets: set[int]) -> None:
         """Keep the nack counts only for `offsets`. Stream retention has deleted the other messages."""
         self._failed = {offset: each for offset, each in self._failed.items() if offset in offsets}
 
-    def write(self) -> list[pb.FailedEvent]:
+    def to_proto(self) -> list[pb.FailedEvent]:
         """Encode each offset's nack count and remaining delay, for the request that resumes the consumer."""
         now_s = monotonic()
         return [

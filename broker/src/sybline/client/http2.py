@@ -196,7 +196,7 @@ class Http2Call(Call):
             end = _PREFIX_BYTES + int.from_bytes(self._received[1:_PREFIX_BYTES], "big")
             if len(self._received) < end:
                 return
-            self.take(bytes(self._received[_PREFIX_BYTES:end]))
+            self.buffer_received_message(bytes(self._received[_PREFIX_BYTES:end]))
             del self._received[:end]
 
     def on_response_trailers(self, headers: _Headers) -> None:

@@ -32,7 +32,7 @@ class LoopBound(ABC):
         return loop
 
     @property
-    def own_loop(self) -> asyncio.AbstractEventLoop | None:
+    def bound_loop(self) -> asyncio.AbstractEventLoop | None:
         """The event loop that has used this object, or None. Thread-safe."""
         return self._loop
 

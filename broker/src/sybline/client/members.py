@@ -99,7 +99,7 @@ class Members:
                     log.warning("keeping the previous certificates: %s", error)
                 self._file_problem = str(error)
             for member in list(self.opened.values()) if tls != self._access.tls else ():
-                self.retire(member.channel)
+                self.retire_channel(member.channel)
             self._access = replace(self._access, tls=tls)
         return tls.cert
 
@@ -111,9 +111,9 @@ class Members:
         """Switch to the next member after a failure on the channel `left`, unless that has already happened."""
         member = self.opened.get(self.address)
         if member is not None and left is member.channel:
-            self.use_next()
+            self.switch_to_next_member()
 
-    def retire(self, channel: grpc.aio.Channel) -> None:
+    def retire_channel(self, channel: grpc.aio.Channel) -> None:
         """Stop using a channel for new calls, and close it after a grace period for the calls in flight."""
         for address in [address for address, member in self.opened.items() if member.channel is channel]:
             del self.opened[address]
@@ -128,14 +128,14 @@ class Members:
 
     @contextmanager
     def using(self, channel: grpc.aio.Channel) -> Iterator[None]:
-        """Keep a channel open while the block runs a streaming RPC on it, even if `retire` has replaced it."""
+        """Keep a channel open while the block runs a streaming RPC on it, even if `retire_channel` has replaced it."""
         self._streams[channel] += 1
         try:
             yield
         finally:
             self._streams -= Counter((channel,))
 
-    def use_next(self) -> None:
+    def switch_to_next_member(self) -> None:
         """Use the next member from now on, if several are known."""
         self.current = (self.current + 1) % len(self.addresses)
 

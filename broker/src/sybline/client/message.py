@@ -13,7 +13,7 @@ from sybline.client.payload import Body
 from sybline.client.publish_options import Duration, read_duration_ms
 from sybline.client.replies import send_reply
 from sybline.client.status import log
-from sybline.client.timeouts import check_timeout, wait_limit_s
+from sybline.client.timeouts import check_timeout, effective_timeout_s
 
 RETURN_DELAY_S_MAX: Final = limits.RETURN_DELAY_MS_MAX // 1000
 # Delay of the nack after a cancelled block. An exiting program has closed its consumer by then.
@@ -59,19 +59,21 @@ class Message(Delivered):
         """Whether the message may be redelivered, because its consumer lost the lease before the ack."""
         if not (self._stream.is_over or self._stream.late or self._stream.successor):
             return False
-        is_over = self._locate()[0].is_over  # First, because the loop's thread may resume and end it meanwhile.
-        stream, request = self._locate()
+        is_over = self._find_owning_stream()[
+            0
+        ].is_over  # First, because the loop's thread may resume and end it meanwhile.
+        stream, request = self._find_owning_stream()
         return request in stream.late or (
             is_over and stream.is_over and stream.redelivers and not self._is_ack_stored()
         )
 
-    def _locate(self) -> tuple[ConsumeStream, int]:
-        return self._stream.locate(self.id, self._request)
+    def _find_owning_stream(self) -> tuple[ConsumeStream, int]:
+        return self._stream.find_owning_stream(self.id, self._request)
 
     @property
     def _is_awaiting_resume(self) -> bool:
         """Whether the consume RPC has broken, and only the reconnect will show if the message is still leased."""
-        return self._locate()[0].is_suspended
+        return self._find_owning_stream()[0].is_suspended
 
     @property
     def offset(self) -> int | None:
@@ -80,7 +82,7 @@ class Message(Delivered):
 
     def _is_ack_stored(self) -> bool:
         """Return whether a member has confirmed the ack, nack or reject."""
-        stream, request = self._locate()
+        stream, request = self._find_owning_stream()
         return 0 < request <= stream.stored_requests and request not in stream.late
 
     def ack(self, *, timeout: float | None = None) -> Confirmation:
@@ -138,7 +140,7 @@ class Message(Delivered):
             stream = self._stream
             if stream.successor is not None:
                 kind = "done" if ids is stream.done else "returned" if ids is stream.returned else "rejected"
-                stream = self._stream = stream.claim(self.id, len(self.body))
+                stream = self._stream = stream.prepare_ack_after_reconnect(self.id, len(self.body))
                 ids = getattr(stream, kind)
             self._consumer = None
             self._request = stream.requests + 1
@@ -152,7 +154,7 @@ class Message(Delivered):
         return confirmation
 
     async def _wait_until_stored(self, timeout: float | None) -> None:
-        await self._stream.wait_until_stored(self.id, self._request, wait_limit_s(timeout, self._stream.timeout))
+        await self._stream.wait_until_stored(self.id, self._request, effective_timeout_s(timeout, self._stream.timeout))
 
     async def __aenter__(self) -> "Message":
         return self
@@ -161,11 +163,11 @@ class Message(Delivered):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         if kind is None:
-            self._settle(self._stream.done)  # as `_leave_block` does, with one call less for each message
+            self._settle(self._stream.done)  # as `_ack_or_nack_on_exit` does, with one call less for each message
         else:
-            self._leave_block(kind)
+            self._ack_or_nack_on_exit(kind)
 
-    def _leave_block(self, kind: type[BaseException] | None) -> None:
+    def _ack_or_nack_on_exit(self, kind: type[BaseException] | None) -> None:
         """Ack or nack at the end of `async with message`. `kind` is the type of the block's exception, if any."""
         if kind is None:
             self._settle(self._stream.done)
@@ -179,7 +181,7 @@ class Message(Delivered):
             asyncio.get_running_loop().call_later(INTERRUPTED_S, self._nack_unless_requeued)
 
     def _nack_unless_requeued(self) -> None:
-        if not self._locate()[0].is_over:
+        if not self._find_owning_stream()[0].is_over:
             self._settle(self._stream.returned)
 
 

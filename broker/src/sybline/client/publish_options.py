@@ -49,7 +49,7 @@ class PublishOptions(NamedTuple):
     mandatory: bool = True
 
     @property
-    def is_extended(self) -> bool:
+    def needs_release_after_0_2(self) -> bool:
         """Whether any option needs a release after 0.2.0. All do except `mandatory`, which the client implements."""
         return any(self[:-1])
 

@@ -30,7 +30,7 @@ from sybline.client.frame import MESSAGE_COST, Frame
 from sybline.client.retries import PAUSE_S
 from sybline.client.status import log
 from sybline.client.streams import run_duplex
-from sybline.client.timeouts import DeadlineTimer, wait_limit_s
+from sybline.client.timeouts import DeadlineTimer, effective_timeout_s
 from sybline.v1 import streams_pb2 as pb
 
 FRAME_MESSAGES_MAX: Final = 4_000
@@ -48,7 +48,7 @@ class PublishStream:
     def __init__(self, connection: Connection, timeout: float) -> None:
         self._connection = connection
         self._timeout = timeout
-        self._limit_s = wait_limit_s(None, timeout)
+        self._limit_s = effective_timeout_s(None, timeout)
         self._producer = secrets.token_bytes(16)
         self._next = 1  # The next sequence number.
         self._open = Frame()  # The frame that accepts new messages.
@@ -108,7 +108,7 @@ class PublishStream:
 
     def _must_send_alone(self, frame: Frame) -> bool:
         """Return whether no other frame may be in flight with this one, since a member may fail the RPC over it."""
-        return _is_oversized(frame) or (frame.is_extended and not self._takes_extended)
+        return _is_oversized(frame) or (frame.needs_release_after_0_2 and not self._takes_extended)
 
     def _assign_sequence(self, frame: Frame) -> None:
         frame.sequence = self._next
@@ -120,7 +120,7 @@ class PublishStream:
         while self._sent and self._sent[0].sequence + len(self._sent[0].bodies) <= response.confirmed + 1:
             frame = self._sent.popleft()
             self._bytes -= frame.size
-            if frame.is_extended and not self._takes_extended:
+            if frame.needs_release_after_0_2 and not self._takes_extended:
                 self._takes_extended = frame.has_stored_any_message(refusals)
             error, skipping = frame.settle(refusals, skips)
             if error is not None:
@@ -169,7 +169,7 @@ class PublishStream:
             self._open = Frame()
         # Sent frames are dropped only together: under a new producer id, the others could be stored twice.
         if self._sent and all(frame.is_done for frame in self._sent):
-            self._drop_sent()
+            self._drop_in_flight_frames()
             if self._call is not None:
                 self._call.cancel()  # the member may be frozen; the next stream goes to another one
         self._bytes = sum(frame.size for frame in (*self._sent, *self._full))
@@ -177,12 +177,12 @@ class PublishStream:
         self._alarm.set(min(filter(None, deadlines), default=math.inf))
         self._notify_progress()
 
-    def _fail_sent(self, error: BrokerError) -> None:
+    def _fail_in_flight_frames(self, error: BrokerError) -> None:
         for frame in self._sent:
             self._bytes -= frame.size
             if frame.fail(error):
                 self.keep_error(error)
-        self._drop_sent()
+        self._drop_in_flight_frames()
         self._notify_progress()
 
     def _fail_unsupported_frames(self, why: str) -> None:
@@ -191,22 +191,22 @@ class PublishStream:
         error = PublishError(text, _TOO_OLD, retryable=True)
         # The version of the cluster may have risen just now, in which case an earlier stream may have stored it.
         is_unknown = self._sent[0].writes > 1
-        self._fail_sent(_unknown_outcome_error(BrokerError(text, _TOO_OLD)) if is_unknown else error)
-        if self._open.is_extended:
+        self._fail_in_flight_frames(_unknown_outcome_error(BrokerError(text, _TOO_OLD)) if is_unknown else error)
+        if self._open.needs_release_after_0_2:
             self._seal_frame()
         for frame in self._full:
-            if frame.is_extended:
+            if frame.needs_release_after_0_2:
                 self._bytes -= frame.size
                 if frame.fail(error):
                     self.keep_error(error)
-        self._full = deque(frame for frame in self._full if not frame.is_extended)
+        self._full = deque(frame for frame in self._full if not frame.needs_release_after_0_2)
 
-    def _drop_sent(self) -> None:
+    def _drop_in_flight_frames(self) -> None:
         self._sent.clear()
         self._reset_producer()  # members may have some of the messages under these numbers
 
     def _fail_all(self, error: BrokerError, *, if_sent: BrokerError) -> None:
-        self._fail_sent(if_sent)
+        self._fail_in_flight_frames(if_sent)
         for frame in (*self._full, self._swap_open_frame()):
             if frame.fail(error):
                 self.keep_error(error)
@@ -275,12 +275,19 @@ class PublishStream:
             elif error.code() is grpc.StatusCode.ABORTED:
                 # Members forget a producer that was silent for a day. They confirmed all earlier frames.
                 self._reset_producer()
-            elif self._sent and self._sent[0].is_extended and not self._takes_extended and _is_cluster_too_old(error):
+            elif (
+                self._sent
+                and self._sent[0].needs_release_after_0_2
+                and not self._takes_extended
+                and _is_cluster_too_old(error)
+            ):
                 self._fail_unsupported_frames(
                     _describe_cluster_too_old(error, connection.members.address_of(session.channel))
                 )
             elif is_rejected and self._sent and _is_oversized(self._sent[0]):
-                self._fail_sent(PublishError(f"the message is too large: {error.details()}", "INVALID_ARGUMENT"))
+                self._fail_in_flight_frames(
+                    PublishError(f"the message is too large: {error.details()}", "INVALID_ARGUMENT")
+                )
             elif self._frames() or read_reason(error):
                 connection.recover(session, error)
             else:

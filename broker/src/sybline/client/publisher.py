@@ -15,7 +15,7 @@ from sybline.client.headers import NO_HEADERS, EncodedHeaders, Headers, encode_h
 from sybline.client.payload import Body, check_key, check_size, to_batch, to_bytes
 from sybline.client.publish_options import DEFAULT_OPTIONS, PublishKeywords, PublishOptions, read_options
 from sybline.client.publish_stream import PublishStream
-from sybline.client.timeouts import wait_limit_s
+from sybline.client.timeouts import effective_timeout_s
 
 # The size limit of a frame; a larger message is sent alone. Doubling it gives a program that does not wait for confirms
 # 10 % more messages/s, but adds 25 % to the latency of other publishers.
@@ -70,10 +70,12 @@ class Publisher(PublishStream):
     ) -> Skipped | None:
         """Like `publish`, but with options that are already validated."""
         loop = self._connection.loop()
-        deadline_s = loop.time() + (self._limit_s if timeout is None else wait_limit_s(timeout, self._timeout))
+        deadline_s = loop.time() + (self._limit_s if timeout is None else effective_timeout_s(timeout, self._timeout))
         if self._bytes >= BUFFERED_BYTES_MAX:
             await self.wait_for_room(deadline_s)
-        frame = self.put(key, body, headers, options)  # as in `_put_for_confirm`, with one call less for each message
+        frame = self.put(
+            key, body, headers, options
+        )  # as in `_buffer_with_confirm_future`, with one call less for each message
         future: Confirm = loop.create_future()
         frame.waiting.append((len(frame.bodies) - 1, future, deadline_s))
         if deadline_s < self._alarm.at_s:
@@ -107,14 +109,16 @@ class Publisher(PublishStream):
         loop = self._connection.loop()
         checked = to_batch(bodies)  # Validate all before the first is sent.
         chosen = read_options(options) if options else None
-        deadline_s = loop.time() + wait_limit_s(timeout, self._timeout)
+        deadline_s = loop.time() + effective_timeout_s(timeout, self._timeout)
         confirms: list[Confirm] = []
         unsent: list[UnavailableError] = []
         try:
             for body in checked:
                 if self._bytes >= BUFFERED_BYTES_MAX:
                     await self.wait_for_room(deadline_s)
-                confirms.append(self._put_for_confirm(loop.create_future(), key, body, headers, chosen, deadline_s))
+                confirms.append(
+                    self._buffer_with_confirm_future(loop.create_future(), key, body, headers, chosen, deadline_s)
+                )
                 if not self._open.bodies:
                     await asyncio.sleep(0)  # as in `send`
                     if loop.time() >= deadline_s:
@@ -165,7 +169,7 @@ class Publisher(PublishStream):
         """
         frames = self._frames()
         try:
-            async with asyncio.timeout(None if timeout is None else wait_limit_s(timeout, self._timeout)):
+            async with asyncio.timeout(None if timeout is None else effective_timeout_s(timeout, self._timeout)):
                 while not all(frame.is_done for frame in frames):
                     await self._progress.wait()
         except TimeoutError:
@@ -196,7 +200,7 @@ class Publisher(PublishStream):
             except TimeoutError:
                 raise self._timeout_error(is_sent=False) from None
 
-    def _put_for_confirm(
+    def _buffer_with_confirm_future(
         self, future: Confirm, key: str, body: Body, headers: Headers, options: PublishOptions | None, deadline_s: float
     ) -> Confirm:
         """Add a message to the current batch, and return the future that receives its confirm or error."""
@@ -235,10 +239,13 @@ class Publisher(PublishStream):
             body = to_bytes(body)
         encoded = self._encode_headers_cached(headers) if headers else None
         size = check_size(len(body), 0 if encoded is None else encoded.size)
-        is_extended = not body or (options is not DEFAULT_OPTIONS and options.is_extended)
+        needs_release_after_0_2 = not body or (options is not DEFAULT_OPTIONS and options.needs_release_after_0_2)
         if self._open.bodies and (
             self._open.size + size + MESSAGE_COST > FRAME_BYTES
-            or ((is_extended or self._open.is_extended) and not self._may_share_frame(is_extended=is_extended))
+            or (
+                (needs_release_after_0_2 or self._open.needs_release_after_0_2)
+                and not self._may_share_frame(needs_release_after_0_2=needs_release_after_0_2)
+            )
         ):
             self._seal_frame()
         frame = self._open
@@ -252,13 +259,15 @@ class Publisher(PublishStream):
             self._may_send.set()
         return frame
 
-    def _may_share_frame(self, *, is_extended: bool) -> bool:
+    def _may_share_frame(self, *, needs_release_after_0_2: bool) -> bool:
         """Return whether a message may join the current batch, when publish options or empty bodies are involved.
 
         Old members reject such messages, so they are batched separately until the cluster has accepted one.
         """
         frame = self._open
-        return len(frame.bodies) < limits.MARKED_ROWS_MAX and (self._takes_extended or is_extended == frame.is_extended)
+        return len(frame.bodies) < limits.MARKED_ROWS_MAX and (
+            self._takes_extended or needs_release_after_0_2 == frame.needs_release_after_0_2
+        )
 
     def _encode_headers_cached(self, headers: Headers) -> EncodedHeaders:
         if type(headers) is not dict and not isinstance(headers, Mapping):  # The first test is much faster.

@@ -9,7 +9,7 @@ from sybline.client.errors import BrokerError
 from sybline.client.publisher import Publisher
 from sybline.client.requester import Requester
 from sybline.client.subscription import Subscription
-from sybline.client.timeouts import wait_limit_s
+from sybline.client.timeouts import effective_timeout_s
 
 
 class Resources:
@@ -47,7 +47,7 @@ class Resources:
                 if isinstance(outcome, BaseException):
                     raise outcome
         finally:
-            await self.connection.close(wait_limit_s(None, self._timeout))
+            await self.connection.close(effective_timeout_s(None, self._timeout))
 
     async def close_abandoned(self) -> None:
         """Close after the broker was garbage-collected. Errors are suppressed; publishers have logged them."""

@@ -41,7 +41,7 @@ class StreamCursor:
         self._next: int | None = None  # The offset behind the last received message, once a call has opened.
 
     @property
-    def awaits_start(self) -> bool:
+    def awaits_start_offset(self) -> bool:
         """Whether the consumer has stream options, and no member has resolved its start offset yet."""
         return self._next is None and bool(self._options.ListFields())
 
@@ -50,7 +50,7 @@ class StreamCursor:
         """The offset after the last received message."""
         return self._next or 0
 
-    def next_options(self) -> pb.StreamOptions | None:
+    def options_for_next_rpc(self) -> pb.StreamOptions | None:
         """Return the stream options for the next consume RPC, which continue at the cursor after a reconnect."""
         if self._next is not None:
             self._options.start, self._options.reconnect = str(self._next), True

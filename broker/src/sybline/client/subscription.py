@@ -16,7 +16,7 @@ import grpc
 
 from sybline.client.connection import Connection, SessionChannel
 from sybline.client.consume_stream import ConsumeStream
-from sybline.client.delivery import read_rows
+from sybline.client.delivery import decode_message_runs
 from sybline.client.errors import AuthenticationError, UnavailableError, from_rpc
 from sybline.client.handlers import Backoff
 from sybline.client.holdings import NackedOffsets, decode_id_ranges
@@ -27,7 +27,7 @@ from sybline.client.retries import PAUSE_S
 from sybline.client.status import log
 from sybline.client.stream_cursor import StreamCursor
 from sybline.client.streams import run_duplex
-from sybline.client.timeouts import wait_limit_s
+from sybline.client.timeouts import effective_timeout_s
 from sybline.identities import RESUMABLE_KEY
 from sybline.util.large_field import LargeField
 from sybline.v1 import streams_pb2 as pb
@@ -110,9 +110,9 @@ class Subscription:
             BrokerError: The reader was rejected, or no member has responded in time.
         """
         try:
-            async with asyncio.timeout(wait_limit_s(None, self.timeout)):
+            async with asyncio.timeout(effective_timeout_s(None, self.timeout)):
                 with suppress(StopAsyncIteration):
-                    while self.cursor.awaits_start:
+                    while self.cursor.awaits_start_offset:
                         self.begin()
                         await self.wait()
         except TimeoutError:
@@ -182,7 +182,7 @@ class Subscription:
                     await stream.flush()
 
     def _close_timeout_s(self) -> float:
-        return min(_CLOSE_S, wait_limit_s(None, self.timeout))
+        return min(_CLOSE_S, effective_timeout_s(None, self.timeout))
 
     def abandon(self) -> None:
         """Schedule the subscription to close. Any thread may call this."""
@@ -311,7 +311,7 @@ class Subscription:
             credit_bytes=self._prefetch_bytes,
             subscription=self._name,
             priority=self._priority,
-            stream=self.cursor.next_options(),
+            stream=self.cursor.options_for_next_rpc(),
             resume=None if former is None else former.begin_resume(self.cursor.next_offset),
         )
         try:
@@ -363,7 +363,7 @@ class Subscription:
         The old RPC stays open, because closing it would make a member that is merely slow requeue its messages.
         """
         self._connection.members.fail_over(session.channel)
-        self._connection.members.retire(session.channel)  # Its address may be that of a load balancer.
+        self._connection.members.retire_channel(session.channel)  # Its address may be that of a load balancer.
         stream.is_ending.set()
 
     def _begin_session(self, stream: ConsumeStream, given: pb.ConsumerSession, former: ConsumeStream | None) -> None:
@@ -413,7 +413,7 @@ class Subscription:
     def _buffer_messages(self, stream: ConsumeStream, response: pb.ConsumeResponse, bodies: bytes, at: int) -> None:
         """Buffer the messages of a response, whose bodies start at offset `at`."""
         now_s = asyncio.get_running_loop().time()
-        for first, count, size, info in read_rows(response, self.queue):
+        for first, count, size, info in decode_message_runs(response, self.queue):
             for number in range(first, first + count):
                 self.messages.append(Message(stream, number, bodies[at : at + size], info))
                 at += size

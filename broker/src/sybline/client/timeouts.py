@@ -23,7 +23,7 @@ def check_timeout(timeout: object) -> float:
     return timeout
 
 
-def wait_limit_s(timeout: float | None, default: float) -> float:
+def effective_timeout_s(timeout: float | None, default: float) -> float:
     """Return the seconds a call may wait. A timeout of 0 means no retries, and maps to one attempt's timeout."""
     return (default if timeout is None else check_timeout(timeout)) or CALL_S
 

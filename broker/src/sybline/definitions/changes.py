@@ -60,7 +60,7 @@ def diff_definitions(current: Definitions, wanted: Definitions, *, delete: bool,
         InvalidDefinitions: a definition is invalid, or changes an immutable property.
     """
     check_vhosts(current, wanted)
-    current = current.with_auto_delete_unmanaged(wanted)
+    current = current.with_auto_delete_objects_adopted(wanted)
     whole, warnings = current, [*_warn_of_managed_objects(current, wanted)]
     managed_users = [name for name in current.users if ("users", name) in current.managers]
     levels = (current, *current.vhosts.values())
@@ -73,7 +73,7 @@ def diff_definitions(current: Definitions, wanted: Definitions, *, delete: bool,
     users = {name: [*plan_user(name, current.users.get(name), user)] for name, user in wanted.users.items()}
     own = users.pop(caller, [])
     warnings += _warn_of_omitted_sections(current, wanted, SECTIONS) if delete else ()
-    warnings += (*warn_of_disabled_users(current, wanted), *_warn_of_queues(current, wanted))
+    warnings += (*warn_of_disabled_users(current, wanted), *_queue_definition_warnings(current, wanted))
     # The entry of the default virtual host has only its options, which must fit the queues at the top level.
     first, later = plan_vhost_options(whole, wanted, whole.default_vhost)
     changes = [
@@ -102,7 +102,7 @@ def diff_definitions(current: Definitions, wanted: Definitions, *, delete: bool,
 
 def _diff_vhost(cluster: Definitions, file: Definitions, name: str, *, delete: bool) -> ChangePlan:
     """Return the change plan for a non-default virtual host."""
-    current = cluster.vhosts.get(name, Definitions({}, {}, {}, {})).with_auto_delete_unmanaged(file.vhosts[name])
+    current = cluster.vhosts.get(name, Definitions({}, {}, {}, {})).with_auto_delete_objects_adopted(file.vhosts[name])
     managed_users = {key: manager for key, manager in cluster.managers.items() if key[0] == "users"}
     settings = {**cluster.settings, **file.settings}
     current, wanted = (
@@ -124,7 +124,7 @@ def _diff_vhost(cluster: Definitions, file: Definitions, name: str, *, delete: b
     except InvalidDefinitions as error:
         raise InvalidDefinitions(f"vhost {name}: {error}") from error
     warnings += _warn_of_omitted_sections(current, wanted, VHOST_SECTIONS) if delete else ()
-    warnings += _warn_of_queues(current, wanted)
+    warnings += _queue_definition_warnings(current, wanted)
     first, later = plan_vhost_options(cluster, file, name)
     changes = [*first, *(change.in_vhost(name) for change in inside), *later]
     return ChangePlan(changes, [f"vhost {name}: {warning}" for warning in warnings])
@@ -157,7 +157,7 @@ def _warn_of_omitted_sections(current: Definitions, wanted: Definitions, section
         yield f"nothing is deleted in the sections that the file leaves out or leaves blank: {', '.join(left_out)}"
 
 
-def _warn_of_queues(current: Definitions, wanted: Definitions) -> Iterator[str]:
+def _queue_definition_warnings(current: Definitions, wanted: Definitions) -> Iterator[str]:
     def has_exchange(name: str) -> bool:
         return name in wanted.exchanges or name in current.exchanges
 

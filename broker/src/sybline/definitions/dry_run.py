@@ -78,7 +78,7 @@ def _find_root_user(current: Definitions) -> str:
     return min(holders, key=holders.__getitem__)
 
 
-def _without_obsolete_patterns(current: Definitions) -> Definitions:
+def _replace_obsolete_policy_patterns(current: Definitions) -> Definitions:
     """Replace policy patterns that were valid in state version 4, but no longer are, with one that matches nothing.
 
     The dry run could not recreate those policies otherwise.
@@ -90,7 +90,7 @@ def _without_obsolete_patterns(current: Definitions) -> Definitions:
         }
         for section in POLICY_SECTIONS
     }
-    vhosts = {name: _without_obsolete_patterns(each) for name, each in current.vhosts.items()}
+    vhosts = {name: _replace_obsolete_policy_patterns(each) for name, each in current.vhosts.items()}
     return replace(current, vhosts=vhosts, **sections)
 
 
@@ -122,7 +122,7 @@ class _ScratchCluster:
 
     async def load_definitions(self) -> None:
         """Populate the copy with the cluster's definitions."""
-        current = _without_obsolete_patterns(self._current)
+        current = _replace_obsolete_policy_patterns(self._current)
         setup_client = self.log_in(_SETUP_USER)
         password_hash = write_password_hash(_PASSWORD)
         users = {name: {**user, "password_hash": password_hash} for name, user in current.users.items()}

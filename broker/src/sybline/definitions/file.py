@@ -23,7 +23,7 @@ from sybline.definitions.model import (
     Definitions,
     InvalidDefinitions,
     build_policy_entry,
-    read_queue_request,
+    queue_request_from_entry,
 )
 from sybline.definitions.spellings import EXPORTED, NO_LIMIT, SETTINGS_PREFIX, merge_limits
 from sybline.documents.document import Document, DocumentError, KeyPath, quote_key, redact_value_in_key
@@ -118,7 +118,7 @@ def read_document(where: str, document: Document, read_file: ReadFile) -> Defini
             f"{where}: is a RabbitMQ export; use `sybline definitions import`, with --dry-run to see the changes first"
         )
     sections = _Entry(where, document, (), root).as_fields(SECTIONS)
-    contents = _read_contents(sections)
+    contents = _read_vhost_contents(sections)
     roles = {name: dict(role.as_entries()) for name, role in _section_entries(sections, "roles")}
     expressions = {name: role.pop("expressions") for name, role in roles.items() if "expressions" in role}
     return replace(
@@ -127,7 +127,7 @@ def read_document(where: str, document: Document, read_file: ReadFile) -> Defini
             name: {action: _read_fields(right, _VERDICTS) for action, right in role.items()}
             for name, role in roles.items()
         },
-        expressions={name: _read_expressions(entry, EXPRESSIONS) for name, entry in expressions.items()},
+        expressions={name: _read_permission_regexes(entry, EXPRESSIONS) for name, entry in expressions.items()},
         users={name: _read_user(user, read_file) for name, user in _section_entries(sections, "users")},
         settings=_read_settings(sections["settings"]) if "settings" in sections else {},
         vhosts={name: _read_vhost(vhost) for name, vhost in _section_entries(sections, "vhosts")},
@@ -305,9 +305,9 @@ _QUEUE: Final[_Schema] = {
 }
 _ACCESS: Final[_Schema] = {
     "roles": _Entry.as_names,
-    "permissions": lambda entry: _read_expressions(entry, EXPRESSIONS),
+    "permissions": lambda entry: _read_permission_regexes(entry, EXPRESSIONS),
     "topic_permissions": lambda entry: {
-        exchange: _read_expressions(each, ("write", "read")) for exchange, each in entry.as_entries()
+        exchange: _read_permission_regexes(each, ("write", "read")) for exchange, each in entry.as_entries()
     },
 }
 _USER: Final[_Schema] = {
@@ -362,7 +362,7 @@ def _section_entries(sections: Mapping[str, _Entry], section: str) -> Iterator[t
     return sections[section].as_entries() if section in sections else iter(())
 
 
-def _read_contents(sections: Mapping[str, _Entry]) -> Definitions:
+def _read_vhost_contents(sections: Mapping[str, _Entry]) -> Definitions:
     """Read the sections that the top level and an entry of `vhosts` have in common."""
     return Definitions(
         queues={name: _read_queue(queue) for name, queue in _section_entries(sections, "queues")},
@@ -381,7 +381,7 @@ def _read_contents(sections: Mapping[str, _Entry]) -> Definitions:
 def _read_vhost(entry: _Entry) -> Definitions:
     fields = entry.as_fields((*_VHOST, *VHOST_SECTIONS))
     return replace(
-        _read_contents(fields),
+        _read_vhost_contents(fields),
         users={name: _read_fields(user, _ACCESS) for name, user in _section_entries(fields, "users")},
         options={key: value for key, read in _VHOST.items() if key in fields and (value := read(fields[key]))},
     )
@@ -394,7 +394,7 @@ def _read_policy(entry: _Entry) -> Definition:
     return build_policy_entry(**policy)
 
 
-def _read_expressions(entry: _Entry, keys: Collection[str]) -> Definition:
+def _read_permission_regexes(entry: _Entry, keys: Collection[str]) -> Definition:
     expressions = _read_fields(entry, dict.fromkeys(keys, _Entry.as_text))
     return {key: expressions.get(key, "") for key in keys}
 
@@ -415,7 +415,7 @@ def _read_queue(entry: _Entry) -> Definition:
         )
     try:
         queue = split_rate(queue)
-        read_queue_request(queue).to_definition(QueueOptions())
+        queue_request_from_entry(queue).to_definition(QueueOptions())
     except InvalidOption as error:
         raise entry.error(str(error), at=error.option if error.option in queue else None) from error
     return queue

@@ -156,7 +156,7 @@ class Definitions:
         }
         return replace(self, **kept)
 
-    def with_auto_delete_unmanaged(self, wanted: "Definitions") -> "Definitions":
+    def with_auto_delete_objects_adopted(self, wanted: "Definitions") -> "Definitions":
         """Return a copy whose `managers` omit the auto-delete queues and exchanges that `wanted` defines.
 
         Applying a file skips the objects in `managers`. Auto-delete objects are normally listed there, because they
@@ -268,7 +268,7 @@ class Definitions:
             if owner is None:
                 # A limit of 0 must be written only where the settings or an argument would give the queue one.
                 unset = (key for key in LIMIT_KEYS if not _export_setting(self.settings.get(f"queues.{key}", "")))
-                overrides = read_queue_request(queue).read_arguments().to_keys().get
+                overrides = queue_request_from_entry(queue).read_arguments().to_keys().get
                 implied = [key for key in unset if queue[key] == 0 and not overrides(key)]
                 queues[name] = {key: value for key, value in queue.items() if key not in implied}
             elif not _is_implicit_dead_letter_queue(queue, self.queues[owner]):
@@ -416,7 +416,7 @@ def _build_option_sources(definition: queues_pb2.QueueDefinition) -> Definition:
     }
 
 
-def read_queue_request(queue: Definition) -> QueueRequest:
+def queue_request_from_entry(queue: Definition) -> QueueRequest:
     """Convert a queue's entry in a definitions file to a QueueRequest."""
     return QueueRequest(
         type=queue.get("type", ""),

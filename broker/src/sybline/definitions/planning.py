@@ -188,7 +188,7 @@ async def plan_changes_from(
     return replace(plan, calls=[*plan_calls(current, plan.changes)], previews=[*plan_previews(current, plan.changes)])
 
 
-async def describe_effects(
+async def describe_effects_on_queues(
     call: VhostApiCall, plan: ChangePlan, failure: type[Exception], *, with_matches: bool
 ) -> list[str]:
     """Return lines that say how many messages a plan would delete, and optionally which queues its policies match.

@@ -17,7 +17,7 @@ from sybline.definitions.model import (
     InvalidDefinitions,
     format_differences,
     format_names,
-    read_queue_request,
+    queue_request_from_entry,
 )
 from sybline.queue_options import FEATURE_FIELDS, LIMITS, InvalidOption, QueueOptions, check_dead_letter_queue
 from sybline.state_machine.declared.arguments import STREAM, list_misspellings
@@ -48,7 +48,7 @@ def plan_queues(current: Definitions, wanted: Definitions) -> Iterator[Change]:
             definition = _desired_definition(name, given, has or {}, defaults)
             queue = {**given, **QueueOptions(**derive_options(definition, {})).to_keys()}
             queue["routing_keys"] = [*dict.fromkeys(given.get("routing_keys") or [name])]
-            keeps_pause = has is not None and not read_queue_request(given).specifies_paused
+            keeps_pause = has is not None and not queue_request_from_entry(given).specifies_paused
             is_stored = current.state_version >= DEFINITIONS_SINCE
             if has is None:
                 yield from _plan_queue_creation(name, queue, definition if is_stored or definition.type else None)
@@ -67,7 +67,7 @@ def _desired_definition(name: str, given: Definition, has: Definition, defaults:
     arguments, because policies and client redeclarations depend on them.
     """
     try:
-        wanted = read_queue_request(given).to_definition(defaults)
+        wanted = queue_request_from_entry(given).to_definition(defaults)
     except InvalidOption as error:
         raise InvalidDefinitions(f"queue {name}: {error}") from error
     if has and (wanted.type == STREAM) != (has.get("type") == STREAM):
@@ -77,7 +77,7 @@ def _desired_definition(name: str, given: Definition, has: Definition, defaults:
     if wanted.type or "type" not in has:
         return wanted
     kept: Definition = {key: has[key] for key in ("type", "durable", "arguments", "dead_letters") if key in has}
-    definition = read_queue_request(kept).to_definition(defaults).with_defaults(dict(wanted.defaults))
+    definition = queue_request_from_entry(kept).to_definition(defaults).with_defaults(dict(wanted.defaults))
     own = derive_options(wanted, {})
     if (
         "paused" not in given and "x-paused" in definition.decoded_arguments
@@ -91,7 +91,7 @@ def argument_warnings(queue: Definition) -> Iterator[str]:
 
     Also warn if an option was deleted from an exported file, but an argument still sets it.
     """
-    request = read_queue_request(queue)
+    request = queue_request_from_entry(queue)
     is_exported = "routing_keys" in queue and request.options.max_messages is not None  # Then it had every option.
     for name, value in request.read_arguments().specified().items():
         if getattr(request.options, name) not in (None, value):
@@ -190,7 +190,7 @@ def _plan_queue_update(
 
 def _plan_redefinition(name: str, has: Definition, wanted: QueueDefinition, changes: list[Change]) -> Iterator[Change]:
     """Yield one call that replaces the queue's whole definition, so that old and new options are never mixed."""
-    current = read_queue_request(has).to_definition(QueueOptions())
+    current = queue_request_from_entry(has).to_definition(QueueOptions())
     if current == wanted:
         return
     old, new = (derive_options(each, {}) for each in (current, wanted))

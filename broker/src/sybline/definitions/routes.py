@@ -12,7 +12,7 @@ from sybline.client.vhosts import VHOST_KEY, vhost_metadata
 from sybline.definitions.changes import ChangePlan
 from sybline.definitions.file import FILE_VALUES_MAX, read_document
 from sybline.definitions.model import SECTIONS, Definitions, InvalidDefinitions, VhostApiCall
-from sybline.definitions.planning import check_not_empty, describe_effects, export_definitions, plan_changes
+from sybline.definitions.planning import check_not_empty, describe_effects_on_queues, export_definitions, plan_changes
 from sybline.documents.document import DocumentError
 from sybline.documents.json_reader import read_json
 from sybline.rest.calls import Dispatch, call_method, read_body
@@ -59,7 +59,7 @@ async def _apply(dispatch: Dispatch, request: Request) -> Response:
         if isinstance(cause, CallError):
             raise _copy_error_with_text(cause, str(error)) from error
         raise invalid("request", "{}", TrustedText(error)) from error
-    lines = plan.warnings + await describe_effects(call, plan, CallError, with_matches=is_dry_run)
+    lines = plan.warnings + await describe_effects_on_queues(call, plan, CallError, with_matches=is_dry_run)
     if not is_dry_run:
         await _apply_changes(call, plan)
     warnings = {"warnings": lines} if lines else {}
@@ -126,7 +126,7 @@ def _read_boolean_parameter(request: Request, name: str) -> bool:
 
 
 # --- OpenAPI ---
-def describe_definitions(prefix: str, _: dict[str, Any]) -> dict[str, Any]:
+def definitions_openapi_paths(prefix: str, _: dict[str, Any]) -> dict[str, Any]:
     """Return the OpenAPI paths."""
     named = {"type": "object", "additionalProperties": {"type": ["object", "null"]}}
     settings = {"type": "object", "additionalProperties": {"type": ["string", "number", "null"]}}

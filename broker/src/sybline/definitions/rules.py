@@ -14,7 +14,7 @@ from sybline.definitions.model import (
     describe_object,
     list_identities,
     policy_definition_json,
-    read_queue_request,
+    queue_request_from_entry,
 )
 from sybline.service.errors import CallError, format_error_text
 from sybline.service.validation import (
@@ -109,7 +109,7 @@ def _check_sections(wanted: Definitions) -> None:
         for key in queue.get("routing_keys") or ():
             check_routing_key(key)
         check_dead_letter_target(queue.get("dead_letter_exchange"), queue.get("dead_letter_routing_key"))
-        named = read_queue_request(queue).read_arguments()
+        named = queue_request_from_entry(queue).read_arguments()
         check_dead_letter_target(named.dead_letter_exchange, named.dead_letter_routing_key)
     for name, exchange in wanted.exchanges.items():
         _check_exchange(name, exchange)

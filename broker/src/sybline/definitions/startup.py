@@ -20,7 +20,7 @@ from sybline.config.common import EffectiveSettings
 from sybline.definitions.file import parse_definitions, read_bytes
 from sybline.definitions.in_process_client import InProcessClient
 from sybline.definitions.model import Definitions, InvalidDefinitions
-from sybline.definitions.planning import describe_effects, plan_changes
+from sybline.definitions.planning import describe_effects_on_queues, plan_changes
 from sybline.definitions.rules import check_rules
 from sybline.errors import SyblineError
 from sybline.replication.interface import ReplicatedLog
@@ -147,7 +147,9 @@ class ConfigurationApplier:
         caller = await self._open_session(client.token)
         try:
             plan = await plan_changes(client.call, wanted, delete=False)
-            warnings = plan.warnings + await describe_effects(client.call, plan, CallError, with_matches=False)
+            warnings = plan.warnings + await describe_effects_on_queues(
+                client.call, plan, CallError, with_matches=False
+            )
             for change in plan.calls:
                 try:
                     await client.call(change.method, change.request, vhost=change.vhost)

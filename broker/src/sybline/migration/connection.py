@@ -159,7 +159,7 @@ class BrokerConnection:
                 self._probes = client.channel()
             return Depth(*self._probes.queue_declare(queue, passive=True)[1:])
 
-    def is_same_as(self, other: "BrokerConnection") -> bool:
+    def reaches_same_vhost_as(self, other: "BrokerConnection") -> bool:
         """Return whether both connections reach the same virtual host of the same cluster.
 
         Comparing cluster names is not enough, because two clusters may share one.

@@ -76,7 +76,7 @@ class QueuePublisher:
             elif len(stored) < len(group):
                 return
 
-    def list_replaced_exchanges(self, queue: str, messages: Sequence[Message]) -> set[tuple[str, str]]:
+    def list_celery_exchange_substitutions(self, queue: str, messages: Sequence[Message]) -> set[tuple[str, str]]:
         """Return (original exchange, exchange used by the move) for the Celery tasks among these messages."""
         found = set()
         with self._connection.use_client() as client:

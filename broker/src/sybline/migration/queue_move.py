@@ -103,26 +103,26 @@ class QueueMove:
         self._room.update(self.at_target, depth)
         if self.source.depth.consumers and not self.source.pending:
             self._room.limit_to_one_per_consumer(depth)
-        has_room = self._room.count_fitting([1]) and not self.source.pending
+        has_room = self._room.count_messages_that_fit([1]) and not self.source.pending
         self.may_progress = bool((self.source.depth.ready or self.source.pending) and (has_room or depth.consumers))
         return ""
 
     def _move_batch(self) -> bool:
         queue, room = self.source, self._room
-        if not queue.pending and self.source.depth.ready and room.count_fitting([1]):
+        if not queue.pending and self.source.depth.ready and room.count_messages_that_fit([1]):
             queue.consume_batch(self._choose_batch_size())
             if not queue.pending:
                 self._obstacle = _SILENT
                 return False
             self._mean_bytes = max(1, sum(each.size for each in queue.pending) // len(queue.pending))
-            self._replaced = self._publisher.list_replaced_exchanges(self._name, queue.pending)
+            self._replaced = self._publisher.list_celery_exchange_substitutions(self._name, queue.pending)
             if denial := self._retries.explain_denied_retries(self._name, self._replaced):
                 self._obstacle = "; ".join(filter(None, (denial, self.release())))
                 return False
         before = len(queue.pending)
         for message in [each for each in queue.pending if each.size > room.bytes_max]:
             queue.hold_rejected(message, f"it exceeds the target's max-length-bytes of {room.bytes_max}")
-        if fitting := queue.pending[: room.count_fitting([each.size for each in queue.pending])]:
+        if fitting := queue.pending[: room.count_messages_that_fit([each.size for each in queue.pending])]:
             room.add(sum(each.size for each in fitting))
         for messages, rejection in self._publisher.publish(self._name, fitting):
             if rejection:
@@ -130,7 +130,7 @@ class QueueMove:
             else:
                 self._moved += len(messages)
                 queue.ack(messages)
-        if queue.pending or (queue.depth.ready and not queue.depth.consumers and not room.count_fitting([1])):
+        if queue.pending or (queue.depth.ready and not queue.depth.consumers and not room.count_messages_that_fit([1])):
             self._obstacle = _FULL
         return len(queue.pending) < before
 
@@ -138,7 +138,7 @@ class QueueMove:
         if self.source.delivery_limit == 0:  # A crash would lose the batch.
             return 1
         most = min(BATCH_MESSAGES_MAX, BATCH_BYTES // self._mean_bytes, self.source.depth.ready)
-        return max(1, self._room.count_fitting([self._mean_bytes] * most))
+        return max(1, self._room.count_messages_that_fit([self._mean_bytes] * most))
 
     def report(self) -> QueueReport:
         """Return the queue's progress report as of the last `step`."""

@@ -48,7 +48,7 @@ class Recount:
     def _count(self, *, is_settled: bool) -> Iterator[QueueReport]:
         selected = (
             each
-            for each in self._source.api.fetch_counts()
+            for each in self._source.api.fetch_queues_with_message_counts()
             if (not self._vhosts or each.vhost in self._vhosts) and (not self._queues or each.name in self._queues)
         )
         for vhost, queues in groupby(sorted(selected, key=lambda each: each.vhost), lambda each: each.vhost):

@@ -44,7 +44,7 @@ class TargetCapacity:
         """Limit the move to one message per consumer, and only once the consumers have received all earlier ones."""
         self.messages = min(self.messages, 0 if depth.ready else depth.consumers)
 
-    def count_fitting(self, sizes: Sequence[int]) -> int:
+    def count_messages_that_fit(self, sizes: Sequence[int]) -> int:
         """Return how many leading messages of these `sizes` fit. Each size must be at most `bytes_max`."""
         fitting = sum(self._used_bytes + total <= self._bytes_goal for total in accumulate(sizes))
         return int(min(fitting if self._used_bytes else max(1, fitting), self.messages, len(sizes)))

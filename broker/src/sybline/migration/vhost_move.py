@@ -95,7 +95,9 @@ class VhostMove:
         while not stop.is_set():
             try:
                 self._list_queues()
-                self.problem = "the source and the target are the same" if self._source.is_same_as(self._target) else ""
+                self.problem = (
+                    "the source and the target are the same" if self._source.reaches_same_vhost_as(self._target) else ""
+                )
             except FAILURES as error:
                 if not self._options.follows:
                     raise

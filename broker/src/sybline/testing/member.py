@@ -99,7 +99,7 @@ class MemoryMember(Channel):
         timeout_s: float | None,
     ) -> "MemoryCall":
         """Start an RPC by running the service's handler in a task."""
-        details = cast("grpc.HandlerCallDetails", _Details(path, metadata))
+        details = cast("grpc.HandlerCallDetails", _HandlerCallDetails(path, metadata))
         handler = next(filter(None, (service.service(details) for service in self._services)))
         call = MemoryCall(serialize, parse)
         call.serving = asyncio.create_task(call.serve(handler, _CallContext(call, metadata, timeout_s)))
@@ -116,7 +116,7 @@ class MemoryMember(Channel):
         self._hasher.close()
 
 
-class _Details:
+class _HandlerCallDetails:
     """The call details by which gRPC finds a handler."""
 
     def __init__(self, method: str, invocation_metadata: tuple[tuple[str, str], ...]) -> None:
@@ -153,7 +153,7 @@ class MemoryCall(Call):
             if handler.response_streaming:
                 await handler.stream_stream(None, context)
             else:
-                self.take(await handler.stream_unary(None, context))
+                self.buffer_received_message(await handler.stream_unary(None, context))
             self.end(grpc.StatusCode.OK)
         except _Aborted:
             pass
@@ -194,7 +194,7 @@ class _CallContext:
         return grpc.aio.EOF if request is None else request
 
     async def write(self, message: bytes) -> None:
-        self._call.take(message)
+        self._call.buffer_received_message(message)
         await asyncio.sleep(0)  # otherwise a service that always has something to send would never let others run
 
     async def send_initial_metadata(self, metadata: tuple[tuple[str, str], ...]) -> None:

@@ -12,7 +12,12 @@ from http import HTTPStatus
 from typing import Final
 
 from sybline_operator.cluster.backup_requests import BackupRequests
-from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_if_owned, is_object_error, try_write
+from sybline_operator.cluster.idempotent_apply import (
+    apply_if_changed,
+    delete_if_owned,
+    is_rejection_or_webhook_failure,
+    try_write,
+)
 from sybline_operator.cluster.jobs import ObservedJob, component_of, observe_job
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.crash_points import reach_crash_point
@@ -27,7 +32,7 @@ from sybline_operator.manifests.backup import (
     on_demand_backup_job,
     verify_cron_job,
 )
-from sybline_operator.manifests.common import Wanted
+from sybline_operator.manifests.common import DesiredCluster
 from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.resource.backup import Backup
@@ -65,7 +70,7 @@ _NOT_ASKED: Final = BackupReport(
 class Backups:
     """The backups of one cluster, during one reconcile. Its methods raise ApiError if the API server is unreachable."""
 
-    def __init__(self, api: KubernetesApi, wanted: Wanted, before: Json, *, now: str) -> None:
+    def __init__(self, api: KubernetesApi, wanted: DesiredCluster, before: Json, *, now: str) -> None:
         """`before` is the cluster's `status.backup` from the previous reconcile."""
         self._api = api
         self._wanted = wanted
@@ -112,7 +117,7 @@ class Backups:
         try:
             yield
         except ApiError as error:
-            if not is_object_error(error):
+            if not is_rejection_or_webhook_failure(error):
                 raise
             self._rejected[component] = error
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any, Final
 
-from sybline_operator.cluster.idempotent_apply import is_object_error
+from sybline_operator.cluster.idempotent_apply import is_rejection_or_webhook_failure
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of
@@ -88,7 +88,7 @@ def _dry_run_expansion(api: KubernetesApi, names: Names, claim: ObservedClaim, s
             "v1", "PersistentVolumeClaim", names.namespace, claim.name, resize_patch(claim.uid, size), dry_run=True
         )
     except ApiError as error:
-        if not is_object_error(error):  # The failure says nothing about this claim.
+        if not is_rejection_or_webhook_failure(error):  # The failure says nothing about this claim.
             raise
         return str(error)
     return ""

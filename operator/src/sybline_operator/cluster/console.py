@@ -5,13 +5,13 @@ from http import HTTPStatus
 from typing import Final
 
 from sybline_operator import limits
-from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_if_owned, is_object_error
+from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_if_owned, is_rejection_or_webhook_failure
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.cluster.pod_trouble import why_pod_is_not_running
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import seconds_between
 from sybline_operator.manifests import console
-from sybline_operator.manifests.common import Wanted, is_ours
+from sybline_operator.manifests.common import DesiredCluster, belongs_to_cluster
 from sybline_operator.names import Names
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.status import Condition
@@ -23,7 +23,7 @@ POLLED_REASONS: Final = frozenset({_STARTING, _UPDATING, Refusal.CONSOLE_UNAVAIL
 _NOT_ASKED: Final = Condition(CONDITION, False, "NotAsked", "spec.console.enabled is false")
 
 
-def reconcile_console(api: KubernetesApi, wanted: Wanted, now: str) -> Condition:
+def reconcile_console(api: KubernetesApi, wanted: DesiredCluster, now: str) -> Condition:
     """Create or delete the console's objects to match the spec, and return the Console condition.
 
     Raises:
@@ -45,7 +45,7 @@ def reconcile_console(api: KubernetesApi, wanted: Wanted, now: str) -> Condition
     except ApiError as error:
         if not asked.enabled and error.status == HTTPStatus.FORBIDDEN:
             return _NOT_ASKED  # An operator that may not manage Deployments has created none.
-        if not is_object_error(error):
+        if not is_rejection_or_webhook_failure(error):
             raise
         return Condition(CONDITION, False, Refusal.CONSOLE_REFUSED, str(error))
     return console_condition(api, wanted.names, now) if asked.enabled else _NOT_ASKED
@@ -63,7 +63,7 @@ def console_condition(api: KubernetesApi, names: Names, now: str) -> Condition:
         if error.status != HTTPStatus.FORBIDDEN:
             raise
         found = None  # An operator that may not manage Deployments has created none.
-    if found is None or not is_ours(found, names):
+    if found is None or not belongs_to_cluster(found, names):
         return Condition(CONDITION, False, _NOT_ASKED.reason, "there is no console")
     status = found.get("status", {})
     is_ready = bool(status.get("readyReplicas"))
@@ -96,7 +96,7 @@ def _explain_unready(status: Json, pods: Iterable[Json], now: str) -> str:
     return ""
 
 
-def _delete_if_selector_differs(api: KubernetesApi, wanted: Wanted) -> None:
+def _delete_if_selector_differs(api: KubernetesApi, wanted: DesiredCluster) -> None:
     """Delete the Deployment if its immutable selector is outdated (as in release 0.2.0), so it is recreated."""
     found = api.get(*console.DEPLOYMENT, wanted.names.namespace, wanted.names.console)
     if found is not None and found["spec"]["selector"] != {"matchLabels": wanted.names.console_selector}:

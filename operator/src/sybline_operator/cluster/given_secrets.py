@@ -13,16 +13,16 @@ from sybline.tls.files import TlsFileError
 from sybline.tls.material import load_key_pair
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.json_object import Json
-from sybline_operator.manifests.common import Wanted
+from sybline_operator.manifests.common import DesiredCluster
 from sybline_operator.resource.sessions import SecretValue
 from sybline_operator.resource.spec import required_secret_values
 
 
-class _KeySet(msgspec.Struct):
+class _JsonWebKeySet(msgspec.Struct):
     keys: list[object]
 
 
-def find_secret_problems(api: KubernetesApi, wanted: Wanted) -> Iterator[str]:
+def find_secret_problems(api: KubernetesApi, wanted: DesiredCluster) -> Iterator[str]:
     """Yield why members could not start: a Secret or a key is missing, or a value cannot be used.
 
     Raises:
@@ -65,7 +65,7 @@ def _why_unusable(setting: str, found: Mapping[str, bytes]) -> str:
         if setting in ("password_file", "sentinel_password_file"):
             read_secret_text(found[setting])
         elif setting == "jwks_file":
-            msgspec.json.decode(found[setting], type=_KeySet)
+            msgspec.json.decode(found[setting], type=_JsonWebKeySet)
         elif setting in ("ca_file", "login_ca_file"):
             parse_certificates(found[setting], Path(setting))
         elif setting == "key_file" and "cert_file" in found:

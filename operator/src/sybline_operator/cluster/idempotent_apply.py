@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.json_object import Json
-from sybline_operator.manifests.common import Wanted, digest, is_ours
+from sybline_operator.manifests.common import DesiredCluster, belongs_to_cluster, digest
 from sybline_operator.names import INSTANCE_LABEL, Names
 
 # Hash of the applied object. It detects fields that were removed from the desired state.
@@ -28,7 +28,7 @@ def is_rejection(error: ApiError) -> bool:
     return 400 <= error.status < 500 and error.status not in _NO_REFUSAL
 
 
-def is_object_error(error: ApiError) -> bool:
+def is_rejection_or_webhook_failure(error: ApiError) -> bool:
     """Return whether the error concerns only this object: it is rejected, or a webhook for it is down.
 
     A 5xx response to a write is blamed on an admission webhook: in an API server outage, the preceding reads would
@@ -38,7 +38,7 @@ def is_object_error(error: ApiError) -> bool:
 
 
 def try_write(write: Callable[[], object]) -> ApiError | None:
-    """Call `write` and return its object-specific error (see `is_object_error`), or None on success.
+    """Call `write` and return its object-specific error (see `is_rejection_or_webhook_failure`), or None on success.
 
     Raises:
         ApiError: the API server does not respond, or the error concerns more than this object.
@@ -46,7 +46,7 @@ def try_write(write: Callable[[], object]) -> ApiError | None:
     try:
         write()
     except ApiError as error:
-        if not is_object_error(error):
+        if not is_rejection_or_webhook_failure(error):
             raise
         return error
     return None
@@ -65,7 +65,7 @@ def apply_if_changed(api: KubernetesApi, names: Names, body: Json) -> None:
     whole = {**body, "metadata": {**about, "annotations": annotations}}
     found = api.get(body["apiVersion"], body["kind"], about["namespace"], about["name"])
     if found is not None:
-        if not is_ours(found, names):
+        if not belongs_to_cluster(found, names):
             what = f"apply {body['kind']} {about['name']}"
             raise ApiError(what, HTTPStatus.UNPROCESSABLE_ENTITY, "it exists already and belongs to another owner")
         has_intent = found["metadata"].get("annotations", {}).get(HASH_ANNOTATION) == intent
@@ -83,7 +83,7 @@ def apply_if_changed(api: KubernetesApi, names: Names, body: Json) -> None:
         api.apply(whole)
 
 
-def delete_if_owned(api: KubernetesApi, wanted: Wanted, api_version: str, kind: str, name: str) -> None:
+def delete_if_owned(api: KubernetesApi, wanted: DesiredCluster, api_version: str, kind: str, name: str) -> None:
     """Delete an object that is no longer needed, unless it belongs to another owner.
 
     Raises:
@@ -91,7 +91,7 @@ def delete_if_owned(api: KubernetesApi, wanted: Wanted, api_version: str, kind: 
     """
     key = (api_version, kind, wanted.names.namespace, name)
     found = api.get(*key)
-    if found is not None and is_ours(found, wanted.names):
+    if found is not None and belongs_to_cluster(found, wanted.names):
         api.delete(*key, uid=found["metadata"]["uid"])
 
 
@@ -116,7 +116,7 @@ def _differs_only_by_webhooks(api: KubernetesApi, body: Json, found: Json) -> bo
     try:
         preview = api.preview_apply(body)
     except ApiError as error:
-        if not is_object_error(error):
+        if not is_rejection_or_webhook_failure(error):
             raise
         return False  # The apply reports the error, or repairs its cause.
     return bool(preview["spec"] == found["spec"] and _contains_fields(found["metadata"], body["metadata"]))

@@ -18,7 +18,7 @@ from sybline_operator import limits
 from sybline_operator.cluster.broker_admin import BrokerAdmin
 from sybline_operator.cluster.broker_session import Credentials
 from sybline_operator.cluster.claims import read_claims, read_recorded_members
-from sybline_operator.cluster.idempotent_apply import is_object_error
+from sybline_operator.cluster.idempotent_apply import is_rejection_or_webhook_failure
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.cluster.past_events import last_event
 from sybline_operator.cluster.pod_trouble import container_status, oom_killed_at, why_pod_is_not_running
@@ -26,7 +26,7 @@ from sybline_operator.cluster.recovery_record import read_recovery
 from sybline_operator.cluster.services import read_services
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import condition_age_s, is_greater, seconds_between
-from sybline_operator.manifests.common import is_being_deleted, is_ours
+from sybline_operator.manifests.common import belongs_to_cluster, is_being_deleted
 from sybline_operator.manifests.configuration import CONFIG_KEY
 from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION
 from sybline_operator.manifests.network import read_endpoints, selects_members
@@ -73,9 +73,9 @@ def observe(
     seed = api.get("v1", "ConfigMap", namespace, names.seed_config_map)
     workload = api.get("apps/v1", "StatefulSet", namespace, names.stateful_set)
     foreign_object = ""
-    if workload is not None and not is_ours(workload, names):
+    if workload is not None and not belongs_to_cluster(workload, names):
         workload, foreign_object = None, f"StatefulSet {names.stateful_set}"
-    if seed is not None and not is_ours(seed, names):
+    if seed is not None and not belongs_to_cluster(seed, names):
         foreign_object = foreign_object if bootstrapped_uid else f"ConfigMap {names.seed_config_map}"
         seed = None
     workload_uid = "" if workload is None else workload["metadata"]["uid"]
@@ -168,7 +168,7 @@ def _dry_run_recreation(api: KubernetesApi, found: Json) -> str:
     try:
         api.create({**found, "metadata": about}, dry_run=True)
     except ApiError as error:
-        if not is_object_error(error):  # The failure says nothing about this object.
+        if not is_rejection_or_webhook_failure(error):  # The failure says nothing about this object.
             raise
         full = _QUOTA.search(str(error))  # The deletion frees one slot of the quota.
         return "" if full and int(full["used"]) <= int(full["limit"]) else str(error)

@@ -3,9 +3,9 @@
 from http import HTTPStatus
 from typing import Final
 
-from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_if_owned, is_object_error
+from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_if_owned, is_rejection_or_webhook_failure
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
-from sybline_operator.manifests.common import Wanted
+from sybline_operator.manifests.common import DesiredCluster
 from sybline_operator.manifests.monitoring import API_VERSION, KIND, pod_monitor
 from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.planning.reasons import Refusal
@@ -17,7 +17,7 @@ _MISSED_SCRAPES_MAX: Final = 3
 _DISCOVERY_S: Final = 60.0  # The time that Prometheus may take to find a new pod.
 
 
-def reconcile_pod_monitor(api: KubernetesApi, wanted: Wanted, seen: ObservedCluster) -> Condition:
+def reconcile_pod_monitor(api: KubernetesApi, wanted: DesiredCluster, seen: ObservedCluster) -> Condition:
     """Create or delete the PodMonitor to match the spec, and return the Monitored condition.
 
     Raises:
@@ -29,7 +29,7 @@ def reconcile_pod_monitor(api: KubernetesApi, wanted: Wanted, seen: ObservedClus
             return Condition(CONDITION, False, "NotAsked", "spec.monitoring.podMonitor is false")
         apply_if_changed(api, wanted.names, pod_monitor(wanted))
     except ApiError as error:
-        if error.status != HTTPStatus.NOT_FOUND and not is_object_error(error):
+        if error.status != HTTPStatus.NOT_FOUND and not is_rejection_or_webhook_failure(error):
             raise
         missing = "there is no CRD podmonitors.monitoring.coreos.com"
         why = missing if error.status == HTTPStatus.NOT_FOUND else str(error)

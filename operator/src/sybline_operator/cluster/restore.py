@@ -9,14 +9,14 @@ from collections.abc import Callable
 from typing import Final
 
 from sybline_operator import limits
-from sybline_operator.cluster.idempotent_apply import is_object_error
+from sybline_operator.cluster.idempotent_apply import is_rejection_or_webhook_failure
 from sybline_operator.cluster.jobs import observe_job
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.crash_points import reach_crash_point
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of, seconds_between
-from sybline_operator.manifests.backup import JOB, RESTORE, restore_claim, restore_job
-from sybline_operator.manifests.common import Wanted, is_ours
+from sybline_operator.manifests.backup import JOB, RESTORE, pvc_for_restore, restore_job
+from sybline_operator.manifests.common import DesiredCluster, belongs_to_cluster
 from sybline_operator.names import RESTORE_ANNOTATION
 from sybline_operator.planning.decision import Plan
 from sybline_operator.planning.losses import majority
@@ -31,7 +31,7 @@ _CLAIM: Final = ("v1", "PersistentVolumeClaim")
 class Restore:
     """The restore of one cluster, during one reconcile."""
 
-    def __init__(self, api: KubernetesApi, wanted: Wanted, *, now: str, record: Callable[[Json], None]) -> None:
+    def __init__(self, api: KubernetesApi, wanted: DesiredCluster, *, now: str, record: Callable[[Json], None]) -> None:
         """`record` is a callback that immediately writes fields of the cluster's status."""
         self._api = api
         self._wanted = wanted
@@ -56,7 +56,7 @@ class Restore:
             if not seen.claims and seen.workload is None and plan.step is not None:
                 return Plan(waiting=why_blocked() or self._create_claim())
         except ApiError as error:
-            if not is_object_error(error):
+            if not is_rejection_or_webhook_failure(error):
                 raise
             return Plan(waiting=f"the restore cannot begin: {error}", refusal=Refusal.RESTORE_FAILED)
         if isinstance(plan.step, PermitFounding):
@@ -69,7 +69,7 @@ class Restore:
     def _create_claim(self) -> str:
         self._delete_job()  # It filled a claim that is gone.
         reach_crash_point("before-CreateRestoreClaim")
-        self._api.create(restore_claim(self._wanted))
+        self._api.create(pvc_for_restore(self._wanted))
         reach_crash_point("after-CreateRestoreClaim")
         return f"creating {self._names.claim(0)} for the restore"
 
@@ -86,7 +86,7 @@ class Restore:
             api.create(desired)
             reach_crash_point("after-CreateRestoreJob")
             return restoring
-        if not is_ours(found, names):
+        if not belongs_to_cluster(found, names):
             return Plan(waiting=f"the Job {names.restore_job} has another owner", refusal=Refusal.FOREIGN_OBJECT)
         pods = api.list("v1", "Pod", names.namespace, names.component_selector(RESTORE))
         job = observe_job(api, found, pods, self._now)
@@ -116,5 +116,5 @@ class Restore:
 
     def _delete_job(self) -> None:
         found = self._api.get(*JOB, self._names.namespace, self._names.restore_job)
-        if found is not None and is_ours(found, self._names):
+        if found is not None and belongs_to_cluster(found, self._names):
             self._api.delete(*JOB, self._names.namespace, self._names.restore_job, uid=found["metadata"]["uid"])

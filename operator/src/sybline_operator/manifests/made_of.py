@@ -9,7 +9,7 @@ from dataclasses import asdict, dataclass, fields
 from typing import Final
 
 from sybline_operator.json_object import Json
-from sybline_operator.manifests.common import Wanted, digest
+from sybline_operator.manifests.common import DesiredCluster, digest
 
 MADE_OF_ANNOTATION: Final = "sybline.io/made-of"
 
@@ -40,7 +40,7 @@ def read_template_summary(annotation: str) -> TemplateSummary | None:
         return None
 
 
-def summarise_template(wanted: Wanted, settings: Json) -> TemplateSummary:
+def summarise_template(wanted: DesiredCluster, settings: Json) -> TemplateSummary:
     """Summarise the desired template. `settings` are the broker settings that need a restart."""
     spec = wanted.spec
     scheduling = spec.scheduling.model_dump(exclude_defaults=True)
@@ -52,7 +52,7 @@ def summarise_template(wanted: Wanted, settings: Json) -> TemplateSummary:
     if spec.pepper_secret_ref is not None:
         # Optional keys are added only when set, because a new key would look like a change to every older pod.
         extras["pepper"] = spec.pepper_secret_ref.model_dump()
-    if spec.sessions.used_redis is not None:
+    if spec.sessions.redis_if_selected is not None:
         extras["sessions"] = spec.sessions.model_dump(exclude_defaults=True)
     if spec.run_as_platform_user:
         extras["platformUser"] = True

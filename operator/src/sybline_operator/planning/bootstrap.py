@@ -23,7 +23,7 @@ def next_bootstrap_step(goal: Goal, seen: ObservedCluster) -> Plan | None:
     if seen.bootstrapped_uid:
         # The seed is left over if the operator crashed before deleting it.
         return Plan(RecordFounding(seen.bootstrapped_uid)) if seen.has_seed else None
-    going = _await_deletion(goal, seen)
+    going = _await_previous_cluster_deletion(goal, seen)
     if going is not None:
         return going
     membership = seen.membership
@@ -38,7 +38,7 @@ def next_bootstrap_step(goal: Goal, seen: ObservedCluster) -> Plan | None:
     return repair_pods(goal, seen) or Plan(waiting=f"{seen.names.pod(0)} bootstraps the cluster")
 
 
-def _await_deletion(goal: Goal, seen: ObservedCluster) -> Plan | None:
+def _await_previous_cluster_deletion(goal: Goal, seen: ObservedCluster) -> Plan | None:
     """Wait while the StatefulSet or PVCs of a deleted SyblineCluster with the same name are terminating.
 
     The old pods may still be running on terminating volumes. Recording their cluster's UID would make the operator wait
@@ -80,7 +80,7 @@ def _plan_bootstrap_with_existing_disks(goal: Goal, seen: ObservedCluster) -> Pl
     if seen.has_seed:
         if unknown or first not in seen.statuses:
             return repair_pods(goal, seen) or Plan(waiting=f"{first} bootstraps the cluster")
-        return _replace_first_disk(seen)
+        return _recreate_first_pod_and_pvc_if_stuck(seen)
     if unknown:
         return repair_pods(goal, seen) or Plan(waiting=_describe_unknown_disks(unknown, seen))
     return Plan(PermitFounding())
@@ -107,7 +107,7 @@ def _may_respond_soon(name: str, seen: ObservedCluster) -> bool:
     return name not in seen.statuses and pod.unready_s < limits.START_S
 
 
-def _replace_first_disk(seen: ObservedCluster) -> Plan:
+def _recreate_first_pod_and_pvc_if_stuck(seen: ObservedCluster) -> Plan:
     """Plan to recreate pod 0 and its empty PVC if the member has not bootstrapped within BOOTSTRAP_S.
 
     Such a member is waiting to join an existing cluster instead. A PVC that the user may have created is never deleted.

@@ -21,7 +21,7 @@ def majority(members: int) -> int:
 
 
 @dataclass(frozen=True, slots=True)
-class Tolerance:
+class FailureTolerance:
     """The number of simultaneous failures that leave a quorum, in the worst case."""
 
     nodes: int
@@ -41,7 +41,7 @@ def max_tolerated_failures(members: int) -> int:
     return (members - 1) // 2
 
 
-def tolerance(seen: ObservedCluster) -> Tolerance:
+def tolerance(seen: ObservedCluster) -> FailureTolerance:
     """Return how many node and disk failures the quorum can survive now.
 
     Only healthy, caught-up voters count. A terminating PVC counts as a disk that has already failed.
@@ -49,7 +49,7 @@ def tolerance(seen: ObservedCluster) -> Tolerance:
     fit = [voter for voter in seen.voters if voter.is_healthy_and_caught_up]
     lasting = sum(not seen.is_claim_deleting(voter.name) for voter in fit)
     needed = majority(len(seen.voters))
-    return Tolerance(_count_tolerated_node_failures(fit, needed, seen), max(0, lasting - needed))
+    return FailureTolerance(_count_tolerated_node_failures(fit, needed, seen), max(0, lasting - needed))
 
 
 def node_losses_tolerated_if_healthy(seen: ObservedCluster) -> int:
@@ -57,7 +57,7 @@ def node_losses_tolerated_if_healthy(seen: ObservedCluster) -> int:
     return _count_tolerated_node_failures(seen.voters, majority(len(seen.voters)), seen)
 
 
-def shared_nodes(seen: ObservedCluster) -> dict[str, list[ObservedMember]]:
+def nodes_with_multiple_voters(seen: ObservedCluster) -> dict[str, list[ObservedMember]]:
     """Return the nodes that have more than one voter, with these voters."""
     found: dict[str, list[ObservedMember]] = {}
     for voter in seen.voters:
@@ -130,7 +130,7 @@ def pdb_min_available(replicas: int, seen: ObservedCluster) -> int | None:
         return None
     if len(membership.members) == replicas == 2:
         return 1  # two members never tolerate a loss, so a drain that waited for that would never end
-    pods = sum(member.voter or seen.may_still_join(member) for member in seen.own_members)
+    pods = sum(member.voter or seen.may_still_join(member) for member in seen.stateful_set_members)
     pods += _count_ready_pods_without_member(membership, seen)
     if not membership.committed:
         return pods
@@ -150,6 +150,6 @@ def _count_unhealthy_voters_missed_by_pdb(membership: ObservedMembership, seen: 
     """
     ready = {pod.name for pod in seen.pods if pod.ready}
     return sum(
-        (voter.name in ready or voter not in seen.own_members) and not voter.is_healthy_and_caught_up
+        (voter.name in ready or voter not in seen.stateful_set_members) and not voter.is_healthy_and_caught_up
         for voter in membership.voters
     )

@@ -4,12 +4,12 @@ from sybline_operator import limits
 from sybline_operator.kubernetes_values import is_greater
 from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.planning.reasons import Refusal
-from sybline_operator.planning.troubles import Trouble
+from sybline_operator.planning.troubles import ClusterProblem
 
 _RAISE = "raise spec.resources.limits.memory"
 
 
-def find_memory_warning(seen: ObservedCluster, spec_limit: str) -> Trouble | None:
+def find_memory_warning(seen: ObservedCluster, spec_limit: str) -> ClusterProblem | None:
     """Return the warning about the members' memory, or None. `spec_limit` is "" if the spec sets no limit.
 
     The pods' actual limits are checked too: a LimitRange may set them, and a new limit applies only after a restart.
@@ -23,12 +23,12 @@ def find_memory_warning(seen: ObservedCluster, spec_limit: str) -> Trouble | Non
             else "the node ran out of memory: raise spec.resources.requests.memory"
         )
         names = ", ".join(pod.name for pod in killed)
-        return Trouble(Refusal.OOM_KILLED, f"{names}: OOMKilled, last at {last.oom_killed_at}; {advice}")
+        return ClusterProblem(Refusal.OOM_KILLED, f"{names}: OOMKilled, last at {last.oom_killed_at}; {advice}")
     for limit in (spec_limit, *(pod.memory_limit for pod in seen.pods)):
         if limit and is_greater(limits.MEMORY_LIMIT_MIN, limit):
             text = (
                 f"the memory limit of {limit} is too low, so members may reject publishes or be OOMKilled: {_RAISE} "
                 f"to at least {limits.MEMORY_LIMIT_MIN}"
             )
-            return Trouble(Refusal.MEMORY_LIMIT_LOW, text)
+            return ClusterProblem(Refusal.MEMORY_LIMIT_LOW, text)
     return None

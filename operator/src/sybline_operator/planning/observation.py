@@ -294,7 +294,7 @@ class ObservedCluster:
         return self.membership.voters if self.membership is not None else ()
 
     @property
-    def own_members(self) -> tuple[ObservedMember, ...]:
+    def stateful_set_members(self) -> tuple[ObservedMember, ...]:
         """Return the members whose pods belong to the StatefulSet."""
         return tuple(member for member in self.members if self.names.ordinal(member.name) is not None)
 

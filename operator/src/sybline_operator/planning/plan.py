@@ -144,7 +144,7 @@ def _await_expansion(goal: Goal, seen: ObservedCluster, membership: ObservedMemb
 def _repair_addresses(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
     """Reset a member's manually changed peer address to its pod's address, so that the other members can reach it."""
     taken = {member.address for member in membership.members}
-    for member in seen.own_members:
+    for member in seen.stateful_set_members:
         is_there = seen.self_reported_status(member.id, member.name) is not None
         if is_there and seen.names.peer_address(member.name) not in taken:
             return Plan(UpdateMember(member.id, member.name, membership.version))
@@ -243,7 +243,7 @@ def _learners_to_promote(goal: Goal, seen: ObservedCluster) -> list[ObservedMemb
     """Return the learners that are to become voters."""
     return [
         member
-        for member in seen.own_members
+        for member in seen.stateful_set_members
         if not member.voter and (seen.names.ordinal(member.name) or 0) < goal.replicas
     ]
 

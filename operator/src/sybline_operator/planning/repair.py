@@ -67,7 +67,7 @@ def _is_stuck(pod: ObservedPod, goal: Goal, seen: ObservedCluster) -> bool:
     if seen.membership is None:
         if len(seen.recorded) <= 2:
             return is_late and not _waits_for_stopped_peer(pod, seen)
-        return is_late and _may_be_partitioned_by_templates(goal, seen)
+        return is_late and _may_be_partitioned_by_rollout(goal, seen)
     members = seen.membership.members_named(pod.name)
     if not pod.trouble and _makes_progress(pod, members, seen):
         return False
@@ -99,7 +99,7 @@ def _should_await_container_restart(pod: ObservedPod, goal: Goal) -> bool:
     return not goal.may_restart and bool(pod.node) and pod.unready_s < limits.STUCK_S
 
 
-def _may_be_partitioned_by_templates(goal: Goal, seen: ObservedCluster) -> bool:
+def _may_be_partitioned_by_rollout(goal: Goal, seen: ObservedCluster) -> bool:
     """Return whether an unfinished rollout may have left old and new pods unable to connect to each other.
 
     This is assumed if no member is ready, the running pods have different templates, and no majority has the desired
@@ -117,7 +117,7 @@ def _replicas_for_known_members(goal: Goal, seen: ObservedCluster) -> int:
     for status in seen.statuses.values():
         if seen.bootstrapped_uid and status.cluster_uid == seen.bootstrapped_uid and not status.removed:
             names += [member.name for member in status.configured]
-    known = _replicas_covering(names, seen)
+    known = _replicas_to_include_pods(names, seen)
     if seen.bootstrapped_uid and not known:  # such as a restored cluster that never had a leader
         return replicas_needed(goal, seen)
     return known
@@ -133,10 +133,10 @@ def replicas_needed(goal: Goal, seen: ObservedCluster) -> int:
             *(pod.name for pod in seen.pods),
             *(seen.names.pod_of(claim) for claim in seen.claims),  # any disk may be needed for a quorum
         ]
-    return max(goal.replicas, _replicas_covering(names, seen), 1)
+    return max(goal.replicas, _replicas_to_include_pods(names, seen), 1)
 
 
-def _replicas_covering(names: Iterable[str], seen: ObservedCluster) -> int:
+def _replicas_to_include_pods(names: Iterable[str], seen: ObservedCluster) -> int:
     """Return the size of a StatefulSet that includes all of these pods."""
     ordinals = (seen.names.ordinal(name) for name in names)
     return max((ordinal + 1 for ordinal in ordinals if ordinal is not None), default=0)

@@ -20,7 +20,7 @@ def plan_rolling_restart(goal: Goal, seen: ObservedCluster, membership: Observed
     outdated = [pod for pod in seen.retained_pods if pod.template != workload.template_hash]
     if not outdated or not goal.may_restart:
         return None
-    if any(seen.pod_named(member.name) is None for member in seen.own_members):
+    if any(seen.pod_named(member.name) is None for member in seen.stateful_set_members):
         return Plan(waiting="a pod is missing")
     unready = [pod for pod in outdated if not pod.ready and not pod.terminating and not pod.is_lost]
     for pod in seen.retained_pods:
@@ -100,7 +100,7 @@ def await_pods(goal: Goal, seen: ObservedCluster, membership: ObservedMembership
     The wait times out after START_S. A missing pod has no timestamps, so its downtime is estimated as the time for
     which the cluster has been degraded.
     """
-    for member in seen.own_members:
+    for member in seen.stateful_set_members:
         pod = seen.pod_named(member.name)
         away_s = seen.degraded_s if pod is None else pod.unready_s
         if (pod is None or not (pod.ready or pod.is_lost)) and away_s < limits.START_S:

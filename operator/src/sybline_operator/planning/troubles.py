@@ -10,7 +10,7 @@ from sybline_operator.manifests.workload import amqp_port_of, image_of
 from sybline_operator.planning.losses import (
     max_tolerated_failures,
     node_losses_tolerated_if_healthy,
-    shared_nodes,
+    nodes_with_multiple_voters,
     tolerance,
 )
 from sybline_operator.planning.observation import NO_DISK_YET, ObservedCluster, ObservedMember, ObservedPod
@@ -34,34 +34,36 @@ class DegradedReason(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Trouble:
+class ClusterProblem:
     """One problem, as a condition reason and a message."""
 
     reason: Refusal | DegradedReason
     text: str
 
 
-def list_cluster_problems(seen: ObservedCluster, replicas: int, *, may_share_nodes: bool = False) -> list[Trouble]:
+def list_cluster_problems(
+    seen: ObservedCluster, replicas: int, *, may_share_nodes: bool = False
+) -> list[ClusterProblem]:
     """Return all problems, the worst first. The list is empty if the cluster is in the desired state.
 
     `may_share_nodes` means that the spec disables spreading over nodes.
     """
     found = [
-        *([Trouble(Refusal.LOGIN_REFUSED, seen.locked_out)] if seen.locked_out else []),
+        *([ClusterProblem(Refusal.LOGIN_REFUSED, seen.locked_out)] if seen.locked_out else []),
         *_report_terminating_pvcs(seen, replicas),
         *_report_rejected_publishes(seen),
         *_report_rejected_logins(seen),
         *_report_rejected_settings(seen),
         *_report_image_too_old_for_amqp(seen),
-        *sorted((*_pod_problems(seen, replicas), *_damage_problems(seen)), key=_urgency),
+        *sorted((*_pod_problems(seen, replicas), *_data_integrity_problems(seen)), key=_urgency),
         *_unhealthy_voters(seen),
         *_resource_alarms(seen),
-        *([] if may_share_nodes else _report_shared_nodes(seen)),
+        *([] if may_share_nodes else _report_colocated_voters(seen)),
     ]
     return found or list(_report_too_few_voters(seen, replicas))
 
 
-def _urgency(trouble: Trouble) -> tuple[bool, bool]:
+def _urgency(trouble: ClusterProblem) -> tuple[bool, bool]:
     """Return a sort key that puts problems needing manual action before transient problems.
 
     The first problem in that order becomes the reason of the status condition.
@@ -69,16 +71,16 @@ def _urgency(trouble: Trouble) -> tuple[bool, bool]:
     return trouble.reason in DegradedReason, trouble.reason is Refusal.POD_CANNOT_START
 
 
-def report_missing_stateful_set(seen: ObservedCluster) -> list[Trouble]:
+def report_missing_stateful_set(seen: ObservedCluster) -> list[ClusterProblem]:
     """Report a missing StatefulSet, for example if the operator was paused while it replaced the StatefulSet."""
     if seen.workload is not None or not seen.bootstrapped_uid or seen.foreign_object:
         return []
     name = seen.names.stateful_set
     text = f"there is no StatefulSet {name}: a pod that ends does not come back"
-    return [Trouble(DegradedReason.PODS_MISSING, text)]
+    return [ClusterProblem(DegradedReason.PODS_MISSING, text)]
 
 
-def _report_terminating_pvcs(seen: ObservedCluster, replicas: int) -> Iterator[Trouble]:
+def _report_terminating_pvcs(seen: ObservedCluster, replicas: int) -> Iterator[ClusterProblem]:
     """Yield problems for terminating PVCs that are still in use. Each volume is lost when its pod terminates."""
     advice = "wait until all other members serve, then delete the pod"
     if replicas < 3:
@@ -91,7 +93,7 @@ def _report_terminating_pvcs(seen: ObservedCluster, replicas: int) -> Iterator[T
                 f"the claim {seen.names.claim_of(pod.name)} was deleted: the disk will be deleted when {pod.name} "
                 f"ends, and too few other disks may have its messages; {advice}"
             )
-            yield Trouble(Refusal.DISK_DELETED, text)
+            yield ClusterProblem(Refusal.DISK_DELETED, text)
     yield from _report_terminating_pvcs_risking_quorum(seen) or _report_terminating_redundant_pvcs(seen)
 
 
@@ -105,7 +107,7 @@ def _has_terminating_needed_pvc(pod: str, seen: ObservedCluster) -> bool:
     return seen.would_lose_needed_disk(pod) and not is_fenced
 
 
-def _report_terminating_pvcs_risking_quorum(seen: ObservedCluster) -> list[Trouble]:
+def _report_terminating_pvcs_risking_quorum(seen: ObservedCluster) -> list[ClusterProblem]:
     """Report if terminating PVCs threaten the quorum, so that their pods must be deleted one at a time."""
     voters = [member.name for member in seen.voters]
     going = [name for name in voters if seen.is_claim_deleting(name)]
@@ -114,11 +116,11 @@ def _report_terminating_pvcs_risking_quorum(seen: ObservedCluster) -> list[Troub
             f"the claims of {', '.join(going)} were deleted: each disk will be deleted when its pod ends, and messages "
             "are lost if most of them end together; delete these pods one by one, each only while all members serve"
         )
-        return [Trouble(Refusal.DISK_DELETED, text)]
+        return [ClusterProblem(Refusal.DISK_DELETED, text)]
     return []
 
 
-def _report_terminating_redundant_pvcs(seen: ObservedCluster) -> Iterator[Trouble]:
+def _report_terminating_redundant_pvcs(seen: ObservedCluster) -> Iterator[ClusterProblem]:
     """Yield a problem for each terminating PVC whose data can be replicated again from other members."""
     for voter in seen.voters:
         name = voter.name
@@ -129,32 +131,32 @@ def _report_terminating_redundant_pvcs(seen: ObservedCluster) -> Iterator[Troubl
             f"new pod copies the messages to a new disk; delete {name} when all other members serve, or wait for its "
             "next restart"
         )
-        yield Trouble(Refusal.DISK_DELETED, text)
+        yield ClusterProblem(Refusal.DISK_DELETED, text)
 
 
-def _report_rejected_publishes(seen: ObservedCluster) -> Iterator[Trouble]:
+def _report_rejected_publishes(seen: ObservedCluster) -> Iterator[ClusterProblem]:
     """Yield why members reject publishes."""
     said = {status.publishes_refused_because for status in seen.statuses.values()} - {""}
     for text in sorted(said):
-        yield Trouble(Refusal.PUBLISHES_REFUSED, f"publishes are rejected: {_replace_id_with_name(text, seen)}")
+        yield ClusterProblem(Refusal.PUBLISHES_REFUSED, f"publishes are rejected: {_replace_id_with_name(text, seen)}")
 
 
-def _resource_alarms(seen: ObservedCluster) -> Iterator[Trouble]:
+def _resource_alarms(seen: ObservedCluster) -> Iterator[ClusterProblem]:
     """Yield a problem for each member with a resource alarm, unless it is already reported as blocking publishes."""
     said = [_replace_id_with_name(status.publishes_refused_because, seen) for status in seen.statuses.values()]
     for pod, status in seen.statuses.items():
         is_named = len(status.alarms) == 1 and any(text.endswith(f" {pod}") for text in said)
         if status.alarms and not is_named:
             what = " and ".join(each.replace("_", " ") for each in status.alarms)
-            yield Trouble(DegradedReason.RESOURCES_SHORT, f"{pod} is low on {what}")
+            yield ClusterProblem(DegradedReason.RESOURCES_SHORT, f"{pod} is low on {what}")
 
 
-def _report_shared_nodes(seen: ObservedCluster) -> Iterator[Trouble]:
+def _report_colocated_voters(seen: ObservedCluster) -> Iterator[ClusterProblem]:
     """Yield a problem if voters share a Kubernetes node, so that the cluster tolerates fewer node failures."""
     borne, wanted = node_losses_tolerated_if_healthy(seen), max_tolerated_failures(len(seen.voters))
     if borne >= wanted:
         return
-    shared = shared_nodes(seen)
+    shared = nodes_with_multiple_voters(seen)
     groups = "; ".join(f"{', '.join(each.name for each in on_it)} share {node}" for node, on_it in shared.items())
     crowded = max(shared.values(), key=len)
     # Do not move the leader. Prefer the highest ordinal, because scaling down removes it first.
@@ -164,18 +166,18 @@ def _report_shared_nodes(seen: ObservedCluster) -> Iterator[Trouble]:
         f"when another node has room and all members serve, delete the claim {seen.names.claim_of(moved)}, then the "
         f"pod {moved}: it gets a new disk there"
     )
-    yield Trouble(Refusal.NODE_SHARED, text)
+    yield ClusterProblem(Refusal.NODE_SHARED, text)
 
 
-def _report_too_few_voters(seen: ObservedCluster, replicas: int) -> Iterator[Trouble]:
+def _report_too_few_voters(seen: ObservedCluster, replicas: int) -> Iterator[ClusterProblem]:
     """Report a lower failure tolerance than `replicas` promises. Call it only if no other problem explains that."""
     if seen.membership is None or tolerance(seen).disks >= max_tolerated_failures(replicas):
         return
     text = f"{len(seen.voters)} of {replicas} members vote: the others are joining, see status.members"
-    yield Trouble(DegradedReason.FEWER_VOTERS, text)
+    yield ClusterProblem(DegradedReason.FEWER_VOTERS, text)
 
 
-def _report_rejected_logins(seen: ObservedCluster) -> Iterator[Trouble]:
+def _report_rejected_logins(seen: ObservedCluster) -> Iterator[ClusterProblem]:
     """Yield why members reject logins, grouping members with the same reason."""
     reasons = {pod: status.session_store_unreachable_because for pod, status in seen.statuses.items()}
     for why in sorted(set(reasons.values()) - {""}):
@@ -183,10 +185,10 @@ def _report_rejected_logins(seen: ObservedCluster) -> Iterator[Trouble]:
         # If all are affected, names would only show which members happened to respond in time.
         prefix = "" if set(reasons.values()) == {why} else f"{pods}: "
         text = f"{prefix}logins are rejected, because Redis cannot be used: {why}"
-        yield Trouble(Refusal.SESSION_STORE_UNREACHABLE, text)
+        yield ClusterProblem(Refusal.SESSION_STORE_UNREACHABLE, text)
 
 
-def _report_rejected_settings(seen: ObservedCluster) -> Iterator[Trouble]:
+def _report_rejected_settings(seen: ObservedCluster) -> Iterator[ClusterProblem]:
     """Yield a problem for each member that rejects its configuration file.
 
     Outdated pods are skipped, because the configuration may refer to files that only new pods mount.
@@ -196,10 +198,10 @@ def _report_rejected_settings(seen: ObservedCluster) -> Iterator[Trouble]:
     for pod, status in seen.statuses.items():
         if status.settings_refused_because and pod not in outdated:
             text = f"{pod} rejects its configuration: {status.settings_refused_because}"
-            yield Trouble(Refusal.SETTINGS_REFUSED, text)
+            yield ClusterProblem(Refusal.SETTINGS_REFUSED, text)
 
 
-def _report_image_too_old_for_amqp(seen: ObservedCluster) -> Iterator[Trouble]:
+def _report_image_too_old_for_amqp(seen: ObservedCluster) -> Iterator[ClusterProblem]:
     """Report an image too old for `spec.amqp`, judged by the version reported by members that run it."""
     workload = seen.workload
     if workload is None or amqp_port_of(workload.template) is None:
@@ -210,7 +212,7 @@ def _report_image_too_old_for_amqp(seen: ObservedCluster) -> Iterator[Trouble]:
             f"spec.amqp needs Sybline 0.3.0 or newer, but the image {image_of(workload.template)} is older and serves "
             "no AMQP: set a newer spec.image, or remove spec.amqp"
         )
-        yield Trouble(Refusal.MEMBERS_TOO_OLD, text)
+        yield ClusterProblem(Refusal.MEMBERS_TOO_OLD, text)
 
 
 def _replace_id_with_name(text: str, seen: ObservedCluster) -> str:
@@ -220,43 +222,43 @@ def _replace_id_with_name(text: str, seen: ObservedCluster) -> str:
     return f"{head} {name}" if name else text
 
 
-def _pod_problems(seen: ObservedCluster, replicas: int) -> Iterator[Trouble]:
+def _pod_problems(seen: ObservedCluster, replicas: int) -> Iterator[ClusterProblem]:
     """Yield the problems of pods, grouping pods with the same one, because the STATUS column is short."""
-    found: dict[Trouble, list[str]] = {}
+    found: dict[ClusterProblem, list[str]] = {}
     for ordinal in range(replicas):
         pod = seen.pod(ordinal)
         if pod is None:
             found.setdefault(_explain_missing_pod(ordinal, seen), []).append(seen.names.pod(ordinal))
         elif not pod.ready:
-            known = diagnose_pod(pod, seen) or Trouble(DegradedReason.PODS_MISSING, "not ready")
+            known = diagnose_pod(pod, seen) or ClusterProblem(DegradedReason.PODS_MISSING, "not ready")
             found.setdefault(known, []).append(pod.name)
     for known, pods in found.items():
-        yield Trouble(known.reason, f"{', '.join(pods)}: {known.text}")
+        yield ClusterProblem(known.reason, f"{', '.join(pods)}: {known.text}")
 
 
-def _explain_missing_pod(ordinal: int, seen: ObservedCluster) -> Trouble:
+def _explain_missing_pod(ordinal: int, seen: ObservedCluster) -> ClusterProblem:
     """Return why a pod does not exist.
 
     Kubernetes recreates a deleted pod at once, unless a quota or a policy rejects it. The StatefulSet's last error
     event may be stale, so it is quoted only before the bootstrap, or when the pod has been missing for long.
     """
     if seen.workload is None or seen.workload.replicas <= ordinal:
-        return Trouble(DegradedReason.PODS_MISSING, "no pod")
+        return ClusterProblem(DegradedReason.PODS_MISSING, "no pod")
     was_missing = seen.degraded_as in (DegradedReason.PODS_MISSING, Refusal.POD_CANNOT_START)
     if seen.workload.is_generation_observed and (
         not seen.bootstrapped_uid or (was_missing and seen.degraded_s >= limits.STUCK_S)
     ):
         if error := seen.workload.create_error:
-            return Trouble(Refusal.POD_CANNOT_START, f"Kubernetes refuses to create the pod: {error}")
+            return ClusterProblem(Refusal.POD_CANNOT_START, f"Kubernetes refuses to create the pod: {error}")
         text = (
             "Kubernetes refuses to create the pod, for example because of a quota or a priority class that does not "
             f"exist: the events of `kubectl describe statefulset {seen.names.stateful_set}` say why"
         )
-        return Trouble(Refusal.POD_CANNOT_START, text)
-    return Trouble(DegradedReason.PODS_MISSING, "no pod")
+        return ClusterProblem(Refusal.POD_CANNOT_START, text)
+    return ClusterProblem(DegradedReason.PODS_MISSING, "no pod")
 
 
-def diagnose_pod(pod: ObservedPod, seen: ObservedCluster) -> Trouble | None:
+def diagnose_pod(pod: ObservedPod, seen: ObservedCluster) -> ClusterProblem | None:
     """Return why a pod is not ready and what an administrator can do, or None if the reason is not known."""
     if pod.ready:
         return None
@@ -268,10 +270,10 @@ def diagnose_pod(pod: ObservedPod, seen: ObservedCluster) -> Trouble | None:
             if _has_terminating_needed_pvc(pod.name, seen)
             else f"check whether that node is off; {_pvc_deletion_advice(pod, seen, by_force=True)}"
         )
-        return Trouble(Refusal.NODE_LOST, f"{pod.trouble}; {advice}")
+        return ClusterProblem(Refusal.NODE_LOST, f"{pod.trouble}; {advice}")
     if not pod.node and "olume" in pod.trouble and "node affinity" in pod.trouble:
         return _explain_volume_affinity(pod, seen)
-    return Trouble(Refusal.POD_CANNOT_START, _explain_unbound_claim(pod, seen) or pod.trouble)
+    return ClusterProblem(Refusal.POD_CANNOT_START, _explain_unbound_claim(pod, seen) or pod.trouble)
 
 
 def _explain_unbound_claim(pod: ObservedPod, seen: ObservedCluster) -> str:
@@ -290,7 +292,7 @@ def _explain_unbound_claim(pod: ObservedPod, seen: ObservedCluster) -> str:
     )
 
 
-def _explain_volume_affinity(pod: ObservedPod, seen: ObservedCluster) -> Trouble:
+def _explain_volume_affinity(pod: ObservedPod, seen: ObservedCluster) -> ClusterProblem:
     """Explain why a pod whose volume has a node affinity cannot be scheduled.
 
     The scheduler's message does not name the volume's node, so this adds it. Deleting the PVC is suggested only if
@@ -304,16 +306,16 @@ def _explain_volume_affinity(pod: ObservedPod, seen: ObservedCluster) -> Trouble
             f"{there}, where a spread constraint or an anti-affinity does not allow the pod; keep the disk, and check "
             "that the selectors in spec.scheduling match only members"
         )
-        return Trouble(Refusal.POD_CANNOT_START, f"{text} ({pod.trouble})")
+        return ClusterProblem(Refusal.POD_CANNOT_START, f"{text} ({pod.trouble})")
     look = f"see `kubectl describe node {node}`" if node else "see `kubectl describe nodes`"
     is_cordoned = "unschedulable" in pod.trouble
     if not is_cordoned and any(words in pod.trouble for words in _NODE_FULL):
         text = f"{there}, which may have no room for the pod: {look}, and keep the disk"
-        return Trouble(Refusal.POD_CANNOT_START, f"{text} ({pod.trouble})")
+        return ClusterProblem(Refusal.POD_CANNOT_START, f"{text} ({pod.trouble})")
     if is_cordoned or "taint" in pod.trouble:  # A cordon is also a taint.
-        return Trouble(Refusal.DISK_UNREACHABLE, f"{_explain_cordoned_node(pod, seen)} ({pod.trouble})")
+        return ClusterProblem(Refusal.DISK_UNREACHABLE, f"{_explain_cordoned_node(pod, seen)} ({pod.trouble})")
     text = f"{there}, which is gone or excluded by spec.scheduling: {look}; {_pvc_deletion_advice(pod, seen)}"
-    return Trouble(Refusal.DISK_UNREACHABLE, f"{text} ({pod.trouble})")
+    return ClusterProblem(Refusal.DISK_UNREACHABLE, f"{text} ({pod.trouble})")
 
 
 def _explain_cordoned_node(pod: ObservedPod, seen: ObservedCluster) -> str:
@@ -348,7 +350,7 @@ def _pvc_deletion_advice(pod: ObservedPod, seen: ObservedCluster, *, by_force: b
     return f"only if {disk} is lost for good, delete the claim {claim}, then the pod {pod.name}{how}"
 
 
-def _explain_never_ready(pod: ObservedPod, seen: ObservedCluster) -> Trouble | None:
+def _explain_never_ready(pod: ObservedPod, seen: ObservedCluster) -> ClusterProblem | None:
     """Return why a pod is not ready long after its creation, if Kubernetes gives no reason."""
     if pod.terminating or pod.stuck_s < limits.START_S:
         return None
@@ -356,31 +358,33 @@ def _explain_never_ready(pod: ObservedPod, seen: ObservedCluster) -> Trouble | N
         where, claim = "its events", seen.claims.get(seen.names.claim_of(pod.name))
         if claim is not None and not claim.bound:
             where = f"the events of its claim {claim.name}"
-        return Trouble(Refusal.POD_CANNOT_START, f"it does not start: {where} say why")
+        return ClusterProblem(Refusal.POD_CANNOT_START, f"it does not start: {where} say why")
     status = seen.statuses.get(pod.name)
     why = "" if status is None else status.not_ready_because
     text = f"it runs, but is not ready: {why or 'its log and its events say why'}"
-    return Trouble(DegradedReason.MEMBERS_UNFIT, text)
+    return ClusterProblem(DegradedReason.MEMBERS_UNFIT, text)
 
 
-def _damage_problems(seen: ObservedCluster) -> Iterator[Trouble]:
+def _data_integrity_problems(seen: ObservedCluster) -> Iterator[ClusterProblem]:
     """Yield a problem for each member that reports lost messages, damaged files, or diverged state."""
     for member in seen.members:
         if (integrity := member.integrity) is not None and integrity.warnings:
             text = f"{member.name}: {'; '.join(integrity.warnings)}"
             if integrity.lost_messages:
-                yield Trouble(Refusal.MESSAGES_LOST, text)
+                yield ClusterProblem(Refusal.MESSAGES_LOST, text)
             else:
-                yield Trouble(Refusal.STATE_DISPUTED if integrity.state_disputed else DegradedReason.DATA_DAMAGED, text)
+                yield ClusterProblem(
+                    Refusal.STATE_DISPUTED if integrity.state_disputed else DegradedReason.DATA_DAMAGED, text
+                )
 
 
-def _unhealthy_voters(seen: ObservedCluster) -> Iterator[Trouble]:
+def _unhealthy_voters(seen: ObservedCluster) -> Iterator[ClusterProblem]:
     """Yield the voters that are unhealthy or lag although their pods are ready."""
     ready = {pod.name for pod in seen.pods if pod.ready}
     for member in seen.voters:
         text = _describe_health(member)
         if text and member.name in ready:
-            yield Trouble(DegradedReason.MEMBERS_UNFIT, f"{member.name} {text}")
+            yield ClusterProblem(DegradedReason.MEMBERS_UNFIT, f"{member.name} {text}")
 
 
 def _describe_health(member: ObservedMember) -> str:

@@ -1,4 +1,7 @@
-"""Schedules the reconciles of queues, users and the other objects. The work queue has one entry for each cluster."""
+"""Schedules reconciles of the custom resources that declare broker objects, such as SyblineQueue and SyblineUser.
+
+The work queue is keyed by cluster.
+"""
 
 from collections.abc import Callable, Collection
 

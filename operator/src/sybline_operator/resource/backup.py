@@ -16,7 +16,7 @@ from sybline_operator.resource.part import (
     TimeZone,
 )
 from sybline_operator.resource.schema import Rule, Schema, field
-from sybline_operator.resource.shapes import Resources, Variable
+from sybline_operator.resource.shapes import EnvVar, Resources
 
 SecretName = Annotated[str, Schema(max_length=253, pattern="^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$")]
 SecretKey = Annotated[str, Schema(max_length=253, pattern="^[-._a-zA-Z0-9]+$")]
@@ -54,7 +54,7 @@ class JobTemplate(PodMetadata):
     env: list[Json] = field(
         "Environment variables, such as HTTPS_PROXY and NO_PROXY. Members are reached without the proxy.",
         [],
-        shape=list[Variable],
+        shape=list[EnvVar],
         max_items=64,
     )
     resources: Json = field(

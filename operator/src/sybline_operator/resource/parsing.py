@@ -20,7 +20,7 @@ from sybline_operator.resource import pod_rules
 from sybline_operator.resource.logins import LOGIN_VOLUME
 from sybline_operator.resource.metadata import check_metadata
 from sybline_operator.resource.services import Service
-from sybline_operator.resource.sessions import REDIS_VOLUME, redis_secret_values, with_sessions
+from sybline_operator.resource.sessions import REDIS_VOLUME, redis_secret_values, with_session_store_settings
 from sybline_operator.resource.spec import DEFINITIONS_VOLUME, HOST_NAME, Amqp, ClusterSpec
 
 # Keys of the broker's configuration that only the operator may set, each with the reason.
@@ -169,7 +169,7 @@ def check_references(spec: ClusterSpec, names: Names) -> None:
         raise SpecError(tuple(problems))
 
 
-def parse_observable_spec(raw: Mapping[str, Any]) -> ClusterSpec:
+def parse_minimal_spec(raw: Mapping[str, Any]) -> ClusterSpec:
     """Parse only the basic fields of an invalid spec, enough to report status and renew certificates.
 
     Raises:
@@ -183,7 +183,7 @@ def parse_observable_spec(raw: Mapping[str, Any]) -> ClusterSpec:
         return parse_spec(part)
 
 
-def with_accepted_amqp(cluster: Json) -> Json:
+def with_last_valid_amqp_spec(cluster: Json) -> Json:
     """Return the SyblineCluster, with the last valid `spec.amqp` (kept in the status) if its spec is invalid."""
     spec, accepted, about = cluster["spec"], cluster.get("status", {}).get("amqp"), cluster["metadata"]
     if accepted is None or accepted == Amqp.model_validate(spec.get("amqp", {})).to_status():
@@ -306,7 +306,7 @@ def _check_config(spec: ClusterSpec) -> list[str]:
     """Return the problems that members would report about their configuration."""
     own = {key: value for key, value in spec.config.items() if key not in OWNED_KEYS}
     given = {
-        **with_sessions(own, spec.sessions),
+        **with_session_store_settings(own, spec.sessions),
         "peer": {"secret_file": "secret"},
         "admin": {"password_file": "password"},
         "tls": {"enabled": spec.tls.enabled},

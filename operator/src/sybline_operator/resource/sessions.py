@@ -110,7 +110,7 @@ class Sessions(Part):
     )
 
     @property
-    def used_redis(self) -> Redis | None:
+    def redis_if_selected(self) -> Redis | None:
         """Return the Redis connection settings, or None if sessions are stored in the Raft log."""
         return self.redis if self.store == "Redis" else None
 
@@ -133,7 +133,7 @@ class SecretValue:
 
 def redis_secret_values(sessions: Sessions) -> Iterator[SecretValue]:
     """Yield references to the passwords and certificates that members need for Redis."""
-    redis = sessions.used_redis
+    redis = sessions.redis_if_selected
     if redis is None:
         return
     where = "spec.sessions.redis"
@@ -150,9 +150,9 @@ def redis_secret_values(sessions: Sessions) -> Iterator[SecretValue]:
             yield SecretValue(f"{where}.certificateSecretName", secret, key, setting, is_pem=True)
 
 
-def with_sessions(config: Mapping[str, Any], sessions: Sessions) -> Json:
+def with_session_store_settings(config: Mapping[str, Any], sessions: Sessions) -> Json:
     """Return the user's broker settings merged with the settings derived from `spec.sessions`."""
-    redis, own = sessions.used_redis, config.get("sessions", {})
+    redis, own = sessions.redis_if_selected, config.get("sessions", {})
     # Validation of the settings rejects a section that is not a mapping.
     if redis is None or not isinstance(own, Mapping):
         return dict(config)

@@ -37,7 +37,7 @@ class Resources(Part):
     )
 
 
-class Variable(PartWithExtraFields):
+class EnvVar(PartWithExtraFields):
     """An environment variable."""
 
     name: ObjectName = field("Name of the variable.")
@@ -92,7 +92,7 @@ class Capabilities(Part):
 
 
 class SecurityContext(PartWithExtraFields):
-    """The restrictions of a sidecar."""
+    """A sidecar's securityContext, limited to the restricted Pod Security Standard."""
 
     privileged: bool | None = field("Must not be true.", None)
     allow_privilege_escalation: bool | None = field("Must not be true.", None)
@@ -156,7 +156,7 @@ class Volume(PartWithExtraFields):
 
 
 class LabelExpression(Part):
-    """A condition on a label."""
+    """A label selector requirement: one item of matchExpressions."""
 
     key: str = field("Key of the label.", min_length=1, max_length=317)
     operator: Literal["In", "NotIn", "Exists", "DoesNotExist"] = field("Relation of the label to the values.")

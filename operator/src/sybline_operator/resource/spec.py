@@ -24,7 +24,7 @@ from sybline_operator.resource.part import DnsLabel, Duration, Name, ObjectName,
 from sybline_operator.resource.schema import Rule, Schema, field
 from sybline_operator.resource.services import ExternalService, Service
 from sybline_operator.resource.sessions import CaRef, SecretValue, Sessions, redis_secret_values
-from sybline_operator.resource.shapes import Container, Peer, PullSecret, Resources, Variable, Volume
+from sybline_operator.resource.shapes import Container, EnvVar, Peer, PullSecret, Resources, Volume
 
 DEFINITIONS_VOLUME: Final = "definitions"
 _LABEL: Final = "[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9])?"
@@ -179,7 +179,7 @@ class PodTemplate(PodMetadata):
         "Environment variables of the broker container, such as a proxy or a time zone. Broker settings are rejected "
         "here; use spec.config.",
         [],
-        shape=list[Variable],
+        shape=list[EnvVar],
         max_items=64,
     )
     containers: list[Json] = field(

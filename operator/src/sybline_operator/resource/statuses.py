@@ -55,7 +55,7 @@ class RestoredFrom(Part):
     cluster_id: str | None = field("The cluster that the backup was taken from.", None)
 
 
-class Tolerates(Part):
+class FailureToleranceStatus(Part):
     """How many node and disk failures the cluster currently tolerates."""
 
     nodes: int | None = field("Nodes that may fail before the service stops.", None)
@@ -232,7 +232,7 @@ class ClusterStatus(Part):
     restored_from: RestoredFrom | None = field(
         "The backup that this cluster began with. Absent if spec.bootstrap.from was not used.", None
     )
-    tolerates: Tolerates | None = field(
+    tolerates: FailureToleranceStatus | None = field(
         "Number of simultaneous failures that the cluster tolerates now, in the worst case.", None
     )
     amqp: AcceptedAmqp | None = field("The last accepted spec.amqp, which applies while the spec is rejected.", None)

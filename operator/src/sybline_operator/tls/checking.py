@@ -16,7 +16,7 @@ from sybline.tls.certificates import check_can_sign, parse_certificates
 from sybline.tls.files import Pem, TlsFileError, TlsFiles
 from sybline.tls.material import TlsRequirements, build_material
 from sybline.tls.signing import read_subject_alt_names
-from sybline_operator.tls.material import CA_KEY, CERTIFICATE_KEY, PRIVATE_KEY, Material
+from sybline_operator.tls.material import CA_KEY, CERTIFICATE_KEY, PRIVATE_KEY, TlsKeyMaterial
 
 # The CAs of one source. After a change of the source, members trust the CAs of both sources for a while.
 SOURCE_AUTHORITIES_MAX: Final = 8
@@ -26,7 +26,7 @@ _NAMES: Final = TlsFiles(
 )
 
 
-def check_usable(material: Material, *, identity: str, hosts: Sequence[str], now_s: float) -> None:
+def check_usable(material: TlsKeyMaterial, *, identity: str, hosts: Sequence[str], now_s: float) -> None:
     """Check that members can use the certificate, key and CAs, and that the certificate covers all `hosts`.
 
     Raises:

@@ -51,7 +51,7 @@ class Ca:
 
 
 @dataclass(frozen=True, slots=True)
-class Material:
+class TlsKeyMaterial:
     """A certificate with its key, and the trusted CAs."""
 
     certificate: bytes = field(repr=False)  # PEM as we encode it, the leaf first, then intermediates
@@ -66,15 +66,15 @@ class Material:
         ordered = sorted(self.authorities, key=lambda ca: (ca.mark, ca.pem))
         return b"".join(ca.pem for ca in ordered)
 
-    def is_same(self, other: "Material | None") -> bool:
+    def is_same(self, other: "TlsKeyMaterial | None") -> bool:
         """Return whether both have the same certificate and the same CAs."""
         return other is not None and (self.leaf, self.authorities) == (other.leaf, other.authorities)
 
-    def with_trusted_cas(self, authorities: Iterable[Ca]) -> "Material":
+    def with_trusted_cas(self, authorities: Iterable[Ca]) -> "TlsKeyMaterial":
         """Return the same certificate and key with other CAs."""
         trusted = frozenset(authorities)
         leaf, *chain = parse_certificates(self.certificate, Path(CERTIFICATE_KEY))
-        return Material(self.certificate, self.key, self.leaf, trusted, _trust_anchors(leaf, chain, trusted))
+        return TlsKeyMaterial(self.certificate, self.key, self.leaf, trusted, _trust_anchors(leaf, chain, trusted))
 
     def to_data(self) -> dict[str, str]:
         """Return the material as the data of a Secret."""
@@ -82,7 +82,7 @@ class Material:
         return {key: base64.b64encode(value).decode() for key, value in found.items()}
 
 
-def read_material(data: Mapping[str, str]) -> Material:
+def key_material_from_secret_data(data: Mapping[str, str]) -> TlsKeyMaterial:
     """Return the material in the data of a Secret.
 
     Raises:
@@ -91,7 +91,7 @@ def read_material(data: Mapping[str, str]) -> Material:
     certificate, key, ca = (decode_secret_value(data, name) for name in (CERTIFICATE_KEY, PRIVATE_KEY, CA_KEY))
     leaf, *chain = parse_certificates(certificate, Path(CERTIFICATE_KEY))
     authorities = read_authorities(ca)
-    return Material(
+    return TlsKeyMaterial(
         certificate=encode_certificates([leaf, *chain]),
         key=check_key_matches_certificate(key, leaf, Path(PRIVATE_KEY)),
         leaf=certificate_id(leaf),

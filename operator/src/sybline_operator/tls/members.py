@@ -23,7 +23,7 @@ from sybline.tls.files import TlsFileError
 from sybline.tls.material import load_key_pair
 from sybline_operator import limits
 from sybline_operator.names import CLIENT_PORT, HTTP_PORT
-from sybline_operator.tls.material import Ca, CertificateId, Material, certificate_id
+from sybline_operator.tls.material import Ca, CertificateId, TlsKeyMaterial, certificate_id
 from sybline_operator.tls.replacement import MemberTls
 
 _SHOWN: Final = "sybline_tls_certificate_expiry_timestamp_seconds"
@@ -96,7 +96,7 @@ class Probe:
         return page.decode()
 
 
-def probing_context(authorities: Iterable[Ca], pair: Material) -> ssl.SSLContext:
+def ssl_context_for_probes(authorities: Iterable[Ca], pair: TlsKeyMaterial) -> ssl.SSLContext:
     """Return a context that trusts only these CAs, and presents `pair` as its client certificate."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2

@@ -16,21 +16,21 @@ from sybline.tls.files import TlsFileError
 from sybline_operator import limits
 from sybline_operator.cluster.broker_admin import GrpcAdmin
 from sybline_operator.cluster.broker_session import Credentials
-from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_if_owned, is_object_error
+from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_if_owned, is_rejection_or_webhook_failure
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.crash_points import reach_crash_point
 from sybline_operator.event_recorder import EventRecorder
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import certificates
-from sybline_operator.manifests.common import Wanted, is_ours
+from sybline_operator.manifests.common import DesiredCluster, belongs_to_cluster
 from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import CertificateStep
 from sybline_operator.status import Condition
-from sybline_operator.tls.material import CA_KEY, Ca, Material, read_authorities, read_material
-from sybline_operator.tls.members import Probe, probing_context
-from sybline_operator.tls.replacement import MemberTls, MountedMaterial, RotationPlan, plan_rotation
-from sybline_operator.tls.sources import Source, SourceMaterial, SourceUnusable, create_or_update
+from sybline_operator.tls.material import CA_KEY, Ca, TlsKeyMaterial, key_material_from_secret_data, read_authorities
+from sybline_operator.tls.members import Probe, ssl_context_for_probes
+from sybline_operator.tls.replacement import MemberTls, MountedKeyMaterial, RotationPlan, plan_rotation
+from sybline_operator.tls.sources import Source, SourceKeyMaterial, SourceUnusable, create_or_update
 
 CONDITION: Final = "TLSReady"
 
@@ -69,7 +69,7 @@ class CertificateReconciler:
     def __init__(
         self,
         api: KubernetesApi,
-        wanted: Wanted,
+        wanted: DesiredCluster,
         recorder: EventRecorder,
         *,
         now: datetime,
@@ -84,8 +84,8 @@ class CertificateReconciler:
         self._before = before
         self._may_write = may_write
         self._found: Json | None = None  # the Secret that pods mount, as it was read
-        self._composed: MountedMaterial | None = None
-        self._given: SourceMaterial | _SourceFailure = _SourceFailure(Refusal.CERTIFICATE_MISSING, "not checked yet")
+        self._composed: MountedKeyMaterial | None = None
+        self._given: SourceKeyMaterial | _SourceFailure = _SourceFailure(Refusal.CERTIFICATE_MISSING, "not checked yet")
 
     def prepare(self) -> None:
         """Read the TLS material that pods mount, and the desired material from the certificate source."""
@@ -93,7 +93,7 @@ class CertificateReconciler:
             return
         names = self._wanted.names
         self._found = self._api.get("v1", "Secret", names.namespace, names.tls_secret)
-        if self._found is not None and not is_ours(self._found, names):
+        if self._found is not None and not belongs_to_cluster(self._found, names):
             text = f"the Secret {names.tls_secret} exists already and was not created by this operator"
             self._given = _SourceFailure(Refusal.CERTIFICATE_REFUSED, text)
             return
@@ -106,7 +106,7 @@ class CertificateReconciler:
         except SourceUnusable as error:
             self._given = _SourceFailure(error.reason, str(error))
         except ApiError as error:
-            if error.status != HTTPStatus.NOT_FOUND and not is_object_error(error):
+            if error.status != HTTPStatus.NOT_FOUND and not is_rejection_or_webhook_failure(error):
                 raise
             self._given = _SourceFailure(Refusal.CERTIFICATE_REFUSED, str(error))
 
@@ -144,13 +144,13 @@ class CertificateReconciler:
         if self._composed is None:
             return {}
         names = [pod.name for pod in seen.retained_pods if pod.node]
-        names += [member.name for member in seen.own_members]
+        names += [member.name for member in seen.stateful_set_members]
         running = {pod.name: pod.ip for pod in seen.pods if pod.running}
         addresses = {name: running.get(name, "") for name in names}
         applied = self._composed.material
-        given = self._given.material if isinstance(self._given, SourceMaterial) else applied
+        given = self._given.material if isinstance(self._given, SourceKeyMaterial) else applied
         try:
-            context = probing_context(cas_for_probing(given, applied), applied)
+            context = ssl_context_for_probes(cas_for_probing(given, applied), applied)
         except ssl.SSLError as error:
             return {name: MemberTls(trouble=f"cannot be asked: {error}") for name in addresses}
         return Probe(context, self._wanted.names.client_host).probe_all(addresses)
@@ -158,7 +158,7 @@ class CertificateReconciler:
     # --- the replacement ---
     def _advance_rotation(self, members: Mapping[str, MemberTls]) -> tuple[RotationPlan | None, str]:
         """Plan and execute the next rotation step. Return the plan and the step's error, or "" if there was none."""
-        if not (isinstance(self._given, SourceMaterial) and self._may_write):
+        if not (isinstance(self._given, SourceKeyMaterial) and self._may_write):
             return None, ""
         source = self._given.material
         if self._composed is None:  # the Secret was lost: members may still serve certificates of published CAs
@@ -178,7 +178,9 @@ class CertificateReconciler:
             return plan, "" if error.status == HTTPStatus.CONFLICT else str(error)
         return plan, ""
 
-    def _write_tls_secret(self, act: CertificateStep, composed: MountedMaterial, left_out: Mapping[str, str]) -> None:
+    def _write_tls_secret(
+        self, act: CertificateStep, composed: MountedKeyMaterial, left_out: Mapping[str, str]
+    ) -> None:
         """Update the clients' CA ConfigMap, then the members' TLS Secret.
 
         In this order, clients can trust a new CA before members serve a certificate issued by it.
@@ -200,17 +202,17 @@ class CertificateReconciler:
     def _read_published_cas(self) -> frozenset[Ca]:
         names = self._wanted.names
         found = self._api.get("v1", "ConfigMap", names.namespace, names.client_ca_config_map)
-        if found is None or not is_ours(found, names):
+        if found is None or not belongs_to_cluster(found, names):
             return frozenset()
         try:
             return read_authorities(found.get("data", {}).get(CA_KEY, "").encode())
         except TlsFileError:
             return frozenset()
 
-    def _publish_client_cas(self, composed: MountedMaterial) -> None:
+    def _publish_client_cas(self, composed: MountedKeyMaterial) -> None:
         apply_if_changed(self._api, self._wanted.names, certificates.client_ca(self._wanted, composed.material.bundle))
 
-    def _normalise_stored_pem(self, composed: MountedMaterial) -> None:
+    def _normalise_stored_pem(self, composed: MountedKeyMaterial) -> None:
         """Rewrite the Secret if its PEM is not normalised. Older operators copied a user's Secret verbatim."""
         stored = self._found["data"] if self._found is not None else {}
         data = composed.material.to_data()
@@ -253,7 +255,7 @@ class CertificateReconciler:
             "phase": self._phase(plan, trouble),
             "rotateCA": self._before.get("rotateCA", ""),
         }
-        if isinstance(self._given, SourceMaterial) and plan is not None and plan.is_done:
+        if isinstance(self._given, SourceKeyMaterial) and plan is not None and plan.is_done:
             status["rotateCA"] = self._given.request
         material = self._composed.material if self._composed is not None else None
         anchors = material.anchors if material is not None else ()
@@ -297,7 +299,7 @@ class CertificateReconciler:
         return Condition(CONDITION, True, "Replacing", plan.waiting)
 
 
-def cas_for_probing(given: Material, applied: Material) -> frozenset[Ca]:
+def cas_for_probing(given: TlsKeyMaterial, applied: TlsKeyMaterial) -> frozenset[Ca]:
     """Return the CAs with which to verify members' certificates when probing.
 
     `given` is the desired TLS material, and `applied` is what the pods mount. The mounted CAs are used until the
@@ -321,10 +323,10 @@ def _with_pod_state(found: MemberTls, name: str, seen: ObservedCluster) -> Membe
     """Return `found` with `votes` (the member is a voter) and `is_gone` (its pod is down) filled in."""
     membership = seen.membership
     votes = membership is None or any(each.voter for each in membership.members_named(name))
-    return replace(found, votes=votes, is_gone=bool(found.trouble) and _is_gone(name, seen))
+    return replace(found, votes=votes, is_gone=bool(found.trouble) and _is_member_down(name, seen))
 
 
-def _is_gone(name: str, seen: ObservedCluster) -> bool:
+def _is_member_down(name: str, seen: ObservedCluster) -> bool:
     """Return whether the member is disconnected and its pod is missing, not running or terminating.
 
     A pod on an unreachable node does not count unless it is terminating: it may still be running, and come back with
@@ -336,7 +338,7 @@ def _is_gone(name: str, seen: ObservedCluster) -> bool:
     return pod is None or not pod.running or (pod.terminating and membership is not None)
 
 
-def _read_mounted_material(found: Json | None) -> MountedMaterial | None:
+def _read_mounted_material(found: Json | None) -> MountedKeyMaterial | None:
     """Return the TLS material that pods mount, or None if it is missing or invalid and must be rebuilt."""
     if found is None:
         return None
@@ -346,12 +348,12 @@ def _read_mounted_material(found: Json | None) -> MountedMaterial | None:
     except ValueError:
         trusted_since_s = 0.0  # the annotation was removed; "now" at each pass would never become old
     try:
-        return MountedMaterial(read_material(found.get("data", {})), trusted_since_s)
+        return MountedKeyMaterial(key_material_from_secret_data(found.get("data", {})), trusted_since_s)
     except TlsFileError:
         return None
 
 
-def _describe_rotation_step(act: CertificateStep, composed: MountedMaterial, left_out: Mapping[str, str]) -> str:
+def _describe_rotation_step(act: CertificateStep, composed: MountedKeyMaterial, left_out: Mapping[str, str]) -> str:
     material = composed.material
     certificate = f"the certificate {material.leaf.serial}, valid until {material.leaf.not_after}"
     trusted = ", ".join(sorted(ca.mark.serial for ca in material.authorities))

@@ -20,16 +20,16 @@ from typing import Final
 
 from sybline_operator import limits
 from sybline_operator.planning.steps import CertificateStep
-from sybline_operator.tls.material import CertificateId, Material
+from sybline_operator.tls.material import CertificateId, TlsKeyMaterial
 
 TRUSTED_AUTHORITIES_MAX: Final = 16  # Members report no more than this in their metrics.
 
 
 @dataclass(frozen=True, slots=True)
-class MountedMaterial:
+class MountedKeyMaterial:
     """The TLS material in the Secret that member pods mount, and when its CAs last changed."""
 
-    material: Material
+    material: TlsKeyMaterial
     trusted_since_s: float  # when the latest CA was added, or came into use
 
 
@@ -49,7 +49,7 @@ class RotationPlan:
     """The next rotation step, or the reason to wait. Both are empty when the rotation is complete."""
 
     act: CertificateStep | None = None
-    composed: MountedMaterial | None = None  # the material to write with `act`
+    composed: MountedKeyMaterial | None = None  # the material to write with `act`
     waiting: str = ""
     behind: Mapping[str, str] = field(default_factory=dict)  # Why each member is behind; with `act`, those skipped.
 
@@ -59,8 +59,8 @@ class RotationPlan:
 
 
 def plan_rotation(
-    source: Material,
-    composed: MountedMaterial | None,
+    source: TlsKeyMaterial,
+    composed: MountedKeyMaterial | None,
     members: Mapping[str, MemberTls],
     *,
     now_s: float,
@@ -68,37 +68,37 @@ def plan_rotation(
 ) -> RotationPlan:
     """Return the next step in rotating to `source`. `members` includes every running or starting member."""
     if composed is None:
-        return RotationPlan(CertificateStep.ISSUE, MountedMaterial(source, now_s))
+        return RotationPlan(CertificateStep.ISSUE, MountedKeyMaterial(source, now_s))
     current = composed.material
     missing = source.authorities - current.authorities
     if current.certificate == source.certificate:  # with its intermediates
         if missing:
-            return _extend_trust(source, composed, now_s)
+            return _plan_trusting_new_cas(source, composed, now_s)
         return _finish_rotation(source, composed, members, now_s - clients_follow_s)
     # The certificate has expired and no client accepts it, so replacing it at once breaks nothing.
     if not _is_still_valid(current, now_s):
         both = source.with_trusted_cas(source.authorities | current.authorities)
-        return RotationPlan(CertificateStep.REPLACE, MountedMaterial(both, now_s))
+        return RotationPlan(CertificateStep.REPLACE, MountedKeyMaterial(both, now_s))
     if missing:
-        return _extend_trust(source, composed, now_s)
+        return _plan_trusting_new_cas(source, composed, now_s)
     renewed = source.with_trusted_cas(current.authorities)
     # Every client that trusts the current certificate also trusts this one.
     if current.anchors <= renewed.anchors:
-        return RotationPlan(CertificateStep.REPLACE, MountedMaterial(renewed, composed.trusted_since_s))
+        return RotationPlan(CertificateStep.REPLACE, MountedKeyMaterial(renewed, composed.trusted_since_s))
     return _switch_ca(source, composed, members, now_s=now_s, early_s=now_s - clients_follow_s)
 
 
-def _is_still_valid(material: Material, now_s: float) -> bool:
+def _is_still_valid(material: TlsKeyMaterial, now_s: float) -> bool:
     """Return whether members and clients still accept the certificate."""
     return now_s < _expires_s(material)
 
 
-def _expires_s(material: Material) -> float:
+def _expires_s(material: TlsKeyMaterial) -> float:
     last_ca_s = max((ca.mark.not_after_s for ca in material.anchors), default=0)
     return min(material.leaf.not_after_s, last_ca_s)
 
 
-def _extend_trust(source: Material, composed: MountedMaterial, now_s: float) -> RotationPlan:
+def _plan_trusting_new_cas(source: TlsKeyMaterial, composed: MountedKeyMaterial, now_s: float) -> RotationPlan:
     current = composed.material
     # Expired CAs are useless. Other CAs may stay for long, while a member does not respond.
     kept = {ca for ca in current.authorities if now_s < ca.mark.not_after_s}
@@ -108,11 +108,16 @@ def _extend_trust(source: Material, composed: MountedMaterial, now_s: float) -> 
             waiting=f"until an earlier replacement ends: otherwise members would trust {len(trusted)} CAs, and the "
             f"limit is {TRUSTED_AUTHORITIES_MAX}"
         )
-    return RotationPlan(CertificateStep.EXTEND, MountedMaterial(current.with_trusted_cas(trusted), now_s))
+    return RotationPlan(CertificateStep.EXTEND, MountedKeyMaterial(current.with_trusted_cas(trusted), now_s))
 
 
 def _switch_ca(
-    source: Material, composed: MountedMaterial, members: Mapping[str, MemberTls], *, now_s: float, early_s: float
+    source: TlsKeyMaterial,
+    composed: MountedKeyMaterial,
+    members: Mapping[str, MemberTls],
+    *,
+    now_s: float,
+    early_s: float,
 ) -> RotationPlan:
     """Wait until members and clients trust the new CA, then use its certificate."""
     wanted = frozenset(ca.mark for ca in source.anchors)
@@ -123,10 +128,10 @@ def _switch_ca(
     if composed.trusted_since_s > early_s:
         return RotationPlan(waiting="until clients had time to trust the new CA")
     replaced = source.with_trusted_cas(composed.material.authorities)
-    return RotationPlan(CertificateStep.REPLACE, MountedMaterial(replaced, now_s), behind=behind)
+    return RotationPlan(CertificateStep.REPLACE, MountedKeyMaterial(replaced, now_s), behind=behind)
 
 
-def _expires_soon(composed: MountedMaterial, now_s: float) -> bool:
+def _expires_soon(composed: MountedKeyMaterial, now_s: float) -> bool:
     """Return whether the certificate expires within TLS_EXPIRING_S.
 
     For short-lived certificates, the threshold is capped at half the time from the last CA bundle change to the expiry.
@@ -142,7 +147,7 @@ def _has_quorum(members: Mapping[str, MemberTls], behind: Mapping[str, str]) -> 
 
 
 def _finish_rotation(
-    source: Material, composed: MountedMaterial, members: Mapping[str, MemberTls], early_s: float
+    source: TlsKeyMaterial, composed: MountedKeyMaterial, members: Mapping[str, MemberTls], early_s: float
 ) -> RotationPlan:
     """Wait until all members serve the certificate, drop the other CAs, and wait until all members dropped them."""
     shown = frozenset((source.leaf,))
@@ -153,7 +158,7 @@ def _finish_rotation(
         if behind and composed.trusted_since_s > early_s:
             # A container that starts in an existing pod may still find the files from before.
             return RotationPlan(waiting="until containers that start find the new certificate")
-        return RotationPlan(CertificateStep.REDUCE, MountedMaterial(source, composed.trusted_since_s), behind=behind)
+        return RotationPlan(CertificateStep.REDUCE, MountedKeyMaterial(source, composed.trusted_since_s), behind=behind)
     wanted = frozenset(ca.mark for ca in source.authorities)
     behind = _outdated_members(members, lambda seen: seen.trusted == wanted, "trusts other CAs, too")
     awaited = _members_to_await(members, behind)

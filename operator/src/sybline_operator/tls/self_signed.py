@@ -37,9 +37,9 @@ from sybline_operator.tls.material import (
     CA_KEY,
     CERTIFICATE_KEY,
     PRIVATE_KEY,
-    Material,
+    TlsKeyMaterial,
     decode_secret_value,
-    read_material,
+    key_material_from_secret_data,
 )
 
 
@@ -55,7 +55,7 @@ class CertificateParameters:
     ca_duration: timedelta
 
 
-def read_authority(data: Mapping[str, str]) -> Authority:
+def ca_from_secret_data(data: Mapping[str, str]) -> Authority:
     """Return the CA in the data of a Secret.
 
     Raises:
@@ -71,19 +71,19 @@ def read_authority(data: Mapping[str, str]) -> Authority:
     return Authority(certificate, key)
 
 
-def make_authority(terms: CertificateParameters, now: datetime) -> Authority:
+def generate_ca(terms: CertificateParameters, now: datetime) -> Authority:
     """Return a new CA."""
     key = make_key()
     return Authority(sign_ca(key, new_ca_name(), now=now, ends=now + terms.ca_duration), key)
 
 
-def authority_data(authority: Authority) -> dict[str, str]:
+def ca_to_secret_data(authority: Authority) -> dict[str, str]:
     """Return a CA as the data of a Secret."""
     found = {CERTIFICATE_KEY: authority.certificate.public_bytes(Encoding.PEM), PRIVATE_KEY: encode_key(authority.key)}
     return {key: base64.b64encode(value).decode() for key, value in found.items()}
 
 
-def make_material(authority: Authority, terms: CertificateParameters, now: datetime) -> Material:
+def issue_member_certificate(authority: Authority, terms: CertificateParameters, now: datetime) -> TlsKeyMaterial:
     """Generate a private key and a member certificate signed by the CA."""
     key = make_key()
     plan = LeafCertificateSpec(
@@ -95,7 +95,7 @@ def make_material(authority: Authority, terms: CertificateParameters, now: datet
         PRIVATE_KEY: encode_key(key),
         CA_KEY: authority.certificate.public_bytes(Encoding.PEM),
     }
-    return read_material({k: base64.b64encode(value).decode() for k, value in found.items()})
+    return key_material_from_secret_data({k: base64.b64encode(value).decode() for k, value in found.items()})
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,7 +108,7 @@ class DueRenewals:
 
 def find_due_renewals(
     authority: Authority,
-    issued: Material | None,
+    issued: TlsKeyMaterial | None,
     terms: CertificateParameters,
     now: datetime,
     *,
@@ -140,5 +140,5 @@ def _matches_spec(leaf: x509.Certificate, authority: Authority, terms: Certifica
     )
 
 
-def _leaf(material: Material) -> x509.Certificate:
+def _leaf(material: TlsKeyMaterial) -> x509.Certificate:
     return parse_certificates(material.certificate, Path(CERTIFICATE_KEY))[0]

@@ -18,12 +18,12 @@ from sybline_operator.crash_points import reach_crash_point
 from sybline_operator.event_recorder import EventRecorder
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import certificates
-from sybline_operator.manifests.common import Wanted, is_ours
+from sybline_operator.manifests.common import DesiredCluster, belongs_to_cluster
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import CertificateStep
 from sybline_operator.tls import self_signed
 from sybline_operator.tls.checking import check_usable
-from sybline_operator.tls.material import Material, certificate_id, read_material
+from sybline_operator.tls.material import TlsKeyMaterial, certificate_id, key_material_from_secret_data
 from sybline_operator.tls.self_signed import CertificateParameters, DueRenewals
 
 
@@ -40,10 +40,10 @@ ISSUER_ANNOTATION: Final = "cert-manager.io/issuer-name"  # … and this one, wi
 
 
 @dataclass(frozen=True, slots=True)
-class SourceMaterial:
+class SourceKeyMaterial:
     """The TLS material obtained from a certificate source."""
 
-    material: Material
+    material: TlsKeyMaterial
     request: str = ""  # the value of spec.tls.rotateCA that led to this CA
     kept: str = ""  # Why a CA that is due is not rotated, if that is the case.
 
@@ -51,13 +51,13 @@ class SourceMaterial:
 class Source:
     """Obtains the members' certificate from the operator's CA, cert-manager or a Secret, as `spec.tls.mode` selects."""
 
-    def __init__(self, api: KubernetesApi, wanted: Wanted, recorder: EventRecorder, *, now: datetime) -> None:
+    def __init__(self, api: KubernetesApi, wanted: DesiredCluster, recorder: EventRecorder, *, now: datetime) -> None:
         self._api = api
         self._wanted = wanted
         self._recorder = recorder
         self._now = now
 
-    def material(self, applied: Material | None, *, may_write: bool) -> SourceMaterial:
+    def material(self, applied: TlsKeyMaterial | None, *, may_write: bool) -> SourceKeyMaterial:
         """Return the desired certificate, key and CAs. `applied` holds those that the pods mount now.
 
         Certificates are issued, or requested from cert-manager, only if `may_write` is set.
@@ -71,14 +71,16 @@ class Source:
             case "CertManager":
                 if may_write:
                     apply_if_changed(self._api, self._wanted.names, certificates.certificate(self._wanted))
-                return SourceMaterial(self._from_cert_manager())
+                return SourceKeyMaterial(self._from_cert_manager())
             case "Secret":
-                return SourceMaterial(self._read_validated_material(tls.secret_name, "create it, or name another one"))
+                return SourceKeyMaterial(
+                    self._read_validated_material(tls.secret_name, "create it, or name another one")
+                )
             case _:
                 return self._ensure_self_signed_material(applied, may_write=may_write)
 
     # --- Secrets that cert-manager or the user fills ---
-    def _from_cert_manager(self) -> Material:
+    def _from_cert_manager(self) -> TlsKeyMaterial:
         """Return the certificate, key and CAs issued by cert-manager.
 
         Raises SourceUnusable if the certificate is not from the configured issuer, because it would not be renewed.
@@ -94,13 +96,13 @@ class Source:
             raise SourceUnusable(Refusal.CERTIFICATE_MISSING, text)
         return self._read_validated_material(name, state)
 
-    def _read_validated_material(self, name: str, if_missing: str) -> Material:
+    def _read_validated_material(self, name: str, if_missing: str) -> TlsKeyMaterial:
         found = self._get_secret(name)
         if found is None:
             text = f"the Secret {name} does not exist: {if_missing}"
             raise SourceUnusable(Refusal.CERTIFICATE_MISSING, text)
         try:
-            material = read_material(found.get("data", {}))
+            material = key_material_from_secret_data(found.get("data", {}))
             check_usable(
                 material,
                 identity=self._wanted.names.peer_identity,
@@ -131,7 +133,7 @@ class Source:
         return self._api.get("v1", "Secret", self._wanted.names.namespace, name)
 
     # --- our own CA ---
-    def _ensure_self_signed_material(self, applied: Material | None, *, may_write: bool) -> SourceMaterial:
+    def _ensure_self_signed_material(self, applied: TlsKeyMaterial | None, *, may_write: bool) -> SourceKeyMaterial:
         names, terms, now = self._wanted.names, self._parameters(), self._now
         ca_found, issued_found = self._get_secret(names.ca_secret), self._get_secret(names.issued_secret)
         authority, request = self._read_ca(ca_found)
@@ -149,7 +151,7 @@ class Source:
                     is_asked=bool(asked) and asked != request,
                 )
                 due = find_due_renewals(may_rotate=issued is not None and issued.is_same(applied))
-                if due.authority and ca_found is not None and not is_ours(ca_found, names):
+                if due.authority and ca_found is not None and not belongs_to_cluster(ca_found, names):
                     due, kept = find_due_renewals(may_rotate=False), _describe_foreign_secret(names.ca_secret)
             if authority is None or due.authority:
                 authority, request = self._create_ca(terms, ca_found, asked), asked
@@ -157,14 +159,14 @@ class Source:
                 issued = self._issue_member_certificate(authority, terms, issued_found)
         if issued is None:
             raise SourceUnusable(Refusal.CERTIFICATE_MISSING, "no certificate has been created yet")
-        return SourceMaterial(issued, request, kept)
+        return SourceKeyMaterial(issued, request, kept)
 
     def _read_ca(self, found: Json | None) -> tuple[Authority | None, str]:
         if found is None:
             return None, ""
         annotations = found["metadata"].get("annotations", {})
         try:
-            authority = self_signed.read_authority(found.get("data", {}))
+            authority = self_signed.ca_from_secret_data(found.get("data", {}))
         except TlsFileError as error:
             name = self._wanted.names.ca_secret
             text = f"the Secret {name} cannot be used: {error}; if you delete it, the operator creates a new CA"
@@ -178,8 +180,8 @@ class Source:
         """
         if found is not None:
             self._check_operator_owns(found, self._wanted.names.ca_secret)
-        made = self_signed.make_authority(terms, self._now)
-        data = self_signed.authority_data(made)
+        made = self_signed.generate_ca(terms, self._now)
+        data = self_signed.ca_to_secret_data(made)
         reach_crash_point(f"before-{CertificateStep.MAKE_CA}")
         create_or_update(self._api, certificates.ca_secret(self._wanted, data, request=request), found)
         reach_crash_point(f"after-{CertificateStep.MAKE_CA}")
@@ -191,7 +193,7 @@ class Source:
 
     def _issue_member_certificate(
         self, authority: Authority, terms: CertificateParameters, found: Json | None
-    ) -> Material:
+    ) -> TlsKeyMaterial:
         """Issue a member certificate from `authority`, and store it in a Secret.
 
         The existing Secret `found` is overwritten only if the operator or cert-manager created it for this cluster.
@@ -201,13 +203,13 @@ class Source:
             ordered_as = _annotations(found).get(CERT_MANAGER_ANNOTATION)
             if ordered_as != names.certificate:
                 self._check_operator_owns(found, names.issued_secret)
-        made = self_signed.make_material(authority, terms, self._now)
+        made = self_signed.issue_member_certificate(authority, terms, self._now)
         create_or_update(self._api, certificates.issued_secret(self._wanted, made.to_data()), found)
         return made
 
     def _check_operator_owns(self, found: Json, name: str) -> None:
         """Fail instead of overwriting a Secret that the operator did not create, because its key would be lost."""
-        if not is_ours(found, self._wanted.names):
+        if not belongs_to_cluster(found, self._wanted.names):
             raise SourceUnusable(Refusal.CERTIFICATE_REFUSED, _describe_foreign_secret(name))
 
     def _parameters(self) -> CertificateParameters:
@@ -235,10 +237,10 @@ def create_or_update(api: KubernetesApi, body: Json, found: Json | None) -> None
         raise ApiError(f"create {body['metadata']['name']}", HTTPStatus.CONFLICT, "it was created concurrently")
 
 
-def _read_issued_material(found: Json | None) -> Material | None:
+def _read_issued_material(found: Json | None) -> TlsKeyMaterial | None:
     """Return the issued material, or None if it is missing or cannot be used, so a new one is issued."""
     try:
-        return None if found is None else read_material(found.get("data", {}))
+        return None if found is None else key_material_from_secret_data(found.get("data", {}))
     except TlsFileError:
         return None
 

@@ -19,8 +19,8 @@ from sybline_operator.cluster.observe import read_credentials
 from sybline_operator.json_object import Json
 from sybline_operator.metrics import Key
 from sybline_operator.names import CLIENT_PORT, KIND, Names
-from sybline_operator.resource.parsing import with_accepted_amqp
-from sybline_operator.tls.material import read_material
+from sybline_operator.resource.parsing import with_last_valid_amqp_spec
+from sybline_operator.tls.material import key_material_from_secret_data
 from sybline_operator.topology.resources import API_VERSION, ClusterUnavailable, NotReady, Reason
 
 log = structlog.get_logger(__name__)
@@ -127,7 +127,7 @@ class Brokers:
             raise ClusterUnavailable(
                 Reason.CLUSTER_NOT_FOUND, f"there is no {KIND} {name} in the namespace {namespace}"
             )
-        return with_accepted_amqp(cluster)
+        return with_last_valid_amqp_spec(cluster)
 
     def connect(self, cluster: Json) -> Broker:
         """Return the session with a SyblineCluster. It is replaced when pods, login or certificates have changed.
@@ -170,7 +170,7 @@ class Brokers:
     def _read_tls(self, names: Names) -> Certificates:
         secret = self.api.get("v1", "Secret", names.namespace, names.tls_secret) or {}
         try:
-            material = read_material(secret.get("data", {}))
+            material = key_material_from_secret_data(secret.get("data", {}))
         except TlsFileError as error:
             raise unreachable(names, f"the Secret {names.tls_secret} cannot be used: {error}") from error
         return Certificates(material.bundle, material.certificate, material.key, server_name=names.client_host)

@@ -261,12 +261,12 @@ def object_from_claim(claim: str) -> ClaimedObject:
     return _BY_NOUN[noun](name)
 
 
-def check_claimed_scope(resource: Resource, scope: TenantScope) -> Iterator[str]:
+def check_claimed_object_scope(resource: Resource, scope: TenantScope) -> Iterator[str]:
     """Yield the reasons why a resource is outside its namespace's scope."""
     return object_from_claim(resource.key).check_scope(scope, resource.spec)
 
 
-def restrict_claimed_to_scope(topology: Topology, resource: Resource, scope: TenantScope) -> None:
+def restrict_claimed_object_to_scope(topology: Topology, resource: Resource, scope: TenantScope) -> None:
     """Undo the parts of an applied resource that are now outside its namespace's scope."""
     vhost = topology.vhosts.get(topology.vhost_key(resource.vhost))
     if vhost is not None and vhost.claim(resource.key).name == resource.owner:
@@ -293,7 +293,7 @@ def apply_and_claim_object(topology: Topology, resource: Resource, outcome: Outc
     Raises:
         NotReady: it cannot be applied.
     """
-    topology.require_vhosts()
+    topology.require_vhost_support()
     vhost, claim = topology.find_vhost(resource.vhost), resource.key
     before, subject = vhost.claim(claim), claim.replace("/", " ", 1)
     applied = create_or_update_object(topology, vhost, resource)

@@ -168,18 +168,18 @@ class Topology:
         """Return the key in `vhosts` for a spec's vhost name: "" for the default one, otherwise the name."""
         return resolve_vhost(self.cluster, vhost)
 
-    def require_vhosts(self) -> None:
+    def require_vhost_support(self) -> None:
         """Raise NotReady unless the cluster's state version supports virtual hosts and ownership claims."""
         if not self._has_vhosts:
             raise NotReady(Reason.MEMBERS_TOO_OLD, _upgrade_required_message("0.4.0"))
 
-    def require_tags(self, tags: Collection[str]) -> None:
+    def require_user_tag_support(self, tags: Collection[str]) -> None:
         """Raise NotReady unless the cluster's state version supports these user tags."""
         if {*tags} - {"monitoring"} and self._settings.state_version < _TAGS_VERSION:
             raise NotReady(Reason.MEMBERS_TOO_OLD, _upgrade_required_message("0.5.0"))
-        self.require_vhosts()
+        self.require_vhost_support()
 
-    def require_service_accounts(self) -> None:
+    def require_service_account_logins(self) -> None:
         """Raise NotReady unless pods can log in with their ServiceAccounts."""
         if not self.cluster["spec"].get("serviceAccounts", {}).get("enabled"):
             text = "spec.serviceAccountName needs spec.serviceAccounts.enabled in the SyblineCluster"
@@ -190,7 +190,7 @@ class Topology:
     def find_vhost(self, name: str) -> Vhost:
         """Return the virtual host that a spec names, or raise NotReady."""
         if (found := self.vhosts.get(self.vhost_key(name))) is None:
-            self.require_vhosts()
+            self.require_vhost_support()
             raise NotReady(Reason.VHOST_NOT_FOUND, f"there is no virtual host {name!r}; declare it with a SyblineVhost")
         return found
 
@@ -261,7 +261,11 @@ class Topology:
     # --- Owner.data ---
     def build_owner(self, name: str, on_delete: OnDelete, *, is_waiting: bool = False) -> accounts_pb2.Owner:
         """Return the owner record to store in the broker, with the deletion policy and the cluster's identity."""
-        data = {"onDelete": on_delete, "cluster": self._incarnation, **({"waiting": True} if is_waiting else {})}
+        data = {
+            "onDelete": on_delete,
+            "cluster": self._resource_and_cluster_uids,
+            **({"waiting": True} if is_waiting else {}),
+        }
         return accounts_pb2.Owner(name=name, data=json.dumps(data))
 
     def recorded_deletion_policy(self, owner: accounts_pb2.Owner) -> OnDelete:
@@ -285,7 +289,7 @@ class Topology:
         return HELD_IN in data or recorded.rpartition("/")[2] not in ("", self.cluster["status"]["clusterUid"])
 
     @property
-    def _incarnation(self) -> str:
+    def _resource_and_cluster_uids(self) -> str:
         return f"{self.cluster['metadata']['uid']}/{self.cluster['status']['clusterUid']}"
 
 

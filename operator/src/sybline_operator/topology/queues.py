@@ -3,7 +3,14 @@
 from collections.abc import Iterator
 
 from sybline import limits
-from sybline.definitions.model import SIDES, Change, Definition, Definitions, InvalidDefinitions, read_queue_request
+from sybline.definitions.model import (
+    SIDES,
+    Change,
+    Definition,
+    Definitions,
+    InvalidDefinitions,
+    queue_request_from_entry,
+)
 from sybline.definitions.queues import argument_warnings, plan_queues
 from sybline.queue_options import Duration, QueueOptions, check_combination, count_messages
 from sybline.queue_options.advice import find_warnings
@@ -37,7 +44,7 @@ def check_queue_scope(resource: Resource, scope: TenantScope) -> Iterator[str]:
     field = "deadLetterExchange" if resource.spec.get("deadLetterExchange") else "deadLetterRoutingKey"
     yield from scope.check(f"spec.{field}", filter(None, [resource.spec.get(field)]))
     try:
-        named = read_queue_request(_pick_keys(resource.spec, "type", "arguments")).read_arguments()
+        named = queue_request_from_entry(_pick_keys(resource.spec, "type", "arguments")).read_arguments()
     except ValueError:
         return  # `_plan_queue_changes` rejects the resource with the cause.
     exchange = resource.spec.get("deadLetterExchange", named.dead_letter_exchange)  # A field overrides its argument.
@@ -154,7 +161,7 @@ def _report_option_warnings(vhost: Vhost, resource: Resource, outcome: Outcome) 
         return bool(exchange) or key in vhost.queues or any(key in each.routing_keys for each in vhost.queues.values())
 
     fields, typed = read_options(resource.spec, "spec"), _pick_keys(resource.spec, "type", "arguments")
-    options = QueueOptions(**read_queue_request(typed).read_arguments().specified() | fields.specified())
+    options = QueueOptions(**queue_request_from_entry(typed).read_arguments().specified() | fields.specified())
     misread: list[str] = []
     for key, option in QUEUE_OPTIONS.items():
         if isinstance(option, Duration) and key in resource.spec:

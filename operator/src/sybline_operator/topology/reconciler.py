@@ -27,7 +27,11 @@ from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, OnDelete, 
 from sybline_operator.tls.material import CA_KEY
 from sybline_operator.topology.batches import apply_as_batch, belongs_in_batch
 from sybline_operator.topology.brokers import Brokers, Rejected, has_tls
-from sybline_operator.topology.claims import apply_and_claim_object, check_claimed_scope, restrict_claimed_to_scope
+from sybline_operator.topology.claims import (
+    apply_and_claim_object,
+    check_claimed_object_scope,
+    restrict_claimed_object_to_scope,
+)
 from sybline_operator.topology.index import Index
 from sybline_operator.topology.observed import Outcome, Topology
 from sybline_operator.topology.orphans import Event, choose_deletion_policy, delete_or_release_orphan
@@ -185,12 +189,12 @@ class _Reconcile:
             return None
         scope, cluster = TenantScope.of(self._cluster, resource.namespace, resource.vhost), "/".join(self._key)
         if resource.kind == VHOST_KIND and not scope.is_own:  # No entry in spec.tenants would help.
-            return NotReady(Reason.NOT_ALLOWED, "; ".join(check_claimed_scope(resource, scope)))
+            return NotReady(Reason.NOT_ALLOWED, "; ".join(check_claimed_object_scope(resource, scope)))
         if not scope.prefixes:
             text = f"cluster {cluster} does not list {resource.namespace} in spec.tenants"
             where = f"the virtual host {resource.vhost!r}" if resource.vhost else "the default virtual host"
             return NotReady(Reason.NOT_ALLOWED, f"{text} for {where}")
-        check = _CHECKS.get(resource.kind, check_claimed_scope)
+        check = _CHECKS.get(resource.kind, check_claimed_object_scope)
         problems = "; ".join(check(resource, scope))
         return NotReady(Reason.NOT_ALLOWED, f"{problems} (spec.tenants of cluster {cluster})") if problems else None
 
@@ -285,7 +289,7 @@ class _Reconcile:
         except NotReady:
             return  # Its own turn reports that.
 
-    def _check_new_user_may_proceed(self, resource: Resource) -> None:
+    def _defer_new_user_if_topology_pending(self, resource: Resource) -> None:
         """Raise NotReady for a new SyblineUser while other kinds of resources in its namespace await being applied.
 
         This withholds the user's Secret, so that applications do not connect before their queues and bindings exist.
@@ -344,7 +348,7 @@ class _Reconcile:
 
     def _apply(self, resource: Resource, outcome: Outcome) -> NotReady | ApiError | None:
         """Apply a resource. Return None, why it is not ready, or an ApiError for a write conflict on its Secret."""
-        topology, restrict_to_scope = self._topology, _CONFINEMENTS.get(resource.kind, restrict_claimed_to_scope)
+        topology, restrict_to_scope = self._topology, _CONFINEMENTS.get(resource.kind, restrict_claimed_object_to_scope)
         scope = TenantScope.of(topology.cluster, resource.namespace, resource.vhost)
         try:
             if resource.kind == USER_KIND:
@@ -355,7 +359,7 @@ class _Reconcile:
             if resource.kind == QUEUE_KIND:
                 apply_queue(topology, resource, outcome)
             elif resource.kind == USER_KIND:
-                self._check_new_user_may_proceed(resource)
+                self._defer_new_user_if_topology_pending(resource)
                 apply_user(self._api, topology, resource, outcome, self._listeners)
             else:
                 apply_and_claim_object(topology, resource, outcome)

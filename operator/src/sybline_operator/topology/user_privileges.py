@@ -25,7 +25,7 @@ def check_tags(resource: Resource, scope: TenantScope) -> Iterator[str]:
             yield f"spec.tags: a tenant may give only {' and '.join(_WITHIN_VHOST)}, with an empty prefix, not {tag!r}"
 
 
-def check_adoption(
+def check_user_may_be_adopted(
     topology: Topology, user: pb.User, scope: TenantScope, vhost: str, *, has_roles_elsewhere: bool
 ) -> None:
     """Raise NotReady unless a resource in this virtual host may take over an existing user."""

@@ -12,7 +12,7 @@ from sybline.client import environment
 from sybline.client.url import format_path
 from sybline.limits import PASSWORD_BYTES_MAX
 from sybline.util.text import trim
-from sybline_operator.cluster.idempotent_apply import HASH_ANNOTATION, is_object_error
+from sybline_operator.cluster.idempotent_apply import HASH_ANNOTATION, is_rejection_or_webhook_failure
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.common import digest
@@ -96,7 +96,7 @@ class UserSecret:
         self._found = written or self._found
         return written is not None
 
-    def check_write(self, password: str, listeners: Listeners) -> None:
+    def dry_run_write(self, password: str, listeners: Listeners) -> None:
         """Dry-run `write`, raising the same errors."""
         self._apply_if_outdated(self._api.preview_apply, password, listeners)
 
@@ -109,7 +109,7 @@ class UserSecret:
         try:
             return apply(body)
         except ApiError as error:
-            if is_object_error(error) or error.status == HTTPStatus.NOT_FOUND:
+            if is_rejection_or_webhook_failure(error) or error.status == HTTPStatus.NOT_FOUND:
                 raise NotReady(Reason.SECRET_NOT_WRITTEN, str(error)) from error
             raise
 

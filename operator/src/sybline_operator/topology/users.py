@@ -17,7 +17,7 @@ from sybline_operator.resource.topology import TenantScope, UserSpec
 from sybline_operator.topology.observed import Outcome, Topology
 from sybline_operator.topology.resources import NotReady, Reason, Resource
 from sybline_operator.topology.restored_users import DISABLED, enable_restored_user
-from sybline_operator.topology.user_privileges import ROOT, apply_privileges, check_adoption, check_tags
+from sybline_operator.topology.user_privileges import ROOT, apply_privileges, check_tags, check_user_may_be_adopted
 from sybline_operator.topology.user_secret import Listeners, UserSecret, read_referenced_password
 
 ACTIONS: Final = {  # by field of the spec
@@ -60,9 +60,9 @@ def _check_spec(topology: Topology, resource: Resource, spec: UserSpec) -> None:
     if problems := list(check_metadata("spec.commonMetadata", spec.common_metadata)):
         raise NotReady(Reason.INVALID_SPEC, "; ".join(problems))
     if spec.service_account_name:
-        topology.require_service_accounts()
+        topology.require_service_account_logins()
     if spec.tags:
-        topology.require_tags(spec.tags)
+        topology.require_user_tag_support(spec.tags)
     owner = topology.users.get(resource.target, pb.User()).owner.name
     topology.check_owner(resource, owner)
     if not resource.manages(owner):
@@ -119,7 +119,7 @@ def _restrict_to_vhost(topology: Topology, resource: Resource, user: pb.User, vh
     roles = _roles_in_other_vhosts(topology, user, vhost)
     if not resource.manages(user.owner.name) or ROOT in user.roles:  # Only the operator's own login still has ROOT.
         scope = TenantScope.of(topology.cluster, resource.namespace, vhost)
-        check_adoption(topology, user, scope, vhost, has_roles_elsewhere=bool(roles))
+        check_user_may_be_adopted(topology, user, scope, vhost, has_roles_elsewhere=bool(roles))
     _unassign_roles(topology, user, roles)
     return [f"user {user.name} had the role {role} in another virtual host" for _, role in roles]
 
@@ -151,7 +151,7 @@ def apply_user(
     if (stored or is_bound) and resource.was_applied and (drift or not is_current):
         send(stored, secret.version)
     password = "" if is_bound else _choose_password(api, resource, spec, secret)
-    secret.check_write(password, listeners)
+    secret.dry_run_write(password, listeners)
     # Unlike a repair, an edit waits until the rest of it is known to work.
     if (stored or is_bound) and not resource.was_applied:
         send(stored, secret.version)

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from sybline.definitions.model import read_queue_request
+from sybline.definitions.model import queue_request_from_entry
 from sybline.queue_options import QueueOptions
 from sybline.state_machine.declared.queue_definition import derive_options
 from tests.support.rabbitmq_exports import EMPTY, imported
@@ -23,5 +23,5 @@ def test_reimport_keeps_the_reject_on_overflow_and_unlimited_attempts_settings_o
         "policies": [{"name": "cap", "pattern": "^q$", "definition": policy}],
     }
     entry = imported(export, replace(EMPTY, queues={"q": has}))[0].queues.get("q", has)
-    effective = derive_options(read_queue_request(entry).to_definition(QueueOptions()), policy)
+    effective = derive_options(queue_request_from_entry(entry).to_definition(QueueOptions()), policy)
     assert (effective["overflow"], effective["max_attempts"]) == ("reject", 0)

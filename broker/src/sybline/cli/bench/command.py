@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from sybline import limits
-from sybline.cli.arguments import add_command, add_group, integer_parser, one_of, seconds
+from sybline.cli.arguments import add_command, add_group, choice_kwargs, integer_parser, seconds
 from sybline.cli.bench.figures import END_TO_END, TIME_BYTES
 from sybline.cli.connection import UsageError, add_connection_arguments, add_vhost_argument
 from sybline.cli.runner import run_client
@@ -99,7 +99,7 @@ def _add_subcommand(actions: Any, name: str, text: str) -> Any:
     )
     parser.add_argument(
         "--output",
-        **one_of(("text", "csv", "json")),
+        **choice_kwargs(("text", "csv", "json")),
         default="text",
         help="output format; text includes a latency histogram (default: text)",
     )

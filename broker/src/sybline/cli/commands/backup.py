@@ -6,7 +6,14 @@ from importlib import import_module
 from typing import Any, Final
 
 from sybline import limits
-from sybline.cli.arguments import add_command, add_settings_arguments, integer_parser, one_of, parse_text, seconds
+from sybline.cli.arguments import (
+    add_command,
+    add_settings_arguments,
+    choice_kwargs,
+    integer_parser,
+    parse_text,
+    seconds,
+)
 from sybline.cli.connection import add_connection_arguments
 from sybline.cli.output import add_output_arguments
 from sybline.util.durations import parse_duration_ms
@@ -127,7 +134,7 @@ def _add_restore(commands: Any) -> None:
     )
     parser.add_argument(
         "--if-none",
-        **one_of(("fail", "empty")),
+        **choice_kwargs(("fail", "empty")),
         default="fail",
         help="if the store has no backup of this cluster id, fail or create an empty cluster (default: %(default)s)",
     )

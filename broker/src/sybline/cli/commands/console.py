@@ -54,12 +54,12 @@ def add_to(commands: Any) -> None:
     parser.add_argument(
         "--name", type=trim, default="", help="name of the cluster on every page (default: its member.cluster_id)"
     )
-    _add_sign_on_arguments(parser.add_argument_group("single sign-on"))
+    _add_sso_arguments(parser.add_argument_group("single sign-on"))
     add_server_arguments(parser)
     parser.set_defaults(run=run)
 
 
-def _add_sign_on_arguments(group: Any) -> None:
+def _add_sso_arguments(group: Any) -> None:
     group.add_argument("--oidc-issuer", type=trim, metavar="URL", help="the provider, as in its discovery document")
     group.add_argument("--oidc-client-id", type=trim, metavar="ID", help="the console's client at the provider")
     group.add_argument(
@@ -81,7 +81,7 @@ def _add_sign_on_arguments(group: Any) -> None:
     group.add_argument("--oidc-ca", type=trim_path, metavar="FILE", help="CAs of the provider (default: the system's)")
 
 
-def _load_sign_on(arguments: argparse.Namespace) -> "SignOnOptions | None":
+def _load_sso_options(arguments: argparse.Namespace) -> "SignOnOptions | None":
     """Return the single sign-on options, or None without --oidc-* flags. Raise UsageError if they are invalid."""
     from sybline.console.single_sign_on import SignOnOptions
     from sybline.tls.files import TlsFileError
@@ -134,7 +134,7 @@ def _serve(arguments: argparse.Namespace, access: Access) -> int:
     from sybline.console.serving import serve
     from sybline.telemetry.logging import configure_logging
 
-    if (sign_on := _load_sign_on(arguments)) is not None:
+    if (sign_on := _load_sso_options(arguments)) is not None:
         configure_logging(level="warning", member=None, stream=sys.stderr)
         for scope in sign_on.permission_scopes:
             print(_GRANTING_SCOPE.format(scope), file=sys.stderr, flush=True)

@@ -88,7 +88,7 @@ async def consume(arguments: argparse.Namespace, access: Access) -> int:
         try:
             await _consume(consumer, arguments)
         finally:
-            await run_shielded(consumer.ack_read_and_requeue_rest())
+            await run_shielded(consumer.ack_consumed_and_requeue_unread())
     return 0
 
 
@@ -141,18 +141,18 @@ async def _consume(consumer: "_Consumer", arguments: argparse.Namespace) -> None
         except CallFailed as error:
             if wanted is None or not error.is_transient:  # A transient error was retried until the deadline.
                 raise
-            raise CommandFailed(f"{describe_shortfall(consumer.printed, arguments)}; {error}") from error
+            raise CommandFailed(f"{describe_count_not_reached(consumer.printed, arguments)}; {error}") from error
         if fetched:
             await consumer.print(fetched)
         elif wanted is None:
             return
-        elif consumer.left_s <= PAUSE_S:
-            raise CommandFailed(describe_shortfall(consumer.printed, arguments))
+        elif consumer.remaining_s <= PAUSE_S:
+            raise CommandFailed(describe_count_not_reached(consumer.printed, arguments))
         else:
             await asyncio.sleep(PAUSE_S)
 
 
-def describe_shortfall(printed: int, arguments: argparse.Namespace) -> str:
+def describe_count_not_reached(printed: int, arguments: argparse.Namespace) -> str:
     """Return the error text for a timeout before --count messages have arrived."""
     return f"{printed} of {format_count(arguments.count, 'message')} came within {arguments.timeout:g} s"
 
@@ -172,9 +172,9 @@ class _Consumer:
         self._acked_s = self._now_s()
 
     @property
-    def left_s(self) -> float:
+    def remaining_s(self) -> float:
         """Return the seconds until the command's deadline."""
-        return self._client.left_s
+        return self._client.remaining_s
 
     async def fetch(self, amount_max: int | None) -> Sequence[Any]:
         """Lease at most `amount_max` messages. The batch size adapts to how fast stdout is read."""
@@ -207,7 +207,7 @@ class _Consumer:
         await self._ack()
         self._amount = max(1, self._amount // 2) if is_slow else min(_LEASED_MAX, 2 * self._amount)
 
-    async def ack_read_and_requeue_rest(self) -> None:
+    async def ack_consumed_and_requeue_unread(self) -> None:
         """Ack the messages that were read from stdout, and requeue the others.
 
         Raises:
@@ -215,7 +215,7 @@ class _Consumer:
         """
         if not self._leased:
             return
-        self._client.extend(_END_S)
+        self._client.extend_deadline(_END_S)
         try:
             await self._ack()
         finally:
@@ -234,10 +234,10 @@ class _Consumer:
         printing = asyncio.ensure_future(print_body(self._reader, body))
         try:
             while not printing.done():
-                await asyncio.wait({printing}, timeout=min(_RENEW_S, max(0.0, self.left_s)))
+                await asyncio.wait({printing}, timeout=min(_RENEW_S, max(0.0, self.remaining_s)))
                 if printing.done():
                     break
-                if self.left_s <= 0:
+                if self.remaining_s <= 0:
                     raise CommandFailed("timed out waiting for the reader of standard output")
                 await self._ack()
                 await self._format.fetch(self._client, self._queue, self._leased)  # this renews the leases

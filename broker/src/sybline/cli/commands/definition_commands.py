@@ -13,7 +13,7 @@ from sybline.cli.output import CommandResult
 from sybline.definitions.batches import extra_timeout_s
 from sybline.definitions.changes import ChangePlan
 from sybline.definitions.model import Change, Definitions, InvalidDefinitions, VhostApiCall
-from sybline.definitions.planning import describe_effects, export_definitions, plan_changes
+from sybline.definitions.planning import describe_effects_on_queues, export_definitions, plan_changes
 from sybline.definitions.rabbitmq.accounts import UserImportOptions
 from sybline.definitions.rabbitmq.conversion import Conversion, plan_import
 from sybline.definitions.rabbitmq.omissions import describe_omissions
@@ -108,14 +108,14 @@ async def _print_effects_on_queues(
     client: MemberClient, arguments: Namespace, plan: ChangePlan, *, with_matches: bool
 ) -> None:
     call = _build_caller(client, arguments, extra_s=max(map(extra_timeout_s, plan.previews), default=0))
-    lines = await describe_effects(call, plan, CommandFailed, with_matches=with_matches)
+    lines = await describe_effects_on_queues(call, plan, CommandFailed, with_matches=with_matches)
     print_diagnostics(map(escape_controls, lines))
 
 
 async def _apply_changes(client: MemberClient, arguments: Namespace, plan: ChangePlan) -> None:
     done = 0
     for change in plan.calls:
-        client.extend(arguments.timeout + extra_timeout_s(change))
+        client.extend_deadline(arguments.timeout + extra_timeout_s(change))
         try:
             await client.call_with_retries(change.method, change.request, vhost=change.vhost)
         except CommandFailed as error:
@@ -126,7 +126,7 @@ async def _apply_changes(client: MemberClient, arguments: Namespace, plan: Chang
 
 def _build_caller(client: MemberClient, arguments: Namespace, *, extra_s: int = 0) -> VhostApiCall:
     async def call(method: str, request: Any, *, vhost: str = "") -> Any:
-        client.extend(arguments.timeout + extra_s)
+        client.extend_deadline(arguments.timeout + extra_s)
         return await client.call(method, request, vhost=vhost)
 
     return call

@@ -143,14 +143,14 @@ def _read_export(arguments: Any) -> None:
     if arguments.repair and (arguments.passwords or arguments.guest):
         raise UsageError("--repair does not change users; leave out --passwords and --guest")
     try:
-        arguments.export = _parse_export(*_read_source(arguments), arguments)
+        arguments.export = _parse_export(*_read_export_from_file_or_url(arguments), arguments)
         passwords = read_passwords(arguments.passwords, arguments.export) if arguments.passwords else {}
         arguments.logins = UserImportOptions(passwords, with_guest=arguments.guest, with_all=arguments.all_vhosts)
     except InvalidDefinitions as error:
         raise UsageError(str(error)) from error
 
 
-def _read_source(arguments: Any) -> tuple[str, bytes]:
+def _read_export_from_file_or_url(arguments: Any) -> tuple[str, bytes]:
     """Return the name and the content of an export. From a running RabbitMQ, also fetch `arguments.traffic`."""
     from sybline.definitions.file import decode_password, read_password_file
     from sybline.definitions.rabbitmq.management import ManagementApi
@@ -166,7 +166,7 @@ def _read_source(arguments: Any) -> tuple[str, bytes]:
     api = ManagementApi(source, password=password, ca=arguments.rabbitmq_ca, timeout_s=arguments.timeout)
     raw = api.fetch_export()
     arguments.all_vhosts = True  # No release has read from a URL with another default.
-    arguments.traffic = api.fetch_traffic()
+    arguments.traffic = api.fetch_queues_and_connections()
     return api.where, raw
 
 

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any, Final
 
-from sybline.cli.arguments import one_of, require_utf8
+from sybline.cli.arguments import choice_kwargs, require_utf8
 from sybline.cli.command_groups import PREFIX, AddArguments, CommandGroup, argument, mutually_exclusive, repeatable
 from sybline.cli.commands.removals import delete_if_exists, describe_current_vhost
 from sybline.cli.connection import UsageError
@@ -126,11 +126,11 @@ async def _show(client: MemberClient, arguments: Namespace) -> CommandResult:
     "create",
     "create an exchange; succeeds if it exists with the same options",
     _NAME,
-    argument("--kind", required=True, **one_of(KINDS), help="how messages are matched with bindings"),
+    argument("--kind", required=True, **choice_kwargs(KINDS), help="how messages are matched with bindings"),
     _ALTERNATE,
     mutually_exclusive(
         argument("--hash-header", metavar="NAME", help="with consistent_hash: hash this header, not the routing key"),
-        argument("--hash-property", **one_of(HASH_PROPERTIES), help="or hash this AMQP property"),
+        argument("--hash-property", **choice_kwargs(HASH_PROPERTIES), help="or hash this AMQP property"),
     ),
 )
 async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:

@@ -9,7 +9,7 @@ from sybline.cli.connection import (
     UsageError,
     add_profile_argument,
     add_vhost_argument,
-    load_new_login,
+    load_access_for_login_command,
     load_saved_login,
     select_profile_name,
 )
@@ -49,7 +49,10 @@ def add_to(commands: Any) -> None:
 def run_login(arguments: argparse.Namespace) -> int:
     """Log in, save the login and return the exit status."""
     return run_client(
-        arguments, lambda access: _log_in(arguments, access), if_stopped="nothing was saved", load=load_new_login
+        arguments,
+        lambda access: _log_in(arguments, access),
+        if_stopped="nothing was saved",
+        load=load_access_for_login_command,
     )
 
 

@@ -142,7 +142,7 @@ def _format_uid(uid: int) -> str:
     return f"{uid:016x}" if uid else "not formed yet"
 
 
-def format_may_stop(verdict: admin.MayStopResponse) -> str:
+def format_stop_verdict(verdict: admin.MayStopResponse) -> str:
     """Return the output of `sybline members may-stop`."""
     answer = "yes" if verdict.allowed else "no"
     line = f"{answer}: {verdict.text}"

@@ -18,9 +18,9 @@ from sybline.cli.commands.member_tables import (
     describe_change,
     describe_forced_removal,
     describe_member,
-    format_may_stop,
     format_membership,
     format_status,
+    format_stop_verdict,
     role_of,
 )
 from sybline.cli.member_client import PAUSE_S, CallFailed, CommandFailed, MemberClient, connected
@@ -186,7 +186,7 @@ class _MembersCommandContext:
             else:
                 configuration: admin.Configuration = response.configuration
                 return configuration
-            if self.client.left_s <= PAUSE_S:
+            if self.client.remaining_s <= PAUSE_S:
                 raise last
             await asyncio.sleep(PAUSE_S)
 
@@ -223,7 +223,7 @@ async def _status(session: _MembersCommandContext) -> CommandResult:
 async def _may_stop(session: _MembersCommandContext) -> CommandResult:
     member = session.arguments.id
     verdict = await session.client.call("MayStop", admin.MayStopRequest(id=member))
-    return CommandResult(verdict, format_may_stop(verdict), 0 if verdict.allowed else 1)
+    return CommandResult(verdict, format_stop_verdict(verdict), 0 if verdict.allowed else 1)
 
 
 # --- changes ---
@@ -269,7 +269,7 @@ async def _wait_for_listener(session: _MembersCommandContext, address: str) -> N
         CallFailed: no member responded in time.
     """
     is_reported, clock = False, asyncio.get_running_loop().time
-    ends_s = clock() + min(_REACH_S, session.client.left_s)
+    ends_s = clock() + min(_REACH_S, session.client.remaining_s)
     while True:
         try:
             await session.client.call("IdentifyMember", admin.IdentifyMemberRequest(address=address))
@@ -297,14 +297,14 @@ async def _promote_when_caught_up(session: _MembersCommandContext, member: admin
             if not (error.is_transient or error.is_conflict):
                 raise
             if (
-                not text or session.client.left_s > PAUSE_S
+                not text or session.client.remaining_s > PAUSE_S
             ):  # otherwise the call failed because of the command's deadline
                 text = str(error)
         now_s = asyncio.get_running_loop().time()
         if text != reported and now_s - reported_s >= _PROGRESS_S:
             session.print_progress(f"{name}: {text}")
             reported, reported_s = text, now_s
-        if session.client.left_s <= PAUSE_S:
+        if session.client.remaining_s <= PAUSE_S:
             raise CommandFailed(
                 f"{name} is still a learner after {session.arguments.timeout:g} s ({text}); it keeps "
                 f"catching up, promote it later: sybline members promote {member.id}"

@@ -7,7 +7,14 @@ from datetime import datetime
 from typing import Any, Final, cast
 
 from sybline import limits
-from sybline.cli.arguments import add_command, integer_parser, one_of, parse_int32, parse_text, warn_of_missing_unit
+from sybline.cli.arguments import (
+    add_command,
+    choice_kwargs,
+    integer_parser,
+    parse_int32,
+    parse_text,
+    warn_of_missing_unit,
+)
 from sybline.cli.commands.stream_flags import position_flag_kwargs
 from sybline.cli.connection import add_vhost_argument
 from sybline.cli.runner import add_client_arguments, run_client
@@ -122,7 +129,7 @@ def add_to(commands: Any) -> None:
     )
     consume.add_argument(
         "--output",
-        **one_of(("body", "json")),
+        **choice_kwargs(("body", "json")),
         default="body",
         help="each line has a body, or a JSON object with the routing key, exchange and headers too (default: body)",
     )

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from functools import partial
 from typing import Any
 
-from sybline.cli.arguments import integer_parser, one_of, parse_text, print_diagnostics, warn_of_missing_unit
+from sybline.cli.arguments import choice_kwargs, integer_parser, parse_text, print_diagnostics, warn_of_missing_unit
 from sybline.queue_options import (
     Duration,
     Flag,
@@ -52,7 +52,7 @@ def _value_parsing_kwargs(field: QueueField) -> dict[str, Any]:
             "metavar": "SIZE" if field.is_size else "N",
         }
     if isinstance(field, OneOf):
-        return one_of(field.choices)
+        return choice_kwargs(field.choices)
     if isinstance(field, Flag):
         return {"action": argparse.BooleanOptionalAction}
     return {"type": parse_text, "metavar": "NAME"}

@@ -4,7 +4,7 @@ import json
 from argparse import Namespace
 from typing import Final
 
-from sybline.cli.arguments import one_of, parse_int32, print_diagnostics, require_utf8
+from sybline.cli.arguments import choice_kwargs, parse_int32, print_diagnostics, require_utf8
 from sybline.cli.command_groups import CommandGroup, argument
 from sybline.cli.commands.previews import DRY_RUN, dry_run, print_change_preview
 from sybline.cli.commands.removals import delete_if_exists, describe_current_vhost
@@ -55,7 +55,7 @@ _DEFINITION: Final = (
     _NAME,
     argument("pattern", type=require_utf8, metavar="PATTERN", help="regular expression that is searched in names"),
     argument("definition", metavar="DEFINITION", help="JSON object with RabbitMQ's keys"),
-    argument("--apply-to", **one_of(tuple(APPLY_TO)), help="default: all, or queues for an operator policy"),
+    argument("--apply-to", **choice_kwargs(tuple(APPLY_TO)), help="default: all, or queues for an operator policy"),
     argument("--priority", type=parse_int32, default=0, metavar="N", help="default: %(default)s"),
     _OPERATOR,
     DRY_RUN,
@@ -101,11 +101,11 @@ async def _set(client: MemberClient, arguments: Namespace) -> CommandResult:
     await print_change_preview(client, put_policy=request)
     await client.call_version_gated("Vhosts.PutPolicy", request)
     if json.loads(policy.definition).get("paused"):
-        await _warn_of_pause(client, policy)
+        await _print_flow_control_warnings(client, policy)
     return CommandResult(policy, f"{_policy_kind_label(is_operator=policy.operator)} {policy.name} is set")
 
 
-async def _warn_of_pause(client: MemberClient, policy: pb.Policy) -> None:
+async def _print_flow_control_warnings(client: MemberClient, policy: pb.Policy) -> None:
     listed = await list_all(client.call, "Queues.ListQueues", ListQueuesRequest(), ListQueuesResponse())
     for queue in listed.queues:
         if (queue.operator_policy if policy.operator else queue.policy) == policy.name:

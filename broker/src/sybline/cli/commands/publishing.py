@@ -56,7 +56,7 @@ async def request(arguments: argparse.Namespace, access: Access) -> int:
         reply = await broker.request(
             arguments.routing_key,
             arguments.text,
-            timeout=broker.left_s,
+            timeout=broker.remaining_s,
             exchange=arguments.exchange,
             priority=arguments.priority,
             group=arguments.group,
@@ -66,10 +66,10 @@ async def request(arguments: argparse.Namespace, access: Access) -> int:
 
 
 @asynccontextmanager
-async def connected_broker(access: Access, timeout_s: float) -> AsyncIterator["CommandBroker"]:
+async def connected_broker(access: Access, timeout_s: float) -> AsyncIterator["BrokerWithDeadline"]:
     """Yield a client that is logged in, and turn its errors into CommandFailed."""
     logging.getLogger("sybline.client").addHandler(logging.NullHandler())  # the command prints its own errors
-    broker = CommandBroker(access, timeout_s)
+    broker = BrokerWithDeadline(access, timeout_s)
     try:
         await broker.log_in()
         yield broker
@@ -79,7 +79,7 @@ async def connected_broker(access: Access, timeout_s: float) -> AsyncIterator["C
         await run_shielded(broker.close())
 
 
-async def _publish_all(broker: "CommandBroker", arguments: argparse.Namespace) -> int:
+async def _publish_all(broker: "BrokerWithDeadline", arguments: argparse.Namespace) -> int:
     """Publish the messages one after the other, stop at the first failure, and return their number."""
     options = PublishKeywords(
         exchange=arguments.exchange,
@@ -94,7 +94,7 @@ async def _publish_all(broker: "CommandBroker", arguments: argparse.Namespace) -
         try:
             if is_plain and body:
                 await broker.publish_idempotently(arguments.routing_key, body)
-            elif skipped := await broker.publish(arguments.routing_key, body, timeout=broker.left_s, **options):
+            elif skipped := await broker.publish(arguments.routing_key, body, timeout=broker.remaining_s, **options):
                 print_diagnostics(
                     [escape_controls(f"full queues skipped message {published + 1}: {', '.join(skipped)}")]
                 )
@@ -108,7 +108,7 @@ async def _publish_all(broker: "CommandBroker", arguments: argparse.Namespace) -
     return published
 
 
-class CommandBroker(Broker):
+class BrokerWithDeadline(Broker):
     """A client whose calls share the command's deadline."""
 
     def __init__(self, access: Access, timeout_s: float) -> None:
@@ -116,7 +116,7 @@ class CommandBroker(Broker):
         self._deadline_s = asyncio.get_running_loop().time() + timeout_s
 
     @property
-    def left_s(self) -> float:
+    def remaining_s(self) -> float:
         """The seconds until the command's deadline."""
         return max(0.001, self._deadline_s - asyncio.get_running_loop().time())  # 0 would mean one unlimited attempt
 
@@ -124,7 +124,7 @@ class CommandBroker(Broker):
         """Log in, or renew a saved login. Wait for a leader until the deadline, but fail soon if no member is up."""
 
         async def attempt() -> None:
-            timeout_s = min(RESTART_S, self.left_s)
+            timeout_s = min(RESTART_S, self.remaining_s)
             if self._access.token:
                 return await SessionRenewer(self._access, partial(self._call, timeout=timeout_s)).renew()
             return await self.ping(timeout=timeout_s)
@@ -135,9 +135,9 @@ class CommandBroker(Broker):
 
     async def ensure_queue(self, name: str) -> None:
         """Create a queue with the cluster's defaults and a dead-letter queue. An existing queue stays as it is."""
-        max_attempts = (await self.queue_defaults(timeout=self.left_s)).max_attempts or _MAX_ATTEMPTS
+        max_attempts = (await self.queue_defaults(timeout=self.remaining_s)).max_attempts or _MAX_ATTEMPTS
         try:
-            await self.create_queue(name, max_attempts=max_attempts, dead_letters=True, timeout=self.left_s)
+            await self.create_queue(name, max_attempts=max_attempts, dead_letters=True, timeout=self.remaining_s)
         except BrokerError as error:
             if error.reason != "QUEUE_EXISTS":
                 raise
@@ -145,7 +145,7 @@ class CommandBroker(Broker):
     async def publish_idempotently(self, key: str, body: bytes) -> None:
         """Publish a message so that it is stored at most once."""
         await retry_while(
-            lambda: self.publish(key, body, timeout=self.left_s, idempotency_key=secrets.token_hex()),
+            lambda: self.publish(key, body, timeout=self.remaining_s, idempotency_key=secrets.token_hex()),
             UnavailableError,
             # The client gives up before the cluster forgets the key (P-8). Go on only if nothing was stored.
             lambda error: not error.outcome_unknown,

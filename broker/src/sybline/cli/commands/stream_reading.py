@@ -9,7 +9,7 @@ from typing import Final
 
 from sybline import limits
 from sybline.cli.arguments import print_diagnostics
-from sybline.cli.commands.consuming import describe_shortfall, open_stdout, print_body
+from sybline.cli.commands.consuming import describe_count_not_reached, open_stdout, print_body
 from sybline.cli.connection import UsageError
 from sybline.cli.member_client import PAUSE_S, CommandFailed, MemberClient, connected
 from sybline.cli.output import CommandResult, as_dict
@@ -34,7 +34,7 @@ async def consume(arguments: Namespace, access: Access) -> int:
             await _print_messages(client, request, arguments)
         finally:
             if arguments.reader and request.cursor:
-                client.extend(_END_S)
+                client.extend_deadline(_END_S)
                 request.max_messages = 1
                 del request.stream.filters[:]  # This call only acks, so it need not search.
                 await run_shielded(client.call_with_retries(_FETCH, request))
@@ -54,7 +54,7 @@ async def _print_messages(
         for message in response.messages:
             line = message.body if arguments.output == "body" else _json_line(message)
             try:
-                async with asyncio.timeout(client.left_s):
+                async with asyncio.timeout(client.remaining_s):
                     await print_body(output, line)
             except TimeoutError:
                 raise CommandFailed("timed out waiting for the reader of standard output") from None
@@ -63,8 +63,8 @@ async def _print_messages(
         if request.cursor == before:
             if arguments.count is None:
                 return
-            if client.left_s <= PAUSE_S:
-                raise CommandFailed(describe_shortfall(printed, arguments))
+            if client.remaining_s <= PAUSE_S:
+                raise CommandFailed(describe_count_not_reached(printed, arguments))
             await asyncio.sleep(PAUSE_S)
 
 
@@ -82,7 +82,7 @@ async def replay(client: MemberClient, arguments: Namespace) -> CommandResult:
     total, shown_s = queues_pb2.ReplayStreamResponse(), time.monotonic()
     try:
         while True:
-            client.extend(arguments.timeout)
+            client.extend_deadline(arguments.timeout)
             await run_shielded(_replay_batch(client, request, total))  # After Ctrl-C, the printed offset must be exact.
             if not (left := total.end_offset - total.next_offset):
                 break

@@ -6,7 +6,7 @@ from datetime import datetime
 from typing import Final
 
 from sybline.cli.commands import consuming, stream_reading
-from sybline.cli.commands.publishing import CommandBroker, connected_broker
+from sybline.cli.commands.publishing import BrokerWithDeadline, connected_broker
 from sybline.cli.member_client import CallFailed, CommandFailed
 from sybline.client.access import Access
 from sybline.client.message import Message
@@ -36,24 +36,24 @@ async def consume(arguments: argparse.Namespace, access: Access) -> int:
     return 0
 
 
-async def _consume_by_streaming_rpc(broker: CommandBroker, arguments: argparse.Namespace) -> None:
+async def _consume_by_streaming_rpc(broker: BrokerWithDeadline, arguments: argparse.Namespace) -> None:
     reader, printed = consuming.open_stdout("nothing was consumed"), 0
     async with broker.consume(arguments.queue, prefetch=1, priority=arguments.priority or 0) as consumer:
         while printed != arguments.count:
-            if broker.left_s <= _IDLE_S:
+            if broker.remaining_s <= _IDLE_S:
                 text = f"timed out after {format_count(printed, 'message')}"
                 raise CommandFailed(f"{text}; another consumer may be the active one, or have priority")
             message = await consumer.receive(timeout=_IDLE_S)
             if message is not None:
                 line = message.body if arguments.output == "body" else consuming.json_line(_as_fetched(message))
                 try:
-                    await asyncio.wait_for(consuming.print_body(reader, line), broker.left_s)
+                    await asyncio.wait_for(consuming.print_body(reader, line), broker.remaining_s)
                 except TimeoutError:
                     raise CommandFailed("timed out waiting for the reader of standard output") from None
                 await message.ack()
                 printed += 1
             elif arguments.count is None:
-                queue = await broker.queue_info(arguments.queue, timeout=broker.left_s)
+                queue = await broker.queue_info(arguments.queue, timeout=broker.remaining_s)
                 if queue.ready == queue.blocked and not queue.leased:
                     return
 

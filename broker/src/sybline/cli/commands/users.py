@@ -276,7 +276,7 @@ async def _clear_permissions(client: MemberClient, arguments: Namespace) -> Comm
     response = await client.call_version_gated(
         "Accounts.ClearPermissions", pb.ClearPermissionsRequest(username=arguments.name)
     )
-    return _report_cleared(client, response, arguments.name, "expressions")
+    return _cleared_permissions_result(client, response, arguments.name, "expressions")
 
 
 @USERS.command(
@@ -312,10 +312,10 @@ async def _lacks_topic_exchange(client: MemberClient, name: str) -> bool:
 async def _clear_topic_permissions(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.ClearTopicPermissionsRequest(username=arguments.name, exchange=arguments.exchange)
     response = await client.call_version_gated("Accounts.ClearTopicPermissions", request)
-    return _report_cleared(client, response, arguments.name, f"topic permissions on {arguments.exchange}")
+    return _cleared_permissions_result(client, response, arguments.name, f"topic permissions on {arguments.exchange}")
 
 
-def _report_cleared(client: MemberClient, response: Any, user: str, what: str) -> CommandResult:
+def _cleared_permissions_result(client: MemberClient, response: Any, user: str, what: str) -> CommandResult:
     where = f"virtual host {client.access.vhost}" if client.access.vhost else "the default virtual host"
     return CommandResult(
         response, f"user {user} {'had no' if response.unchanged else 'no longer has'} {what} in {where}"

@@ -4,7 +4,7 @@ from argparse import Namespace
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from sybline.cli.arguments import integer_parser, one_of
+from sybline.cli.arguments import choice_kwargs, integer_parser
 from sybline.cli.command_groups import AddArguments, CommandGroup, argument, mutually_exclusive
 from sybline.cli.commands.removals import delete_if_exists
 from sybline.cli.connection import UsageError
@@ -37,7 +37,7 @@ _SETTINGS: Final[dict[str, tuple[str, dict[str, Any]]]] = {
     "tags": ("--tag", {"action": "append", "metavar": "TAG", "help": "a label; repeatable"}),
     "default_queue_type": (
         "--default-queue-type",
-        {**one_of(("classic", "quorum")), "help": "the x-queue-type of durable AMQP queues that name none"},
+        {**choice_kwargs(("classic", "quorum")), "help": "the x-queue-type of durable AMQP queues that name none"},
     ),
     **{
         name: (

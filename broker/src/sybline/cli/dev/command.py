@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any
 
 from sybline import limits
-from sybline.cli.arguments import add_command, integer_parser, one_of
+from sybline.cli.arguments import add_command, choice_kwargs, integer_parser
 from sybline.util.text import trim_path
 
 MEMBERS_MAX = 7
@@ -60,7 +60,9 @@ def add_to(commands: Any) -> None:
         "--guest", action="store_true", help="add RabbitMQ's login guest/guest with all permissions, on loopback only"
     )
     parser.add_argument("--tls", action="store_true", help="enable TLS, with certificates generated in DIR/tls")
-    parser.add_argument("--output", **one_of(("text", "json")), default="text", help="output format (default: text)")
+    parser.add_argument(
+        "--output", **choice_kwargs(("text", "json")), default="text", help="output format (default: text)"
+    )
     parser.add_argument("--restart", action="store_true", help="restart members that crash")
     parser.add_argument("--demo", action="store_true", help="first demonstrate a failover without message loss")
     parser.set_defaults(run=run)

@@ -218,7 +218,7 @@ def read_export(where: str, raw: bytes, vhost: str | None) -> RabbitExport:
         reader = ExportReader(where, read_json(raw, values_max=FILE_VALUES_MAX))
     except DocumentError as error:
         raise InvalidDefinitions(f"{error.describe(where)}; expected a RabbitMQ definitions export in JSON") from error
-    deque(reader.read_in_steps(vhost), maxlen=0)
+    deque(reader.read_incrementally(vhost), maxlen=0)
     return reader.export
 
 
@@ -276,7 +276,7 @@ class ExportReader:
                 "`rabbitmqctl export_definitions`, or use `sybline definitions apply` for a Sybline file"
             )
 
-    def read_in_steps(self, wanted: str | None) -> Iterator[None]:
+    def read_incrementally(self, wanted: str | None) -> Iterator[None]:
         """Read all virtual hosts, or only `wanted`. Yield after each entry, so the caller can let other tasks run."""
         scoped: list[tuple[str, int, _InVhost]] = []
         for section, kind in _SCOPED.items():

@@ -109,7 +109,7 @@ class RunningConnection(msgspec.Struct):
 
 
 @dataclass(frozen=True, slots=True)
-class Traffic:
+class QueuesAndConnections:
     """The queues and connections of a running RabbitMQ."""
 
     queues: list[RunningQueue]
@@ -187,10 +187,10 @@ class ManagementApi:
         """
         return self._get("/api/definitions")
 
-    def fetch_traffic(self) -> Traffic:
+    def fetch_queues_and_connections(self) -> QueuesAndConnections:
         """Fetch the queues and connections."""
         queues = self.fetch_queues()
-        return Traffic(
+        return QueuesAndConnections(
             queues, self._get_json(f"/api/connections?columns={_CONNECTION_COLUMNS}", list[RunningConnection])
         )
 
@@ -206,7 +206,7 @@ class ManagementApi:
                     new[each.vhost, each.name].effective_policy_definition = each.effective_policy_definition
         return queues
 
-    def fetch_counts(self) -> list[RunningQueue]:
+    def fetch_queues_with_message_counts(self) -> list[RunningQueue]:
         """Like `fetch_queues`, but with message counts that are available even if RabbitMQ's statistics are off."""
         queues = {(each.vhost, each.name): each for each in self.fetch_queues()}
         for each in self._get_json("/api/queues?disable_stats=true&enable_queue_totals=true", list[_QueueTotals]):

@@ -143,15 +143,15 @@ class RabbitPolicies:
         except ValueError as error:
             raise InvalidDefinitions(f"{error}; upgrade all members, and import again") from error
 
-    def find_effective(self, name: str, kind: str) -> dict[str, Any]:
+    def effective_keys_after_import(self, name: str, kind: str) -> dict[str, Any]:
         """Return the policy keys that apply to `name` after the import. `kind` is a queue type or EXCHANGE."""
         return self._afterwards.match(name, kind).definition()
 
-    def find_effective_as_exported(self, name: str, kind: str) -> dict[str, Any]:
-        """Like `find_effective`, but use the exported version of any policy that was since changed in the cluster."""
+    def effective_keys_as_exported(self, name: str, kind: str) -> dict[str, Any]:
+        """Like `effective_keys_after_import`, but use the exported version of policies since changed in the cluster."""
         return self._imported.match(name, kind).definition()
 
-    def find_effective_in_rabbitmq(self, name: str, kind: str) -> dict[str, Any]:
+    def effective_keys_in_rabbitmq(self, name: str, kind: str) -> dict[str, Any]:
         """Return the policy keys that apply to a queue in RabbitMQ, according to the export.
 
         Raises:

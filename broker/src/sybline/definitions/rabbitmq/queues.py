@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from sybline import limits
 from sybline.definitions.file import read_queue_entry
-from sybline.definitions.model import SIDES, Definition, InvalidDefinitions, read_queue_request
+from sybline.definitions.model import SIDES, Definition, InvalidDefinitions, queue_request_from_entry
 from sybline.definitions.rabbitmq.export import RabbitQueue, RabbitVhost
 from sybline.definitions.rabbitmq.policies import RabbitPolicies
 from sybline.queue_options import FIELDS, LIMITS, QueueOptions
@@ -29,7 +29,7 @@ _UPGRADE: Final = (
 
 
 def _effective_options(queue: Definition, policy: Mapping[str, Any] | None = None) -> dict[str, Any]:
-    return derive_options(read_queue_request(queue).to_definition(QueueOptions()), policy or {})
+    return derive_options(queue_request_from_entry(queue).to_definition(QueueOptions()), policy or {})
 
 
 def _to_entry(options: Mapping[str, Any]) -> Definition:
@@ -59,7 +59,7 @@ class ConvertedQueue:
             self.entry["auto_delete"] = True
             self.notes.append("it is auto-delete, but collects messages until its first consumer has come and gone")
         self.options = _effective_options(self.entry)
-        self._exported_policy = policies.find_effective_in_rabbitmq(queue.name, self.kind)
+        self._exported_policy = policies.effective_keys_in_rabbitmq(queue.name, self.kind)
 
     def _build_entry(self, vhost: RabbitVhost) -> Definition:
         arguments = dict(self._queue.arguments)
@@ -94,7 +94,9 @@ class ConvertedQueue:
         expected = _effective_options(self.entry, self._exported_policy)
         declared = queue_options(self.entry["arguments"]).specified()  # Programs repeat these.
         own = self.options | {name: expected[name] for name in _TYPE_OPTIONS}
-        applied = _effective_options(_to_entry(own), self._policies.find_effective(self._queue.name, TYPES[""].kind))
+        applied = _effective_options(
+            _to_entry(own), self._policies.effective_keys_after_import(self._queue.name, TYPES[""].kind)
+        )
         own |= {name: value for name, value in expected.items() if value != applied[name] and name not in declared}
         return QueueOptions(**own).to_keys()
 
@@ -112,8 +114,8 @@ class ConvertedQueue:
             return self._restore_arguments(has)
         if (repaired := self._restore_type(has)) is None:
             return None
-        before = _effective_options(has, self._policies.find_effective(self._queue.name, TYPES[""].kind))
-        after = _effective_options(repaired, self._policies.find_effective(self._queue.name, self.kind))
+        before = _effective_options(has, self._policies.effective_keys_after_import(self._queue.name, TYPES[""].kind))
+        after = _effective_options(repaired, self._policies.effective_keys_after_import(self._queue.name, self.kind))
         if risky := [name for name in before if _may_lose_more_messages(name, before[name], after[name])]:
             changes = "; ".join(f"{name}: {before[name] or 'none'} -> {after[name] or 'none'}" for name in risky)
             raise ValueError(
@@ -140,8 +142,8 @@ class ConvertedQueue:
             entry["defaults"] = _QUORUM_DEFAULTS
         # The values of a policy that the cluster lacks must stay.
         policies = (
-            self._policies.find_effective(name, self.kind),
-            self._policies.find_effective_as_exported(name, self.kind),
+            self._policies.effective_keys_after_import(name, self.kind),
+            self._policies.effective_keys_as_exported(name, self.kind),
         )
         implied = [
             _effective_options(entry | {"defaults": {}}),

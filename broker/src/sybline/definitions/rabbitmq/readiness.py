@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from sybline.definitions.rabbitmq.conversion import Conversion
 from sybline.definitions.rabbitmq.export import RabbitExport
-from sybline.definitions.rabbitmq.management import Traffic
+from sybline.definitions.rabbitmq.management import QueuesAndConnections
 from sybline.definitions.rabbitmq.omissions import Omission, describe_omissions
 from sybline.definitions.rabbitmq.risks import ADVICE, Risk, describe_risks, find_risks
 
@@ -46,7 +46,9 @@ class ImportReport:
         return "\n\n".join(filter(None, parts))
 
 
-def build_import_report(export: RabbitExport, converted: Conversion, traffic: Traffic | None) -> ImportReport:
+def build_import_report(
+    export: RabbitExport, converted: Conversion, traffic: QueuesAndConnections | None
+) -> ImportReport:
     """Build the import report. `traffic` has the queues and connections of a live RabbitMQ, or is None for a file."""
     wanted = converted.wanted
     messages = {(each.vhost, each.name): each.messages for each in traffic.queues} if traffic else {}
@@ -61,7 +63,7 @@ def build_import_report(export: RabbitExport, converted: Conversion, traffic: Tr
     return ImportReport(counts, queues, omissions, risks)
 
 
-def _list_traffic_omissions(converted: Conversion, traffic: Traffic) -> Iterator[Omission]:
+def _list_traffic_omissions(converted: Conversion, traffic: QueuesAndConnections) -> Iterator[Omission]:
     imported = {vhost: {*names} for vhost, names in converted.queues.items()}
     for queue in traffic.queues:
         if queue.messages and queue.vhost in imported and queue.name not in imported[queue.vhost]:

@@ -81,7 +81,7 @@ async def _read_export(request: ManagementRequest) -> RabbitExport:
 
     sections = {name: getattr(file, name) or [] for name in (_CONTENTS if is_scoped else _SECTIONS)}
     reader = ExportReader("the body", Document(sections, lambda _: None), load)
-    async for _ in request.context.batches(reader.read_in_steps(None)):
+    async for _ in request.context.batches(reader.read_incrementally(None)):
         pass
     return reader.export
 

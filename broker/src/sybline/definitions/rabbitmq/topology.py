@@ -134,7 +134,7 @@ class RabbitTopology:
         self.queue_names.add(name)
         if has is None:
             self.queues[name] = converted.entry if self._declares else converted.to_legacy_entry()
-            of_policy = self.policies.find_effective(name, converted.kind).get("dead-letter-exchange", "")
+            of_policy = self.policies.effective_keys_after_import(name, converted.kind).get("dead-letter-exchange", "")
             self._dead_letter_exchanges[name] = options["dead_letter_exchange"] or of_policy
         elif self._lists_types and (repaired := converted.repair(has)):
             self.queues[name] = repaired
@@ -201,7 +201,9 @@ class RabbitTopology:
         """Yield an omission for each referenced dead-letter or alternate exchange that is missing after the import."""
         targets = [(f"queue {name}", "dead-letter", each) for name, each in self._dead_letter_exchanges.items()]
         for name, each in self.exchanges.items():
-            alternate = each.get("alternate") or self.policies.find_effective(name, EXCHANGE).get(ALTERNATE, "")
+            alternate = each.get("alternate") or self.policies.effective_keys_after_import(name, EXCHANGE).get(
+                ALTERNATE, ""
+            )
             targets.append((f"exchange {name}", "alternate", alternate))
         known = {"", BY_QUEUE_NAME, *PREDECLARED, *self.exchanges, *self._current.exchanges}
         for item, role, target in targets:
